@@ -163,12 +163,14 @@ async def refuse_bad_input(alpha, deck, folder):
         await refused(message)
     await ours.set_input_files([])
     await alpha.page.get_by_text("More terms").click()
-    await alpha.page.get_by_label("Billing time zone").fill("Mars")
+    # A browser may list a zone that the server does not know.
+    await alpha.page.get_by_label("Billing time zone").evaluate("list => list.add(new Option('Mars'))")
+    await alpha.page.get_by_label("Billing time zone").select_option("Mars")
     await alpha.page.get_by_text("More terms").click()
     await refused("Billing time zone: unknown time zone")
     await expect(alpha.page.locator("[aria-invalid]")).to_have_attribute("name", "billing_timezone")
     await expect(alpha.page.get_by_label("Billing time zone")).to_be_focused()
-    await alpha.page.get_by_label("Billing time zone").fill("")
+    await alpha.page.get_by_label("Billing time zone").select_option("UTC")
 
 
 async def propose(analyst, label, deck, key=None):
@@ -195,13 +197,14 @@ async def assign_trunks(alpha, carrier, agent):
     await record(*CALLS[:2])
     await alpha.go("Trunks")
     await alpha.assign(ADDRESSES["beta"], "beta")
+    await alpha.press("Add a trunk")
     for owner, value, message in (
         ("beta", "sbc.example", "Invalid address"),
         ("Not a partner", ADDRESSES["beta"], "already assigned to beta"),
     ):
         await alpha.page.get_by_label("Belongs to").select_option(label=owner)
         await alpha.page.get_by_label("IP address, network").fill(value)
-        await alpha.press("Add")
+        await alpha.press("Save trunk")
         await alpha.page.get_by_role("dialog").get_by_role("button", name="Assign").click()
         await expect(alpha.page.get_by_role("dialog")).to_contain_text(message, timeout=CHAIN_MS)
         await alpha.press("Close")
@@ -212,7 +215,7 @@ async def assign_trunks(alpha, carrier, agent):
     await alpha.sees(f"you pay beta {sum(call.charge('beta') for call in CALLS[2:4])}\xa0EUR")
     await alpha.go("Trunks")
     await alpha.press("Remove", confirm=True)
-    await alpha.sees("No trunks are assigned yet")
+    await expect(alpha.page.get_by_label(f"Partner for {ADDRESSES['beta']}")).to_be_visible(timeout=CHAIN_MS)
 
 
 async def check_requests(sent, finished, key):

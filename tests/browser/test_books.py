@@ -71,7 +71,7 @@ async def test_period_is_closed_and_the_account_is_kept(alpha, page, faults):
     await enter(page, "Note or fee", "You owe gamma 150.00", kind="fee", **fee)
     await expect(page.get_by_role("dialog")).to_contain_text("has the same amount")
     await page.get_by_role("dialog").get_by_role("button").click()
-    await enter(page, "Reverse", "You owe gamma 50.00", reason="Wrong partner")
+    await enter(page, "Undo the entry", "You owe gamma 50.00", reason="Wrong partner")
     assert (await analyst.download("Download as CSV")).endswith(b",-50.00\r\n")
 
     await page.get_by_role("link", name="Overview").click()

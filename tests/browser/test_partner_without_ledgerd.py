@@ -182,7 +182,8 @@ async def test_a_partner_is_renamed_archived_and_given_another_currency(alpha, p
     await page.keyboard.press("Enter")
     await page.get_by_role("link", name="Terms").click()
     # East of UTC, the next period may have begun already.
-    for label, value in ("Time zone", "America/Chicago"), ("Display name", "<b>Beta</b> Ltd"), ("You charge in", "usd"):
+    await page.get_by_role("combobox", name="Time zone").first.select_option("America/Chicago")
+    for label, value in ("Display name", "<b>Beta</b> Ltd"), ("You charge in", "usd"):
         await page.get_by_role("textbox", name=label).fill(value)
     await page.get_by_label("Payment days").fill("14")
     await page.get_by_label("Price of each call").select_option("2-up")

@@ -134,9 +134,9 @@ async def settle_and_pay(analyst, ours, theirs):
     assert [run(*record).split()[0] for _ in range(2)] == ["Recorded", "Already"]
     assert "TR-2" in run("list")
     await page.reload()
-    await page.get_by_role("row", name="TR-2").get_by_role("button", name="Reverse").click()
+    await page.get_by_role("row", name="TR-2").get_by_role("button", name="Undo").click()
     await page.get_by_label("Reason").fill("bounced")
-    await analyst.press("Reverse the payment")
+    await page.get_by_role("dialog").get_by_role("button", name="Undo").click()
     await analyst.sees("Reversed: 3.50")
     await page.get_by_label("First day").fill(day)
     await page.get_by_label("Last day").fill(today)
@@ -169,7 +169,9 @@ async def test_one_page_covers_all_partners(page, faults, services):
     await analyst.press("Accept the offer", confirm=True)
     await expect(page.locator("#live")).to_have_text("live", timeout=CHAIN_MS)
     await page.get_by_role("link", name="Check the trunks assigned to beta").click()
-    await analyst.sees("4 calls with no partner are being held", MARKUP)
+    await analyst.sees("4 calls with no partner are being held")
+    await page.get_by_label("Also show the other addresses").check()
+    await analyst.sees(MARKUP)
     await analyst.assign(BETA, "beta")
     await analyst.assign(CUSTOMER, "Not a partner")
 

@@ -2,6 +2,7 @@
 // Source: docs/settle/records.md, "Filters".
 
 import { fetchJson, queryString, viewUrl } from "../lib/api.js";
+import { dateInput } from "../lib/controls.js";
 import { isoTime, parseTime } from "../lib/dates.js";
 import { h } from "../lib/dom.js";
 import * as f from "../lib/format.js";
@@ -111,7 +112,7 @@ function dateTimeFields(name, title, value, isEnd) {
   const isWhole = Number.isNaN(ms) || ms % DAY_MS === 0;
   const text = Number.isNaN(ms) ? "" : new Date(isEnd && isWhole ? ms - DAY_MS : ms).toISOString();
   return pair(`${title}, UTC`,
-    h("input", { type: "date", name: `${name}_day`, "aria-label": `${title}: day`, value: text.slice(0, 10) }),
+    dateInput(`${name}_day`, { "aria-label": `${title}: day`, value: text.slice(0, 10) }),
     h("input", { type: "time", name: `${name}_hour`, "aria-label": `${title}: time (optional)`, step: "any",
       value: isWhole ? "" : text.slice(11, 23).replace(/(:00)?\.000$/, "") }));
 }

@@ -5,6 +5,7 @@
 import { fetchJson, savedToken, saveToken } from "../lib/api.js";
 import { sipResponseText } from "./call_list.js";
 import { downloadButtons, errorBanner, pageHeading, stateTag } from "../lib/components.js";
+import { dateInput } from "../lib/controls.js";
 import { h, link, setContent, table } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 
@@ -13,6 +14,7 @@ export async function showOwn(main) {
   const found = h("div", { role: "status" });
   const field = (name, label, attributes) => h("label", null, h("span", null, label),
     h("input", { name, autocomplete: "off", autocapitalize: "off", spellcheck: "false", maxlength: 512, ...attributes }));
+  const dayField = (name, label) => h("label", null, h("span", null, label), dateInput(name));
   const form = h("form", { class: "panel own", "aria-label": "Own calls", onsubmit: async (event) => {
     event.preventDefault();
     setContent(found, h("p", { class: "soft" }, "Searching…"));
@@ -21,8 +23,8 @@ export async function showOwn(main) {
   h("div", { class: "fields-grid" },
     field("number", "Calling or called number", { type: "text", placeholder: "+44 20 7183 8750" }),
     field("call_id", "Call-ID", { type: "text" }),
-    field("from", "From, UTC", { type: "date" }),
-    field("until", "To, UTC", { type: "date" }),
+    dayField("from", "From, UTC"),
+    dayField("until", "To, UTC"),
     field("token", "Token with the private role", { type: "password", value: savedToken(), placeholder: "lt_…" })),
   h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Find"),
     h("span", { class: "note" }, "Searches all calls that this node has received. The number and the token are never sent in a URL. The token is stored until you close this tab.")));
@@ -40,7 +42,7 @@ async function searchCalls({ number, call_id: callId, from, until, token }, isAw
   while (!answer.records.length && answer.looked_back_to_ms !== null && isAwaited()) {
     answer = await requestCalls({ ...wanted, until: String(answer.looked_back_to_ms) }, token.value.trim());
   }
-  return answer.records.length ? resultsView(answer) : h("p", { class: "panel empty-note" }, "No calls were found on this node. If your calls go through a separate agent, ask your operator to search that agent.");
+  return answer.records.length ? resultsView(answer) : h("p", { class: "panel empty-note" }, "No calls were found on this node. If your calls go through a separate agent your operator to search that agent.");
 }
 
 function requestCalls(wanted, token) {

@@ -2,12 +2,13 @@
 
 import { fetchFile, fetchJson, queryString, viewUrl } from "../lib/api.js";
 import { emptyCell, field, pageHeading, save } from "../lib/components.js";
+import { dateInput } from "../lib/controls.js";
 import { h, setContent } from "../lib/dom.js";
 import { displayName, withDisplayNames } from "../lib/service_menu.js";
-import { readOnlyNote, runForm, signingForm, textInput } from "../settlement/forms.js";
+import { readOnlyNote, runForm, signingForm } from "../settlement/forms.js";
 import { amountText, listing, section } from "../settlement/parts.js";
 import { headlineAmount, headlineMoney, isZero, periodName } from "../settlement/settlement_api.js";
-import { buttons, doneBanner, grid, note, openForm, reversalForm, rowButton } from "./book_forms.js";
+import { buttons, doneBanner, grid, note, openForm, reversalButton, rowButton } from "./book_forms.js";
 import * as forms from "./entry_forms.js";
 import { missingBanners, owingText, periodNames } from "./positions.js";
 
@@ -32,7 +33,7 @@ export async function mountAccount(page, { query, mayEdit }, signal) {
     const statement = await fetchJson(`${path}${queryString(range)}`, { signal });
     const { periods, on_account: onAccount } = await fetchJson(`v1/payments${queryString({ partner })}`, { signal });
     const account = { partner, periods, currencies: statement.currencies.map((each) => each.currency) };
-    const reverse = (line) => action("Reverse", () => reversalForm({ id: line.id, noun: "entry", text: `${line.description}, ${line.reference}` }, draw));
+    const reverse = (line) => mayEdit && reversalButton({ id: line.id, noun: "entry", text: `${line.description}, ${line.reference}` }, draw);
     setContent(editor, query.invoice && mayEdit && !message ? forms.invoiceForm(account, draw, { period: query.invoice, currency: query.currency, amount: query.amount }) : null);
     setContent(page, pageHeading("Statement of account", ` with ${displayName(partner)}`), missingBanners(statement.problems), doneBanner(message),
       mayEdit ? section("New entry", h("a", { href: viewUrl("payments", { partner }) }, "Due dates"),
@@ -74,7 +75,7 @@ function rangeForm(partner, path, range) {
   const download = (label, format) => rowButton(label, () => runForm(form, async () =>
     save(`account-${partner}.${format}`, await fetchFile(`${path}/export${queryString({ ...Object.fromEntries(new FormData(form)), format })}`))));
   const form = signingForm("Range and download", (values) => { location.hash = viewUrl("account", { partner, ...values }); },
-    grid(field("First day (optional)", textInput("first_day", { type: "date", value: range.first_day })), field("Last day (optional)", textInput("last_day", { type: "date", value: range.last_day }))),
+    grid(field("First day (optional)", dateInput("first_day", { value: range.first_day })), field("Last day (optional)", dateInput("last_day", { value: range.last_day }))),
     buttons(h("button", null, "Show"), download("Download as Excel", "xlsx"), download("Download as CSV", "csv")));
   return form;
 }

@@ -2,8 +2,9 @@
 
 import { fetchJson } from "../lib/api.js";
 import { field } from "../lib/components.js";
+import { dateInput, undoButton } from "../lib/controls.js";
 import { h, setContent } from "../lib/dom.js";
-import { runForm, signingForm, textInput } from "../settlement/forms.js";
+import { textInput } from "../settlement/forms.js";
 
 const TEXT_LENGTH_MAX = 140;
 /** Seven digits after a plus, or else nine that are not a document's number or a date. The service decides what is masked. */
@@ -17,7 +18,7 @@ export const rowButton = (label, onclick) => h("button", { type: "button", oncli
 export const saveOrCancel = (label) => buttons(h("button", { class: "primary" }, label), rowButton("Cancel", ({ target }) => target.closest("form").remove()));
 export const note = (text) => h("p", { class: "note" }, text);
 export const doneBanner = (message) => (message ? h("p", { class: "banner done", role: "status", tabindex: "-1" }, message) : null);
-export const dateField = () => field("Date", textInput("date", { type: "date", value: localToday(), max: localToday(), required: true }));
+export const dateField = () => field("Date", dateInput("date", { value: localToday(), max: localToday(), required: true }));
 export const amountField = (label, attributes = {}) => field(label, textInput("amount", { inputmode: "decimal", required: true, ...attributes }));
 
 /** Return the field for a text that the books keep for good, with a warning while it has a telephone number. */
@@ -36,12 +37,11 @@ export function openForm(editor, form) {
   form.querySelector("input, select").focus();
 }
 
-/** Return the form that reverses an entry. `noun` is its kind, and `text` describes it. */
-export function reversalForm({ id, noun, text }, done) {
-  const submit = (body, form) => runForm(form, async () => {
-    await fetchJson(`v1/books/entries/${id}/reversal`, { body });
-    await done(`Reversed: ${text}.`);
-  });
-  return signingForm(`Reverse: ${text}`, submit, grid(textField("Reason", "reason")),
-    note(`The ${noun} and its reversal both stay in the books.`), saveOrCancel(`Reverse the ${noun}`));
-}
+/** Return the button that undoes an entry by reversing it. `noun` is its kind, and `text` describes it. */
+export const reversalButton = ({ id, noun, text }, done) => undoButton({
+  subject: `the ${noun}`,
+  effect: `${text}. A reversal is booked, and both stay in the books.`,
+  fields: () => textField("Reason", "reason"),
+  undo: (body) => fetchJson(`v1/books/entries/${id}/reversal`, { body }),
+  onDone: () => done(`Reversed: ${text}.`),
+});

@@ -3,6 +3,7 @@
 
 import { fetchJson } from "../lib/api.js";
 import { field } from "../lib/components.js";
+import { dateInput } from "../lib/controls.js";
 import { h, notify } from "../lib/dom.js";
 import { displayName, withDisplayNames } from "../lib/service_menu.js";
 import { runForm, select, signingForm, textInput } from "../settlement/forms.js";
@@ -13,7 +14,7 @@ import { owingText } from "./positions.js";
 const requiredSelect = (name, pairs, value = "") => Object.assign(select(name, [["", "Choose…"], ...pairs], value), { required: true });
 const currencyField = ({ currencies }, value = "") => field("Currency", requiredSelect("currency", currencies.map((code) => [code, code]), currencies.length > 1 ? value : currencies[0]));
 const creditorField = (label, { partner }, value = "") => field(label, requiredSelect("creditor", [["us", "You"], ["partner", displayName(partner)]], value));
-const monthField = (label, name) => field(label, textInput(name, { type: "month", value: localToday().slice(0, 7), required: true }));
+const monthField = (label, name) => field(label, dateInput(name, { unit: "month", value: localToday().slice(0, 7), required: true }));
 
 function periodField({ periods }, none, value = "") {
   const known = periods.map((row) => row.period);

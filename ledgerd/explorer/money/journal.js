@@ -2,6 +2,7 @@
 
 import { fetchFile, fetchJson, queryString } from "../lib/api.js";
 import { field, save } from "../lib/components.js";
+import { dateInput } from "../lib/controls.js";
 import { h } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { runForm, select, signingForm, textInput } from "../settlement/forms.js";
@@ -24,8 +25,8 @@ export function journalForm(isIncomplete, onAccounts) {
   });
   const last = f.utcDay(new Date().setUTCDate(0));
   const form = signingForm("Journal", submit,
-    grid(field("First day", textInput("first_day", { type: "date", value: `${last.slice(0, 8)}01`, required: true })),
-      field("Last day", textInput("last_day", { type: "date", value: last, required: true })), field("Format", select("format", FORMATS))),
+    grid(field("First day", dateInput("first_day", { value: `${last.slice(0, 8)}01`, required: true })),
+      field("Last day", dateInput("last_day", { value: last, required: true })), field("Format", select("format", FORMATS))),
     isIncomplete ? h("label", { class: "accept" }, h("input", { type: "checkbox", name: "allow_incomplete", value: "true" }), h("span", null, "Export without the missing amounts")) : null,
     note("All entries with all partners, for your accounting system, which issues the tax invoices. The first three formats have balanced entries, with accruals that move late calls and parts of weeks to their month. Calls are included once their period is closed."),
     buttons(h("button", null, "Download the journal"), onAccounts ? rowButton("Account names", () => runForm(form, onAccounts)) : null));

@@ -2,13 +2,14 @@
 
 import { fetchJson, queryString, viewUrl } from "../lib/api.js";
 import { choiceLinks, emptyCell, field, pageHeading } from "../lib/components.js";
+import { dateInput } from "../lib/controls.js";
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { displayName } from "../lib/service_menu.js";
 import { readOnlyNote, runForm, select, signingForm, textInput } from "../settlement/forms.js";
 import { longListing, section, tag, utcMinute } from "../settlement/parts.js";
 import { headlineMoney, periodName } from "../settlement/settlement_api.js";
-import { amountField, buttons, dateField, doneBanner, grid, newRequestId, note, openForm, reversalForm, rowButton, saveOrCancel, textField } from "./book_forms.js";
+import { amountField, buttons, dateField, doneBanner, grid, newRequestId, note, openForm, reversalButton, rowButton, saveOrCancel, textField } from "./book_forms.js";
 import { CREDIT_PATH, creditForm, creditPanel } from "./credit_limits.js";
 import { paymentText, recordPayment } from "./entry_forms.js";
 import { accountNamesForm, journalForm } from "./journal.js";
@@ -35,7 +36,7 @@ export async function mountPayments(page, { partner, mayEdit }, signal) {
       missingBanners(books.problems), doneBanner(message), editor,
       periodsPanel(books.periods, mayEdit && ((period) => edit(paymentForm(period, draw)))),
       onAccountPanel(books.on_account), creditPanel(credit.accounts.filter((account) => !partner || account.partner === partner)),
-      paymentsPanel(books.payments, mayEdit && ((payment) => edit(reversalForm({ id: payment.id, noun: "payment", text: paymentText(payment) }, draw)))),
+      paymentsPanel(books.payments, mayEdit && ((payment) => reversalButton({ id: payment.id, noun: "payment", text: paymentText(payment) }, draw))),
       journalForm(books.problems.length > 0, mayEdit && (async () => edit(await accountNamesForm(partner, draw)))),
       mayEdit ? [termsForm(books.term_days, draw), creditForm(Object.keys(books.term_days), draw)] : readOnlyNote());
     /** @type {HTMLElement | null} */ (page.querySelector(".done"))?.focus();
@@ -59,12 +60,12 @@ function periodsPanel(periods, onRecord) {
 const onAccountPanel = (credits) => (credits.length ? section("On account", null, longListing("Money on account", [["Partner"], ["Not yet set against a period", "long"]],
   credits.map((row) => [h("a", { href: viewUrl("account", { partner: row.partner }) }, displayName(row.partner)), owingText(row.direction, row.partner, row.amount, row.currency)]), "")) : null);
 
-const paymentsPanel = (payments, onReverse) => section("Recorded payments", null,
+const paymentsPanel = (payments, undoButtonOf) => section("Recorded payments", null,
   longListing("Recorded payments", [["Date"], ["Payment", "long"], ["Period", "long"], ["Reference", "long"], ["Recorded by", "long"], ["", "long"]], payments.map((row) => [
     row.date, h(row.reversed_by ? "s" : "span", null, paymentText(row)), periodNames(row.period) || "On account", row.reference,
     [row.recorded_by, h("span", { class: "second" }, utcMinute(row.recorded_ms))],
     row.reversed_by ? [tag("reversed"), h("span", { class: "second" }, `by ${row.reversed_by} on ${row.reversed_on}: ${row.reversal_reason}`)]
-      : onReverse ? rowButton("Reverse", () => onReverse(row)) : emptyCell()]), "No payments have been recorded yet."));
+      : undoButtonOf ? undoButtonOf(row) : emptyCell()]), "No payments have been recorded yet."));
 
 function paymentForm({ partner, period, currency, direction, outstanding }, done) {
   const requestId = newRequestId();
@@ -86,6 +87,6 @@ function termsForm(termDays, done) {
     await done(`Payment terms with ${displayName(values.partner)}: ${f.plural(Number(values.days), "day")}.`);
   });
   return signingForm("Payment terms", submit,
-    grid(field("Partner", choice), field("Days after the period ends", days), field("For periods ending from (optional)", textInput("first_day", { type: "date" }))),
+    grid(field("Partner", choice), field("Days after the period ends", days), field("For periods ending from (optional)", dateInput("first_day"))),
     h("p", { class: "note" }, "The terms apply in both directions, and are not sent to the partner."), buttons(h("button", null, "Save the terms")));
 }

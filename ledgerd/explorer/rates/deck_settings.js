@@ -1,6 +1,7 @@
 // The form with the answers about a partner's rate decks.
 
 import { field } from "../lib/components.js";
+import { zoneSelect } from "../lib/controls.js";
 import { h } from "../lib/dom.js";
 import { select, textInput } from "../settlement/forms.js";
 
@@ -16,7 +17,7 @@ const CHOICES = [
 /** The settings that are typed: name, label and example. */
 const TEXTS = [
   ["increment", "Default increment", "30/6"], ["prefix_increment", "Increments by prefix", "52=60/60, 220=60/1"],
-  ["deck_timezone", "Deck time zone", "Asia/Singapore"], ["peak_hours", "Peak hours", "Mon-Fri 07:00-19:00"], ["holiday", "Public holidays", "2027-12-25"],
+  ["peak_hours", "Peak hours", "Mon-Fri 07:00-19:00"], ["holiday", "Public holidays", "2027-12-25"],
   ["deck_prefix", "Tech prefix in the deck", "9901"], ["country", "Country of national codes", "GB"], ["currency", "Currency", "EUR"],
 ];
 const LISTS = new Set(["prefix_increment", "holiday"]);
@@ -66,6 +67,7 @@ export function settingsForm(settings, names, apply) {
   return h("details", null, h("summary", null, "Change how the file is read"), h("form", { class: "own", "aria-label": "Reading settings", onsubmit },
     h("div", { class: "fields-grid" },
       CHOICES.map(([name, label, values]) => field(label, choice(name, values, settings[name]))),
+      field("Deck time zone", zoneSelect("deck_timezone", { value: settings.deck_timezone, blank: "Automatic" })),
       TEXTS.map(([name, label, example]) => field(label, textInput(name, { value: [settings[name] ?? []].flat().join(", "), placeholder: `e.g. ${example}` }))),
       Object.entries(COLUMNS).map(([key, label]) => field(`${label} column`, columnControl(key)))),
     h("p", { class: "filter-end" }, h("button", null, "Update the preview"), h("button", { type: "button", onclick: () => apply({}) }, "Clear all answers"))));

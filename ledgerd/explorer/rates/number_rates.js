@@ -2,6 +2,7 @@
 
 import { fetchJson } from "../lib/api.js";
 import { emptyCell, field, muted, pageHeading } from "../lib/components.js";
+import { dateInput } from "../lib/controls.js";
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { displayName } from "../lib/service_menu.js";
@@ -23,7 +24,7 @@ export function mountNumberRates(page, { chains }) {
     signingForm("Look up a number", lookUp,
       h("div", { class: "fields-grid" },
         field("Number or prefix", textInput("number", { type: "tel", required: true, placeholder: "e.g. +44 20 7946 0123" })),
-        field("Day (UTC)", h("input", { type: "date", name: "day", value: f.utcDay(Date.now()) }))),
+        field("Day (UTC)", dateInput("day", { value: f.utcDay(Date.now()) }))),
       h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Look up"))),
     results,
     section("Change a partner's rates", h("a", { href: "#/selling-deck" }, "One deck for many customers"), longListing("Partners", [["Partner", "long"], ["Rates change by"]], partners, "No partners yet.")));

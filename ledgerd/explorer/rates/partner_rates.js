@@ -2,7 +2,8 @@
 
 import { fetchJson } from "../lib/api.js";
 import { field, muted, pageHeading } from "../lib/components.js";
-import { ask, h, setContent } from "../lib/dom.js";
+import { dateInput, undoButton } from "../lib/controls.js";
+import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { displayName, withDisplayNames } from "../lib/service_menu.js";
 import { readOnlyNote, readUpload, runForm, select, signingForm, statusArea, textInput } from "../settlement/forms.js";
@@ -64,7 +65,7 @@ function knownDirection(partner, uploads, trunks) {
 
 function uploadForm({ partner, path, uploads, firstDay, trunks, done }) {
   const [warning, area] = [h("div"), h("div")];
-  const [day, dayNote] = [h("input", { type: "date", name: "first_day", required: true }), h("p", { class: "note" })];
+  const [day, dayNote] = [dateInput("first_day", { required: true }), h("p", { class: "note" })];
   const preview = (values) => runForm(form, async () => {
     const shared = { first_day: values.first_day, product: values.product.trim(), notice_days: values.notice_days ? Number(values.notice_days) : null };
     const request = { ...shared, direction: values.direction, mode: values.mode || null, file: await readUpload(values.file) };
@@ -115,21 +116,19 @@ export function productWarning(allTrunks, partner, product) {
 }
 
 function uploadList({ partner, mayEdit, path, uploads, done }) {
-  const undo = async ({ number }) => {
-    if (!await ask(`Undo upload ${number}? Its calls will be rerated. Later uploads stay in place.`, "Undo")) return;
-    await runForm(list, async () => {
-      await fetchJson(`${path}/${number}/undo`, { body: {} });
-      await done([`Upload ${number} was undone.`]);
-    });
-  };
+  const undoButtonOf = ({ number }) => undoButton({
+    subject: `upload ${number}`,
+    effect: "Its calls will be rerated. Later uploads stay in place.",
+    undo: () => fetchJson(`${path}/${number}/undo`, { body: {} }),
+    onDone: () => done([`Upload ${number} was undone.`]),
+  });
   const state = (upload) => {
     if (upload.undone_ms !== null) return [tag("undone"), h("span", { class: "second" }, upload.undone_by)];
-    return mayEdit ? h("button", { type: "button", "aria-label": `Undo upload ${upload.number}`, onclick: () => undo(upload) }, "Undo") : tag("applied", "good");
+    return mayEdit ? undoButtonOf(upload) : tag("applied", "good");
   };
   const columns = [["Upload"], ["File", "long"], ["Charged by"], ["Product"], ["Type"], ["From"], ["Rates", "n"], ["Uploaded, UTC"], ["State"]];
   const rows = uploads.map((upload) => [String(upload.number), upload.file || muted("unknown"), upload.direction === "incoming" ? "you" : displayName(partner),
     upload.product || muted("default"), upload.mode === "amend" ? "amendment" : "full deck", upload.start, `${f.count(upload.rates)} in ${upload.currency}`,
     [f.utcHour(upload.time_ms), h("span", { class: "second" }, upload.actor)], state(upload)]);
-  const list = section("Uploads", h("a", { href: "#/rates" }, "Look up a number"), longListing("Uploaded rate decks", columns, rows, "No rate decks."), statusArea());
-  return list;
+  return section("Uploads", h("a", { href: "#/rates" }, "Look up a number"), longListing("Uploaded rate decks", columns, rows, "No rate decks."));
 }

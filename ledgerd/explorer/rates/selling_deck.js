@@ -2,6 +2,7 @@
 
 import { fetchJson } from "../lib/api.js";
 import { field, muted, pageHeading } from "../lib/components.js";
+import { dateInput } from "../lib/controls.js";
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { readOnlyNote, readUpload, runForm, select, signingForm, textInput } from "../settlement/forms.js";
@@ -43,7 +44,7 @@ export async function mountSellingDeck(page, { chains }, mayEdit) {
   const form = signingForm("What you charge", preview,
     h("div", { class: "fields-grid wide" },
       field("Rate deck (CSV or Excel)", h("input", { type: "file", name: "file", required: true })), field("Product", product), field("Type of deck", select("mode", MODES)),
-      field("Effective day (rows may have later dates)", h("input", { type: "date", name: "first_day" }))),
+      field("Effective day (rows may have later dates)", dateInput("first_day"))),
     h("p", { class: "note" }, "Without an effective day, a customer's first deck prices all its calls, and a later deck takes effect today."),
     h("p", { class: "filter-end" }, h("button", { type: "button", onclick: selectCustomers }, "Select all customers"), muted("Those with a trunk for incoming calls of this product.")),
     h("div", { class: "fields-grid customers", role: "group", "aria-label": "Customers" }, boxes.map(({ title, box }) => h("label", { class: "accept" }, box, h("span", null, title)))),

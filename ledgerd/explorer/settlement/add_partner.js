@@ -2,6 +2,7 @@
 
 import { fetchJson } from "../lib/api.js";
 import { field, pageHeading } from "../lib/components.js";
+import { dateInput, zoneSelect } from "../lib/controls.js";
 import { h, setContent } from "../lib/dom.js";
 import { withDisplayNames } from "../lib/service_menu.js";
 import { reviewDecks } from "../rates/deck_review.js";
@@ -77,11 +78,11 @@ function partnerForm(area, done) {
       field("Product", textInput("product", { placeholder: "default", maxlength: 32 })),
       field("Currency (if not specified in the decks)", textInput("currency", { placeholder: "e.g. EUR", maxlength: 3 })),
       field("Partner's currency", textInput("their_currency", { placeholder: "same as yours", maxlength: 3 })),
-      field("Time zone (for billing days and time-of-day rates)", textInput("billing_timezone", { value: "UTC", required: true })),
+      field("Time zone (for billing days and time-of-day rates)", zoneSelect("billing_timezone")),
       field("Billing cycle", select("cycle", CYCLES)),
       field("Payment terms, days", h("input", { type: "number", name: "payment_days", value: 30, min: 0, max: 366, required: true })),
       field("Price of each call", select("call_rounding", [["", "As the decks specify"], ...ROUNDINGS])),
-      field("First day (by default, a year ago)", h("input", { type: "date", name: "first_day" })),
+      field("First day (by default, a year ago)", dateInput("first_day")),
       field("Postal address (optional)", h("textarea", { name: "postal_address", rows: 2, maxlength: 1000 })),
       field("E-mail addresses for statements (optional)", textInput("email", { placeholder: "e.g. billing@example.net" }))),
     h("p", { class: "filter-end" }, h("button", null, "Preview")));

@@ -1,6 +1,7 @@
 // Agreements and offers with each partner, and the form that proposes one.
 
 import { emptyCell, field, muted, pageHeading } from "../lib/components.js";
+import { dateInput, setZone, zoneSelect } from "../lib/controls.js";
 import { h, link, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { allows } from "../lib/navigation.js";
@@ -54,7 +55,7 @@ function offerForm(partners, { hasKey, preview, latest }) {
   const heldSince = (name) => partners.find(({ partner }) => partner === name)?.held_since;
   const firstDayOf = (name) => heldSince(name) ?? f.utcDay(Date.now());
   const partnerChoice = select("partner", partners.map(({ partner }) => [partner, displayName(partner)]), latest?.offer.partner);
-  const firstDay = h("input", { type: "date", name: "first_day", value: firstDayOf(partnerChoice.value), required: true });
+  const firstDay = dateInput("first_day", { value: firstDayOf(partnerChoice.value), required: true });
   let isDayChosen = false;
   firstDay.addEventListener("input", () => { isDayChosen = true; });
   const replacement = h("p", { class: "note" });
@@ -107,6 +108,7 @@ function fillTerms(form, terms) {
   for (const [name, value] of Object.entries(replacedValues.get(form) ?? {})) form.elements[name].value = value;
   const values = terms ? formValuesOf(terms) : {};
   replacedValues.set(form, Object.fromEntries(Object.keys(values).map((name) => [name, form.elements[name].value])));
+  if (terms) setZone(form.elements.billing_timezone, terms.billing_timezone);
   for (const [name, value] of Object.entries(values)) form.elements[name].value = value;
 }
 
@@ -114,7 +116,7 @@ function formValuesOf(terms) {
   const rounding = `${terms.call_decimals}${terms.call_rounding === "up" ? "-up" : ""}`;
   const unlessZero = (amount) => (isZero(amount) ? "" : amount);
   return {
-    cycle: terms.cycle === "month" ? "" : terms.cycle, billing_timezone: terms.billing_timezone === "UTC" ? "" : terms.billing_timezone,
+    cycle: terms.cycle === "month" ? "" : terms.cycle, billing_timezone: terms.billing_timezone,
     call_rounding: rounding === "4" ? "" : rounding, notice_days: terms.notice_days ?? "",
     talk_tolerance: terms.talk_tolerance_ms / 1000, clock_tolerance: terms.clock_tolerance_ms / 1000,
     dispute_threshold: unlessZero(terms.dispute_threshold), dispute_threshold_percent: unlessZero(terms.dispute_threshold_percent),
@@ -123,7 +125,7 @@ function formValuesOf(terms) {
 }
 
 const moreFields = () => [
-  field("Billing time zone", textInput("billing_timezone", { placeholder: "UTC" })),
+  field("Billing time zone", zoneSelect("billing_timezone")),
   field("Partner's currency", textInput("their_currency", { placeholder: "same as yours", maxlength: 3 })),
   field("Rounding per call", select("call_rounding", [["", "As in the decks, or 4 decimal places"],
     ...[4, 3, 2].flatMap((places) => [[places, `${places} decimal places`], [`${places}-up`, `${places} decimal places, rounded up`]])])),
@@ -135,7 +137,7 @@ const moreFields = () => [
   field("Days allowed for each dispute response", numberInput("answer_days", 30, 1, 366)),
   field("An unanswered claim is", select("unanswered", [["dropped", "dropped"], ["accepted", "accepted"]])),
   field("Arbiter's public key", textInput("arbiter", { placeholder: "no arbiter" })),
-  field("Time zone for time-of-day rates", textInput("timezone", { placeholder: "inferred from the currency" })),
+  field("Time zone for time-of-day rates", zoneSelect("timezone", { blank: "Inferred from the currency" })),
   field("Holidays (billed at weekend rates)", textInput("holidays", { placeholder: "e.g. 2027-01-01, 2027-12-25" })),
   field("Days until the offer expires", numberInput("valid_days", 14, 1, 365)),
 ];

@@ -2,6 +2,7 @@
 
 import { viewUrl } from "../lib/api.js";
 import { emptyCell, field, muted, pageHeading } from "../lib/components.js";
+import { dateInput } from "../lib/controls.js";
 import { ask, factList, h, link, notify, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { allows } from "../lib/navigation.js";
@@ -62,7 +63,7 @@ function correctionsForm(accounts, query) {
 
 function shiftForm(accounts, query) {
   const send = (values, form) => submitForm(form, "/corrections", { ...values, kind: "shift" }, openCorrection);
-  const limit = (label, name) => field(label, h("input", { type: "datetime-local", name }));
+  const limit = (label, name) => field(label, dateInput(name, { unit: "minute" }));
   return signingForm("Shift your times", send,
     h("p", { class: "note" }, "Use this if your CDRs had the wrong time zone. If your times are an hour ahead, enter -1h. " +
       "The shift applies to the calls recorded so far, and replaces any earlier shift of them; 0 undoes it."),

@@ -2,6 +2,7 @@
 
 import { fetchJson } from "../lib/api.js";
 import { field } from "../lib/components.js";
+import { dateInput } from "../lib/controls.js";
 import { ask, h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { displayName } from "../lib/service_menu.js";
@@ -84,7 +85,7 @@ export function earlierCallsForm(partners) {
     setContent(outcome, h("p", { class: "banner" }, "The changes of trunks so far apply only to new calls."));
   });
   const earliest = `${lastMonths().at(-1)}-01`;
-  const day = (name, value) => h("input", { type: "date", name, min: earliest, value });
+  const day = (name, value) => dateInput(name, { min: earliest, value });
   return signingForm("Apply to earlier calls", apply,
     h("p", { class: "note" }, "After correcting a trunk's partner, direction, number format or product, use this to change the calls that have already arrived. " +
       "You will first see how many calls change. Changes to closed periods appear on the next statement. " +

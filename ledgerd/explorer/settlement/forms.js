@@ -1,6 +1,7 @@
 // Forms that make the settlement service sign something.
 
 import { field } from "../lib/components.js";
+import { zoneSelect } from "../lib/controls.js";
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { problemText } from "../lib/problems.js";
@@ -52,6 +53,7 @@ export function partnerAndPeriodFields(accounts, chosen) {
 
 /** Return the field for a setting of the file reader. */
 export function controlField({ field: name, label, kind, values, example }, value) {
+  if (name.endsWith("timezone")) return field(label, zoneSelect(name, { value, blank: "Automatic" }));
   return field(label, kind === "select" ? select(name, [["", "Automatic"], ...values], value)
     : h("input", { name, placeholder: example, value: [value ?? []].flat().join(", "), ...(kind === "seconds" ? { type: "number", min: 0, step: "any" } : {}) }));
 }

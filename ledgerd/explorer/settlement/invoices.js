@@ -2,6 +2,7 @@
 
 import { fetchFile, fetchJson, serviceUrl, viewUrl } from "../lib/api.js";
 import { field, pageHeading, save } from "../lib/components.js";
+import { dateInput } from "../lib/controls.js";
 import { h, setContent, table } from "../lib/dom.js";
 import { displayName, withDisplayNames } from "../lib/service_menu.js";
 import { tokenWith } from "../lib/sign_in.js";
@@ -127,7 +128,7 @@ function settingsForm({ files, controls = [] }, { kind, choices, run }, isOpen) 
   return h("details", { class: "panel", open: isOpen }, h("summary", null, "Read the file differently"), signingForm("Settings", submit,
     h("p", { class: "soft" }, "These settings, apart from the kind of file and the days, are saved for this partner's next file."),
     h("div", { class: "fields-grid" }, field("The file is", select("kind", [["", "Automatic"], ...Object.entries(KINDS)], kind)),
-      field("First day", h("input", { type: "date", name: "first", value: first })), field("Last day", h("input", { type: "date", name: "last", value: last })),
+      field("First day", dateInput("first", { value: first })), field("Last day", dateInput("last", { value: last })),
       controls.map((control) => controlField(control, choices[control.field])), lists.map(columnField)),
     h("p", { class: "filter-end" }, h("button", null, "Check again"))));
 }

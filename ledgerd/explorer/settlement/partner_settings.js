@@ -2,6 +2,7 @@
 
 import { fetchJson } from "../lib/api.js";
 import { field, muted, pageHeading, panel } from "../lib/components.js";
+import { zoneSelect } from "../lib/controls.js";
 import { ask, factList, h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { ROUNDINGS } from "../rates/deck_settings.js";
@@ -61,7 +62,7 @@ function termsForm(settings, path, done) {
       field("Display name", textInput("title", { value: settings.title, placeholder: settings.partner, maxlength: 60 })),
       field("You charge in", currency("currency")), field("The partner charges in", currency("their_currency")),
       field("Billing cycle", select("cycle", Object.entries(CYCLES), settings.cycle)),
-      field("Time zone", textInput("billing_timezone", { value: settings.billing_timezone, required: true, placeholder: "e.g. Europe/Vienna" })), roundingField(settings),
+      field("Time zone", zoneSelect("billing_timezone", { value: settings.billing_timezone })), roundingField(settings),
       field("Payment days (after the period ends)", textInput("payment_days", { type: "number", min: 0, max: 366, required: true, value: settings.payment_days })), startField(settings)),
     h("p", { class: "note" }, settings.calendar_from >= settings.next_period ? `This cycle and time zone apply from ${f.dayName(settings.calendar_from)}. ` : null,
       "Payment days apply to all open periods. ", settings.has_closed_period ? "The currencies are fixed, because a period has been closed." : "A new currency applies to all rates and calls, without converting them."),

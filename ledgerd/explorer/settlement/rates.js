@@ -1,6 +1,7 @@
 // The agreed rates, and rate notices: those sent and received, what each changes and would have cost last month, and the form to send one.
 
 import { emptyCell, field, muted, pageHeading, tile } from "../lib/components.js";
+import { dateInput } from "../lib/controls.js";
 import { h, link, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { displayName } from "../lib/service_menu.js";
@@ -37,7 +38,7 @@ export const showRates = settlementPage("Rates", async (page, { query, session }
 /** Return the form that previews a notice in `preview`. The notice is sent from there. */
 function noticeForm(noticeDays, preview) {
   const partner = select("partner", Object.entries(noticeDays).map(([name, days]) => [name, `${name} (${f.plural(days, "day")} of notice)`]));
-  const effective = h("input", { type: "date", name: "effective", required: true, min: f.utcDay(Date.now()) });
+  const effective = dateInput("effective", { required: true, min: f.utcDay(Date.now()) });
   const suggest = () => { effective.value = f.utcDay(Date.now() + SENDING_MS + (noticeDays[partner.value] + 1) * DAY_MS); };
   partner.addEventListener("change", suggest);
   suggest();

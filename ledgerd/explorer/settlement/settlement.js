@@ -3,6 +3,7 @@
 import { queryString, viewUrl } from "../lib/api.js";
 import { shareBar } from "../lib/charts.js";
 import { choiceLinks, downloadButton, downloadButtons, muted, pageHeading, tile } from "../lib/components.js";
+import { dateInput } from "../lib/controls.js";
 import { h, setContent, table, update } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { displayName } from "../lib/service_menu.js";
@@ -69,7 +70,7 @@ function periodChoice({ owed }, { period, partner }, tools) {
   const months = [...new Set([day.slice(0, 7), ...owed.map((row) => row.month)])].sort().reverse().slice(0, 3);
   const named = [[day, "Today"], [f.utcDay(Date.now() - DAY_MS), "Yesterday"], ...months.map((month) => [month, monthName(month)])];
   const all = named.some(([known]) => known === period) ? named : [...named, [period, periodName(period)]];
-  const field = h("input", { type: "date", value: /^[\d-]{10}$/.test(period) ? period : "", max: day, onchange: ({ target }) => {
+  const field = dateInput(null, { value: /^[\d-]{10}$/.test(period) ? period : "", max: day, onchange: ({ target }) => {
     if (target.value) location.hash = viewUrl("settlement", { period: target.value, partner });
   } });
   return h("div", { class: "tools" },

@@ -2,6 +2,7 @@
 
 import { queryString, serviceUrl, viewUrl } from "../lib/api.js";
 import { emptyCell, field, muted, pageHeading } from "../lib/components.js";
+import { dateInput } from "../lib/controls.js";
 import { h, link, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { allows } from "../lib/navigation.js";
@@ -9,7 +10,7 @@ import { displayName } from "../lib/service_menu.js";
 import { readStatementNumbers } from "../money/positions.js";
 import { periodName, requestSettlement } from "./settlement_api.js";
 import { periodOf } from "./disputes.js";
-import { showProblem, statusArea, textInput } from "./forms.js";
+import { showProblem, statusArea } from "./forms.js";
 import { settlementPage } from "./frame.js";
 import { CYCLES, amountText, asSentence, capitalised, doubtBanners, invoiceNotes, isDoubt, listing, minutes, paymentsText, periodTag, problemBanners, section, statementPath, totalOf } from "./parts.js";
 
@@ -42,8 +43,8 @@ function accountPanel({ partner, cycle, time_zone: zone, periods, adjustments, g
 /** Return the form that opens the statement for any range of days. `open`: the earliest period without a statement. */
 function datesForm(partner, open) {
   const yesterday = f.utcDay(Date.now() - DAY_MS);
-  const first = textInput("first_day", { type: "date", required: true, value: open?.first_day });
-  const last = textInput("last_day", { type: "date", required: true, value: open && [open.first_day, open.last_day, yesterday].sort()[1] });
+  const first = dateInput("first_day", { required: true, value: open?.first_day });
+  const last = dateInput("last_day", { required: true, value: open && [open.first_day, open.last_day, yesterday].sort()[1] });
   const onsubmit = (event) => {
     event.preventDefault();
     if (last.value < first.value) showProblem(event.target, "The last day is before the first day.");

@@ -2,6 +2,7 @@
 
 import { fetchFile, fetchJson, queryString, viewUrl } from "../lib/api.js";
 import { downloadButton, emptyCell, field, muted, pageHeading, tile } from "../lib/components.js";
+import { dateInput } from "../lib/controls.js";
 import { h, setContent } from "../lib/dom.js";
 import { readOnlyNote, runForm, signingForm, textInput } from "../settlement/forms.js";
 import { listing, minutes, section } from "../settlement/parts.js";
@@ -62,7 +63,7 @@ function figures({ month, total, customers, methods, estimates, left_out: omissi
   const rows = customers.map((each) => [each.customer || muted("none"), minutes(each.seconds), ...parts.map(([name]) => cell(each[name]))]);
   return [
     h("form", { class: "panel", "aria-label": "Month", onsubmit }, h("div", { class: "filter-row wide" },
-      field("Month (UTC)", textInput("month", { type: "month", value: month, required: true })), h("button", { class: "primary" }, "Show"))),
+      field("Month (UTC)", dateInput("month", { unit: "month", value: month, required: true })), h("button", { class: "primary" }, "Show"))),
     omissionBanner(omissions),
     h("section", { class: "tiles", "aria-label": "Totals" }, parts.map(([name, title]) =>
       tile(title, total[name] ? energy(total[name].energy_wh) : "–", total[name] ? `${mass(total[name].co2e_g)} CO₂e` : "not recorded"))),

@@ -2,6 +2,7 @@
 
 import { fetchJson, queryString, viewUrl } from "../lib/api.js";
 import { field, pageHeading } from "../lib/components.js";
+import { dateInput } from "../lib/controls.js";
 import { h, link, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { readOnlyNote, readUpload, runForm, signingForm, textInput } from "../settlement/forms.js";
@@ -20,7 +21,7 @@ export async function mountExchangeRates(page, { currency, mayEdit }, notice = "
   });
   const input = (label, name, attributes) => field(label, textInput(name, { required: true, ...attributes }));
   const entryForm = signingForm("Enter a rate", enter, h("div", { class: "filter-row" },
-    input("Valid from (UTC)", "day", { type: "date", value: `${f.utcDay(Date.now()).slice(0, 7)}-01` }), input("One unit of", "base", { value: "EUR", maxlength: 3 }),
+    field("Valid from (UTC)", dateInput("day", { required: true, value: `${f.utcDay(Date.now()).slice(0, 7)}-01` })), input("One unit of", "base", { value: "EUR", maxlength: 3 }),
     input("Is worth", "rate", { inputmode: "decimal", placeholder: "e.g. 1.0842" }), input("In currency", "currency", { maxlength: 3, placeholder: "e.g. USD" }),
     h("button", { class: "primary" }, "Save the rate")));
   const importForm = signingForm("Import the European Central Bank's rates", upload,

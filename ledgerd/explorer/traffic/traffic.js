@@ -2,6 +2,7 @@
 
 import { fetchJson, queryString, viewUrl } from "../lib/api.js";
 import { choiceLinks, errorBanner, field, pageHeading } from "../lib/components.js";
+import { dateInput } from "../lib/controls.js";
 import { h, link, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { textInput } from "../settlement/forms.js";
@@ -58,7 +59,7 @@ function filterForm(query, signal) {
     event.preventDefault();
     location.hash = changed(query, Object.fromEntries([...new FormData(form)].map(([name, value]) => [name, String(value).trim()])));
   };
-  const day = (title, name) => field(title, textInput(name, { type: "date", value: query[name], required: true }));
+  const day = (title, name) => field(title, dateInput(name, { value: query[name], required: true }));
   const [destination, customer, supplier, ...others] = Object.entries(FILTERS).map(([name, title]) =>
     field(title, textInput(name, { value: query[name] ?? "", list: `traffic-${name}`, placeholder: "All" })));
   const form = h("form", { class: "panel", "aria-label": "Filters", onsubmit },
