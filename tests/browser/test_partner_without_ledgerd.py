@@ -126,7 +126,7 @@ async def test_a_deck_is_previewed_answered_confirmed_looked_up_and_undone(alpha
     await page.locator("input[type=password]").fill(alpha.carrier.read_admin_token())
     await page.keyboard.press("Enter")
     await page.get_by_label("Name").fill("Gamma Łódź Inc.")
-    await page.get_by_label("Price of each call").select_option("4-up")
+    await page.get_by_label("Rounding of each call").select_option("4-up")
     await page.get_by_label("Postal address").fill("Gamma Łódź Inc.\n90-001 Łódź")
     await page.get_by_label("E-mail addresses").fill("billing@gamma.example")
     assert [fault for fault in faults if "401" not in fault] == []
@@ -186,12 +186,12 @@ async def test_a_partner_is_renamed_archived_and_given_another_currency(alpha, p
     for label, value in ("Display name", "<b>Beta</b> Ltd"), ("You charge in", "usd"):
         await page.get_by_role("textbox", name=label).fill(value)
     await page.get_by_label("Payment days").fill("14")
-    await page.get_by_label("Price of each call").select_option("2-up")
+    await page.get_by_label("Rounding of each call").select_option("2-up")
     await page.get_by_role("button", name="Save the terms").click()
     for text in ("The terms were saved", "Terms with <b>Beta</b> Ltd", "This cycle and time zone apply from"):
         await expect(page.get_by_role("main")).to_contain_text(text)
     await expect(page.get_by_label("Payment days")).to_have_value("14")
-    await expect(page.get_by_label("Price of each call")).to_have_value("2-up")
+    await expect(page.get_by_label("Rounding of each call")).to_have_value("2-up")
     await page.get_by_role("button", name="Archive").click()
     await expect(page.get_by_role("button", name="Restore")).to_be_visible()
     until_equal(lambda: [each["currency"] for each in alpha.request("GET", "/v1/money")["partners"]], ["USD"])

@@ -96,7 +96,8 @@ async def settle_and_pay(analyst, ours, theirs):
     await analyst.press("Send: beta pays you 6.00")
     await analyst.sees("Waiting for beta")
     await page.get_by_role("link", name="Partners", exact=True).click()
-    await expect(analyst.region("Total in EUR")).to_contain_text("6.00\xa0EUR awaits their approval", timeout=CHAIN_MS)
+    await expect(analyst.region("Total in EUR")).to_contain_text("Awaiting their approval", timeout=CHAIN_MS)
+    await expect(analyst.region("Total in EUR").locator(".receivable.awaiting_partner")).to_have_text("6.00")
     step = {"partner": "alpha", "period": day, "step": "agree"}
     path = "/chains/alpha/v1/settlement/balances?wait=30"
     await asyncio.to_thread(theirs.until, lambda: theirs.request("POST", path, step)[0] == 200)

@@ -75,17 +75,29 @@ export const periodNames = (periods) => periods.split(",").filter(Boolean).map(p
 export const totalTiles = ({ totals }) => (!usedColumns(totals, TILES).length ? null : h("section", { class: "tiles money", "aria-label": `Total in ${totals.map((total) => total.currency).join(", ")}` },
   usedColumns(totals, TILES).map((column) => h("div", { class: "tile" }, h("h2", null, column.title), amountsIn(column, totals)))));
 
-/** Return one row of totals for each currency, with the margin of the days in the charts. */
+/** In the table of totals, each field has a column, so that a cell has one amount. */
+const TOTAL_COLUMNS = TILES.flatMap(({ title, fields }) => fields.map(([field, remark]) => ({ title: remark ? `Awaiting ${remark}` : title, fields: [[field, ""]] })));
+
+/** Return the totals of each currency, in a row for each direction, with the margin of the days in the charts. */
 export function totalsTable({ totals, days }) {
-  const used = usedColumns(totals, TILES);
+  const used = usedColumns(totals, TOTAL_COLUMNS);
   if (!used.length) return null;
   const marginIn = (currency) => {
     const rows = days.filter((row) => row.currency === currency);
     const negated = (amount) => (amount.startsWith("-") ? amount.slice(1) : `-${amount}`);
-    return rows.length ? h("strong", null, headlineMoney(sumAmounts(rows.flatMap((row) => [row.revenue, negated(row.cost)])), currency)) : emptyCell();
+    return rows.length ? h("strong", null, headlineAmount(sumAmounts(rows.flatMap((row) => [row.revenue, negated(row.cost)])), currency)) : emptyCell();
   };
-  const columns = [["Currency"], ...used.map(({ title }) => [title, "long"]), [`Margin, ${CHART_DAYS} days`, "n"]];
-  const rows = totals.map((total) => [total.currency, ...partnerCells(used, [total]), marginIn(total.currency)]);
+  const fields = used.map((column) => column.fields[0][0]);
+  const rowsOf = (total) => {
+    const cell = (field, direction) => (isZero(total[field][direction]) ? emptyCell()
+      : h("span", { class: `owing ${direction} ${field}` }, h("strong", null, headlineAmount(total[field][direction], total.currency))));
+    const directions = ["receivable", "payable"].filter((direction) => fields.some((field) => !isZero(total[field][direction])));
+    // A currency without open amounts still has a margin.
+    return (directions.length ? directions : ["receivable"]).map((direction, place) => [`${labelOf("", direction, "")}, ${total.currency}`,
+      ...fields.map((field) => cell(field, direction)), place ? null : marginIn(total.currency)]);
+  };
+  const columns = [["Total"], ...used.map(({ title }) => [title, "n"]), [`Margin, ${CHART_DAYS} days`, "n"]];
+  const rows = totals.map(withRunningFees).flatMap(rowsOf);
   return h("section", { class: "panel totals", "aria-label": `Total in ${totals.map((total) => total.currency).join(", ")}` }, listing("Totals by currency", columns, rows, ""),
     totals.length > 1 ? h("p", { class: "note" }, "Each margin is revenue less cost in that currency. ", h("a", { href: viewUrl("traffic", {}) }, "Traffic"), " converts them into one.") : null);
 }

@@ -70,20 +70,20 @@ function partnerForm(area, done) {
     await reviewDecks(area, { partner, requests, label: "Add partner", save });
   });
   return signingForm("A partner that does not run ledgerd", submit,
-    h("p", { class: "soft" }, "The partner does not confirm these calls or amounts. The account includes the calls that are already held for the partner's trunks. One rate deck is enough."),
+    h("p", { class: "soft" }, "A name and one rate deck are enough. The partner does not confirm calls or amounts. Held calls on its trunks go into its account."),
     h("div", { class: "fields-grid wide" },
       field("Name", textInput("partner", { required: true, maxlength: 60 })),
-      field("Trunks (one per line; may be assigned later)", h("textarea", { name: "trunks", rows: 2, placeholder: "e.g. 203.0.113.0/24" })),
       deckFields(),
-      field("Product", textInput("product", { placeholder: "default", maxlength: 32 })),
       field("Currency (if not specified in the decks)", textInput("currency", { placeholder: "e.g. EUR", maxlength: 3 })),
       field("Partner's currency", textInput("their_currency", { placeholder: "same as yours", maxlength: 3 })),
       field("Time zone (for billing days and time-of-day rates)", zoneSelect("billing_timezone")),
       field("Billing cycle", select("cycle", CYCLES)),
       field("Payment terms, days", h("input", { type: "number", name: "payment_days", value: 30, min: 0, max: 366, required: true })),
-      field("Price of each call", select("call_rounding", [["", "As the decks specify"], ...ROUNDINGS])),
+      field("Rounding of each call", select("call_rounding", [["", "As the decks specify"], ...ROUNDINGS])),
       field("First day (by default, a year ago)", dateInput("first_day")),
-      field("Postal address (optional)", h("textarea", { name: "postal_address", rows: 2, maxlength: 1000 })),
-      field("E-mail addresses for statements (optional)", textInput("email", { placeholder: "e.g. billing@example.net" }))),
-    h("p", { class: "filter-end" }, h("button", null, "Preview")));
+      field("Product", textInput("product", { placeholder: "default", maxlength: 32 })),
+      field("E-mail addresses for statements (optional)", textInput("email", { placeholder: "e.g. billing@example.net" })),
+      field("Trunks (one per line; may be assigned later)", h("textarea", { name: "trunks", rows: 2, placeholder: "e.g. 203.0.113.0/24" })),
+      field("Postal address (optional)", h("textarea", { name: "postal_address", rows: 2, maxlength: 1000 }))),
+    h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Preview")));
 }

@@ -29,7 +29,7 @@ export async function mountPartnerSettings(page, account, note = "") {
 }
 
 const summary = (settings) => panel("Terms", factList(["Billing cycle", CYCLES[settings.cycle]], ["Time zone", settings.billing_timezone], ["Payment days", settings.payment_days],
-  ["Price of each call", Object.fromEntries(ROUNDINGS)[settings.call_rounding] ?? (settings.call_rounding || "Differs between the rate decks")],
+  ["Rounding of each call", Object.fromEntries(ROUNDINGS)[settings.call_rounding] ?? (settings.call_rounding || "Differs between the rate decks")],
   ["You charge in", settings.currency], ["The partner charges in", settings.their_currency]));
 
 const startField = (settings) => field("Change the cycle, time zone or rounding for", select("calendar_from", [["next-period", `The next period, from ${f.dayName(settings.next_period)}`],
@@ -37,7 +37,7 @@ const startField = (settings) => field("Change the cycle, time zone or rounding 
 
 function roundingField({ call_rounding: present }) {
   const isListed = ROUNDINGS.some(([value]) => value === present);
-  return field("Price of each call", select("call_rounding", isListed ? ROUNDINGS : [[present, present || "Differs between the rate decks"], ...ROUNDINGS], present));
+  return field("Rounding of each call", select("call_rounding", isListed ? ROUNDINGS : [[present, present || "Differs between the rate decks"], ...ROUNDINGS], present));
 }
 
 /** Return the values that differ from the settings. A start by itself brings the cycle, zone and rounding forward. */

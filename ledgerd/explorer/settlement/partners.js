@@ -68,7 +68,7 @@ export function mountPartners(page, firstStatus, signal, mayEdit) {
     showsAll = true;
     draw();
   };
-  const [content, accounts, below] = [h("div"), h("div"), h("div")];
+  const [content, accounts, below] = [h("div", { class: "overview" }), h("div"), h("div")];
   const closing = h("span");
   const { controls, arrange } = accountOrder(() => draw());
   const draw = () => {

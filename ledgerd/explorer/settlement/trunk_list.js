@@ -7,6 +7,8 @@ import { FIRST_ROWS, listing, showAllButton, tag } from "./parts.js";
 import { formatName } from "./trunk_form.js";
 
 export const ADDRESS = "address";
+/** The service proposes trunks from all held calls if there are at most this many, and otherwise from a sample. */
+const HELD_SAMPLE_CALLS = 1_000;
 
 /**
  * An address or a CDR field, as it is seen in calls or assigned without a name.
@@ -17,7 +19,7 @@ export const ADDRESS = "address";
  * @property {string} [name] Of a declared trunk.
  * @property {Source} [source] Unless the trunk is declared or proposed.
  * @property {boolean} [isAssigned] False for an address that only falls under an assigned network or pattern.
- * @property {{calls: number, example: string}} [waiting] The held calls from which the trunk is proposed.
+ * @property {{calls: number, example: string, isSample: boolean}} [waiting] The held calls from which the trunk is proposed.
  * @property {any[]} seen Its addresses and fields in recent calls.
  */
 
@@ -50,7 +52,9 @@ export function listEntries(state, proposals) {
     .flatMap((pair) => seenByValue.get(pair.join("=")) ?? [])
     .filter(({ direction }) => !trunk.direction || !direction || direction === trunk.direction);
   const withSeen = (entry) => ({ ...entry, seen: seenOn(entry.trunk) });
-  const proposed = (proposals ?? []).map(({ trunk, ...waiting }) => withSeen({ trunk, waiting }));
+  const heldCalls = Object.values(state.held?.waiting ?? {}).reduce((sum, calls) => sum + calls, state.held?.unassigned ?? 0);
+  const isSample = heldCalls > HELD_SAMPLE_CALLS;
+  const proposed = (proposals ?? []).map(({ trunk, calls, example }) => withSeen({ trunk, waiting: { calls, example, isSample } }));
   const named = Object.entries(state.declared ?? {}).map(([name, trunk]) => ({ name, trunk }));
   const unnamed = Object.entries(state.assigned).flatMap(([partner, sources]) => sources.map((source) => ({ source, trunk: asTrunk(source, partner) })));
   const assigned = [...named, ...unnamed].map((entry) => withSeen({ ...entry, isAssigned: true }));
@@ -82,13 +86,14 @@ function directionCell({ trunk, source, seen, isAssigned }, own) {
 
 /** @param {Entry} entry */
 function numbersCell({ trunk, waiting }) {
-  const text = [trunk.tech_prefix && `Tech prefix ${trunk.tech_prefix}`, trunk.number_format && formatName(trunk.number_format)].filter(Boolean).join(" · ");
-  return [text || emptyCell(), secondLine(waiting?.example && `e.g. ${waiting.example}`)];
+  const lines = [trunk.tech_prefix && `Tech prefix ${trunk.tech_prefix}`, trunk.number_format && formatName(trunk.number_format), waiting?.example && `e.g. ${waiting.example}`];
+  const [first = emptyCell(), ...rest] = lines.filter(Boolean);
+  return [first, rest.map((line) => secondLine(line))];
 }
 
 /** @param {Entry} entry */
 function callsCell({ trunk, waiting, seen }) {
-  if (waiting) return tag(`${f.count(waiting.calls)} waiting`, "warn-tag");
+  if (waiting) return tag(`${waiting.isSample ? "at least " : ""}${f.count(waiting.calls)} waiting`, "warn-tag");
   if (!seen.length) return emptyCell();
   const lastMs = Math.max(...seen.map((each) => each.last_ms ?? 0));
   // Calls are counted by address and field, whatever their tech prefix, port or time.

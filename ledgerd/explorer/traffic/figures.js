@@ -7,7 +7,7 @@ import * as f from "../lib/format.js";
 import { displayName } from "../lib/service_menu.js";
 import { listing, minutes, section } from "../settlement/parts.js";
 import { methodTable } from "./energy_methods.js";
-import { amount, changed, delay, DIMENSIONS, energy, mass, NONE, omissionBanner, percent, scaleName, second, selectionOf } from "./parts.js";
+import { amount, changed, delay, DIMENSIONS, energy, hasPrices, mass, NONE, omissionBanner, percent, scaleName, second, selectionOf } from "./parts.js";
 import { seriesCharts } from "./series.js";
 
 const GROUPINGS = { ...DIMENSIONS, day: "Day" };
@@ -42,9 +42,8 @@ function totals({ total, currency, energy: methods, mos_side: side }) {
   const partly = total.lacks_exchange_rate ? "incomplete: exchange rates are missing" : null;
   const perMinute = (price) => partly ?? (price === null ? "no priced calls" : `${price} per minute`);
   const [main, ...otherScales] = total.mos;
-  const hasPrices = total.lacks_exchange_rate || total.revenue_per_minute !== null || total.cost_per_minute !== null;
   return h("section", { class: "tiles", "aria-label": "Totals" },
-    hasPrices ? [
+    hasPrices(total) ? [
       tile("Revenue", tileAmount(total.revenue, currency), perMinute(total.revenue_per_minute)),
       tile("Cost", tileAmount(total.cost, currency), perMinute(total.cost_per_minute)),
       tile("Margin", tileAmount(total.margin, currency), total.calls_without_margin

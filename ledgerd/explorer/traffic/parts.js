@@ -41,3 +41,6 @@ export function omissionBanner(omissions) {
   const lines = omissions.map(({ kind, text }) => h("p", null, text, remedies[kind] ? [" ", link(remedies[kind][0], remedies[kind][1])] : null));
   return lines.length ? h("div", { class: "banner warn", role: "note", "aria-label": "Left out" }, lines) : null;
 }
+
+/** Return whether any of the calls in a report's total has a price. */
+export const hasPrices = (total) => total.lacks_exchange_rate || total.revenue_per_minute !== null || total.cost_per_minute !== null;

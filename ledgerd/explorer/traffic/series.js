@@ -3,7 +3,7 @@
 import { barChart, lineChart, pairedBarChart, withLabels } from "../lib/charts.js";
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
-import { DAY_MS, energy, mass, percent, scaleName } from "./parts.js";
+import { DAY_MS, energy, hasPrices, mass, percent, scaleName } from "./parts.js";
 
 const KEY_LENGTHS = { hour: 16, day: 10, month: 7 };
 
@@ -38,12 +38,12 @@ export function seriesCharts(report) {
   const widest = Math.ceil(Math.max(1, ...margins.map(Number).map(Math.abs)));
   const meanOf = (row, scale) => row?.mos.find((each) => each.scale === scale)?.mean ?? null;
   return chartChoice([
+    hasPrices(total) && chart("Revenue and cost", `Revenue (left) and cost, ${currency}`, pairedBarChart, { pairs: rows.map((row) => [Number(row?.revenue ?? 0), Number(row?.cost ?? 0)]) },
+      (row) => `revenue ${row.revenue ?? "–"}, cost ${row.cost ?? "–"}`),
+    total.margin ? chart("Margin", `Margin, ${currency}`, lineChart, { points: margins, least: Math.min(...margins.map(Number)) < 0 ? -widest : 0, most: widest }, (row) => row.margin) : null,
     chart("Attempts", "Attempts", barChart, { values: rows.map((row) => row?.attempts ?? 0) }, (row) => f.count(row.attempts)),
     chart("ASR", "ASR, %", lineChart, { points: rows.map((row) => row?.asr_percent ?? null), least: 0, most: 100 }, (row) => percent(row.asr_percent)),
     ...total.mos.map(({ scale }) => chart(total.mos.length > 1 ? `MOS: ${scaleName(scale)}` : "MOS", `MOS: ${scaleName(scale)}`, lineChart, { points: rows.map((row) => meanOf(row, scale)), least: 1, most: 5 }, (row) => meanOf(row, scale))),
-    chart("Revenue and cost", `Revenue (left) and cost, ${currency}`, pairedBarChart, { pairs: rows.map((row) => [Number(row?.revenue ?? 0), Number(row?.cost ?? 0)]) },
-      (row) => `revenue ${row.revenue ?? "–"}, cost ${row.cost ?? "–"}`),
-    total.margin ? chart("Margin", `Margin, ${currency}`, lineChart, { points: margins, least: Math.min(...margins.map(Number)) < 0 ? -widest : 0, most: widest }, (row) => row.margin) : null,
     total.energy_wh ? chart("Energy", "Energy, Wh", barChart, { values: rows.map((row) => row?.energy_wh ?? 0) }, (row) => `${energy(row.energy_wh ?? 0)}, ${mass(row.co2e_g ?? 0)} CO₂e`) : null,
   ].filter(Boolean));
 }
@@ -51,10 +51,12 @@ export function seriesCharts(report) {
 /** Return one chart at the width of the page, with buttons for the others. */
 function chartChoice(charts) {
   const shown = h("div");
-  const buttons = charts.map((chart) => h("button", { type: "button", onclick: () => choose(chart) }, chart.name));
-  function choose(chart) {
+  const buttons = charts.map((chart) => h("button", { type: "button", onclick: () => {
     chosen = chart.name;
-    for (const button of buttons) button.ariaPressed = String(button.textContent === chosen);
+    choose(chart);
+  } }, chart.name));
+  function choose(chart) {
+    for (const button of buttons) button.ariaPressed = String(button.textContent === chart.name);
     setContent(shown, chart.draw());
   }
   choose(charts.find((chart) => chart.name === chosen) ?? charts[0]);

@@ -80,9 +80,10 @@ async def test_totals_have_a_row_for_each_currency_with_its_margin(page):
         return [...table.rows].map((row) => [...row.cells].map((cell) => cell.textContent.replaceAll("\xa0", " ")));
     }"""
     assert await page.evaluate(script, {"totals": totals, "days": days}) == [
-        ["Currency", "Overdue", "Not yet billed", "Margin, 35 days"],
-        ["EUR", "\u2013", "Owed to you 30.00 EURYou owe 12.50 EUR", "17.50 EUR"],
-        ["USD", "You owe 7.00 USD", "\u2013", "\u2013"],
+        ["Total", "Overdue", "Not yet billed", "Margin, 35 days"],
+        ["Owed to you, EUR", "\u2013", "30.00", "17.50"],
+        ["You owe, EUR", "\u2013", "12.50", ""],
+        ["You owe, USD", "7.00", "\u2013", "\u2013"],
     ]
 
 
