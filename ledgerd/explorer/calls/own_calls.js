@@ -42,7 +42,7 @@ async function searchCalls({ number, call_id: callId, from, until, token }, isAw
   while (!answer.records.length && answer.looked_back_to_ms !== null && isAwaited()) {
     answer = await requestCalls({ ...wanted, until: String(answer.looked_back_to_ms) }, token.value.trim());
   }
-  return answer.records.length ? resultsView(answer) : h("p", { class: "panel empty-note" }, "No calls were found on this node. If your calls go through a separate agent your operator to search that agent.");
+  return answer.records.length ? resultsView(answer) : h("p", { class: "panel empty-note" }, "No calls were found on this node. If your calls go through a separate agent, ask your operator to search that agent.");
 }
 
 function requestCalls(wanted, token) {
