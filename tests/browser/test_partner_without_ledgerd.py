@@ -125,7 +125,7 @@ async def test_a_deck_is_previewed_answered_confirmed_looked_up_and_undone(alpha
     await page.goto(f"{alpha.carrier.api_url}/#/add-partner")
     await page.locator("input[type=password]").fill(alpha.carrier.read_admin_token())
     await page.keyboard.press("Enter")
-    await page.get_by_label("Name").fill("Gamma Łódź Inc.")
+    await page.get_by_label("Name", exact=True).fill("Gamma Łódź Inc.")
     await page.get_by_label("Rounding of each call").select_option("4-up")
     await page.get_by_label("Postal address").fill("Gamma Łódź Inc.\n90-001 Łódź")
     await page.get_by_label("E-mail addresses").fill("billing@gamma.example")

@@ -40,6 +40,13 @@ const callsIn = (seen) => seen.reduce((sum, each) => sum + each.calls, 0);
 /** @param {Source} source @param {string} partner */
 const asTrunk = ({ field, value, direction }, partner) => (field === ADDRESS ? { partner, address: [value] } : { partner, direction, fields: { [field]: value } });
 
+/** Return the proposals, with one for an address that is used alike in both directions. @param {any[]} proposals */
+function joinDirections(proposals) {
+  // A CDR field needs its direction, because it does not show which end of a call is the partner's.
+  const groups = Map.groupBy(proposals, ({ trunk }) => JSON.stringify(trunk.address ? { ...trunk, direction: "" } : trunk));
+  return [...groups.values()].map(([first, second]) => (second ? { ...first, trunk: { ...first.trunk, direction: "" }, calls: first.calls + second.calls } : first));
+}
+
 /**
  * Return the rows in their order. `others` are the remaining addresses and fields of recent calls.
  * @param {any} state The response of the trunks route.
@@ -54,15 +61,14 @@ export function listEntries(state, proposals) {
   const withSeen = (entry) => ({ ...entry, seen: seenOn(entry.trunk) });
   const heldCalls = Object.values(state.held?.waiting ?? {}).reduce((sum, calls) => sum + calls, state.held?.unassigned ?? 0);
   const isSample = heldCalls > HELD_SAMPLE_CALLS;
-  const proposed = (proposals ?? []).map(({ trunk, calls, example }) => withSeen({ trunk, waiting: { calls, example, isSample } }));
+  const proposed = joinDirections(proposals ?? []).map(({ trunk, calls, example }) => withSeen({ trunk, waiting: { calls, example, isSample } }));
   const named = Object.entries(state.declared ?? {}).map(([name, trunk]) => ({ name, trunk }));
   const unnamed = Object.entries(state.assigned).flatMap(([partner, sources]) => sources.map((source) => ({ source, trunk: asTrunk(source, partner) })));
   const assigned = [...named, ...unnamed].map((entry) => withSeen({ ...entry, isAssigned: true }));
   const listed = new Set([...proposed, ...assigned].flatMap((entry) => entry.seen));
-  /** @type {any[]} */
   const unlisted = state.seen.filter((each) => !listed.has(each));
   const rest = [...Map.groupBy(unlisted, keyOf).values()]
-    .map((seen) => {
+    .map((/** @type {any[]} */ seen) => {
       const { field, value, direction, partner } = seen[0];
       const source = { field, value, direction };
       return { source, trunk: asTrunk(source, partner), seen };

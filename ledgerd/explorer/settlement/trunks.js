@@ -148,7 +148,8 @@ export async function mountTrunks(page, { path, own, partners, mayEdit, unshared
   function choiceCell(entry) {
     if (!mayEdit) return tag("unassigned", "warn-tag");
     const key = JSON.stringify(entry.trunk);
-    const choice = Object.assign(select("partner", owners, choices.get(key)), { required: true, ariaLabel: `Partner for ${labelOf(entry)}` });
+    const label = [`Partner for ${labelOf(entry)}`, entry.trunk.direction].filter(Boolean).join(", ");
+    const choice = Object.assign(select("partner", owners, choices.get(key)), { required: true, ariaLabel: label });
     const button = h("button", null, "Assign");
     const preview = h("div", { role: "status" });
     const showPreview = async () => {
