@@ -11,13 +11,13 @@ import { settlementPage } from "./frame.js";
 import { capitalised, tag } from "./parts.js";
 import { proposalName } from "./reconciliation.js";
 import { errorText, requestSettlement } from "./settlement_api.js";
-import { declarationForm, shortPreview, sourceForm, trunkPath, unusedName } from "./trunk_form.js";
-import { ADDRESS, keyOf, labelOf, lacksDirection, listEntries, trunkList } from "./trunk_list.js";
-import { oneSidedNote, questionBanners } from "./trunk_questions.js";
-import { transferForm } from "./trunk_transfer.js";
+import { declarationForm, shortPreview, sourceForm, trunkPath, unusedName } from "../trunks/trunk_form.js";
+import { ADDRESS, keyOf, labelOf, lacksDirection, listEntries, trunkList } from "../trunks/trunk_list.js";
+import { oneSidedNote, questionBanners } from "../trunks/trunk_questions.js";
+import { transferForm } from "../trunks/trunk_transfer.js";
 
-/** @typedef {import("./trunk_list.js").Entry} Entry */
-/** @typedef {import("./trunk_list.js").Source} Source */
+/** @typedef {import("../trunks/trunk_list.js").Entry} Entry */
+/** @typedef {import("../trunks/trunk_list.js").Source} Source */
 
 /** The page of a node whose agents run separately. A carrier's service has one such page for all its chains. */
 export const showTrunks = settlementPage("Trunks", async (page, { session }, signal) => {

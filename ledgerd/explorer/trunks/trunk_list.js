@@ -3,7 +3,7 @@
 import { emptyCell } from "../lib/components.js";
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
-import { FIRST_ROWS, listing, showAllButton, tag } from "./parts.js";
+import { FIRST_ROWS, listing, showAllButton, tag } from "../settlement/parts.js";
 import { formatName } from "./trunk_form.js";
 
 export const ADDRESS = "address";

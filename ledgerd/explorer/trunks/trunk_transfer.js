@@ -4,7 +4,7 @@ import { fetchJson } from "../lib/api.js";
 import { field } from "../lib/components.js";
 import { dateInput } from "../lib/controls.js";
 import { h } from "../lib/dom.js";
-import { runForm, signingForm, textInput } from "./forms.js";
+import { runForm, signingForm, textInput } from "../settlement/forms.js";
 import { ownerSelect } from "./trunk_form.js";
 
 /** @param {{trunk: string, owners: string[][], onTransferred: (trunk: string, isBackdated: boolean) => Promise<void>}} options */

@@ -7,8 +7,8 @@ import { parseTime } from "../lib/dates.js";
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { displayName } from "../lib/service_menu.js";
-import { runForm, select, signingForm, textInput } from "./forms.js";
-import { listing, tag } from "./parts.js";
+import { runForm, select, signingForm, textInput } from "../settlement/forms.js";
+import { listing, tag } from "../settlement/parts.js";
 
 const NATIONAL = "national";
 const FORMATS = [["", "Inferred from traffic"], ["international", "International, with or without +"], ["00", "International, after 00"], ["011", "International, after 011"], [NATIONAL, "National"]];
@@ -173,7 +173,7 @@ export function declarationForm({ name: editedName, trunk, owners, own, unshared
 /**
  * Return the form for a node whose agents run separately. Its trunks are only an address or a CDR field.
  * @param {string[][]} owners
- * @param {(partner: string, source: import("./trunk_list.js").Source) => unknown} assign
+ * @param {(partner: string, source: {field: string, value: string, direction: string}) => unknown} assign
  */
 export function sourceForm(owners, assign) {
   const submit = ({ partner, name, value, direction }) => assign(partner, { field: name.trim() || "address", value: value.trim(), direction });
