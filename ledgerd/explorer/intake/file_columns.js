@@ -10,14 +10,14 @@ const HEADINGS = [["Field"], ["Column", "column-choice"], ["Sample values", "lon
 /** Return what was decided about a file without a question. */
 export const sourceNotes = ({ source }) => (source.notes.length ? h("ul", { class: "soft" }, source.notes.map((note) => h("li", null, note))) : null);
 
-/** Return the lists of columns. They are open until the source has a profile. */
-export function columnFields({ columns, choices, source, refusal, questions }) {
+/** Return the lists of columns. They are folded unless the file was refused. */
+export function columnFields({ columns, choices, source, refusal }) {
   if (!columns?.names.length) return null;
   const chosen = { ...choices.columns, ...choices.ours_columns };
   const isShown = (choice) => choice.is_used || chosen[choice.field];
   const rows = (list) => list.map((choice) => columnRow(choice, chosen[choice.field], columns.names, source.samples));
   const isNew = !source.is_known && !source.switch;
-  return h("details", { open: isNew || Boolean(refusal || questions.length) }, h("summary", null, "Columns"),
+  return h("details", { open: Boolean(refusal), "data-fold": "columns" }, h("summary", null, "Columns"),
     isNew ? h("p", { class: "soft" }, "Check each column against its values. Importing saves these choices for later files with the same columns.") : null,
     // Directly within the details, the table would scroll and hide some of its rows.
     h("div", null, listing("Columns", HEADINGS, rows(columns.columns.filter(isShown)), "")),

@@ -68,7 +68,7 @@ function listView({ sources, files, questions }, view) {
         source ? [h("p", { class: "soft" }, totalsText(source)), source.notes.map((note) => h("p", { class: "soft" }, note)), calendar(source, gaps, view)] : null,
         own.length ? fileList(own, view) : null);
     }),
-    files.length ? h("p", { class: "soft" }, "Held rows are waiting for a trunk, a partner or rates. Other rows have no partner, or were joined into longer calls.") : null];
+    files.length ? h("p", { class: "soft" }, "Held rows are waiting for a trunk, a partner or rates. Other rows have no partner, or are parts of a call that is counted in another row.") : null];
 }
 
 function totalsText({ rows, read_ms: readMs }) {

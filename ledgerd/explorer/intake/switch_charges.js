@@ -35,7 +35,6 @@ export function chargeComparison(report) {
   const days = accounts.flatMap((account) => account.days.map((day) => [title(account), day.day, ...figures(day, account.currency)]));
   return [
     h("h3", null, "The switch's own charges"),
-    differenceText(report) ? h("p", { class: "banner warn" }, differenceText(report)) : null,
     accounts.length ? [
       listing("Charges by account", [["Account"], ...FIGURES], accounts.map((account) => [title(account), ...figures(account.total, account.currency)]), ""),
       h("details", { open: Boolean(differenceText(report)) }, h("summary", null, "By day"), listing("Charges by day", [["Account"], ["Day, UTC"], ...FIGURES], days, ""))] : null,

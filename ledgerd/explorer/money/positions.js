@@ -23,7 +23,7 @@ export const COLUMNS = [
 ];
 
 /** The table has booked fees and notes in each partner's balance. The totals have no balance, and list them separately. */
-const TILES = [...COLUMNS, { title: "Booked fees and notes", fields: [["unstated", ""]] }];
+const TILES = [...COLUMNS, { title: "Fees, credit and debit notes", fields: [["unstated", ""]] }];
 
 /** Return who owes an amount to whom. */
 export const owingText = (direction, partner, amount, currency) =>

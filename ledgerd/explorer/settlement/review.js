@@ -54,7 +54,7 @@ function reviewView(review, disputes, session, onSigned) {
   const references = new Set(review.lines.map((line) => line.reference));
   const related = disputes.filter((dispute) => dispute.partner === partner && (references.has(dispute.id) || (dispute.first_day <= review.last_day && review.first_day <= dispute.last_day)));
   const isSignable = state === "draft" || state === "received";
-  const origin = review.is_own_records ? "Based on our records alone" : state === "draft" ? "Not sent yet" : review.made_by === own ? "Sent by you" : `Sent by ${displayName(partner)}`;
+  const origin = review.is_own_records ? "Billed from your own call records" : state === "draft" ? "Not sent yet" : review.made_by === own ? "Sent by you" : `Sent by ${displayName(partner)}`;
   const heading = pageHeading(`Statement with ${displayName(partner)}, ${periodName(period)}`);
   // A draft of a period that is partly closed has no meaningful figures.
   const overlap = state === "draft" && review.obstacles.find((obstacle) => obstacle.code === "overlap");
