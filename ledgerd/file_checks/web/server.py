@@ -34,7 +34,7 @@ from ledgerd.file_checks.web.wording import page_error
 
 PAGE_HEADER: Final = "X-Requested-With"
 """Required in every request to the API. A browser sends it for another site only if the server agrees to CORS."""
-SHARED_FILES: Final = ("styles/app.css", "lib/dom.js", "lib/theme.js", "mark.svg")
+SHARED_FILES: Final = ("styles/app.css", "lib/controls.js", "lib/dom.js", "lib/theme.js", "mark.svg")
 """The files of the explorer that the page uses."""
 EXPIRY_INTERVAL_S: Final = 30
 CHECKS: Final = web.AppKey("checks", OpenChecks)
