@@ -1,5 +1,6 @@
 // The form of one or more call files that share their settings: the open question, the preview, and one button that imports them all.
 
+import { setZone } from "../lib/controls.js";
 import { ask, h, setContent } from "../lib/dom.js";
 import { runForm, signingForm } from "../settlement/forms.js";
 import { hasQuestions, importFile, isCurrent, isImported, isReady, isSettled, readFile, showProgress } from "./call_files.js";
@@ -62,8 +63,10 @@ export function importForm(files, request, { carrier, onImported, addGroup }) {
   }
 
   async function importReady() {
+    if (content.disabled) return;
     const risks = risksOf(files);
     if (risks.length && !await ask(risks.join(" "), "Import anyway")) return;
+    clearTimeout(timer);
     content.disabled = true;
     addEventListener("beforeunload", warnOfLeaving);
     await enqueue(async () => {
@@ -89,7 +92,7 @@ export function importForm(files, request, { carrier, onImported, addGroup }) {
     if (content.disabled || !shown || !hasQuestions(shown) || shown.report.source.layout !== source.layout) return;
     await preview({ ...entered(), saved_profile: "use" });
     // The service does not apply the zone to a file that may be another switch's.
-    if (shown && hasQuestions(shown) && form.elements.timezone) form.elements.timezone.value ||= choices.timezone ?? "";
+    if (shown && hasQuestions(shown) && form.elements.timezone?.value === "" && choices.timezone) setZone(form.elements.timezone, choices.timezone);
   }
 
   function draw() {
@@ -100,6 +103,8 @@ export function importForm(files, request, { carrier, onImported, addGroup }) {
     form.setAttribute("aria-label", titleOf(files));
     setContent(form.querySelector("h2"), titleOf(files));
     setContent(content, view());
+    // Removing a field that has the focus reports a change, although its value has just been previewed.
+    clearTimeout(timer);
     for (const fold of content.querySelectorAll("[data-fold]")) if (openFolds.includes(fold.getAttribute("data-fold"))) fold.setAttribute("open", "");
     if (focusedName) form.elements[focusedName]?.focus({ preventScroll: true });
   }
@@ -122,13 +127,15 @@ export function importForm(files, request, { carrier, onImported, addGroup }) {
   }
 
   const questionsView = () => [
-    pending().length > 1 ? h("p", { class: "soft" }, `About ${shown.name}. Your answer applies to all ${pending().length} files.`) : null,
+    pending().length > 1 ? h("p", { class: "soft" }, `This is asked about ${shown.name}. Your answer applies to all ${pending().length} files.`) : null,
     shown.report.questions.map(({ text, answers }) => h("p", { class: "banner" }, text,
       answers.map(({ label, choices }) => [" ", h("button", { type: "button", onclick: () => answer(choices) }, label)])))];
 
   const filesFold = () => (files.some(isReady) ? h("details", { "data-fold": "files" }, h("summary", null, "How each file was read"),
     files.filter(isReady).map((file) => [h("h3", null, file.name), figures(file.report, carrier), fileDetails(file)])) : null);
 
+  // Below the preview, the progress would be out of sight.
+  content.before(form.querySelector("[data-status]"));
   clearColumnsOnNewSwitch(form);
   form.addEventListener("input", () => {
     revision++;

@@ -1,6 +1,7 @@
 // The settings of an import. Those that a question is about are shown, and the others are folded.
 
 import { field } from "../lib/components.js";
+import { dateInput } from "../lib/controls.js";
 import { h } from "../lib/dom.js";
 import { controlField, controlValue, select, textInput } from "../settlement/forms.js";
 
@@ -30,7 +31,7 @@ export function settingFields({ names_no_trunks: namesNoTrunks, controls, choice
     needsPartner ? field("Product", textInput("product", { value: request.product ?? "", placeholder: "Default" })) : null,
     fields(false),
     hasReread ? field("Calls that were read differently before", select("reread", REREAD, request.includes_reread ? "yes" : "")) : null,
-    field("Only calls before (UTC)", h("input", { type: "datetime-local", name: "before_ms", value: request.before_ms ? new Date(request.before_ms).toISOString().slice(0, 16) : "" }))));
+    field("Only calls before (UTC)", dateInput("before_ms", { unit: "minute", value: request.before_ms ? new Date(request.before_ms).toISOString().slice(0, 16) : "" }))));
   return { shown: shown.length ? h("div", { class: "fields-grid asked" }, shown) : null, folded };
 }
 

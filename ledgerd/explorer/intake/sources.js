@@ -2,9 +2,10 @@
 
 import { fetchJson } from "../lib/api.js";
 import { field } from "../lib/components.js";
+import { reasonField, undoButton } from "../lib/controls.js";
 import { ask, h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
-import { lastMonths, runForm, select, showProblem, signingForm, textInput } from "../settlement/forms.js";
+import { lastMonths, runForm, select, signingForm } from "../settlement/forms.js";
 import { capitalised, longListing, utcMinute } from "../settlement/parts.js";
 import { errorText, money } from "../settlement/settlement_api.js";
 
@@ -29,8 +30,7 @@ export function sourceList(/** @type {boolean} */ mayEdit, /** @type {(files: an
       isBusy = listed.files.some((file) => ["importing", "undoing"].includes(file.state) || Date.now() - file.changed_ms < IDLE_POLL_MS);
       onListed(listed.files);
       const text = JSON.stringify([from, listed]);
-      // Redrawing would discard the reason that the user is entering.
-      if (text !== shown && !content.querySelector("form.undo")) {
+      if (text !== shown) {
         setContent(content, listView(listed, { from, until, mayEdit, refresh }));
         shown = text;
       }
@@ -41,10 +41,7 @@ export function sourceList(/** @type {boolean} */ mayEdit, /** @type {(files: an
     clearTimeout(timer);
     timer = setTimeout(() => element.isConnected && refresh(), isBusy ? BUSY_POLL_MS : IDLE_POLL_MS);
   }
-  month.addEventListener("change", () => {
-    content.querySelector("form.undo")?.remove();
-    refresh();
-  });
+  month.addEventListener("change", refresh);
   refresh();
   return { element, refresh };
 }
@@ -124,32 +121,21 @@ function calendar({ name, hours }, gaps, { from, until }) {
 }
 
 function fileList(files, { mayEdit, refresh }) {
-  const place = h("div");
-  const undoButton = (file) => h("button", { type: "button", "aria-label": `Undo ${file.name || file.id}`, onclick: () => {
-    setContent(place, undoForm(file, refresh));
-    place.querySelector("input").focus();
-  } }, "Undo");
+  const undoOf = (file) => undoButton({
+    subject: `the import of ${file.name || file.id}`,
+    effect: "Its calls are withdrawn, and its held and rejected rows are dropped. Closed periods get an adjustment, and partners that " +
+      "run ledgerd get a correction. You can then import the file again with other settings.",
+    fields: reasonField,
+    undo: ({ reason }) => fetchJson(`${PATH}/files/${file.id}/undo`, { body: { reason } }),
+    onDone: refresh,
+  });
   const rows = files.map((file) => [
     [file.name || file.id, file.until_ms ? h("div", { class: "soft" }, `${f.utcHour(file.from_ms)} to ${f.utcHour(file.until_ms)}`) : null],
     [STATES[file.state], detailOf(file) ? h("div", { class: "soft" }, detailOf(file)) : null],
     ...COUNTS.map((name) => f.count(file.rows[name.toLowerCase()])),
-    mayEdit && file.id && !file.state.startsWith("undo") ? undoButton(file) : ""]);
-  return [longListing("Files", [["File"], ["State"], ...COUNTS.map((name) => [name, "n"]), ["Action"]], rows, ""), place];
+    mayEdit && file.id && !file.state.startsWith("undo") ? undoOf(file) : ""]);
+  return longListing("Files", [["File"], ["State"], ...COUNTS.map((name) => [name, "n"]), ["Action"]], rows, "");
 }
 
 const detailOf = ({ state, problem, withdrawn, unfound }) => problem || (state !== "undone" ? ""
   : `${f.plural(withdrawn, "record")} withdrawn${unfound ? `; ${f.count(unfound)} not found in any account` : ""}`);
-
-function undoForm(file, refresh) {
-  const form = signingForm(`Undo the import of ${file.name || file.id}`, ({ reason }) => (reason.trim() ? runForm(form, async () => {
-    await fetchJson(`${PATH}/files/${file.id}/undo`, { body: { reason } });
-    form.remove();
-    await refresh();
-  }) : showProblem(form, "Enter a reason.")),
-  h("p", { class: "soft" }, "Its calls are withdrawn, and its held and rejected rows are dropped. Closed periods get an adjustment, and partners that " +
-    "run ledgerd get a correction. You can then import the file again with other settings."),
-  h("div", { class: "fields-grid wide" }, field("Reason", textInput("reason", { required: true, maxlength: 200 }))),
-  h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Undo the import"), h("button", { type: "button", onclick: () => form.remove() }, "Cancel")));
-  form.classList.add("undo");
-  return form;
-}

@@ -2,10 +2,11 @@
 
 import { fetchJson } from "../lib/api.js";
 import { field, muted, pageHeading } from "../lib/components.js";
+import { dateInput } from "../lib/controls.js";
 import { h, link, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { displayName } from "../lib/service_menu.js";
-import { readOnlyNote, runForm, signingForm, statusArea, textInput } from "../settlement/forms.js";
+import { readOnlyNote, runForm, signingForm, statusArea } from "../settlement/forms.js";
 import { listing, section, statementPath, tag, totalOf } from "../settlement/parts.js";
 import { readProposals } from "../settlement/reconciliation.js";
 import { headlineMoney, periodName, sumAmounts } from "../settlement/settlement_api.js";
@@ -36,7 +37,7 @@ export function mountClosing(page, { own, partners, chains, mayEdit, lastDay, ga
     return;
   }
   const result = h("div");
-  const day = textInput("last_day", { type: "date", value: lastDay ?? f.utcDay(new Date().setUTCDate(0)), required: true });
+  const day = dateInput("last_day", { value: lastDay ?? f.utcDay(new Date().setUTCDate(0)), required: true });
   let check = new AbortController();
   const onsubmit = (event) => {
     event?.preventDefault();

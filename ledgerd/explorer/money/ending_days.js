@@ -2,8 +2,8 @@
 
 import { fetchJson } from "../lib/api.js";
 import { field } from "../lib/components.js";
+import { dateInput } from "../lib/controls.js";
 import * as f from "../lib/format.js";
-import { textInput } from "../settlement/forms.js";
 
 /** An account whose last period ended this long before the latest one was not part of the last closing. */
 const CYCLE_MAX_MS = 27 * 86_400_000;
@@ -13,7 +13,7 @@ const startOfMonth = (day) => `${day.slice(0, 8)}01`;
 /** Return the fields, with the days of the last month. */
 export function endingFields() {
   const last = f.utcDay(new Date().setUTCDate(0));
-  const day = (name, value) => textInput(name, { type: "date", value, required: true });
+  const day = (name, value) => dateInput(name, { value, required: true });
   return [field("Ending from", day("first", startOfMonth(last))), field("Ending until", day("last", last))];
 }
 

@@ -36,12 +36,12 @@ async def test_columns_are_confirmed_once_and_become_a_profile(alpha, page, faul
     files, form = page.get_by_label("Call files", exact=True), page.get_by_role("form", name="calls.csv").first
     await files.set_input_files(table(3))
     called = form.get_by_label("Called number", exact=True)
+    await form.get_by_text("Columns", exact=True).first.click()
     await called.select_option("Party 1")
     await expect(form.get_by_role("row").filter(has=page.get_by_label("Called number", exact=True))).to_contain_text(
         "+442079460000, +442079460001"
     )
     await form.get_by_label("Time zone").select_option("Europe/Berlin")
-    await form.get_by_role("button", name="Update the preview").click()
     await expect(form.get_by_role("table", name="Charges by day")).to_contain_text(f"{day(3)}413.06 EUR2.46 EUR")
     async with page.expect_download() as download:
         await form.get_by_role("button", name="Download the profile").click()
@@ -77,7 +77,7 @@ async def test_the_answer_about_a_direction_is_kept_for_the_import(alpha, page, 
     until_equal(lambda: alpha.owed_to("beta"), Decimal("1.85"))
 
 
-async def test_one_time_zone_is_offered_for_all_files_with_the_same_columns(alpha, page, faults):
+async def test_a_separated_file_is_offered_the_time_zone_of_the_other(alpha, page, faults):
     def export(number):
         row = f"c{number}@sbc1,{day(number)} 12:00:07,+442079460001,60,192.0.2.9,192.0.2.1"
         return as_file(f"Call ID,Start time,Called number,Billsec,Source IP,Destination IP\n{row}\n") | {
@@ -87,10 +87,10 @@ async def test_one_time_zone_is_offered_for_all_files_with_the_same_columns(alph
     await sign_in(alpha, page, faults)
     await page.get_by_role("link", name="Import", exact=True).click()
     await page.get_by_label("Call files", exact=True).set_input_files([export(10), export(11)])
+    await page.get_by_role("button", name="Separate cdr11.csv").click()
     first, second = (page.get_by_role("form", name=f"cdr{number}.csv") for number in (10, 11))
     await expect(second.get_by_label("Time zone")).to_have_value("")
     await first.get_by_label("Time zone").select_option("Europe/Berlin")
-    await first.get_by_role("button", name="Update the preview").click()
     await expect(first).to_contain_text("are replaced by generated IDs")
     await first.get_by_role("button", name="Import", exact=True).click()
     await expect(second.get_by_label("Time zone")).to_have_value("Europe/Berlin")

@@ -29,14 +29,14 @@ async def test_a_gap_is_confirmed_and_an_import_is_undone(alpha, page, faults): 
         has_text=f"No calls of {day(7)} to {day(3)}"
     )
     await expect(question).to_contain_text("About 360 calls")
-    await page.get_by_role("button", name="Undo calls.csv").click()
+    await page.get_by_role("button", name="Undo the import of calls.csv").click()
     await page.get_by_role("button", name="Cancel").click()
     await question.get_by_role("button", name="No calls are missing").click()
     await page.get_by_role("button", name="Confirm").click()
     await expect(question).to_have_count(0)
-    await page.get_by_role("button", name="Undo calls.csv").click()
+    await page.get_by_role("button", name="Undo the import of calls.csv").click()
     await page.get_by_label("Reason").fill("Wrong time zone")
-    await page.get_by_role("button", name="Undo the import").click()
+    await page.get_by_role("dialog").get_by_role("button", name="Undo").click()
     until_equal(lambda: [file["state"] for file in alpha.request("GET", "/v1/sources")["files"]], ["undone"])
     await expect(page.get_by_role("table", name="Files")).to_contain_text("288 records withdrawn")
 

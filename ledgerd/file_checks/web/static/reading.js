@@ -1,5 +1,6 @@
 // Shows how each file was read, with controls that correct it.
 
+import { dateInput, zoneSelect } from "./explorer/lib/controls.js";
 import { h } from "./explorer/lib/dom.js";
 
 /** @typedef {import("./api.js").Choices} Choices */
@@ -25,8 +26,8 @@ function periodControl({ label }, period = "", onChange) {
     const [from, to] = [first.value || last.value, last.value || first.value];
     onChange(from ? `${from}..${to}` : undefined);
   };
-  const first = h("input", { type: "date", value: days[0], "aria-label": "First day", onchange });
-  const last = h("input", { type: "date", value: days.at(-1), "aria-label": "Last day", onchange });
+  const first = dateInput(null, { value: days[0], "aria-label": "First day", onchange });
+  const last = dateInput(null, { value: days.at(-1), "aria-label": "Last day", onchange });
   return h("fieldset", { class: "double" }, h("legend", null, label), h("div", { class: "row" }, first, "to", last));
 }
 
@@ -58,7 +59,8 @@ function settingControl(setting, value, onChange, names) {
   const parse = { select: String, text: String, seconds: Number, list: (text) => text.split(/[,;]/).map((item) => item.trim()).filter(Boolean) }[kind];
   const oninput = ({ target }) => onChange(target.value.trim() ? parse(target.value) : undefined);
   const control = {
-    select: () => select([["", "Automatic"], ...values], value ?? "", { oninput }),
+    select: () => (setting.field.endsWith("timezone") ? zoneSelect(null, { value, blank: "Automatic", oninput })
+      : select([["", "Automatic"], ...values], value ?? "", { oninput })),
     seconds: () => h("input", { type: "number", min: 0, step: "any", value, placeholder, oninput }),
     text: () => h("input", { value, placeholder, oninput }),
     list: () => h("input", { value: value?.join(", "), placeholder, oninput }),
