@@ -17,6 +17,7 @@ EXTENSION_DIGITS_MAX: Final = 6
 """Numbers up to this length are extensions or service codes."""
 PHONE: Final = re.compile(
     r"\s*'?(?:(?:[0-9]+[#*])?[+(]{0,2}[0-9][0-9 ()./-]{2,24}(?:@\S+)?|[0-9]{1,3}(?:,[0-9]{3}){2,5}"
+    r"|[0-9]{3,}\+[0-9]{7,15}(?:@\S+)?"
     r"|[0-9][.,][0-9]{1,17}[eE]\+?[0-9]{1,2}|.*<\+?[0-9]{3,}>)\s*"
 )
 _PLAIN: Final = re.compile(r"\+?[0-9]*")
@@ -147,7 +148,8 @@ def dialled_digits_sql(text: str) -> str:
     """
     user = f"regexp_replace({text}, '^(?:.*?(?:sips?|tel):|.*<)([^@;>]*).*$|@.*$', '\\1', 'i')"
     bare = f"regexp_replace({user}, '^[ =\"'']+|[ \"'']+$|\\.0+$|\\(0\\)', '', 'g')"
-    without_tech_prefix = f"regexp_replace({bare}, '^[0-9]+[#*]([+0-9]{{7}})', '\\1')"
+    # A tech prefix ends at # or *, or at the number's plus. One or two digits before a plus may be a country code.
+    without_tech_prefix = f"regexp_replace({bare}, '^(?:[0-9]+[#*]([+0-9]{{7}})|[0-9]{{3,}}(\\+[0-9]{{7}}))', '\\1\\2')"
     return f"""CASE WHEN regexp_full_match({text}, '{_PLAIN.pattern}') THEN {text}
         WHEN regexp_full_match(trim({text}), '{NO_VALUE}', 'i') THEN NULL
         WHEN regexp_matches({text}, '^[ ="''+]*[0-9][.,][0-9]+[eE]\\+?[0-9]+[ "]*$') THEN {_expand_exponent_sql(text)}

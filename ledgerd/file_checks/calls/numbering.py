@@ -41,6 +41,8 @@ RANGE_DIGITS: Final = 6
 """National numbers that have this many first digits in common are of one range."""
 PREFIX_DIGITS_MAX: Final = 10
 PREFIXES_MAX: Final = 3
+E164_DIGITS_MAX: Final = 15
+"""The number library also accepts longer numbers, e.g. in Germany, but a tech prefix explains them better."""
 NATIONAL_DIGITS_MAX: Final = 10
 """Longer numbers without a leading zero begin with a country code."""
 COUNTRIES: Final = tuple(map(str, (
@@ -83,7 +85,7 @@ def _score(number: int) -> int:
     from phonenumbers import PhoneNumber, is_valid_number
 
     country = country_of(number)
-    if not country:
+    if not country or number >= 10**E164_DIGITS_MAX:
         return IMPOSSIBLE
     national = in_present_form(str(number))[len(country) :] or "0"
     if is_valid_number(PhoneNumber(int(country), int(national), italian_leading_zero=national[0] == "0")):
@@ -347,6 +349,7 @@ class NumberEvidence:
                 more = _countries_after(prefix, group) if is_country_open else ()
                 for country in dict.fromkeys((*countries, *more)):
                     other = self._with_bare_lengths(DialPlan(country, prefixes=(*plan.prefixes, prefix)), group)
+                    other = _without_arbitrary_lengths(other)
                     before, after = self._fit(plan, group), self._fit(other, group)
                     gains.append(_Gain(prefix, other, group, before, after))
             whole = [
@@ -421,6 +424,16 @@ class _Gain(NamedTuple):
     def rank(self) -> tuple[bool, float, int]:
         """Return a key that is largest for the best prefix; of equally good ones, the shortest."""
         return self.is_evident(), round((self.after - self.before) * len(self.group)), -len(self.prefix)
+
+
+def _without_arbitrary_lengths(plan: DialPlan) -> DialPlan:
+    """Return a plan that takes no long number for a national one, if nearly any number is valid in its country.
+
+    Otherwise a part of a prefix fits as well as the whole: 7702 44 would be read as 770 and a German 244.
+    """
+    if not plan.country or len(national_lengths(plan.country)) <= USUAL_LENGTHS_MAX:
+        return plan
+    return plan._replace(bare_lengths=tuple(length for length in plan.bare_lengths if length <= NATIONAL_DIGITS_MAX))
 
 
 def _may_be_country_code(prefix: str, numbers: Sequence[str]) -> bool:

@@ -233,3 +233,13 @@ def test_ringing_in_a_file_without_answer_times_is_told_from_assumed_talk_time(t
     assert report.is_imported
     assert [doubt.subject for doubt in report.doubts] == {"doubt": ["ringing"], "note": ["talk_time"], "": []}[finding]
     assert any("taken for talk time" in note for note in report.source.notes) == (finding == "note")
+
+
+@pytest.mark.parametrize("country", ["49", "44"])
+@pytest.mark.parametrize("written", ["7702+{}", "7702{}", "sip:7702+{}@sbc.example"])
+def test_a_tech_prefix_is_removed_whole(tmp_path, written, country):
+    numbers = [f"4420794601{last:02}" for last in range(10)]
+    rows = "".join(f"2025-03-20 10:{row:02}:00,{written.format(number)},60\n" for row, number in enumerate(numbers))
+    (file := tmp_path / "calls.csv").write_text(f"Start,Called,Billsec\n{rows}")
+    report, _, _ = read(file, Choices(timezone="UTC", country=country), partner="beta")
+    assert [call.called for call in report.sample] == [f"+{number}" for number in numbers]
