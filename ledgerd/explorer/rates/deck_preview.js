@@ -20,7 +20,7 @@ export function previewView(preview) {
   const unpriced = cost.unpriced ? `; ${f.count(cost.unpriced)} without a rate` : "";
   return [
     h("section", { class: "tiles three", "aria-label": "Summary" },
-      tile("Effective", preview.start, preview.mode === "amend" ? "Amendment: other codes keep their rates" : "Full deck: other codes are closed"),
+      startTile(preview),
       tile("Changes", f.count(total), kinds.map((kind) => `${f.count(changes.counts[kind])} ${KINDS[kind]}`).join(", ")),
       tile("Effect on the last 30 days", cost.calls ? signedMoney(cost.difference, currency) : "–",
         cost.calls ? `${f.plural(cost.calls, "call")}: ${money(cost.after, "")} instead of ${money(cost.before, currency)}${unpriced}` : "No calls")),
@@ -30,6 +30,13 @@ export function previewView(preview) {
     sampleSection(preview),
     readingSection(preview),
   ];
+}
+
+/** A first deck starts on the account's first day, which is not a date of the deck. Its rows may all begin later. */
+function startTile({ start, mode, first_rate: firstRate }) {
+  if (!firstRate) return tile("Effective", start, mode === "amend" ? "Amendment: other codes keep their rates" : "Full deck: other codes are closed");
+  return tile("Prices calls from", firstRate, firstRate === start ? "First deck: it applies from this day, except for rows with a later date"
+    : "The earliest date in this first deck. Earlier calls have no rate");
 }
 
 function changeList(kind, { changes, currency }) {

@@ -47,6 +47,8 @@ class StagedDeck(NamedTuple):
     """Whether some rows close their code."""
     earlier_dates: dict[int, str]
     """The codes that the file dates before the deck's start, separated by spaces; by that time."""
+    first_rate_ms: int
+    """When its earliest rate applies, if it is the first deck: at its start, unless all rows have later dates."""
 
 
 def stage_here(job: DeckJob) -> StagedDeck:
@@ -64,7 +66,11 @@ def stage_here(job: DeckJob) -> StagedDeck:
             origin_sheets=price_list.origin_sheets
         )
         earlier_dates = {} if job.is_first else _find_earlier_dates(db, price_list, start_ms)
-        return StagedDeck(price_list, file, has_closings, earlier_dates)
+        ((first_row_ms,),) = db.execute(
+            "SELECT coalesce(min(from_ms), 0) FROM deck_row WHERE action NOT IN ('close', 'disable') AND until_ms > ?",
+            [start_ms],
+        ).fetchall()
+        return StagedDeck(price_list, file, has_closings, earlier_dates, first_rate_ms=max(start_ms, first_row_ms))
 
 
 def _find_earlier_dates(db: DuckDBPyConnection, deck: PriceList, start_ms: int) -> dict[int, str]:

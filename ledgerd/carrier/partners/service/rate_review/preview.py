@@ -60,6 +60,7 @@ def build_preview(draft: DraftRates, traffic: RecentTraffic) -> DeckPreview:
         changes=changes,
         cost=effects.cost,
         warnings=[*effects.warnings(), *deck.warnings],
+        first_rate="" if draft.before.uploads else format_start(draft.deck.first_rate_ms, draft.zone),
     )
 
 

@@ -100,6 +100,8 @@ class DeckPreview(Struct, frozen=True):
     cost: TrafficCost
     warnings: list[str]
     """Implausible results, which have to be confirmed, and unused columns of dates or codes, which need not be."""
+    first_rate: str = ""
+    """Only for the first deck of a direction and product: when its earliest rate applies. Earlier calls have none."""
 
 
 class DeckReview(Struct, frozen=True):

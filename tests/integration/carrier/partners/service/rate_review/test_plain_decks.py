@@ -1,5 +1,6 @@
 """A deck with only prefixes and rates is stored with what was assumed, and its periods close."""
 
+from datetime import timedelta
 from decimal import Decimal
 
 from ledgerd.carrier.partners.partner_profiles import PartnerProfile
@@ -45,3 +46,18 @@ def test_unused_column_of_dates_is_a_warning_that_needs_no_confirmation(tmp_path
         asked = {"file": upload(text), "direction": "outgoing", "first_day": str(DAY)}
         assert alpha.request("POST", "/v1/partners/gamma/rates/preview", asked)["preview"]["warnings"] == [warning]
         alpha.request("POST", "/v1/partners/gamma/rates", {"first_day": str(DAY), "their_prices": upload(text)})
+
+
+def test_preview_of_a_first_deck_says_when_its_rates_begin(tmp_path):
+    def preview(effective, product):
+        text = f"prefix,rate,increment,Effective\n44,0.06,1/1,{effective}\n"
+        asked = {"file": upload(text), "direction": "outgoing", "first_day": str(DAY), "product": product}
+        return alpha.request("POST", "/v1/partners/gamma/rates/preview", asked)["preview"]
+
+    later = DAY + timedelta(40)
+    with virtual_carrier(tmp_path, kind=Carrier) as alpha:
+        alpha.add_partners()
+        for effective, expected in ((later, later), ("2020-01-15", DAY)):
+            first = preview(effective, "gold")
+            assert first["first_rate"] == first["changes"]["listed"][0]["start"] == str(expected)
+        assert preview(later, "")["first_rate"] == ""
