@@ -112,7 +112,7 @@ def _internal_error_response(request: web.Request, error: Exception) -> web.Resp
         traceback=format_traceback(error),
     )
     return problem_response(
-        Internal("internal error", hint=f"See the node's log for fault_id {fault_id}"),
+        Internal("internal error", hint=f"Give your operator the reference {fault_id}, which is in the log"),
         fault_id=fault_id,
     )
 

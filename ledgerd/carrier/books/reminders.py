@@ -31,7 +31,7 @@ _COLUMNS: Final = {
     "unpaid": "Agreed, unpaid",
     "awaiting_you": "Awaiting your approval",
     "awaiting_partner": "Awaiting partners' approval",
-    "running": "Running",
+    "running": "Not yet billed",
     "in_doubt": "In doubt",
 }
 _TASKS: Final = {

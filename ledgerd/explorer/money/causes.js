@@ -8,6 +8,7 @@ import { operatorCommand, remedyLink, unknownTrunks } from "../settlement/reconc
 import { headlineMoney, sumAmounts } from "../settlement/settlement_api.js";
 
 const NAMED_PARTNERS = 4;
+const SENTENCE_BREAK = /(?<=\.)(?<!\be\.g\.|\bi\.e\.) (?=\S)/;
 
 /** Return each cause in the reports of several partners once, those with the most periods first. */
 export function mergeCauses(reports) {
@@ -33,13 +34,17 @@ function figuresOf({ calls, worth, periods }) {
   return [calls && f.plural(calls, "call"), amounts.length && `about ${amounts.join(" and ")}`, `${f.plural(periods.length, "period")} (${whose})`].filter(Boolean).join(", ");
 }
 
-/** @param {any[]} causes @param {any[]} proposals as in the response to v1/trunk-proposals */
+/** Return the sentences of some texts. They are split before names are inserted, which may contain a full stop. */
+const sentencesOf = (...texts) => texts.filter(Boolean).flatMap((text) => `${text.replace(/\.$/, "")}.`.split(SENTENCE_BREAK)).map((sentence) => withDisplayNames(sentence));
+
+/** Return the causes, each as two sentences with its details below. @param {any[]} causes @param {any[]} proposals as in the response to v1/trunk-proposals */
 export const causeList = (causes, proposals) => h("ul", { class: "tasks causes" }, causes.map((cause) => {
   const [{ partner, chain, period }] = cause.periods;
   const trunks = cause.stops_closing ? unknownTrunks(cause.kind, proposals) : null;
   const [href, label] = trunks ? [trunks.href, "Assign"] : fixOf(cause);
+  const [problem, remedy, ...details] = trunks ? [withDisplayNames(`${trunks.text}.`), "Assign the calls to a partner."] : sentencesOf(cause.text, cause.remedy);
   return h("li", null,
-    h("div", null, h("p", null, h("strong", null, withDisplayNames(`${trunks?.text ?? cause.text}.`)), ` ${figuresOf(cause)}.`),
-      h("p", { class: "note" }, !trunks && cause.remedy ? withDisplayNames(`${cause.remedy}.`) : null, href ? null : operatorCommand(cause.command))),
+    h("div", null, h("p", null, h("strong", null, problem), remedy ? ` ${remedy}` : null),
+      h("p", { class: "note" }, [`${figuresOf(cause)}.`, ...details].join(" "), href ? null : operatorCommand(cause.command))),
     h("a", { class: href && cause.stops_closing ? "button primary" : "button", href: href ?? `chains/${chain}/#/${statementPath(partner, period)}` }, label ?? "Open"));
 }));

@@ -149,6 +149,19 @@ DECK_COLUMNS: Final = ColumnVocabulary(
     by_content=True,
     other_sheets=r"(?i)^(?!.*voice).*\b(?:sms|mms|messaging)\b",
 )
+_FIELD_WORDS: Final = {
+    "valid_from": "effective date",
+    "valid_to": "end date",
+    "from_time": "effective time",
+    "to_time": "end time",
+    "timezone": "time zone",
+    "fee": "connection fee",
+}
+
+
+def describe_field(field: str) -> str:
+    """Return a field of a deck as a noun for a sentence."""
+    return _FIELD_WORDS.get(field, field.replace("_", " "))
 
 
 def is_follow_name(name: str) -> bool:

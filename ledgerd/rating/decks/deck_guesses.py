@@ -11,6 +11,7 @@ from ledger.texts import Setting, Text
 from ledgerd.base.tables.amounts import find_currency
 from ledgerd.base.tables.column_names import normalize_column_name
 from ledgerd.base.tables.guesses import Alternative, Guess
+from ledgerd.rating.decks.column_names import describe_field
 from ledgerd.rating.decks.deck_columns import NO_COLUMN, ColumnDoubt
 from ledgerd.rating.decks.deck_questions import note_key, note_question
 from ledgerd.rating.decks.increments import PER_MINUTE, PER_SECOND, RateUnit, find_stated_increments
@@ -95,7 +96,7 @@ def column_guesses(reader: PriceListReader, doubts: Sequence[ColumnDoubt], given
         doubts = [*doubts, ColumnDoubt(assumed, {"rate": later}, {"next_rate": NO_COLUMN})]
     for doubt in doubts:
         field, name = list(doubt.other.items())[-1]
-        other = "it is not" if name == NO_COLUMN else f"the {field.replace('_', ' ')} is in {name}"
+        other = "it is not" if name == NO_COLUMN else f"column {name} is the {describe_field(field)}"
         alternatives = (Alternative(other, {"price_columns": dict(doubt.other)}),)
         confirm = {"price_columns": dict(doubt.confirm)}
         yield Guess(DECK_COLUMN, f"{file}: assumed that {doubt.assumed}", alternatives, confirm=confirm)

@@ -16,7 +16,7 @@ from ledgerd.base.tables.amount_sql import amount_sql
 from ledgerd.base.tables.amounts import CURRENCY_SIGNS
 from ledgerd.base.tables.column_names import column_hint, normalize_column_name, split_column_name
 from ledgerd.base.tables.file_reading import ColumnReading
-from ledgerd.rating.decks.column_names import FOLLOW_FIELDS, NEW_WORDS, closest_names, is_follow_name
+from ledgerd.rating.decks.column_names import FOLLOW_FIELDS, NEW_WORDS, closest_names, describe_field, is_follow_name
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.deck_rows import has_deck_rows
 from ledgerd.rating.decks.increments import (
@@ -520,12 +520,14 @@ class PriceListReader:
                 columns.append(ColumnReading(follow, label, self.column_name(follow)))
         formats = dict.fromkeys(("valid_from", "valid_to"), self.validity.describe_zone())
         columns += [
-            ColumnReading(fact, fact.replace("_", " "), self.column_name(fact), formats.get(fact, ""))
+            ColumnReading(fact, describe_field(fact), self.column_name(fact), formats.get(fact, ""))
             for fact in _DESCRIBED_FIELDS
             if fact in self._found
         ]
         further_ends = self._found.get("valid_to", [])[1:]
-        columns += [ColumnReading("valid_to", "valid to", self.sheet.names[place]) for place in further_ends]
+        columns += [
+            ColumnReading("valid_to", describe_field("valid_to"), self.sheet.names[place]) for place in further_ends
+        ]
         if self.increment and {"minimum", "increment"}.isdisjoint(self._found):
             columns.append(ColumnReading("increment", "increment", "", str(self.increment)))
         return tuple(dict.fromkeys(columns))

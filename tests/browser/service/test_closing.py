@@ -61,7 +61,8 @@ async def test_a_cause_is_shown_once_and_its_button_leads_to_the_fix(alpha, page
     await page.get_by_role("main").get_by_role("link", name="Close ").click()
     await check(analyst)
     causes = analyst.region("What stops the closing").get_by_role("listitem")
-    text = rf"^{UNKNOWN} is not a known trunk. 2 calls, about [\d.]+\sEUR, 2 periods \(<b>Beta</b> Ltd, delta\).Assign$"
+    text = rf"^{UNKNOWN} is not a known trunk. Assign the calls to a partner."
+    text += r"2 calls, about [\d.]+\sEUR, 2 periods \(<b>Beta</b> Ltd, delta\).Assign$"
     await expect(causes).to_have_text([re.compile(text)], timeout=CHAIN_MS)
 
     await causes.get_by_role("link", name="Assign").click()

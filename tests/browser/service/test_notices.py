@@ -44,6 +44,7 @@ async def repeat_a_notice(route):
     partner = route.request.post_data_json["partner"]
     periods = [{"partner": partner, "chain": "any", "period": str(day)} for day in (REAL_DAY - timedelta(1), REAL_DAY)]
     cause = {"id": "1", "kind": "silent_days", "text": "One day had few calls", "is_shared": True, "periods": periods}
+    cause["remedy"] = "Import them, e.g. from a backup. Or do nothing"
     cause |= {"calls": len(partner), "worth": [{"amount": str(len(partner)), "currency": "EUR"}]}
     await route.fulfill(json={"periods": [], "problems": [], "causes": [cause]})
 
@@ -70,12 +71,16 @@ async def test_notices_are_shown_before_and_at_the_closing(alpha, page, faults):
     await expect(notice).to_contain_text(value, timeout=CHAIN_MS)
     await analyst.press("Close 2 periods")
     await expect(page.get_by_role("cell", name="closed", exact=True)).to_have_count(2, timeout=CHAIN_MS)
-    await expect(notice).to_contain_text(f"{REMOVED}. 4 calls, about {value}, 1 period (beta)")
+    await expect(notice.locator("strong")).to_contain_text(REMOVED)
+    await expect(notice.locator(".note")).to_contain_text(f"4 calls, about {value}, 1 period (beta)")
 
     await page.route("**/v1/books/closing", repeat_a_notice)
     await analyst.press("Check all partners")
-    await expect(notice).to_have_text(
-        ["One day had few calls. 5 calls, about 5.00 EUR, 4 periods (beta, gamma).Review"]
+    await expect(notice.locator("p")).to_have_text(
+        [
+            "One day had few calls. Import them, e.g. from a backup.",
+            "5 calls, about 5.00 EUR, 4 periods (beta, gamma). Or do nothing.",
+        ]
     )
 
     fee = {"kind": "fee", "partner": "beta", "amount": "4", "reference": "Porting", "creditor": "us"}

@@ -6,7 +6,7 @@ Source: docs/settle/checks.md, "Facts".
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -45,7 +45,7 @@ _FILE_TEXTS: Final[dict[Problem, str]] = {
     "its reason. Fix the cause and move it back, or import it. If a good copy has since been read under the same name, "
     "delete the one in failed/.",
     "unmatched": "{files} in the watched folder '{watch}' may contain calls, but will not be read. Import each file, "
-    "or give it a name and a place that the watch reads.",
+    "or rename or move it so that it matches the folder's pattern.",
     "empty": "Nothing was found in {files} in the watched folder '{watch}', not even column names, so a transfer may "
     "have failed. Send each file again, then remove the empty one from done/.",
     "stuck": "{files} in the watched folder '{watch}' should have been read by now. Check the permissions, and the "
@@ -149,7 +149,7 @@ def _about_watches(
     for watch in (each.name for each in watches if errors.get(each.name) and (each.name, "stuck") not in groups):
         name = f"{watch}/{errors[watch]}".encode(errors="replace")
         if not log.is_ignored(name):
-            text = f"The watch {watch} cannot read its files. The doctor and the service log show why."
+            text = f"The files in the watched folder '{watch}' cannot be read. Ask your operator to check the log."
             question = Question(question_id("watch", name), "", text, partial(log.ignore, [name]))
             yield Finding("unread_files", "", 0, facts.now_ms, Size(1), question=question)
 
@@ -159,8 +159,8 @@ def _about_removed(facts: Facts, files: Sequence[FailedFile]) -> Iterator[Findin
     question = Question(
         id=question_id("removed", keys),
         source="",
-        text=f"A watch could not read {list_names(file.name for file in files)}. Each file has since been removed "
-        "from failed/. Send it again, or import it.",
+        text=f"{list_names(file.name for file in files)} in a watched folder could not be read. Each file has since "
+        "been removed from failed/. Send it again, or import it.",
         confirm=partial(facts.router.store.sources.files.save_failed_files, forgotten=keys),
     )
     for file in files:
@@ -182,7 +182,8 @@ def find_skipped_rows(facts: Facts) -> Iterator[Finding]:
         if source in facts.unrelated_sources:
             continue
         calls = format_count(skipped.calls, "answered call")
-        place = facts.title_of(skipped.source) or facts.name_of(skipped.file)
+        is_file_known = skipped.file in facts.files or not skipped.source
+        place = facts.name_of(skipped.file) if is_file_known else facts.title_of(skipped.source)
         is_too_old = skipped.reason == "too_old"
         if is_too_old:
             text = f"{calls} of {place} could not be imported: calls must be less than a year old."
@@ -217,7 +218,7 @@ def find_misread_calls(facts: Facts) -> Iterator[Finding]:
         yield from _about_accounts(facts, source, own, doubts)
         # Release 1.4 did not store which accounts differ.
         by_file = {file: doubt for file, doubt in doubts.items() if all(each.file != file for each in own)}
-        text = _DOUBT_TEXTS[subject].format(source=facts.title_of(source)) + _name_files(facts, by_file)
+        text = _DOUBT_TEXTS[subject].format(source=_name_files(facts, source, by_file))
         text += " A confirmation also applies to later files."
         question = Question(question_id("doubt", source, subject), source, text, partial(log.accept, source, subject))
         for doubt in by_file.values():
@@ -239,13 +240,11 @@ def _about_accounts(
     log = facts.router.store.sources.doubts
     for partner in sorted({each.account.partner for each in accounts}):
         own = [each for each in accounts if each.account.partner == partner]
-        text = _DOUBT_TEXTS["charges"].format(source=facts.title_of(source))
+        text = _DOUBT_TEXTS["charges"].format(source=_name_files(facts, source, [each.file for each in own]))
         question = Question(
             id=question_id("charges", source, partner),
             source=source,
-            text=text
-            + describe_figures(each.account for each in own)
-            + _name_files(facts, [each.file for each in own]),
+            text=text + describe_figures(each.account for each in own),
             confirm=partial(log.accept_accounts, own),
             confirm_always=partial(log.accept, source, "charges"),
         )
@@ -266,9 +265,9 @@ def _about_accounts(
             )
 
 
-def _name_files(facts: Facts, files: Iterable[int]) -> str:
-    names = {facts.name_of(file) for file in files if file}
-    return f" This concerns {list_names(names)}." if names else ""
+def _name_files(facts: Facts, source: str, files: Collection[int]) -> str:
+    """Name the files that a doubt is about. The title of their source would name other files with the same columns."""
+    return list_names(set(map(facts.name_of, files))) if files and all(files) else facts.title_of(source)
 
 
 def find_dropped_copies(facts: Facts) -> Iterator[Finding]:

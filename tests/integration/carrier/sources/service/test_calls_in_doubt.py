@@ -245,7 +245,7 @@ def test_calls_in_doubt_stop_only_the_partners_of_their_source(tmp_path):
         with pytest.raises(RefusedError, match=r"may be wrong by 5 calls .* in doubt, worth about"):
             alpha.close_day("gamma")
         (question,) = list_sources(alpha)["questions"]
-        assert re.search(r"no duration\..* This concerns gamma\.csv\.", question["text"])
+        assert "Many calls in gamma.csv have an answer time" in question["text"]
 
 
 def test_an_import_does_not_rename_the_source_of_a_watch(tmp_path):
