@@ -145,7 +145,9 @@ export function importForm(files, request, { carrier, onImported, addGroup }) {
   });
   form.addEventListener("change", ({ target }) => {
     const isAnswered = [...content.querySelectorAll(".asked [name]")].every((control) => /** @type {HTMLInputElement} */ (control).value);
-    if (target.closest(".asked") && isAnswered) timer = setTimeout(() => preview(entered()), TYPING_PAUSE_MS);
+    // A question with buttons is answered last, and a preview would disable them under the pointer.
+    const awaitsButton = content.querySelector(".banner button") !== null;
+    if (target.closest(".asked") && isAnswered && !awaitsButton) timer = setTimeout(() => preview(entered()), TYPING_PAUSE_MS);
   });
   draw();
   return { form, adoptAnswers };
