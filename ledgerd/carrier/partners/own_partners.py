@@ -252,7 +252,7 @@ def _draft_account(
 def require_own_chain(carrier: Carrier, partner: str) -> Chain:
     """Return the chain of a partner that was added by name. Raises ConfigError."""
     if (chain := find_own_chain(carrier, partner)) is None:
-        what = "no partner with this name has an account based on your records alone"
+        what = "no partner with this name has an account billed from your own call records"
         raise ConfigError(what, where=Setting("partner", option="NAME"), actual=partner)
     return chain
 

@@ -57,8 +57,8 @@ export function importForm(files, request, { carrier, onImported, addGroup }) {
     });
   }
 
-  function answer(choices) {
-    const changes = Object.entries(choices).filter(([name, value]) => JSON.stringify(value) !== JSON.stringify(shown.report.choices[name]));
+  function answer(choices, report) {
+    const changes = Object.entries(choices).filter(([name, value]) => JSON.stringify(value) !== JSON.stringify(report.choices[name]));
     preview({ ...entered(), choices: { ...entered().choices, ...Object.fromEntries(changes) } });
   }
 
@@ -98,7 +98,7 @@ export function importForm(files, request, { carrier, onImported, addGroup }) {
   function draw() {
     const readable = pending().filter((file) => file.report);
     shown = readable.find(hasQuestions) ?? readable.find(isReady) ?? readable.find(isCurrent) ?? readable[0];
-    const focusedName = content.contains(document.activeElement) && document.activeElement.getAttribute("name");
+    const focusedName = content.contains(document.activeElement) && document.activeElement?.getAttribute("name");
     const openFolds = [...content.querySelectorAll("[data-fold][open]")].map((fold) => fold.getAttribute("data-fold"));
     form.setAttribute("aria-label", titleOf(files));
     setContent(form.querySelector("h2"), titleOf(files));
@@ -116,20 +116,20 @@ export function importForm(files, request, { carrier, onImported, addGroup }) {
     const settings = shown && settingFields(shown.report, request, { asked, hasReread: pending().some((file) => file.report?.reread), fileCount: pending().length });
     const importLabel = isSingle ? "Import" : readyCount === pending().length && readyCount > 1 ? `Import ${readyCount} files` : `Import ${readyCount} of ${files.length} files`;
     return [
-      importSummary(files), failures(files), shown && hasQuestions(shown) ? questionsView() : null, settings?.shown,
+      importSummary(files), failures(files), shown && hasQuestions(shown) ? questionsView(shown) : null, settings?.shown,
       isSingle ? [rowOutcomes(files[0]), isSettled(files[0]) ? figures(files[0].report, carrier) : null] : fileTable(files, carrier, separate),
       warnings(files),
       readyCount ? h("p", { class: "filter-end" }, h("button", { type: "button", class: "primary", onclick: importReady }, importLabel)) : null,
       shown?.report.sample.length ? [h("h3", null, isSingle ? "First calls" : `First calls of ${shown.name}`), firstCalls(shown.report)] : null,
       isSingle ? pending().map(fileDetails) : filesFold(),
-      shown ? [settings.folded, columnFields(shown.report)] : null,
+      shown ? [settings?.folded, columnFields(shown.report)] : null,
       pending().length ? h("p", { class: "filter-end" }, h("button", null, "Update the preview")) : null];
   }
 
-  const questionsView = () => [
-    pending().length > 1 ? h("p", { class: "soft" }, `This is asked about ${shown.name}. Your answer applies to all ${pending().length} files.`) : null,
-    shown.report.questions.map(({ text, answers }) => h("p", { class: "banner" }, text,
-      answers.map(({ label, choices }) => [" ", h("button", { type: "button", onclick: () => answer(choices) }, label)])))];
+  const questionsView = ({ name, report }) => [
+    pending().length > 1 ? h("p", { class: "soft" }, `This is asked about ${name}. Your answer applies to all ${pending().length} files.`) : null,
+    report.questions.map(({ text, answers }) => h("p", { class: "banner" }, text,
+      answers.map(({ label, choices }) => [" ", h("button", { type: "button", onclick: () => answer(choices, report) }, label)])))];
 
   const filesFold = () => (files.some(isReady) ? h("details", { "data-fold": "files" }, h("summary", null, "How each file was read"),
     files.filter(isReady).map((file) => [h("h3", null, file.name), figures(file.report, carrier), fileDetails(file)])) : null);

@@ -221,7 +221,7 @@ async def post_resume(request: web.Request) -> HandoverState:
     service, partner = request.app[SERVICE], request.match_info["partner"]
     service.tokens.require(request, "settle")
     if (account := service.own_account(partner)) is None:
-        raise NotFound("no partner with this name has an account based on your records alone", actual=partner)
+        raise NotFound("no partner with this name has an account billed from your own call records", actual=partner)
     with as_invalid_input((ConfigError,)):
         await asyncio.shield(cancel_handover(service, account))
     return HandoverState(partner, None)

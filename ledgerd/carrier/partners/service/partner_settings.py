@@ -103,7 +103,7 @@ class _Partner:
 
     def __init__(self, service: CarrierService, name: str) -> None:
         if (running := service.own_account(name)) is None:
-            raise NotFound("no partner with this name has an account based on your records alone", actual=name)
+            raise NotFound("no partner with this name has an account billed from your own call records", actual=name)
         self._service, self._running, self._name = service, running, name
         self._account = running.files
 

@@ -97,7 +97,7 @@ def require_shared(log: AccountLog, partner: str = "") -> SharedAccounts:
     if partner:
         log.check_member(partner)
     raise ConfigError(
-        f"this step needs a response from {partner or 'the partner'}, whose account is based on your records alone",
+        f"this step needs a response from {partner or 'the partner'}, whose account is billed from your own records",
         hint="You can correct its calls, change its rates and terms, enter a note, or archive the partner",
     )
 

@@ -74,7 +74,7 @@ def write_proven_statement(
     """Write a new ZIP file. names: as for ``render_statement_pdf``. Raises LedgerError."""
     journal, client, digest = log.journal_of(review.partner), log.signer.clients[0], review.digest
     if journal is None or review.state != "agreed":
-        what = "proof is available only for a closed period of an account that is based on your records alone"
+        what = "proof is available only for a closed period of an account billed from your own call records"
         raise ConfigError(what, where=f"{review.partner}, {review.period}")
     closed, totals = read_closed_statement(journal, digest), io.StringIO()
     rows = files.sum_by_destination(files.read_rows(open_closed_table(journal, "calls", digest)))

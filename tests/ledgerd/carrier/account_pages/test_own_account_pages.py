@@ -53,7 +53,7 @@ def test_terms_appear_as_an_agreement_and_a_closing_as_an_agreed_balance(tmp_pat
         assert (read("session")["steps"], read("disputes")["disputes"], read("rates")["notices"]) == ([], [], [])
 
         for request in STEPS_WITH_THE_PARTNER:
-            assert "is based on your records alone" in pages.answer(request).fault.what, request.view
+            assert "is billed from your own records" in pages.answer(request).fault.what, request.view
         journal = alpha.client.journal_of("beta")
         stored = [msgspec.msgpack.decode(journal.read_file(path.name)) for path in sorted(journal.path.glob("0*"))]
         assert [step.keys() & {"terms", "closing", "messages", "closed"} for step in stored] == [{"terms"}, {"closing"}]
