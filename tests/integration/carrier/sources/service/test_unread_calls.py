@@ -8,7 +8,14 @@ import pytest
 
 from ledgerd.carrier.sources.kept_files import kept_directory
 from ledgerd.carrier.sources.service import importing
-from tests.integration.carrier.sources.service.sources_kit import carrier, export, list_sources, read_notice, undo
+from tests.integration.carrier.sources.service.sources_kit import (
+    carrier,
+    export,
+    list_sources,
+    read_notice,
+    review,
+    undo,
+)
 from tests.integration.legs.kit import amounts_of, make_calls
 from tests.integration.service.whole_way_kit import RefusedError, until
 
@@ -47,7 +54,7 @@ def test_a_file_that_a_watch_leaves_stops_the_closing_until_it_is_imported_or_di
         alpha.command("sources", "import", inbox / "late.csv.gz", "--timezone", "UTC")
         alpha.wait_until_idle()
         listed = alpha.command("sources", "list")
-        assert "does not read prices.xlsx," in listed
+        assert "prices.xlsx in the watched folder 'switch' may contain calls" in listed
         assert set(list_sources(alpha)["files"][0]["rows"]) <= set(listed.splitlines()[0].split())
         alpha.command(*re.search(r"run: ledgerctl (.*)", listed)[1].split())
         assert alpha.close_day() == amounts_of(CALLS)
@@ -69,7 +76,7 @@ def test_a_file_that_is_deleted_from_failed_still_stops_the_closing(tmp_path):
         with pytest.raises(RefusedError, match=r"an estimated 10 calls .* worth about"):
             alpha.close_day()
         removed, short_code = list_sources(alpha)["questions"]
-        assert "late.csv. Each file has since been removed" in removed["text"]
+        assert "late.csv in a watched folder could not be read. Each file has since been removed" in removed["text"]
         assert (short_code["kind"], short_code["size"]["calls"]) == ("skipped_rows", 1)
         for question in (removed, short_code):
             alpha.command("sources", "confirm", question["id"])
@@ -92,7 +99,10 @@ def test_rows_that_were_skipped_are_recorded_once_the_earlier_import_is_undone(t
         wrong = alpha.import_file(export(CALLS), choices={"timezone": "Asia/Tokyo"})["file_id"]
         alpha.wait_until_idle()
         alpha.deliver(CALLS, "file")
-        assert "20 answered calls" in read_notice(alpha)
+        # The wrong zone has also moved all calls out of the period's last day.
+        skipped, last_day = sorted(review(alpha)["notices"])
+        assert skipped.startswith("20 answered calls")
+        assert "last day has none" in last_day
         undo(alpha, wrong)
         alpha.deliver(CALLS, "file")
         assert list_sources(alpha)["questions"] == []
