@@ -12,13 +12,6 @@ OWN_CONTROLS = {
     "zoneSelect": re.compile(r'(\b(textInput|select|choice)\(\s*|\bname:\s*|\bname=)"\w*time_?zone"|supportedValuesOf'),
     "undoButton": re.compile(r"""["'`](Undo|Reverse)\b"""),
 }
-NOT_CONVERTED = {
-    "explorer/intake/import.js",
-    "explorer/intake/sources.js",
-    "explorer/money/closing.js",
-    "explorer/money/ending_days.js",
-    "file_checks/web/static/reading.js",
-}
 
 
 @pytest.mark.parametrize("control", OWN_CONTROLS)
@@ -28,4 +21,4 @@ def test_no_page_builds_its_own_control(control):
     files = [path for suffix in ("js", "html") for path in PACKAGE.rglob(f"*.{suffix}")]
     pages = [path for path in files if path != CONTROLS and "vendor" not in path.relative_to(PACKAGE).parts]
     offenders = {path.relative_to(PACKAGE).as_posix() for path in pages if pattern.search(path.read_text())}
-    assert offenders - NOT_CONVERTED == set(), f"use {control} from {CONTROLS.name}"
+    assert offenders == set(), f"use {control} from {CONTROLS.name}"
