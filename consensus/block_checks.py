@@ -92,7 +92,8 @@ def check_carried_certificate(
     """
     if certificate is None:
         return parent.finality
-    link, last = link_of(certificate), parent.finality.justified.height
+    link = link_of(certificate)
+    last = parent.finality.justified.height
     votable = votable_at(link.target.height) if link.target.height > last else None
     # [REJECT] The target is an ancestor, higher than any certified before in this chain
     if votable is None:
@@ -143,7 +144,8 @@ class BlockValidator:
 
         is_signed: whether the header has already passed ``check_sealed_header``; if not, it is checked here.
         """
-        header, certificate = block.sealed.header, block.sealed.certificate
+        header = block.sealed.header
+        certificate = block.sealed.certificate
         parent = self._tree.nodes[header.parent_id]
         schedule = check_slot(parent, header.slot, header.producer_key_id)
         if not is_signed:

@@ -108,7 +108,8 @@ def _elect_voters(state: State, seats: list[Producer], active: set[bytes], exclu
     voting = {producer.member_id: producer for producer in state.voting.producers}
     elected = {seat.member_id for seat in seats}
     leaving = [p for p in state.voting.producers if p.member_id not in elected and p.member_id not in excluded]
-    wanted, absent = [], 0
+    wanted = []
+    absent = 0
     for seat in seats:
         if seat in state.voting.producers or seat.key_id in active:
             wanted.append(seat)

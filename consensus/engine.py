@@ -259,7 +259,8 @@ class Engine(KnownChain):
         is_late = not is_new_slot and self._is_too_late_to_seal(now_ms)
         self.signing.update_waits(slot)
         # If the clock was set back, these two go back as well. V3 still prevents a second block in one slot.
-        self._timer_slot, self._sent_slot = slot, min(self._sent_slot, slot)
+        self._timer_slot = slot
+        self._sent_slot = min(self._sent_slot, slot)
         is_in_step = slot <= self.head.slot + LATE_HEARTBEATS * self.head.chain.state.parameters.heartbeat_slots
         if is_in_step:
             # Otherwise this clock may be ahead, or blocks may be missing that contain an expired transaction.

@@ -102,5 +102,6 @@ class EngineOutput:
 
     def take(self) -> StepOutput:
         """Return everything that was added, and clear the collection."""
-        ready, self.ready = self.ready, StepOutput()
+        ready = self.ready
+        self.ready = StepOutput()
         return ready

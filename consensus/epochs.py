@@ -158,7 +158,8 @@ def state_before_block(
     state = parent.chain.state
     changes: dict[StateKey, Any] = {}
     voting = _complete_change(state.voting, final)
-    turns, seats = state.turns.turns, state.epoch.seats
+    turns = state.turns.turns
+    seats = state.epoch.seats
     first = parent.chain.slot + 1
     if election is not None:
         changes["epoch",] = EpochEntry(schedule.epoch, schedule.seed, election.seats)

@@ -70,7 +70,9 @@ def derive_position(
     ``are_headers_sufficient`` requires. changes: every voting set that was elected up to the final block, by its id.
     """
     here = Checkpoint(0, chain.chain_id)
-    finality, last_records, found = BranchFinality(here, here), 0, []
+    finality = BranchFinality(here, here)
+    last_records = 0
+    found = []
     for sealed in headers:
         header = sealed.header
         voting = _sets_after(header.height - 1, finality.final.height, changes)

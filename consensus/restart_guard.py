@@ -172,7 +172,8 @@ class RestartGuard:
             key.status = SigningStatus.RECORD_LOST
             return True
         if is_beyond_record and key.status in {SigningStatus.AWAITING_REPORTS, SigningStatus.ALLOWED}:
-            key.status, key.left_slots = SigningStatus.RECORD_OUTDATED, self._epoch_slots
+            key.status = SigningStatus.RECORD_OUTDATED
+            key.left_slots = self._epoch_slots
             return True
         return False
 
@@ -231,7 +232,8 @@ class RestartGuard:
         if not waiting:
             return SigningWait(SigningStatus.ALLOWED)
         key = max(waiting, key=lambda key: (_BY_WAIT.index(key.status), key.left_slots))
-        reports, height = self._missing_reports(chain.sets), self._height_to_reach(chain)
+        reports = self._missing_reports(chain.sets)
+        height = self._height_to_reach(chain)
         if key.status is SigningStatus.AWAITING_REPORTS:
             return SigningWait(key.status, reports, height)
         final_slot = self._safe_slot if key.status is SigningStatus.NEW else None

@@ -195,7 +195,8 @@ def abandoned_block_rows(height: int, block_id: bytes) -> list[tuple[bytes, byte
 
 def read_block(store: Store, block_id: bytes) -> Block | None:
     """Return a stored block; None if the store lacks it. Raises StoreDamaged for bytes that are no block."""
-    sealed, body = store.get(KeySpace.HEADER.value + block_id), store.get(KeySpace.BODY_LIST.value + block_id)
+    sealed = store.get(KeySpace.HEADER.value + block_id)
+    body = store.get(KeySpace.BODY_LIST.value + block_id)
     if sealed is None or body is None:
         return None
     try:

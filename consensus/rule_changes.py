@@ -71,7 +71,8 @@ class UnsupportedBlocks:
         Its contents cannot be checked, because their rules are unknown here. Raises ProgramTooOld if its certificate
         proves that a quorum has voted for an unsupported block.
         """
-        parent, header = self._blocks[sealed.header.parent_id], sealed.header
+        parent = self._blocks[sealed.header.parent_id]
+        header = sealed.header
         voting = parent.next_voting
         self._keep(block_id_of(header), _UnsupportedBlock(header.height, voting, voting, parent.error))
         if sealed.certificate is not None:

@@ -63,7 +63,8 @@ class LatestSignaturesByKey:
 
     def add_certificate(self, certificate: Certificate, sets: Sequence[VotingSet]) -> None:
         """Remember the votes in a valid certificate, except those of voting sets that are not in ``sets``."""
-        link, known = link_of(certificate), {voting_set.set_id: voting_set for voting_set in sets}
+        link = link_of(certificate)
+        known = {voting_set.set_id: voting_set for voting_set in sets}
         for part in certificate.parts:
             if part.set_id in known:
                 producers = known[part.set_id].producers
@@ -194,7 +195,8 @@ class SigningPermissions:
         A key whose record of votes is missing or outdated may from now on sign only for higher blocks than the present
         ones, and only in later slots.
         """
-        chain, justified_height = self._status(slot), self._chain.head.finality.justified.height
+        chain = self._status(slot)
+        justified_height = self._chain.head.finality.justified.height
         with_record = {
             key_id for key_id in self._keys if self.restart_guard.status(key_id) is SigningStatus.AWAITING_REPORTS
         }
@@ -233,7 +235,8 @@ class SigningPermissions:
     # -- inside ------------------------------------------------------------------------------------------------------
 
     def _status(self, slot: int) -> ChainStatus:
-        head, final = self._chain.head, self._chain.final
+        head = self._chain.head
+        final = self._chain.final
         state = head.chain.state
         is_waiting = not all(map(self.may_vote, self._keys))
         # This runs in every slot, and the node keys matter only during a wait.

@@ -175,7 +175,8 @@ class SnapshotReceiver:
 
         Raises InvalidProof, StoreError.
         """
-        puts, self._puts = self._puts, []
+        puts = self._puts
+        self._puts = []
         if self._record_keys is not None:
             self._record_keys.write(puts)
         elif puts:
@@ -249,7 +250,8 @@ class SnapshotReceiver:
 
     def _receive_headers(self) -> Receiving:
         """Receive enough headers below the final block to know whose votes count for it."""
-        count, height = HEADERS_FIRST, self._final.header.height
+        count = HEADERS_FIRST
+        height = self._final.header.height
         while True:
             found: list[SealedHeader] = []
             first = max(1, height - count)
@@ -270,7 +272,8 @@ class SnapshotReceiver:
 
     def _receive_state(self) -> Receiving:
         """Receive the entries of the state, and verify them by the header's ``state_root``."""
-        rows, room = self._state_rows, STATE_BYTES_MAX
+        rows = self._state_rows
+        room = STATE_BYTES_MAX
         while row := (yield Section.STATE, b""):
             room -= len(row[0]) + len(row[1])
             # [REJECT] It is no larger than any state
@@ -310,7 +313,8 @@ class SnapshotReceiver:
         The roots are verified later, together with the block ids. With the roots and the path, the node can prove to
         others which earlier blocks the chain has, although it does not have these blocks.
         """
-        roots, size = merkle.Frontier(), self._final.header.height // HISTORY_LEAVES
+        roots = merkle.Frontier()
+        size = self._final.header.height // HISTORY_LEAVES
         first_root = b""
         while row := (yield Section.HISTORY, b""):
             # [REJECT] One root after the other, and no more than there are
@@ -325,13 +329,15 @@ class SnapshotReceiver:
             raise InvalidProof("history roots are missing", where="snapshot.history", expected=size)
         # Subtrees of roots are subtrees of leaves as well, the larger ones on the left.
         self._history = merkle.Frontier(size * HISTORY_LEAVES, roots.subtrees)
-        node, level = merkle.leaf_hash(genesis_block_id(self._chain_id)), 0
+        node = merkle.leaf_hash(genesis_block_id(self._chain_id))
+        level = 0
         while row := (yield Section.BEGINNING, b""):
             # [REJECT] One level after the other
             if row[0] != level.to_bytes(8) or len(row[1]) != merkle.HASH_BYTES or not first_root:
                 raise InvalidProof("unexpected tree level", where="snapshot.beginning", expected=level)
             self._last_puts.append((history_subtree_key(level), row[1]))
-            node, level = merkle.node_hash(node, row[1]), level + 1
+            node = merkle.node_hash(node, row[1])
+            level = level + 1
         # [REJECT] They lead there
         if first_root and node != first_root:
             raise InvalidProof(

@@ -86,7 +86,8 @@ class FinalBlock(NamedTuple):
 
 def read_final_block(view: StoreView) -> FinalBlock | None:
     """Return the final block of a store; None if that is genesis. Raises StoreDamaged."""
-    row, certificate = view.get(FINAL_POINT), view.get(FINAL_CERTIFICATE)
+    row = view.get(FINAL_POINT)
+    certificate = view.get(FINAL_CERTIFICATE)
     if row is None or certificate is None:
         return None
     try:

@@ -82,13 +82,15 @@ class ReceivedRecordKeys:
 
     def _begin_day(self, name: bytes) -> None:
         """Expect the rows of the day ``name`` next; ``_END`` if there are no more days."""
-        self._day, self._taken = name, 0
+        self._day = name
+        self._taken = 0
         wanted = min((other for other in self._wanted if other >= name), default=None)
         self.start = _END if wanted is None else _first_row_key(wanted)[1:]
 
     def receive_row(self, key: bytes, value: bytes) -> list[tuple[bytes, bytes | None]]:
         """Check a received row, and return the rows to write for it. Raises InvalidProof if it is wrong."""
-        minute, height = int.from_bytes(key[:4]), int.from_bytes(key[4:])
+        minute = int.from_bytes(key[:4])
+        height = int.from_bytes(key[4:])
         name = (minute // DAY_MINUTES).to_bytes(4)
         if name != self._day:
             self._begin_day(name)
@@ -154,7 +156,8 @@ def verify_day(store: Store, name: bytes, places: Iterable[int], expected: Daily
 
     places: the ``row_sort_number`` of each row. expected: the entry of the day in the state.
     """
-    minute, found = int.from_bytes(name) * DAY_MINUTES, {name: NOTHING_COUNTED}
+    minute = int.from_bytes(name) * DAY_MINUTES
+    found = {name: NOTHING_COUNTED}
     for height, group in groupby(sorted(places), lambda place: place >> _MINUTE_BITS):
         minutes = [minute + (place & (1 << _MINUTE_BITS) - 1) for place in group]
         rows = [(m, store.get(record_keys_key(m, height.to_bytes(8))) or b"") for m in minutes]

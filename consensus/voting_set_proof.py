@@ -49,7 +49,9 @@ def check_voting_proof(
 
     Returns None if no change of the voting set is pending. Raises InvalidProof whose ``where`` names the wrong part.
     """
-    header, voting, certificate = proof.header, proof.voting, proof.certificate
+    header = proof.header
+    voting = proof.voting
+    certificate = proof.certificate
     # [REJECT] The block is of this chain, and its state has this entry
     if header.chain_id != chain_id:
         raise InvalidProof(

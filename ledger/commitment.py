@@ -114,19 +114,26 @@ def commitment_of_fields(encoded: Sequence[bytes]) -> bytes:
     The result is the Merkle root over the ``field_leaf`` of each field. To save time, it is computed without a function
     call for each hash: every new record needs a commitment.
     """
-    begin, begin_leaf, begin_node = _LEAF_BEGUN.copy, merkle.begin_leaf, merkle.begin_node
+    begin = _LEAF_BEGUN.copy
+    begin_leaf = merkle.begin_leaf
+    begin_node = merkle.begin_node
     level = []
     for field in encoded:
-        hasher, leaf = begin(), begin_leaf()
+        hasher = begin()
+        leaf = begin_leaf()
         hasher.update(field)
         leaf.update(hasher.digest())
         level.append(leaf.digest())
     caller, callee, call_id, from_tag, to_tag, addresses, raw = level
-    parties, tags, others = begin_node(), begin_node(), begin_node()
+    parties = begin_node()
+    tags = begin_node()
+    others = begin_node()
     parties.update(caller + callee)
     tags.update(call_id + from_tag)
     others.update(to_tag + addresses)
-    left, right, top = begin_node(), begin_node(), begin_node()
+    left = begin_node()
+    right = begin_node()
+    top = begin_node()
     left.update(parties.digest() + tags.digest())
     # The seventh has no neighbour and is carried up.
     right.update(others.digest() + raw)

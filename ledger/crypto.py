@@ -98,7 +98,8 @@ def check_public_key(public_key: bytes, *, where: str = "public_key") -> None:
 
 def is_valid_signature(public_key: bytes, digest: bytes, signature: bytes) -> bool:
     """Tell whether ``signature`` (64 bytes, low s) is by ``public_key`` over the 32-byte ``digest``."""
-    r, s = int.from_bytes(signature[:32]), int.from_bytes(signature[32:])
+    r = int.from_bytes(signature[:32])
+    s = int.from_bytes(signature[32:])
     if len(signature) != 64 or not (0 < r < ORDER and 0 < s <= HALF_ORDER):
         return False
     try:
@@ -193,7 +194,8 @@ class PrivateKey:
 def hmac_sha256(key: bytes, data: bytes) -> bytes:
     """Return HMAC-SHA256 (RFC 2104). If many values have the same key, it takes half as long as ``hmac.digest``."""
     inner, outer = _start_hmac(key)
-    inner, outer = inner.copy(), outer.copy()
+    inner = inner.copy()
+    outer = outer.copy()
     inner.update(data)
     outer.update(inner.digest())
     return outer.digest()
@@ -204,10 +206,12 @@ def hmac_function(key: bytes, prefix: bytes = b"") -> Callable[[bytes], bytes]:
     inner, outer = _start_hmac(key)
     with_prefix = inner.copy()
     with_prefix.update(prefix)
-    begin_inner, begin_outer = with_prefix.copy, outer.copy
+    begin_inner = with_prefix.copy
+    begin_outer = outer.copy
 
     def compute(data: bytes) -> bytes:
-        first, second = begin_inner(), begin_outer()
+        first = begin_inner()
+        second = begin_outer()
         first.update(data)
         second.update(first.digest())
         return second.digest()

@@ -108,7 +108,8 @@ class LedgerError(Exception):
 
     def sentence(self) -> str:
         """Return the error as one readable line."""
-        text, hint = f"{self.where}: {self.summary()}" if self.where else self.summary(), self.hint
+        text = f"{self.where}: {self.summary()}" if self.where else self.summary()
+        hint = self.hint
         return f"{text}. {hint}" if hint else text
 
 

@@ -110,7 +110,9 @@ def verify_inclusion(leaf: bytes, index: int, size: int, path: Sequence[bytes], 
     if not 0 <= index < size:
         raise InvalidProof("leaf index out of range", where="index", expected=f"0 to {size - 1}", actual=index)
     _check_hashes([leaf, expected_root, *path])
-    node, last, position = leaf, size - 1, index
+    node = leaf
+    last = size - 1
+    position = index
     for sibling in path:
         if last == 0:
             raise InvalidProof("the Merkle path is too long", where="path", actual=f"{len(path)} hashes")
@@ -141,7 +143,8 @@ def consistency_proof(subtree_root: Callable[[int, int], bytes], old_size: int, 
     if old_size in {0, new_size}:
         return []
     path = []
-    start, stop = 0, new_size
+    start = 0
+    stop = new_size
     while old_size < stop:
         split = start + largest_power_below(stop - start)
         if old_size <= split:
@@ -172,7 +175,8 @@ def verify_consistency(old_size: int, new_size: int, old_root: bytes, new_root: 
             raise InvalidProof("the Merkle path is too long", where="path", expected="0 hashes", actual=len(path))
         _check_root(old_root, new_root if old_size else EMPTY_ROOT, "old_root")
         return
-    position, last = old_size - 1, new_size - 1
+    position = old_size - 1
+    last = new_size - 1
     while position & 1:
         position >>= 1
         last >>= 1

@@ -42,7 +42,11 @@ NO_NUMBER: Final = bytes(NUMBER_BYTES)
 """Zeros, which stand for a missing hash of the called number; ``NO_CALL`` does so for the other hashes."""
 
 _TOKEN_FIELDS: Final = Struct(">QQQxxHI")
-_TAG, _PAD, _CALL, _ANNOUNCED, _NUMBER = b"tag", b"pad", b"call", b"announced", b"number"
+_TAG = b"tag"
+_PAD = b"pad"
+_CALL = b"call"
+_ANNOUNCED = b"announced"
+_NUMBER = b"number"
 
 
 class ReferencedCall(NamedTuple):
@@ -226,7 +230,8 @@ def make_references(key: bytes, records: Sequence[tuple[bytes, int]], tokens: Se
     key: the result of ``day_key`` for the day of the calls. records: record key and setup time of each call.
     """
     names = [record_key + setup_ms.to_bytes(8) for record_key, setup_ms in records]
-    pads, clear = b"".join(hmac_each(key, _PAD, names, TOKENS_BYTES)), b"".join(map(_pack_tokens, tokens))
+    pads = b"".join(hmac_each(key, _PAD, names, TOKENS_BYTES))
+    clear = b"".join(map(_pack_tokens, tokens))
     encrypted = (int.from_bytes(pads) ^ int.from_bytes(clear)).to_bytes(len(pads))
     starts = range(0, len(clear), TOKENS_BYTES)
     return [tag + encrypted[at : at + TOKENS_BYTES] for tag, at in zip(reference_tags(key, names), starts, strict=True)]
@@ -246,7 +251,9 @@ def _unpack_tokens(clear: bytes) -> ReferenceTokens:
     If the last 4 bytes are zero, the 2 bytes before them are the origin. A hash that happens to end in 4 zero bytes is
     misread, but that is only one in 2^32.
     """
-    call, announced, number = clear[:CALL_BYTES], clear[CALL_BYTES : 2 * CALL_BYTES], clear[2 * CALL_BYTES :]
+    call = clear[:CALL_BYTES]
+    announced = clear[CALL_BYTES : 2 * CALL_BYTES]
+    number = clear[2 * CALL_BYTES :]
     origin = UNKNOWN_ORIGIN if any(number[-4:]) else int.from_bytes(number[SHORT_NUMBER_BYTES:-4])
     return ReferenceTokens(call, announced, _shorten(number, origin), origin)
 
@@ -293,7 +300,8 @@ def _tags_and_pads(key: bytes, records: Sequence[tuple[bytes, int]]) -> list[tup
     Both are different for every record, so that references have nothing in common.
     """
     names = [record_key + setup_ms.to_bytes(8) for record_key, setup_ms in records]
-    tags, pads = reference_tags(key, names), hmac_each(key, _PAD, names, TOKENS_BYTES)
+    tags = reference_tags(key, names)
+    pads = hmac_each(key, _PAD, names, TOKENS_BYTES)
     return list(zip(tags, pads, strict=True))
 
 

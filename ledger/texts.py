@@ -49,7 +49,8 @@ class Text:
     __slots__ = ("otherwise", "parts")
 
     def __init__(self, *parts: str | Setting | Command | Text, otherwise: str = "") -> None:
-        self.parts, self.otherwise = parts, otherwise
+        self.parts = parts
+        self.otherwise = otherwise
 
     def __str__(self) -> str:
         return "".join(map(str, self.parts))

@@ -10,8 +10,10 @@ import sys
 from ledgerd.client.joint_call import CallSignature, JointCall, Measured, SignedCall, check_signature, sign_joint_call
 from ledgerd.client.own_number import Call, CallScreener, OwnNumber, ScreeningRule, main, refuse_callers
 
-Screen, Takes, refusing = CallScreener, ScreeningRule, refuse_callers
-"""Their names in earlier releases."""
+# Their names in earlier releases.
+Screen = CallScreener
+Takes = ScreeningRule
+refusing = refuse_callers
 
 __all__ = [
     "Call",

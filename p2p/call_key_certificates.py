@@ -108,5 +108,6 @@ def _sort_key(card: CallKeyCertificate) -> tuple[int, bytes]:
 
 def certificate_messages(cards: Iterable[CallKeyCertificate]) -> list[Cards]:
     """Return messages that together have all these certificates, as many in each as fit."""
-    every, most = list(cards), limits.CARDS_MAX
+    every = list(cards)
+    most = limits.CARDS_MAX
     return [Cards(every[first : first + most]) for first in range(0, len(every), most)]

@@ -118,7 +118,8 @@ class ChainDownload:
         is_refused: returns whether a block was found invalid before. Raises BranchSwitchError if the headers do not
         follow the last one received, PeerError or InvalidBlock if one is invalid. In both cases none is added.
         """
-        height, tail_id = self.tail_height, self._tail_id
+        height = self.tail_height
+        tail_id = self._tail_id
         pending_blocks: list[PendingBlock] = []
         for sealed in headers:
             header = sealed.header
@@ -131,7 +132,8 @@ class ChainDownload:
                     raise BranchSwitchError("the headers do not follow the previous batch", where="headers.parent_id")
                 # [REJECT] Within one answer they link.
                 raise PeerError("the headers do not form a chain", where="headers.parent_id", expected=tail_id)
-            height, tail_id = header.height, block_id_of(header)
+            height = header.height
+            tail_id = block_id_of(header)
             # [REJECT] None was found invalid here.
             if is_refused(tail_id):
                 raise PeerError("the block was rejected earlier", where="headers", actual=tail_id)
@@ -141,7 +143,8 @@ class ChainDownload:
                 pending_blocks.append(PendingBlock(sealed, tail_id))
             else:
                 pending_blocks.append(PendingBlock(sealed, b""))
-        self.tail_height, self._tail_id = height, tail_id
+        self.tail_height = height
+        self._tail_id = tail_id
         for pending in pending_blocks:
             if pending.block_id:
                 self._blocks.append(pending)

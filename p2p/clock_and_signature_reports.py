@@ -122,7 +122,8 @@ class PeerReportExchange:
             return Verdict.IGNORE
         is_first = not peer.samples_ms
         peer.samples_ms.append(message.now_ms - wall_ms)
-        peer.reported_ms, peer.votes = message.skew_ms, message.votes
+        peer.reported_ms = message.skew_ms
+        peer.votes = message.votes
         if is_first and message.skew_ms is None:
             # Its clock can be reported now.
             self._send(sender)
@@ -142,7 +143,8 @@ class PeerReportExchange:
 
     def take_sends(self) -> list[tuple[PeerId, Message]]:
         """Return the new messages to send, each only once."""
-        sends, self._sends = self._sends, []
+        sends = self._sends
+        self._sends = []
         return sends
 
     def _send(self, peer_id: PeerId) -> None:

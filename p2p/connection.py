@@ -315,7 +315,8 @@ class HandshakeReadBuffer(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Pass received bytes to the WebSocket up to the limit; keep the rest, and pause reading."""
-        now, later = data[: self._left], data[self._left :]
+        now = data[: self._left]
+        later = data[self._left :]
         self._left -= len(now)
         if now:
             self._protocol.data_received(now)

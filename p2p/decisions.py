@@ -75,7 +75,8 @@ class DecisionExchange:
 
     def take_sends(self) -> list[tuple[PeerId, Message]]:
         """Return the new messages to send, each only once."""
-        sends, self._sends = self._sends, []
+        sends = self._sends
+        self._sends = []
         return sends
 
     def _send(self, peers: Sequence[PeerId]) -> None:

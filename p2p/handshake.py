@@ -243,7 +243,8 @@ class Handshake:
 
     def _digest(self, side: Side) -> bytes:
         assert self._peer_hello is not None or side is self._side
-        ours, theirs = encode(self._hello), encode(self._peer_hello)
+        ours = encode(self._hello)
+        theirs = encode(self._peer_hello)
         dialler, acceptor = (ours, theirs) if self._side is Side.DIALLER else (theirs, ours)
         return proof_digest(side, dialler, acceptor, self._fingerprints)
 

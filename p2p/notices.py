@@ -223,7 +223,8 @@ class NoticeStore:
         # [IGNORE] The peer is disconnected, or sends digests too often.
         if heard is None or not heard.take(now_ms=now_ms):
             return
-        members, missing = self._members(), self._missing.setdefault(sender, {})
+        members = self._members()
+        missing = self._missing.setdefault(sender, {})
         missing.clear()
         for said in message.members:
             # [IGNORE] The member is unknown.
@@ -245,7 +246,8 @@ class NoticeStore:
         found = []
         waiting = [(peer_id, missing) for peer_id, missing in self._missing.items() if missing]
         for peer_id, missing in waiting:
-            room, groups = limits.NOTICES_WANTED // len(waiting), dict[str, list[int]]()
+            room = limits.NOTICES_WANTED // len(waiting)
+            groups = dict[str, list[int]]()
             for (member_id, number), (digest, count) in list(missing.items()):
                 own = self._by_member[member_id]
                 if own.digests[number] == digest:
@@ -273,7 +275,8 @@ class NoticeStore:
             for member_id, number in wanted
             if member_id in self._by_member
         )
-        every, most = list(islice(chain.from_iterable(groups), 2 * limits.NOTICES_WANTED)), limits.NOTICES_MAX
+        every = list(islice(chain.from_iterable(groups), 2 * limits.NOTICES_WANTED))
+        most = limits.NOTICES_MAX
         return [Notices(every[first : first + most], 1) for first in range(0, len(every), most)]
 
 

@@ -75,7 +75,8 @@ class PenaltyScores:
 
     def take_banned(self) -> list[tuple[PeerId, str]]:
         """Return newly banned peers, each once and with the reason. Their connections must then be closed."""
-        banned, self._banned = self._banned, []
+        banned = self._banned
+        self._banned = []
         return banned
 
 

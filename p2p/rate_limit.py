@@ -9,7 +9,8 @@ class RateLimit:
     __slots__ = ("_at_ms", "_count", "_left", "_most", "_per_ms")
 
     def __init__(self, burst: int, count: int, per_ms: int) -> None:
-        self._count, self._per_ms = count, per_ms
+        self._count = count
+        self._per_ms = per_ms
         self._left = self._most = burst * per_ms
         self._at_ms = 0
 

@@ -91,7 +91,8 @@ class Relays:
 
     def _pass_on(self, message: Relay, sender: PeerId) -> None:
         """Pass a step on, or end its tunnel: waiting for a slow target would delay the sender's other messages."""
-        target, tunnel_id = message.target, message.tunnel_id
+        target = message.target
+        tunnel_id = message.tunnel_id
         connection = self._relay(target)
         if connection is not None and _queued_bytes(connection) < limits.RELAY_QUEUED_BYTES_MAX:
             self._send(target, Relayed(sender, tunnel_id, message.step, message.data))
@@ -119,10 +120,12 @@ class Relays:
 
     async def _keep_dialling(self, target: PeerId) -> None:
         """Open a tunnel whenever ``target`` is not connected, for as long as a relay reaches it."""
-        wait_ms, clock = limits.TUNNEL_DELAY_MS, asyncio.get_running_loop().time
+        wait_ms = limits.TUNNEL_DELAY_MS
+        clock = asyncio.get_running_loop().time
         while True:
             await asyncio.sleep(wait_ms * random.uniform(0.5, 1.5) / 1000)  # noqa: S311 - jitter
-            relays, began = [relay for relay, reachable in self._reachable.items() if target in reachable], clock()
+            relays = [relay for relay, reachable in self._reachable.items() if target in reachable]
+            began = clock()
             if not relays:
                 del self._diallers[target]
                 return

@@ -108,9 +108,11 @@ class SnapshotClient:
         """Add a peer that has connected, with the negotiated protocol version."""
         peer = self._peers[peer_id] = _Peer(version)
         if version < SNAPSHOTS_SINCE:
-            peer.refusal, peer.retry_ms = "a peer's release is too old to send snapshots", None
+            peer.refusal = "a peer's release is too old to send snapshots"
+            peer.retry_ms = None
         elif peer_id in self._invalid_peers:
-            peer.refusal, peer.retry_ms = self._invalid_peers[peer_id], None
+            peer.refusal = self._invalid_peers[peer_id]
+            peer.retry_ms = None
         self._request_snapshot(now_ms)
 
     def peer_down(self, peer_id: PeerId, *, now_ms: int) -> None:
@@ -122,7 +124,8 @@ class SnapshotClient:
 
     def receive(self, message: Message, sender: PeerId, *, now_ms: int) -> None:
         """Process a message from a peer."""
-        peer, request = self._peers.get(sender), self._request
+        peer = self._peers.get(sender)
+        request = self._request
         if peer is None:
             return
         if isinstance(message, Status):
@@ -139,7 +142,8 @@ class SnapshotClient:
             peer.refusal = message.reason
             peer.retry_ms = None if message.why is SnapshotRefusal.NEVER else now_ms + limits.SNAPSHOT_RETRY_MS
             if message.why is SnapshotRefusal.GONE:
-                peer.refusal, peer.retry_ms = "", now_ms
+                peer.refusal = ""
+                peer.retry_ms = now_ms
                 peer.failures += 1
             self._request = None
         elif isinstance(message, Snapshot) and not request.block_id:
@@ -150,7 +154,8 @@ class SnapshotClient:
             # [REJECT] It is not older than requested
             if is_too_old:
                 raise PeerError("the snapshot is older than requested", where="snapshot", expected=request.from_height)
-            self.receiver, self._source = self._begin(message), request.peer
+            self.receiver = self._begin(message)
+            self._source = request.peer
             request.block_id = block_id_of(message.sealed.header)
             self._request_part(request, self.receiver, now_ms)
         elif isinstance(message, SnapshotPart) and request.block_id and self.receiver is not None:
@@ -177,7 +182,8 @@ class SnapshotClient:
         self._new_invalid_peers.append((sender, error.sentence()))
         peer = self._peers.get(sender)
         if peer is not None:
-            peer.refusal, peer.retry_ms = self._invalid_peers[sender], None
+            peer.refusal = self._invalid_peers[sender]
+            peer.retry_ms = None
         self._request_snapshot(now_ms)
 
     # -- timers and writing ----------------------------------------------------------------------------------------
@@ -195,18 +201,21 @@ class SnapshotClient:
         if request is not None and request.deadline.is_missed(now_ms=now_ms, received_bytes=received_bytes):
             peer = self._peers[request.peer]
             peer.failures += 1
-            peer.refusal, peer.retry_ms = "a peer did not respond", now_ms + limits.SNAPSHOT_RETRY_MS
+            peer.refusal = "a peer did not respond"
+            peer.retry_ms = now_ms + limits.SNAPSHOT_RETRY_MS
             self._request = None
         self._request_snapshot(now_ms)
 
     def take_sends(self) -> list[tuple[PeerId, Message]]:
         """Return the new messages to send, each only once."""
-        sends, self._sends = self._sends, []
+        sends = self._sends
+        self._sends = []
         return sends
 
     def take_invalid_peers(self) -> list[tuple[PeerId, str]]:
         """Return the peers that sent invalid data, each once and with the error. They must then be banned."""
-        lies, self._new_invalid_peers = self._new_invalid_peers, []
+        lies = self._new_invalid_peers
+        self._new_invalid_peers = []
         return lies
 
     def write(self) -> None:

@@ -90,7 +90,8 @@ class SnapshotServer:
         if not self._waiting or now_ms < self._free_ms:
             return None
         peer, request = self._waiting.popitem(last=False)
-        self._is_busy, self._task_start_ms = True, now_ms
+        self._is_busy = True
+        self._task_start_ms = now_ms
         return SnapshotTask(peer, lambda: self._answer(request, now_ms))
 
     def task_done(self, answer: Message, *, now_ms: int) -> None:
@@ -148,12 +149,14 @@ class SnapshotServer:
 
     def _open(self, from_height: int, now_ms: int) -> _OpenSnapshot | NoSnapshot:
         """Open a snapshot of the current state, or return why that is not possible. Raises StoreError."""
-        view, is_kept = self._open_view(), False
+        view = self._open_view()
+        is_kept = False
         try:
             final = read_final_block(view)
             if final is None:
                 return NoSnapshot(SnapshotRefusal.LATER, "the chain has no final block yet")
-            why, header = why_no_snapshot(final.state), final.sealed.header
+            why = why_no_snapshot(final.state)
+            header = final.sealed.header
             if why:
                 return NoSnapshot(SnapshotRefusal.NEVER, why)
             if header.height < from_height:

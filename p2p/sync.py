@@ -159,7 +159,8 @@ class Sync:
         return Verdict.ACCEPT if fresh else Verdict.IGNORE
 
     def _receive_status(self, status: Status, peer: SyncPeer, now_ms: int) -> None:
-        is_new, peer.status = peer.status is None, status
+        is_new = peer.status is None
+        peer.status = status
         if read_if_available(self._chain.has_block, status.head_id):
             peer.unknown_since_ms = None
         elif peer.unknown_since_ms is None:
@@ -428,7 +429,9 @@ class Sync:
     def take_ready(self) -> SyncOutput:
         """Return the new messages to send and the new complete blocks, each only once."""
         ready = SyncOutput(self._sends, self._blocks, self._gap if self._gap != self._gap_reported else None)
-        self._sends, self._blocks, self._gap_reported = [], [], self._gap
+        self._sends = []
+        self._blocks = []
+        self._gap_reported = self._gap
         return ready
 
     # --- Download ----------------------------------------------------------------------------------------------------
@@ -509,7 +512,8 @@ class Sync:
     def _continue_download(self, now_ms: int) -> None:
         """Start, continue or end the download: send requests within the window, and collect complete blocks."""
         if self._download is None:
-            leader, own = self._best_leader(now_ms), self._chain.status()
+            leader = self._best_leader(now_ms)
+            own = self._chain.status()
             if leader is None:
                 if any(peer.lacks_next_block(own) for peer in self._peers.values()):
                     self._gap = own.final_height + 1
@@ -522,7 +526,8 @@ class Sync:
         self._blocks += [(block, download.leader) for block in download.take_complete()]
         for pending in download.next_incomplete_blocks():
             self._request_transactions(sorted(pending.missing), self._holders(pending.height), now_ms=now_ms)
-        leader_peer, front = self._peers[download.leader], download.lowest_block
+        leader_peer = self._peers[download.leader]
+        front = download.lowest_block
         if front is not None and front.body is None and front.lacking.issuperset(self._holders(front.height)):
             # Not even the leader has the body: it switched to another branch, or its store is damaged.
             self._restart_after_branch_switch(leader_peer, now_ms)

@@ -346,7 +346,8 @@ class Transport:
 
     async def accept(self, request: web.Request, ws: web.WebSocketResponse) -> None:
         """Serve an open WebSocket from ``server_socket`` until it ends. The caller decides whether it needs TLS."""
-        address, certificate = request.remote or "?", self.certificate if request.secure else None
+        address = request.remote or "?"
+        certificate = self.certificate if request.secure else None
         try:
             await self._serve(ws, Side.ACCEPTOR, address, certificate)
         except PeerError as error:
@@ -375,9 +376,12 @@ class Transport:
 
     async def _keep_dialling(self, url: str, learned: bool) -> None:
         """Stay connected to ``url``; after a failure, wait with jittered exponential backoff."""
-        wait_ms, failures, clock = limits.BACKOFF_MIN_MS, 0, asyncio.get_running_loop().time
+        wait_ms = limits.BACKOFF_MIN_MS
+        failures = 0
+        clock = asyncio.get_running_loop().time
         while not self._stopping:
-            began, failed = clock(), False
+            began = clock()
+            failed = False
             try:
                 connection = self._connections.get(self._dialled_peers.peer_at(url))
                 if connection is not None and not connection.is_relayed:

@@ -41,11 +41,13 @@ class Tunnel:
         self.waiting_bytes = 0
         self._send = send
         self._inbox: asyncio.Queue[bytes | None] = asyncio.Queue()
-        self._sent, self._received = count(), count()
+        self._sent = count()
+        self._received = count()
 
     async def exchange_keys(self) -> bytes:
         """Agree on keys with the other end; return the bytes that the handshake must sign in place of a certificate."""
-        secret, is_dialler = X25519PrivateKey.generate(), self.side is Side.DIALLER
+        secret = X25519PrivateKey.generate()
+        is_dialler = self.side is Side.DIALLER
         own = secret.public_key().public_bytes_raw()
         await self._send(TunnelStep.OPEN if is_dialler else TunnelStep.DATA, own)
         other = await self._next(limits.HANDSHAKE_TIMEOUT_MS)
@@ -55,7 +57,8 @@ class Tunnel:
         except ValueError:
             raise ConnectionError("invalid tunnel key") from None
         keys = HKDF(SHA256(), 64, None, binding).derive(shared)
-        of_dialler, of_acceptor = AESGCM(keys[:32]), AESGCM(keys[32:])
+        of_dialler = AESGCM(keys[:32])
+        of_acceptor = AESGCM(keys[32:])
         self._outgoing, self._incoming = (of_dialler, of_acceptor) if is_dialler else (of_acceptor, of_dialler)
         return binding
 

@@ -55,7 +55,8 @@ def log2(numerator: int, denominator: int = ONE) -> int:
 
 def exp2(exponent: int) -> int:
     """Return 2 to the power of ``exponent``; both in units of 2^-32."""
-    whole, fraction = exponent >> FRACTION_BITS, exponent & ONE - 1
+    whole = exponent >> FRACTION_BITS
+    fraction = exponent & ONE - 1
     power = 1 << _WORKING_BITS
     for place, root in enumerate(_ROOTS, 1):
         if fraction >> FRACTION_BITS - place & 1:

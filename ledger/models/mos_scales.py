@@ -58,7 +58,9 @@ BAND_LETTERS: Final[Mapping[AudioBand, str]] = MappingProxyType(
 )
 """The letter that P.800.1 adds to MOS-LQ, MOS-CQ ... for each band."""
 
-GOOD, FAIR, POOR = "good", "fair", "poor"
+GOOD = "good"
+FAIR = "fair"
+POOR = "poor"
 
 MOS_CLASSES_MILLI: Final = (
     (4_300, "very good"),

@@ -140,7 +140,8 @@ def rate_call_quality(codec: Codec, method: QualityMethod, network: Network) -> 
 
 def _rate_by_emodel(codec: Codec, method: QualityMethod, network: Network) -> QualityRating:
     """Return R and MOS of a call by the E-model of ``method``: G.107, G.107.1 or G.107.2."""
-    ie_milli, bpl_milli = codec.ie_milli, codec.bpl_milli
+    ie_milli = codec.ie_milli
+    bpl_milli = codec.bpl_milli
     if _MODEL_BANDS[method] != codec.band:
         own = emodel_of_codec(codec)
         expected = method_name(own) if own else ""
@@ -168,12 +169,14 @@ def _rate_by_emodel(codec: Codec, method: QualityMethod, network: Network) -> Qu
         )
     scale = _WIDE_SCALES.get(method)
     if scale is None:
-        start_milli, delay_milli = emodel.R0_MILLI, emodel.idd_milli(one_way_us)
+        start_milli = emodel.R0_MILLI
+        delay_milli = emodel.idd_milli(one_way_us)
         ie_eff_milli = emodel.ie_eff_milli(ie_milli, bpl_milli, network.loss_ppm, PPM, network.burst_milli)
     else:
         if network.loss_ppm and network.burst_milli > emodel.RANDOM_MILLI:
             raise FieldError("burst loss can be rated only for narrowband calls", where="burst_ratio", expected=1)
-        start_milli, delay_milli = scale.r0_milli, emodel_wide.idd_milli(scale, one_way_us)
+        start_milli = scale.r0_milli
+        delay_milli = emodel_wide.idd_milli(scale, one_way_us)
         ie_eff_milli = emodel_wide.ie_eff_milli(scale, ie_milli, bpl_milli, network.loss_ppm, PPM)
     r_milli = start_milli - delay_milli - ie_eff_milli
     mos_milli = emodel.mos_milli(r_milli) if scale is None else emodel_wide.mos_milli(scale, r_milli)
@@ -209,7 +212,8 @@ def _rate_by_rtpengine_13(codec: Codec, network: Network) -> QualityRating:
     percent = network.loss_ppm // _PPM_PER_PERCENT
     seen = network.rtt_us, network.jitter_us, percent * _PPM_PER_PERCENT
     r_of = rtpengine13_mos.r_milli_fullband if fullband else rtpengine13_mos.r_milli
-    start_milli, r_milli = r_of(0, 0, 0), r_of(*seen)
+    start_milli = r_of(0, 0, 0)
+    r_milli = r_of(*seen)
     without_loss_milli = r_of(network.rtt_us, network.jitter_us, 0)
     codec_milli = rtpengine13_mos.OPUS_IE_MILLI if fullband else 0
     remarks = [_whole_percents(percent)]
@@ -246,17 +250,20 @@ def _rate_by_freeswitch(network: Network) -> QualityRating:
     remarks = ["This formula ignores delay and codec, and counts only missing or late packets (flaws)."]
     if network.loss_ppm > received:
         remarks.append("FreeSWITCH resets its counter when flaws outnumber packets, so the result is meaningless.")
-    method, band = QualityMethod.FREESWITCH, AudioBand.NARROWBAND
+    method = QualityMethod.FREESWITCH
+    band = AudioBand.NARROWBAND
     return QualityRating(method, band, r_milli, mos_milli, 100_000, 0, 0, 100_000 - r_milli, [], remarks)
 
 
 def _rate_by_simplified(network: Network) -> QualityRating:
-    start_milli, loss_milli = simplified_mos.R0_MILLI, simplified_mos.loss_impairment_milli(network.loss_ppm)
+    start_milli = simplified_mos.R0_MILLI
+    loss_milli = simplified_mos.loss_impairment_milli(network.loss_ppm)
     delay_milli = simplified_mos.delay_impairment_milli(network.rtt_us, network.jitter_us)
     r_milli = max(0, start_milli - delay_milli - loss_milli)
     mos_milli = simplified_mos.mos_milli(network.rtt_us, network.jitter_us, network.loss_ppm)
     remarks = ["This formula ignores the codec and uses the round-trip time as the delay."]
-    method, band = QualityMethod.SIMPLIFIED, AudioBand.NARROWBAND
+    method = QualityMethod.SIMPLIFIED
+    band = AudioBand.NARROWBAND
     return QualityRating(method, band, r_milli, mos_milli, start_milli, delay_milli, 0, loss_milli, [], remarks)
 
 

@@ -58,8 +58,10 @@ _LN2: Final = to_fixed_point("0.693147180559945309417")
 _LOG10_OF_2: Final = to_fixed_point("0.301029995663981195214")
 
 # Coefficients by the names they have in the recommendations.
-_A3, _A4 = to_fixed_point("41.2475074001"), to_fixed_point("0.13183165961")
-_Q1_MICRO, _Q2_MICRO = 4_660_000, 70_000
+_A3 = to_fixed_point("41.2475074001")
+_A4 = to_fixed_point("0.13183165961")
+_Q1_MICRO = 4_660_000
+_Q2_MICRO = 70_000
 _Q3_A1: Final = to_fixed_point("48.713308714")
 """4.06 x 11.9983519."""
 _Q3_A2: Final = to_fixed_point("12.1796689882")

@@ -32,8 +32,11 @@ def _compile(parameters: Mapping[str, int], context: RuleContext) -> Check:
     for (table, zone), mg_per_kwh in INTENSITY_MG_PER_KWH.items():
         if table in zones_of:
             zones_of[table][zone] = mg_per_kwh
-    no_device, metered, pue_min = DeviceClass.NONE.value, EnergyMethod.METERED.value, PUE_MILLI_MIN
-    half, per_ug = MJ_MG_PER_UG // 2, MJ_MG_PER_UG
+    no_device = DeviceClass.NONE.value
+    metered = EnergyMethod.METERED.value
+    pue_min = PUE_MILLI_MIN
+    half = MJ_MG_PER_UG // 2
+    per_ug = MJ_MG_PER_UG
 
     def check(records: Iterable[CallRecord]) -> Violation | None:
         for record in records:

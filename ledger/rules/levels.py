@@ -26,7 +26,8 @@ def _compile(parameters: Mapping[str, int], _context: RuleContext) -> Check:
                 continue
             if levels.rerl_db == UNAVAILABLE:
                 return _unavailable_violation()
-            signal, noise = levels.signal_dbm0, levels.noise_dbm0
+            signal = levels.signal_dbm0
+            noise = levels.noise_dbm0
             if (signal is not None and signal > level_max_dbm0) or (noise is not None and noise > level_max_dbm0):
                 return _level_violation(levels, level_max_dbm0)
             longest_ms = record.end_ms - record.setup_ms + duration_slack_ms
@@ -49,9 +50,11 @@ def _unavailable_violation() -> Violation:
 
 
 def _level_violation(levels: Levels, most: int) -> Violation:
-    name, value = "signal", levels.signal_dbm0
+    name = "signal"
+    value = levels.signal_dbm0
     if value is None or value <= most:
-        name, value = "noise", levels.noise_dbm0
+        name = "noise"
+        value = levels.noise_dbm0
     return Violation(
         f"{_NAME}/level",
         f"levels.{name}_dbm0",
@@ -66,7 +69,9 @@ def _level_violation(levels: Levels, most: int) -> Violation:
 
 def _check_bursts(levels: Levels, longest_ms: int) -> Violation | None:
     """Check that bursts and gaps fit together: packet loss must be dense in bursts, and rare in gaps."""
-    density, gap_density, burst_ms = levels.burst_density, levels.gap_density, levels.burst_ms
+    density = levels.burst_density
+    gap_density = levels.gap_density
+    burst_ms = levels.burst_ms
     for name, value in (("burst", burst_ms), ("gap", levels.gap_ms)):
         if value is not None and value > longest_ms:
             return Violation(
@@ -106,7 +111,8 @@ def _check_bursts(levels: Levels, longest_ms: int) -> Violation | None:
 
 
 def _check_buffer(levels: Levels) -> Violation | None:
-    nominal_ms, most_ms = levels.jitter_buffer_ms, levels.jitter_buffer_max_ms
+    nominal_ms = levels.jitter_buffer_ms
+    most_ms = levels.jitter_buffer_max_ms
     if nominal_ms is not None and most_ms is not None and nominal_ms > most_ms:
         return Violation(
             f"{_NAME}/buffer",

@@ -99,7 +99,8 @@ def _check_encoding(stream: Stream) -> Violation | None:
 
 
 def _check_stalled(stream: Stream) -> Violation | None:
-    quality, stalls = stream.quality, stream.stalls
+    quality = stream.quality
+    stalls = stream.stalls
     if quality is None or stalls is None or not stalls.total_ms:
         return None
     most_milli = 2_000 + 4_000 * stream.played_ms // (stream.played_ms + stalls.total_ms)
@@ -123,7 +124,8 @@ ECHO_LOSS_DB_MAX: Final = 126
 
 
 def _compile(parameters: Mapping[str, int], _context: RuleContext) -> Check:
-    slack_ms, delay_ms_max = parameters["time_spare_ms"], parameters["delay_ms_max"]
+    slack_ms = parameters["time_spare_ms"]
+    delay_ms_max = parameters["delay_ms_max"]
     server_mw_max = parameters["server_mw_max"]
 
     def check(records: Iterable[CallRecord]) -> Violation | None:
@@ -150,9 +152,12 @@ def _compile(parameters: Mapping[str, int], _context: RuleContext) -> Check:
 
 
 def _check_media(record: CallRecord, duration_ms: int) -> Violation | None:
-    sent, received, is_stream = record.packets_sent, record.packets_received, isinstance(record, StreamRecord)
+    sent = record.packets_sent
+    received = record.packets_received
+    is_stream = isinstance(record, StreamRecord)
     expected = 0 if record.quality is None else record.quality.packets_expected
-    octets_sent, octets_received = record.octets_sent, record.octets_received
+    octets_sent = record.octets_sent
+    octets_received = record.octets_received
     streams_sent, streams_received = count_streams(record)
     most_packets_sent, most_sent = media_max(record.codec, duration_ms, streams_sent)
     most_packets_received, most_received = media_max(record.codec, duration_ms, streams_received)

@@ -115,7 +115,8 @@ def _check_simplified(quality: Quality, loss_ppm: int, spare_milli: int) -> Viol
 
 def _simplified_mos_to_compare(quality: Quality, loss_ppm: int) -> Iterator[tuple[str, int, int, int]]:
     """Yield a tuple for each MOS or R to check: field, value, the value as a MOS, the MOS by the simplified formula."""
-    mean, one_way_us = quality.mean, quality.one_way_us
+    mean = quality.mean
+    one_way_us = quality.one_way_us
     latency_us = mean.rtt_us if one_way_us is None else one_way_us
     expected_milli = simplified_mos.mos_milli(latency_us, mean.jitter_us, loss_ppm)
     yield "mean.mos_milli", mean.mos_milli, mean.mos_milli, expected_milli
@@ -137,7 +138,8 @@ def _check_mean(quality: Quality, spare_milli: int) -> Violation | None:
 
     spare_milli: by how much the mean MOS may be higher, in thousandths.
     """
-    mean, worst = quality.mean, quality.worst
+    mean = quality.mean
+    worst = quality.worst
     if worst is None or worst.mos_milli <= rtpengine10_mos.MOS_MILLI_MIN:
         return None
     if quality.method == QualityMethod.RTPENGINE_10:

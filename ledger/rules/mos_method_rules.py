@@ -71,7 +71,8 @@ class Emodel(NamedTuple):
 def _emodel(
     method: QualityMethod, name: str, band: AudioBand, codec_band: str, rate: Callable[..., tuple[int, int] | None]
 ) -> Emodel:
-    impairments, ceilings_milli = {}, {}
+    impairments = {}
+    ceilings_milli = {}
     for row, codec in CODECS.items():
         if (
             codec.band == codec_band
@@ -95,7 +96,10 @@ EMODELS: Final = (
 
 def _compile_emodel(model: Emodel) -> MethodCheck:
     """Return the check of an E-model: R and MOS must be exactly its results for codec, delay and counters."""
-    impairment_of, rate, band, ceilings_milli = model.impairments.get, model.rate, model.band, model.ceilings_milli
+    impairment_of = model.impairments.get
+    rate = model.rate
+    band = model.band
+    ceilings_milli = model.ceilings_milli
 
     def check(record: CallRecord, quality: Quality) -> Violation | None:
         impairment = impairment_of(record.codec)
@@ -139,7 +143,9 @@ def _compile_rtpengine(parameters: Mapping[str, int], recompute: _Formula, ceili
     r_slack_milli = parameters["mos_of_r_slack_milli"]
 
     def check(record: CallRecord, quality: Quality) -> Violation | None:
-        mean, worst, best = quality.mean, quality.worst, quality.best
+        mean = quality.mean
+        worst = quality.worst
+        best = quality.best
         top_milli = mean.mos_milli if best is None else best.mos_milli
         if top_milli > ceiling_milli:
             return mos_violation(quality, top_milli, ceiling_milli, f"the {_name_of(quality)} formula")
@@ -271,7 +277,8 @@ def r_violation(quality: Quality, most: int, scale: str) -> Violation:
 
 def mean_loss_violation(quality: Quality, slack_ppm: int) -> Violation:
     """Return the violation for a mean loss that differs by more than ``slack_ppm`` from the packet counters."""
-    lost, expected = quality.packets_lost, quality.packets_expected
+    lost = quality.packets_lost
+    expected = quality.packets_expected
     actual_ppm = divide_half_up(1_000_000 * lost, expected)
     return Violation(
         f"{NAME}/loss",
@@ -376,23 +383,35 @@ def _unratable_violation(record: CallRecord, quality: Quality, model: Emodel) ->
     band = model.band.name.lower()
     most_ms = format_ms(emodel.ONE_WAY_US_MAX)
     if quality.band != model.band:
-        field, value, bound = "quality.band", AudioBand(quality.band).name.lower(), band
+        field = "quality.band"
+        value = AudioBand(quality.band).name.lower()
+        bound = band
         why = f"the band is {value}, and {model.name} is for {band} calls"
     elif record.codec not in model.impairments:
-        field, value, bound = "codec", record.codec, f"a supported {band} codec from table codecs-1"
+        field = "codec"
+        value = record.codec
+        bound = f"a supported {band} codec from table codecs-1"
         why = f"codec {record.codec} has no confirmed {band} impairment factor"
     elif not quality.packets_expected:
-        field, value, bound = "quality.packets_expected", 0, "> 0"
+        field = "quality.packets_expected"
+        value = 0
+        bound = "> 0"
         why = "0 packets were expected"
     elif quality.one_way_us is None or quality.one_way_us > emodel.ONE_WAY_US_MAX:
-        field, value, bound = "quality.one_way_us", quality.one_way_us, f"0..{emodel.ONE_WAY_US_MAX}"
+        field = "quality.one_way_us"
+        value = quality.one_way_us
+        bound = f"0..{emodel.ONE_WAY_US_MAX}"
         delay = "unknown" if quality.one_way_us is None else format_ms(quality.one_way_us)
         why = f"the one-way delay is {delay}, and the model requires 0 to {most_ms}"
     elif not quality.loss_events:
-        field, value, bound = "quality.loss_events", 0, f"1..{quality.packets_lost}"
+        field = "quality.loss_events"
+        value = 0
+        bound = f"1..{quality.packets_lost}"
         why = f"{quality.packets_lost} packets were lost, but no loss runs were reported"
     else:
-        field, value, bound = "quality.loss_events", quality.loss_events, "a number of runs consistent with random loss"
+        field = "quality.loss_events"
+        value = quality.loss_events
+        bound = "a number of runs consistent with random loss"
         why = (
             f"{quality.packets_lost} packets were lost in {quality.loss_events} runs, and the model does not "
             "support burst loss"

@@ -120,8 +120,13 @@ def _certainly_has_no_flag(record: CallRecord) -> bool:
 
     This is five times faster than the full check.
     """
-    setup_ms, answer_ms, end_ms, sip_code = record.setup_ms, record.answer_ms, record.end_ms, record.sip_code
-    sent, received, quality = record.packets_sent, record.packets_received, record.quality
+    setup_ms = record.setup_ms
+    answer_ms = record.answer_ms
+    end_ms = record.end_ms
+    sip_code = record.sip_code
+    sent = record.packets_sent
+    received = record.packets_received
+    quality = record.quality
     if end_ms - setup_ms > OVERLONG_MS or not end_ms % SECOND_MS or record.levels is not None:
         return False
     if not answer_ms:
@@ -143,7 +148,10 @@ def _certainly_has_no_flag(record: CallRecord) -> bool:
 
 
 def _flags_of_times(record: CallRecord) -> Iterator[Flag]:
-    setup_ms, answer_ms, end_ms, sip_code = record.setup_ms, record.answer_ms, record.end_ms, record.sip_code
+    setup_ms = record.setup_ms
+    answer_ms = record.answer_ms
+    end_ms = record.end_ms
+    sip_code = record.sip_code
     if answer_ms and sip_code >= 300:
         yield Flag(
             "code-against-answer",
@@ -195,7 +203,8 @@ def _flags_of_times(record: CallRecord) -> Iterator[Flag]:
 
 
 def _flags_of_media(record: CallRecord) -> Iterator[Flag]:
-    sent, received = record.packets_sent, record.packets_received
+    sent = record.packets_sent
+    received = record.packets_received
     if not record.answer_ms:
         if sent or received or record.octets_sent or record.octets_received:
             field = "packets_sent" if sent or not received else "packets_received"
@@ -297,9 +306,11 @@ def _flags_of_quality(record: CallRecord, quality: Quality) -> Iterator[Flag]:
     levels = record.levels
     buffer_ms = (levels.jitter_buffer_max_ms or levels.jitter_buffer_ms) if levels is not None else None
     if buffer_ms and expected and not quality.packets_discarded:
-        name, jitter_us = "mean", quality.mean.jitter_us
+        name = "mean"
+        jitter_us = quality.mean.jitter_us
         if quality.worst is not None and quality.worst.jitter_us > jitter_us:
-            name, jitter_us = "worst", quality.worst.jitter_us
+            name = "worst"
+            jitter_us = quality.worst.jitter_us
         if jitter_us > 1000 * buffer_ms:
             yield Flag(
                 "jitter-above-buffer",
@@ -407,7 +418,8 @@ def _flags_of_stream(record: StreamRecord) -> Iterator[Flag]:
 
 
 def _flags_of_levels(levels: Levels) -> Iterator[Flag]:
-    signal, noise = levels.signal_dbm0, levels.noise_dbm0
+    signal = levels.signal_dbm0
+    noise = levels.noise_dbm0
     if signal is not None and noise is not None and noise > signal:
         yield Flag(
             "noise-above-signal",

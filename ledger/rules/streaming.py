@@ -54,7 +54,8 @@ def _check_rtp(record: StreamRecord, _parameters: Mapping[str, int]) -> Violatio
 
 
 def _check_played(record: StreamRecord, parameters: Mapping[str, int]) -> Violation | None:
-    played_ms, session_ms = record.stream.played_ms, talk_ms(record)
+    played_ms = record.stream.played_ms
+    session_ms = talk_ms(record)
     if played_ms <= session_ms + parameters["time_slack_ms"]:
         return None
     return Violation(
@@ -70,7 +71,8 @@ def _check_played(record: StreamRecord, parameters: Mapping[str, int]) -> Violat
 
 
 def _check_stalled(record: StreamRecord, parameters: Mapping[str, int]) -> Violation | None:
-    stalls, session_ms = record.stream.stalls, talk_ms(record)
+    stalls = record.stream.stalls
+    session_ms = talk_ms(record)
     if stalls is None or stalls.total_ms + record.stream.played_ms <= session_ms + parameters["time_slack_ms"]:
         return None
     return Violation(
@@ -89,7 +91,9 @@ def _check_stalls(record: StreamRecord, parameters: Mapping[str, int]) -> Violat
     stalls = record.stream.stalls
     if stalls is None:
         return None
-    count, total_ms, longest_ms = stalls.count, stalls.total_ms, stalls.longest_ms
+    count = stalls.count
+    total_ms = stalls.total_ms
+    longest_ms = stalls.longest_ms
     if longest_ms is not None and longest_ms > total_ms:
         return Violation(
             f"{_NAME}/stalls",
@@ -134,7 +138,8 @@ def _check_shown(record: StreamRecord, parameters: Mapping[str, int]) -> Violati
 
 
 def _check_switches(record: StreamRecord, _parameters: Mapping[str, int]) -> Violation | None:
-    switches, versions = record.stream.switches, len(record.stream.video)
+    switches = record.stream.switches
+    versions = len(record.stream.video)
     if switches is None or switches >= versions - 1:
         return None
     return Violation(
@@ -147,7 +152,8 @@ def _check_switches(record: StreamRecord, _parameters: Mapping[str, int]) -> Vio
 
 
 def _check_frames(record: StreamRecord, _parameters: Mapping[str, int]) -> Violation | None:
-    frames, dropped = record.stream.frames, record.stream.frames_dropped
+    frames = record.stream.frames
+    dropped = record.stream.frames_dropped
     if frames is None or dropped is None or dropped <= frames:
         return None
     return Violation(

@@ -18,7 +18,8 @@ from ledger.rules.mos_method_rules import NAME, compile_method_checks, mean_loss
 
 
 def _compile(parameters: Mapping[str, int], _context: RuleContext) -> Check:
-    mos_max_of, r_max_of = dict(mos_scales.MOS_MILLI_MAX), dict(mos_scales.R_MILLI_MAX)
+    mos_max_of = dict(mos_scales.MOS_MILLI_MAX)
+    r_max_of = dict(mos_scales.R_MILLI_MAX)
     reading_slack_ms = parameters["reading_slack_ms"]
     method_check_of = compile_method_checks(parameters)
     one_observer = frozenset({Observer.CALLER, Observer.CALLEE})
@@ -28,7 +29,9 @@ def _compile(parameters: Mapping[str, int], _context: RuleContext) -> Check:
             quality = record.quality
             if quality is None:
                 continue
-            mean, worst, best = quality.mean, quality.worst, quality.best
+            mean = quality.mean
+            worst = quality.worst
+            best = quality.best
             mean_milli = mean.mos_milli
             best_milli = mean_milli if best is None else best.mos_milli
             if best_milli < mean_milli or (worst is not None and worst.mos_milli > mean_milli):
@@ -115,9 +118,12 @@ def _check_counters(quality: Quality, lost: int, expected: int) -> Violation | N
 def _order_violation(quality: Quality) -> Violation:
     worst = "unknown" if quality.worst is None else quality.worst.mos_milli
     best = "unknown" if quality.best is None else quality.best.mos_milli
-    mean_milli, which, other = quality.mean.mos_milli, "below the worst", quality.worst
+    mean_milli = quality.mean.mos_milli
+    which = "below the worst"
+    other = quality.worst
     if quality.best is not None and quality.best.mos_milli < mean_milli:
-        which, other = "above the best", quality.best
+        which = "above the best"
+        other = quality.best
     return Violation(
         f"{NAME}/order",
         "quality.mean.mos_milli",
@@ -156,9 +162,11 @@ def _reading_time_violation(quality: Quality, last_ms: int) -> Violation:
                 "a single reading was reported as the mean"
             ),
         )
-    name, reading = "worst", quality.worst
+    name = "worst"
+    reading = quality.worst
     if reading is None or reading.at_ms <= last_ms:
-        name, reading = "best", quality.best
+        name = "best"
+        reading = quality.best
     at_ms = reading.at_ms if reading else 0
     return Violation(
         f"{NAME}/reading-time",

@@ -303,7 +303,8 @@ def uses_has(rules: Iterable[WrittenRule]) -> bool:
 def compile_written_rule(rule: WrittenRule) -> Check:
     """Return a function that checks records by a written rule, and refuses those that match it."""
     root = parse_rule(rule.text)
-    find, first = compile_condition(root), field_names(root)[0]
+    find = compile_condition(root)
+    first = field_names(root)[0]
     message = f'the members\' rule "{rule.name}" rejects calls that match: {rule.text}'
 
     def check(records: Iterable[CallRecord]) -> Violation | None:
@@ -337,7 +338,8 @@ def compile_for_encoded_records(rules: Sequence[WrittenRule]) -> Callable[[Seque
 
 def _partial_type(kind: type[Wire], paths: AbstractSet[str]) -> Any:
     """Return a type that decodes like ``kind`` up to the last of ``paths``, and skips all other fields."""
-    hints, fields = get_type_hints(kind), list[tuple[str, Any]]()
+    hints = get_type_hints(kind)
+    fields = list[tuple[str, Any]]()
     for name in kind.__struct_fields__:
         inner = {path.removeprefix(f"{name}.") for path in paths if path.startswith(f"{name}.")}
         if inner:

@@ -180,8 +180,10 @@ def apply_message(state: State, letter: EncryptedMessage, context: TransactionCo
 
 def apply_agreement(state: State, payload: Agreement, context: TransactionContext) -> State:
     """Return the state after the sender accepted or ended an agreement. Raises UnusableTransaction."""
-    member_id, time_ms = context.member_id, context.time_ms
-    other, accepted = payload.member_id, payload.accepted
+    member_id = context.member_id
+    time_ms = context.time_ms
+    other = payload.member_id
+    accepted = payload.accepted
     check_members(state, member_id, other)
     pair = pair_of(member_id, other)
     present: AgreementEntry | None = state.entries_of("agreement").get(pair)
@@ -190,7 +192,8 @@ def apply_agreement(state: State, payload: Agreement, context: TransactionContex
         if present is None or present.last_day is not None:
             raise UnusableTransaction("no agreement between these members is in force", "accepted", "", "")
         return state.changed({("agreement", *pair): replace(present, last_day=time_ms // DAY_MS)})
-    offer, number = accepted.offer, present.number + 1 if present is not None else 1
+    offer = accepted.offer
+    number = present.number + 1 if present is not None else 1
     # [IGNORE] It is the next one: an offer is accepted once, and none that came before another
     if offer.number != number:
         raise UnusableTransaction(
@@ -204,10 +207,8 @@ def apply_agreement(state: State, payload: Agreement, context: TransactionContex
         raise UnusableTransaction(
             "the offer has expired", "accepted.offer.expires_ms", f"> {time_ms}", offer.expires_ms
         )
-    key, cleared_height = (
-        state.key_with_role(accepted.consent.key_id, Role.GOVERN),
-        state.members[member_id].cleared_height,
-    )
+    key = state.key_with_role(accepted.consent.key_id, Role.GOVERN)
+    cleared_height = state.members[member_id].cleared_height
     digest = offer_digest(context.chain_id, other, member_id, offer, cleared_height=cleared_height)
     # [IGNORE] Who is said to have offered it did
     if (

@@ -80,7 +80,8 @@ def allowance_uses(state: State, member_id: str, time_ms: int) -> dict[str, Allo
     """
     if state.protocol.version < SINCE_VERSION:
         return {}
-    usage, allowance = usage_of(state, member_id, time_ms), allowance_of(state, member_id)
+    usage = usage_of(state, member_id, time_ms)
+    allowance = allowance_of(state, member_id)
     return {
         "records": AllowanceUse(usage.record_bytes, daily_byte_limit(allowance, Kind.RECORDS)),
         "other": AllowanceUse(usage.other_bytes, daily_byte_limit(allowance, Kind.LETTER)),
@@ -92,7 +93,8 @@ class BlockUsage:
 
     def __init__(self, begin: State, time_ms: int) -> None:
         """Begin with the usage in the state before the block's transactions."""
-        self._begin, self._time_ms = begin, time_ms
+        self._begin = begin
+        self._time_ms = time_ms
         self._is_limited = begin.protocol.version >= SINCE_VERSION
         self._usages: dict[str, DailyUsageEntry] = {}
 

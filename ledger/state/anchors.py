@@ -38,7 +38,8 @@ def apply_checkpoint(state: State, payload: CarrierCheckpoint, context: Transact
     """Return the state after a member's checkpoint. Raises UnusableTransaction."""
     check_member(state, context.member_id)
     entry = state.entries_of("anchor").get(context.member_id, AnchorEntry(NO_CHECKPOINT, payload.books))
-    before, what = entry.latest, "the checkpoint does not extend the previous one"
+    before = entry.latest
+    what = "the checkpoint does not extend the previous one"
     # [IGNORE] It follows the member's latest checkpoint
     if payload.number != before.number + 1:
         raise UnusableTransaction(what, "number", before.number + 1, payload.number)

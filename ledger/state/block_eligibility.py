@@ -30,8 +30,10 @@ class BlockTransactionChecker:
 
     def __init__(self, state: State, block_time_ms: int) -> None:
         parameters = state.parameters
-        self._state, self._time_ms = state, block_time_ms
-        self._rule_set, self._version = state.rule_set, state.protocol.version
+        self._state = state
+        self._time_ms = block_time_ms
+        self._rule_set = state.rule_set
+        self._version = state.protocol.version
         self._records_max, self._bytes_max = member_limits_in_block(parameters)
         self._latest_ms = block_time_ms + AHEAD_SLOTS * parameters.slot_ms
         self._earliest_ms = block_time_ms - parameters.record_window_ms

@@ -43,7 +43,8 @@ def update_counted_days(
     """
     changed = {}
     for day, group in groupby(rows, lambda row: row[0] // DAY_MINUTES):
-        name, counted = day_entry_key(day), list(group)
+        name = day_entry_key(day)
+        counted = list(group)
         before = days.get(name, NOTHING_COUNTED)
         records = sum(len(keys) for _, keys in counted) // KEY_BYTES
         changed[name] = DailyRecordDigest(
@@ -92,7 +93,8 @@ def drop_old_days(state: State, height: int, time_ms: int) -> State:
     """
     if state.protocol.version < SINCE_VERSION:
         return state
-    parameters, horizon = state.parameters, state.horizon
+    parameters = state.parameters
+    horizon = state.horizon
     oldest = max(0, time_ms - parameters.record_window_ms - CALL_MS_MAX) // DAY_MS
     if horizon is None:
         # Blocks before this one may have counted records that end as far ahead as theirs may.

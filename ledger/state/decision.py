@@ -98,7 +98,8 @@ def check_signed_decision(amendment: SignedDecision) -> None:
 
 def check_applicable(state: State, decision: Decision) -> None:
     """Raise UnusableTransaction if a decision can never take effect on ``state``, even with all signatures."""
-    protocol, parameters = state.protocol, decision.parameters
+    protocol = state.protocol
+    parameters = decision.parameters
     # [IGNORE] It is the next one
     if decision.number != protocol.decisions + 1:
         hint = (
@@ -115,7 +116,8 @@ def check_applicable(state: State, decision: Decision) -> None:
         )
     for name in FIXED_PARAMETERS if parameters is not None else ():
         # [IGNORE] The chain's clock stays as it is
-        present, wanted = getattr(state.parameters, name), getattr(parameters, name)
+        present = getattr(state.parameters, name)
+        wanted = getattr(parameters, name)
         if wanted != present:
             raise UnusableTransaction(
                 "this parameter cannot be changed", f"decision.parameters.{name}", present, wanted
@@ -141,7 +143,8 @@ def apply_signed_decision(state: State, amendment: SignedDecision, context: Tran
 
     state: at the beginning of the block. Raises UnusableTransaction if the decision may not take effect in this block.
     """
-    decision, epoch = amendment.decision, state.epoch.epoch
+    decision = amendment.decision
+    epoch = state.epoch.epoch
     check_applicable(state, decision)
     # [IGNORE] Its time has come, and has not passed
     if not decision.first_epoch <= epoch <= decision.last_epoch:

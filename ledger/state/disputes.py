@@ -163,7 +163,8 @@ def allowed_steps(dispute: DisputeState, member_index: int) -> list[Step]:
 
 def apply_step(state: State, payload: DisputeStep, context: TransactionContext) -> State:
     """Return the state after a step of the sender in a dispute. Raises UnusableTransaction."""
-    member_id, time_ms = context.member_id, context.time_ms
+    member_id = context.member_id
+    time_ms = context.time_ms
     check_members(state, member_id, payload.member_id)
     pair = pair_of(member_id, payload.member_id)
     member_index: Literal[0, 1] = 0 if pair[0] == member_id else 1
@@ -191,7 +192,9 @@ def _new_dispute(
     # [IGNORE] The two have or had an agreement
     if agreement is None:
         raise UnusableTransaction("these members have never had an agreement", "member_id", "", payload.member_id)
-    opening, document, rules = payload.opening, payload.document, agreement.disputes
+    opening = payload.opening
+    document = payload.document
+    rules = agreement.disputes
     assert opening is not None
     assert document is not None
     stated: StatementEntry = state.entries_of("statement").get(pair, StatementEntry([]))
@@ -240,7 +243,10 @@ def _dispute_after(
     dispute: DisputeState, member_index: Literal[0, 1], payload: DisputeStep, context: TransactionContext
 ) -> DisputeState:
     """Return an open dispute after a member's step. Raises UnusableTransaction if the member may not take it now."""
-    step, stage, document, time_ms = payload.step, dispute.stage, payload.document, context.time_ms
+    step = payload.step
+    stage = dispute.stage
+    document = payload.document
+    time_ms = context.time_ms
     # [IGNORE] It is for this member to do so, at this stage
     if step not in allowed_steps(dispute, member_index):
         raise UnusableTransaction(
@@ -277,7 +283,9 @@ def _dispute_after(
 
 
 def _check_award(dispute: DisputeState, payload: DisputeStep, chain_id: bytes) -> None:
-    arbiter, award, signature = dispute.rules.arbiter, payload.document, payload.signature
+    arbiter = dispute.rules.arbiter
+    award = payload.document
+    signature = payload.signature
     assert arbiter is not None
     assert award is not None
     assert signature is not None

@@ -74,7 +74,8 @@ def judge_records(tx: CheckedTransaction, seen: RecordsOnBranch, read_items: Rea
     counted: list[tuple[int, AbstractSet[bytes]]] = [(group.minute, group.keys - suspects) for group in tx.minutes]
     void = set()
     for index in [index for index, key in enumerate(keys) if key in suspects]:
-        key, minutes = keys[index], _minutes_to_search(calls[index].setup_ms)
+        key = keys[index]
+        minutes = _minutes_to_search(calls[index].setup_ms)
         if any(key in known_in[minute] for minute in minutes):
             void.add(index)
         else:
@@ -125,7 +126,8 @@ def _totals_without(void: AbstractSet[int], whole: Totals, items: Sequence[bytes
         if less is None:
             rated.append(mos)
         elif less.count < mos.count and less.minimum_milli > mos.minimum_milli:
-            count, sum_milli = mos.count - less.count, mos.sum_milli - less.sum_milli
+            count = mos.count - less.count
+            sum_milli = mos.sum_milli - less.sum_milli
             rated.append(MosTotal(mos.method, mos.kind, count, sum_milli, mos.minimum_milli))
         elif less.count < mos.count:
             # A duplicate has the lowest MOS, and the totals do not tell the next one.

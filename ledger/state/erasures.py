@@ -86,7 +86,8 @@ def make_erasure_note(rule: str, months: tuple[str, str], records: int, time_ms:
     """Return the public report of an erasure; ``months``: the months of the first and the last call."""
     first, last = months
     if rule == REQUEST:
-        first, last = f"{first[:4]}-01", f"{last[:4]}-12"
+        first = f"{first[:4]}-01"
+        last = f"{last[:4]}-12"
     return ErasureNote(rule, first, last, round_records(rule, records), time_ms // DAY_MS * DAY_MS)
 
 

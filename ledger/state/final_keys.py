@@ -131,7 +131,8 @@ class FinalKeys:
     def _load(self, minute: int, *, is_filling: bool) -> set[bytes] | None:
         """Read a minute without pages, if memory allows: return its keys as a set, or page it if it is busy."""
         room = NEW_PAGES_BYTES_MAX - sum(len(pages.unwritten) for pages in self._new_pages.values())
-        rows, size = [], 0
+        rows = []
+        size = 0
         for row in self._rows_of(minute):
             rows.append(row)
             size += len(row)
@@ -159,14 +160,17 @@ class FinalKeys:
 
     def _evict_sets(self) -> None:
         """Take minutes out of memory until the limits hold: idle ones first, then the earliest."""
-        idle, keys, minutes = [], self._keys_in_sets, len(self._sets)
+        idle = []
+        keys = self._keys_in_sets
+        minutes = len(self._sets)
         for minute, held in self._sets.items():
             unused = self._blocks - self._used_at[minute]
             if minutes <= MINUTES_MAX and (keys <= IDLE_KEYS_MAX or unused <= IDLE_BLOCKS):
                 break
             if len(held) < PAGED_KEYS_MIN or unused > BUSY_IDLE_BLOCKS:
                 idle.append(minute)
-                keys, minutes = keys - len(held), minutes - 1
+                keys = keys - len(held)
+                minutes = minutes - 1
         for minute in idle:
             self._evict(minute)
         if self._keys_in_sets > KEYS_MAX:

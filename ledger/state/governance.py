@@ -76,11 +76,15 @@ def apply_non_record_payload(
 
 def _change_keys(state: State, member_id: str, payload: KeyChanges, time_ms: int) -> State:
     """Return the state after changes of a member's keys, which take effect together or not at all."""
-    office, reserved = keys_in_office(state), _reserved_keys(state, time_ms)
+    office = keys_in_office(state)
+    reserved = _reserved_keys(state, time_ms)
     own = {key_id: entry for key_id, entry in state.keys.items() if entry.member_id == member_id}
-    before, candidate = dict(own), state.candidates.get(member_id)
+    before = dict(own)
+    candidate = state.candidates.get(member_id)
     for index, change in enumerate(payload.changes):
-        where, roles, new_id = f"changes[{index}]", change.roles, b""
+        where = f"changes[{index}]"
+        roles = change.roles
+        new_id = b""
         if change.key_id is not None:
             roles = _active_key(own, change.key_id, where).roles
             own[change.key_id] = _revoked_entry(own[change.key_id], change.key_id in office)
@@ -349,7 +353,8 @@ def _remove(state: State, member_id: str) -> State:
 
 def _number_removal_changes(state: State, member_id: str) -> dict[StateKey, Any]:
     """Return the changes that remove a member's number ranges, and other members' votes to assign ranges to it."""
-    ranges, wishes = state.entries_of("range"), state.entries_of("wishes")
+    ranges = state.entries_of("range")
+    wishes = state.entries_of("wishes")
     changes: dict[StateKey, Any] = {("range", name): None for name, one in ranges.items() if one.member_id == member_id}
     for name, entry in wishes.items():
         left = [wish for wish in entry.wishes if wish.member_id != member_id]

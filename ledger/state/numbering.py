@@ -140,7 +140,8 @@ def apply_grant(state: State, payload: Grant, context: TransactionContext) -> St
     The sender decides alone on smaller ranges within its own. For any other range, its transaction is a vote. Raises
     UnusableTransaction.
     """
-    member_id, time_ms = context.member_id, context.time_ms
+    member_id = context.member_id
+    time_ms = context.time_ms
     check_member(state, member_id)
     wanted = payload.member_id
     # [IGNORE] Who is to serve them is a member
@@ -265,7 +266,8 @@ def apply_interconnection(state: State, payload: InterconnectionChange, context:
 
 def apply_warning(state: State, payload: WarningChange, context: TransactionContext) -> State:
     """Return the state after a member warned of numbers, or withdrew a warning. Raises UnusableTransaction."""
-    member_id, time_ms = context.member_id, context.time_ms
+    member_id = context.member_id
+    time_ms = context.time_ms
     check_member(state, member_id)
     entry: WarningsEntry | None = state.entries_of("warning").get(member_id)
     present = {(one.prefix, one.reason): one for one in (entry.warnings if entry else []) if one.until_ms > time_ms}

@@ -25,7 +25,9 @@ PAGES_HEIGHT: Final = KeySpace.RECORD_PAGE.value + b"\xff" * 5
 
 RESYNC: Final = "Move the data directory aside and let the node sync from its peers"
 
-_DIRECTORY, _PAGE, _LATER_KEY = b"\x00", b"\x01", b"\x02"
+_DIRECTORY = b"\x00"
+_PAGE = b"\x01"
+_LATER_KEY = b"\x02"
 _MASKS: Final = bytes([byte for byte in range(256) if byte.bit_count() == 3] * 5)[:256]
 """The bits that a key sets in its cell of a KeyFilter, by the first byte of its hash."""
 
@@ -64,7 +66,9 @@ class KeyFilter:
 
     def candidates(self, keys: Iterable[bytes]) -> list[bytes]:
         """Return those of ``keys`` that may have been added."""
-        cells, size, masks = self.cells, len(self.cells), _MASKS
+        cells = self.cells
+        size = len(self.cells)
+        masks = _MASKS
         return [key for key in keys if not masks[(number := hash(key)) >> 56] & ~cells[number % size]]
 
 
@@ -112,10 +116,12 @@ class PagedMinute:
 
     def find(self, keys: Iterable[bytes], get: GetRow) -> set[bytes]:
         """Return those of ``keys`` that are in a page or have a row of their own."""
-        last_keys, later = self._last_keys, self._prefix + _LATER_KEY
+        last_keys = self._last_keys
+        later = self._prefix + _LATER_KEY
         offsets = range(0, len(last_keys), KEY_BYTES)
         known = set()
-        number, page = -1, b""
+        number = -1
+        page = b""
         for key in sorted(keys):
             if not page or key > page[-KEY_BYTES:]:
                 number = bisect_left(offsets, key, max(number, 0), key=lambda at: last_keys[at : at + KEY_BYTES])

@@ -236,17 +236,16 @@ def _change_subtree(node: _Node | None, changes: list[tuple[bytes, bytes | None]
         if node is not None and all(path != node.path for path, _ in changes):
             changes = sorted([*changes, (node.path, node.value)])
         return _build_subtree([_Leaf(path, value) for path, value in changes if value is not None], depth)
-    left, right = node.left, node.right
+    left = node.left
+    right = node.right
     if _bit(changes[0][0], depth):
         right = _change_subtree(right, changes, depth + 1)
     elif not _bit(changes[-1][0], depth):
         left = _change_subtree(left, changes, depth + 1)
     else:
         middle = bisect_left(changes, 1, key=lambda change: _bit(change[0], depth))
-        left, right = (
-            _change_subtree(left, changes[:middle], depth + 1),
-            _change_subtree(right, changes[middle:], depth + 1),
-        )
+        left = _change_subtree(left, changes[:middle], depth + 1)
+        right = _change_subtree(right, changes[middle:], depth + 1)
     if left is None or right is None:
         # A single leaf moves up for as long as nothing stands beside it.
         only = left or right

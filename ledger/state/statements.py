@@ -38,7 +38,8 @@ class StatementDigest(Wire, frozen=True):
 
 def check_statement(payload: StatementDigest) -> None:
     """Check that a statement is about one day or one month. Raises InvalidTransaction."""
-    first, last = payload.first_day, payload.last_day
+    first = payload.first_day
+    last = payload.last_day
     # [REJECT] It is about one day, or one month of the calendar
     if first != last and not is_month(first, last):
         raise InvalidTransaction("the period must be a day or a month", where="last_day", actual=f"{first} to {last}")
@@ -54,7 +55,8 @@ def apply_statement(state: State, payload: StatementDigest, context: Transaction
     """Return the state after a member submitted the digest of a statement. Raises UnusableTransaction."""
     member_id = context.member_id
     check_members(state, member_id, payload.member_id)
-    pair, today = pair_of(member_id, payload.member_id), context.time_ms // DAY_MS
+    pair = pair_of(member_id, payload.member_id)
+    today = context.time_ms // DAY_MS
     # [IGNORE] The two have or had an agreement
     if pair not in state.entries_of("agreement"):
         raise UnusableTransaction("these members have never had an agreement", "member_id", "", payload.member_id)

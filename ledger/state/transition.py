@@ -201,7 +201,9 @@ class BodyBuilder:
         Returns True if all of them were added. Else it returns False and adds none: the caller then has to try each one
         with ``add``.
         """
-        records, sizes, envelopes = Counter[str](), Counter[str](), dict[str, Envelope]()
+        records = Counter[str]()
+        sizes = Counter[str]()
+        envelopes = dict[str, Envelope]()
         for tx in txs:
             envelope = tx.envelope
             if tx.payload is not None or tx.has_repeats or envelope.item_count > BATCHED_TX_RECORDS_MAX:
@@ -457,7 +459,8 @@ def apply_block(
 def check_header_fields(actual: Header, expected: Header) -> None:
     """Raise InvalidBlock naming the first field of a header that differs from the expected one."""
     for name in Header.__struct_fields__:
-        found, right = getattr(actual, name), getattr(expected, name)
+        found = getattr(actual, name)
+        right = getattr(expected, name)
         if found != right and name == "totals":
             for part in Totals.__struct_fields__:
                 _check_equal(f"totals.{part}", getattr(found, part), getattr(right, part))

@@ -298,7 +298,8 @@ def check_together(
     plan = getattr(rules, "plan", None)
     looked = [] if plan is None else check_short_transactions(plan, [*raws])
     found = [(index, one) for index, one in enumerate(looked) if one is not None]
-    candidates, claims = [], []
+    candidates = []
+    claims = []
     for (index, one), envelope in zip(found, read_envelopes([one[0] for _, one in found]), strict=True):
         _, signature, tx_id, count, summary = one
         public_key = _signer_of(envelope, count, chain_id=chain_id, key_of=key_of, rules=rules)

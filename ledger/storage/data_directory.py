@@ -94,7 +94,8 @@ def copy_for_audit(path: Path | str, to: Path | str) -> None:
     again meanwhile, because it never changes stored transactions.
     Raises StoreLocked if a node has ``path`` open, StoreError if it holds no store or ``to`` exists, StoreFull.
     """
-    source, target = Path(path), Path(to)
+    source = Path(path)
+    target = Path(to)
     if not (source / "db").is_dir():
         raise StoreError("no store found", where=str(source))
     if target.exists():

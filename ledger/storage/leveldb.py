@@ -183,7 +183,8 @@ class LevelStore(Store):
         try:
             # Without transaction=True plyvel would write the half-filled batch when its body raises.
             with self._db.write_batch(transaction=True, sync=True) as batch:
-                put, delete = batch.put, batch.delete
+                put = batch.put
+                delete = batch.delete
                 for row_key, value in rows:
                     if value is not None:
                         put(row_key, value)
@@ -446,7 +447,8 @@ class LevelStore(Store):
     def contents_for_copy(self) -> Iterator[StoreCopy]:
         """Yield the contents of the store at this moment, for a copy. While the context is open, no file is deleted."""
         with self._writing:
-            own, rows = self._own_rows(), self._rows(b"")
+            own = self._own_rows()
+            rows = self._rows(b"")
             self._copies += 1
         try:
             ends = [*segment_sizes(own).items(), *([TAIL.unpack(own[TAIL_KEY])] if TAIL_KEY in own else [])]

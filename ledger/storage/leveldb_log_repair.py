@@ -21,7 +21,10 @@ PAGE_BYTES: Final = 4096
 ZEROS_MIN: Final = 64
 """Shorter runs of zeros may be data: a missing hash is written as 32 zeros."""
 _HEADER: Final = struct.Struct("<IHB")
-_FULL, _FIRST, _MIDDLE, _LAST = 1, 2, 3, 4
+_FULL = 1
+_FIRST = 2
+_MIDDLE = 3
+_LAST = 4
 _MASK: Final = 0xA282EAD8
 
 
@@ -63,7 +66,9 @@ def has_zeroed_page(db: Path) -> bool:
 
 def _end_of_whole_writes(data: bytes) -> int | None:
     """Return where the last complete write in a log ends; None if the log is damaged before this write."""
-    end, is_open, is_broken = 0, False, False
+    end = 0
+    is_open = False
+    is_broken = False
     for fragment in _fragments(data):
         fits = fragment.is_good and is_open == (fragment.kind in {_MIDDLE, _LAST})
         if fits and fragment.kind in {_FULL, _LAST}:

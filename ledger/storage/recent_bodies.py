@@ -31,7 +31,10 @@ class RecentBodies:
         If the transactions of the write are large on average, none of them is added.
         """
         if self._bytes > KEPT_BYTES_MAX or self._writes >= KEPT_WRITES:
-            self._old, self._new, self._bytes, self._writes = self._new, {}, 0, 0
+            self._old = self._new
+            self._new = {}
+            self._bytes = 0
+            self._writes = 0
         self._writes += 1
         size = sum([len(body) for _, body in bodies])
         if size <= len(bodies) * SMALL_BYTES:
@@ -40,7 +43,8 @@ class RecentBodies:
 
     def find(self, tx_ids: Iterable[bytes]) -> dict[bytes, bytes]:
         """Return the encoded transactions that are still in memory, by id."""
-        new, old = self._new, self._old
+        new = self._new
+        old = self._old
         return {tx_id: body for tx_id in tx_ids if (body := new.get(tx_id) or old.get(tx_id)) is not None}
 
     def remove(self, tx_ids: Iterable[bytes]) -> None:

@@ -140,7 +140,8 @@ class Segments:
         """
         pieces: list[bytes] = []
         ends = [0]
-        crc32, size = zlib.crc32, 0
+        crc32 = zlib.crc32
+        size = 0
         for tx_id, body in bodies:
             magic, packed = _compress_body(body) if len(body) >= PACKED_FROM_BYTES else (_MAGIC, body)
             length = len(packed)
@@ -150,7 +151,8 @@ class Segments:
             ends.append(size)
         segment, start = self.tail
         if start and start + size > SEGMENT_BYTES:
-            segment, start = segment + 1, 0
+            segment = segment + 1
+            start = 0
         pointers = [
             POINTER.pack(segment, start + begin, end - begin - FRAME_BYTES) for begin, end in itertools.pairwise(ends)
         ]
@@ -227,7 +229,8 @@ class Segments:
 
         Checksums are not verified. Raises StoreDamaged where no transaction begins at the expected offset.
         """
-        path, offset = self.path(segment), 0
+        path = self.path(segment)
+        offset = 0
         while offset < end:
             magic, length, _, tx_id = _FRAME.unpack(_read_at(path, offset, _FRAME.size).ljust(_FRAME.size, b"\0"))
             if magic not in {_MAGIC, _PACKED}:
@@ -276,7 +279,8 @@ class Segments:
         if len(pointer) != POINTER.size:
             raise StoreDamaged("a pointer to a transaction body has the wrong length", where=tx_id.hex(), hint=REPAIR)
         place = _body_position(tx_id, pointer)
-        path, offset = self.path(place.segment), place.begin
+        path = self.path(place.segment)
+        offset = place.begin
         body = bodies_at(path, [place])[0]
         if body is None:
             raise StoreDamaged(
@@ -326,7 +330,9 @@ def _body_position(tx_id: bytes, pointer: bytes) -> BodyPosition:
 def _group_nearby_bodies(pointers: Mapping[bytes, bytes], bytes_max: int) -> Iterator[list[BodyPosition]]:
     """Group transactions that are close together in one segment; leave out larger ones than ``bytes_max``."""
     stretch: list[BodyPosition] = []
-    in_segment, first, last = -1, 0, 0
+    in_segment = -1
+    first = 0
+    last = 0
     # Numbers are big endian, so pointers sort by place.
     for tx_id, pointer in sorted(pointers.items(), key=itemgetter(1)):
         if len(pointer) != POINTER.size:
@@ -338,7 +344,9 @@ def _group_nearby_bodies(pointers: Mapping[bytes, bytes], bytes_max: int) -> Ite
         if segment != in_segment or begin - last > GAP_BYTES or end - first > PORTION_BYTES:
             if stretch:
                 yield stretch
-            stretch, in_segment, first = [], segment, begin
+            stretch = []
+            in_segment = segment
+            first = begin
         stretch.append(BodyPosition(segment, begin, end, tx_id))
         last = end
     if stretch:
@@ -413,7 +421,8 @@ def _drop_from_page_cache(path: Path, offset: int, size: int) -> None:
 
 def _valid_length(data: bytes) -> int:
     """Return how many bytes at the beginning of ``data`` are complete transactions with right checksums."""
-    view, offset = memoryview(data), 0
+    view = memoryview(data)
+    offset = 0
     while len(view) - offset >= _FRAME.size:
         magic, length, crc, tx_id = _FRAME.unpack_from(view, offset)
         body = view[offset + _FRAME.size : offset + _FRAME.size + length]

@@ -101,7 +101,8 @@ class FrameReader:
     def _read(self, size: int) -> bytes:
         data = read_fully(self._file, size)
         if len(data) < size:
-            what, expected = f"the {self._format_name} is truncated", f"{size} bytes"
+            what = f"the {self._format_name} is truncated"
+            expected = f"{size} bytes"
             hint = "Copy or download it again"
             raise self.damage_error(what, expected=expected, actual=f"{len(data)} bytes", hint=hint)
         self.offset += size
@@ -123,7 +124,8 @@ class FrameReader:
 
 def read_fully(file: Readable, size: int) -> bytes:
     """Return the next ``size`` bytes of a file, or fewer at its end. It calls ``read`` as often as necessary."""
-    pieces, missing = [], size
+    pieces = []
+    missing = size
     while missing and (piece := file.read(missing)):
         pieces.append(piece)
         missing -= len(piece)

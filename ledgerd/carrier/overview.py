@@ -63,7 +63,8 @@ class OverviewKeeper:
     """Reads each chain again after it has changed: on request, and otherwise at long intervals."""
 
     def __init__(self, service: CarrierService, money: MoneyKeeper) -> None:
-        self._service, self._money = service, money
+        self._service = service
+        self._money = money
         self._chains: dict[str, ChainOverview] = {}
         self._reconciliation: Reconciliation | None = None
         self._errors: dict[str, str] = {}
@@ -82,7 +83,9 @@ class OverviewKeeper:
             # chain was still starting, and that the other parts may lack its calls.
             if self._have_all_started():
                 await self._wait(WAIT_S / 2)
-        money, money_error, wait_s = None, "", deadline_s - time.monotonic()
+        money = None
+        money_error = ""
+        wait_s = deadline_s - time.monotonic()
         try:
             money = self._money.previous_overview() if is_previous else await self._money.overview(wait_s)
         except LedgerError as error:
@@ -109,7 +112,8 @@ class OverviewKeeper:
 
     def _split(self, name: str) -> dict[str, ChainOverview]:
         """Return the overview of a chain, or of each partner's view of the carrier's chain."""
-        whole, chain = self._chains[name], self._service.chains[name].chain
+        whole = self._chains[name]
+        chain = self._service.chains[name].chain
         if not chain.is_carriers_own:
             return {name: whole}
         views = defaultdict[str, ChainOverview](lambda: ChainOverview([], [], [], []))
@@ -123,7 +127,9 @@ class OverviewKeeper:
 
     def forget(self) -> None:
         """Discard the last reading, which may name a trunk that was erased since."""
-        self._chains, self._versions, self._reconciliation = {}, {}, None
+        self._chains = {}
+        self._versions = {}
+        self._reconciliation = None
 
     @asynccontextmanager
     async def refreshing(self) -> AsyncIterator[None]:
@@ -138,7 +144,8 @@ class OverviewKeeper:
         seen: dict[str, Hashable] = {}
         await asyncio.sleep(FIRST_READING_S)
         while True:
-            before, seen = seen, {name: self._changes_of(name) for name in self._running_chains()}
+            before = seen
+            seen = {name: self._changes_of(name) for name in self._running_chains()}
             changed = [name for name in seen if seen[name] != before.get(name)]
             for name in changed:
                 self._start_reading(name)
@@ -180,7 +187,8 @@ class OverviewKeeper:
             self._versions.pop(name, None)
             return
         # Periods end and records become overdue without a new block.
-        height, minute = runner.running.node.engine.final.height, now_ms() // MINUTE_MS
+        height = runner.running.node.engine.final.height
+        minute = now_ms() // MINUTE_MS
         version = self._changes_of(name), height, minute, runner.accounts and self._steps_of(runner.accounts)
         if version != self._versions.get(name):
             self._start(name, partial(self._read_chain, name, pages, version))

@@ -116,7 +116,8 @@ def fetch_certificate(url: str) -> x509.Certificate | None:
     from cryptography import x509
 
     context = ssl.create_default_context()
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
     parts = urlsplit(url)
     try:
         with (
@@ -135,7 +136,8 @@ def describe_certificate(certificate: x509.Certificate) -> str:
     whose = f"{subject} for {', '.join(names)}" if names else subject
     is_own = certificate.subject == certificate.issuer
     issuer = "itself" if is_own else certificate.issuer.rfc4514_string() or "no name"
-    begin, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    begin = certificate.not_valid_before_utc
+    end = certificate.not_valid_after_utc
     return f"{whose}, signed by {issuer}, valid {begin:%Y-%m-%d} to {end:%Y-%m-%d}"
 
 

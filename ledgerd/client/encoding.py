@@ -45,7 +45,8 @@ def _load_key(public_key: bytes) -> ec.EllipticCurvePublicKey:
 
 def is_signature_valid(public_key: bytes, digest: bytes, signature: bytes) -> bool:
     """Return whether ``signature``, ``r || s`` with low s, is by ``public_key`` over ``digest``."""
-    r, s = int.from_bytes(signature[:32]), int.from_bytes(signature[32:])
+    r = int.from_bytes(signature[:32])
+    s = int.from_bytes(signature[32:])
     if len(signature) != 64 or not 0 < r < CURVE_ORDER or not 0 < s <= (CURVE_ORDER - 1) // 2:
         return False
     try:
@@ -67,7 +68,9 @@ def root_by_path(data: bytes, index: int, size: int, path: Sequence[bytes]) -> b
 
     data: the leaf's contents. index: its position in the tree. size: the tree's number of leaves. path: the proof.
     """
-    root, last, hashes_left = sha256(b"\0" + data).digest(), size - 1, list(path)
+    root = sha256(b"\0" + data).digest()
+    last = size - 1
+    hashes_left = list(path)
     while last:
         # The last node of a level moves up unchanged if it has no sibling.
         if index % 2 or index < last:
@@ -75,7 +78,8 @@ def root_by_path(data: bytes, index: int, size: int, path: Sequence[bytes]) -> b
                 return None
             sibling = hashes_left.pop(0)
             root = _node_hash(sibling, root) if index % 2 else _node_hash(root, sibling)
-        index, last = index // 2, last // 2
+        index = index // 2
+        last = last // 2
     return None if hashes_left else root
 
 

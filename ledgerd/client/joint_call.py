@@ -97,7 +97,8 @@ def check_signature(call: JointCall, signed: CallSignature, *, chain_id: bytes) 
 
     Whether a carrier issued that certificate is checked by ``check_certificate``.
     """
-    certificate, number = signed.certificate, call.caller if signed.side == "caller" else call.callee
+    certificate = signed.certificate
+    number = call.caller if signed.side == "caller" else call.callee
     if certificate.number != hash_number(chain_id, number).hex():
         raise InvalidReceipt(f"the certificate is not for the {signed.side}'s number", where="certificate")
     if certificate.until_ms < call.end_ms:

@@ -14,8 +14,9 @@ import msgspec
 
 HEX: Final = msgspec.Meta(pattern=r"^([0-9a-f]{2})*\Z", extra={"is_hex": True})
 """Marks a text field with hex digits, which the binary form has as bytes."""
-FROM_0, FROM_1 = msgspec.Meta(extra={"first": 0}), msgspec.Meta(extra={"first": 1})
-"""Mark enumerations: the binary form has the position of the name in its ``Literal``, counted from 0 or 1."""
+# Mark enumerations: the binary form has the position of the name in its ``Literal``, counted from 0 or 1.
+FROM_0 = msgspec.Meta(extra={"first": 0})
+FROM_1 = msgspec.Meta(extra={"first": 1})
 
 NAME_CHARS_SHOWN: Final = 100
 

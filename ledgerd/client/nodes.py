@@ -85,7 +85,8 @@ class Nodes:
         while True:
             fault: NodeError | None = None
             lasting: Answer | None = None
-            wanted_s, is_passing = 0.0, False
+            wanted_s = 0.0
+            is_passing = False
             for url in self._urls_in_order(is_own=is_own):
                 try:
                     if is_own and not (yield from self._is_own(url)):
@@ -97,7 +98,8 @@ class Nodes:
                     is_passing = is_passing or not error.what.startswith(NOT_TRUSTED)
                     continue
                 if is_temporary(answer) or is_behind(answer):
-                    fault, is_passing = response_error(answer.status, answer.body, url + request.path), True
+                    fault = response_error(answer.status, answer.body, url + request.path)
+                    is_passing = True
                     wanted_s = max(wanted_s, _retry_after_s(answer.retry_after))
                 elif answer.status >= 500 or (is_own and answer.status in {401, 403}):
                     # This node needs repair, or belongs to another carrier than the token: the next one may work.

@@ -153,7 +153,8 @@ class OwnNumber(Client):
             try:
                 self.register()
                 with self._http.lines(self.url, self._subscription_request(screens=screens), SILENCE_S) as lines:
-                    has_begun, reader = True, EventReader()
+                    has_begun = True
+                    reader = EventReader()
                     yield {"event": "listening"}
                     for line in lines:
                         event = reader.read(line)
@@ -277,7 +278,8 @@ class CallScreener:
             yield from self._handle(event)
 
     def _handle(self, event: dict[str, Any]) -> Iterator[str]:
-        kind, call_id = event.get("event"), str(event.get("id"))
+        kind = event.get("event")
+        call_id = str(event.get("id"))
         if kind == "listening":
             yield f"listening for calls to +{self._number.digits}"
         elif kind == "call":

@@ -164,7 +164,8 @@ def _check_block(file: ReceiptFile, header: Header, genesis: Genesis) -> None:
 
 def _check_key(file: ReceiptFile, root: bytes) -> None:
     """Check that the submitter's key is in the chain's state, has the role to submit, and signed the transaction."""
-    key, public_key = file.key, bytes.fromhex(file.key.public_key)
+    key = file.key
+    public_key = bytes.fromhex(file.key.public_key)
     if not key.roles & SUBMIT:
         raise InvalidReceipt("the key does not have the submit role", where="key.roles", actual=key.roles)
     _check_entry(key, file.envelope.member_id, root, "key.path")
@@ -200,7 +201,9 @@ def _check_final(file: ReceiptFile, final: FinalProof, genesis: Genesis) -> _Vot
 
 def _check_final_proof(proof: FinalProof, voting_set: _VotingSet, chain_id: bytes, where: str) -> _VotingSet | None:
     """Check that ``voting_set`` made a block final; return the next voting set if a change is pending."""
-    header, pending, next_set = proof.header, None, None
+    header = proof.header
+    pending = None
+    next_set = None
     _check_equal(f"{where}.header.chain_id", header.chain_id, chain_id)
     if proof.pending is not None:
         next_set = _VotingSet(
@@ -223,7 +226,8 @@ def _check_final_proof(proof: FinalProof, voting_set: _VotingSet, chain_id: byte
 
 def _check_quorum(part: SignedPart, producers: tuple[Producer, ...], digest: bytes, where: str) -> None:
     """Check that exactly a quorum of ``producers`` has signed ``digest``: the smallest number above two thirds."""
-    bits, count = int.from_bytes(part.signers, "little"), len(producers)
+    bits = int.from_bytes(part.signers, "little")
+    count = len(producers)
     signers = [producer for rank, producer in enumerate(producers) if bits >> rank & 1]
     if len(part.signers) != (count + 7) // 8 or bits >> count:
         raise InvalidReceipt("the bitmap does not match the voting set", where=f"{where}.signers")

@@ -166,7 +166,8 @@ def parse_json(data: bytes) -> Any:
 
 def read_file(data: bytes) -> tuple[ReceiptFile, Any]:
     """Return a receipt and the value of its field ``revealed``, None if it is absent. Raises InvalidReceipt."""
-    document, revealed = parse_json(data), None
+    document = parse_json(data)
+    revealed = None
     if isinstance(document, dict) and "revealed" in document:
         revealed = document.pop("revealed")
         if revealed is None:
@@ -289,7 +290,8 @@ def check_revealed(revealed: Any, commitment: bytes) -> dict[str, str | bytes]:
         position = PRIVATE_FIELDS.index(name)
         if position <= last_position:
             raise InvalidReceipt("the fields must be unique and in order", where=f"{where}.name", actual=name)
-        values[name], last_position = value, position
+        values[name] = value
+        last_position = position
     return values
 
 

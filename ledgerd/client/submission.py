@@ -38,7 +38,8 @@ def split_batches(
     for document in documents:
         if group and (len(group) == count_max or size + len(document) > bytes_max):
             yield group
-            group, size = [], 0
+            group = []
+            size = 0
         group.append(document)
         size += len(document) + 1
     if group:
@@ -77,7 +78,8 @@ def _resubmit_delay_s(result: SubmitResult) -> float:
     problem = result.problem or {}
     if problem.get("type") != TOO_EARLY:
         return 0.0
-    newest, end = str(problem.get("expected", "")).removeprefix("<= "), str(problem.get("actual", ""))
+    newest = str(problem.get("expected", "")).removeprefix("<= ")
+    end = str(problem.get("actual", ""))
     is_told = newest.isdecimal() and end.isdecimal()
     return max(FIRST_PAUSE_S, (int(end) - int(newest)) / 1_000 if is_told else 1.0)
 
@@ -104,7 +106,8 @@ def _submit_once(nodes: Nodes, group: Sequence[bytes], path: str) -> Steps[list[
 
 
 def _parse_result(result: dict[str, Any]) -> SubmitResult:
-    problem, outcome = result.get("problem"), result.get("outcome")
+    problem = result.get("problem")
+    outcome = result.get("outcome")
     return SubmitResult(
         outcome=cast("Outcome", outcome) if outcome in get_args(Outcome) else "refused",
         tx_id=str(result.get("tx_id", "")),

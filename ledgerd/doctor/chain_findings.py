@@ -143,7 +143,8 @@ def _check_votes(answers: Answers, best: NodeAnswers) -> Iterator[Finding]:
     newest = max(best.status.final.height, best.status.head.height - 1)
     # Without new blocks, a producer's last vote does not show that it is still up.
     is_idle = best.status.final_age_ms > SILENT_BLOCKS * answers.slot_ms
-    silent, unheard = [], []
+    silent = []
+    unheard = []
     for voter in producers.voting.producers:
         height = last_vote_height(answers, voter)
         if height is None and not _has_live_node(answers, voter.member_id):
@@ -154,7 +155,8 @@ def _check_votes(answers: Answers, best: NodeAnswers) -> Iterator[Finding]:
             silent.append((voter.member_id, f"has not voted since block {height + 1:,}"))
         elif is_idle and not _has_live_node(answers, voter.member_id):
             silent.append((voter.member_id, "its node is unreachable and cannot vote for the next block"))
-    tolerated, voters = producers.faults_tolerated, len(producers.voting.producers)
+    tolerated = producers.faults_tolerated
+    voters = len(producers.voting.producers)
     for member_id, what in silent:
         bears = _describe_tolerance(tolerated - len(silent))
         todo = (
@@ -313,10 +315,8 @@ def _check_governance(best: NodeAnswers) -> Iterator[Finding]:
     renewed = {key.member_id for key in keys if key.standing == "active" and "node" in key.roles}
     for key in keys:
         if key.standing == "retiring":
-            what, todo = (
-                f"key {key.key_id[:8]} is being retired but is still in use",
-                "Keep both keys on the member's node",
-            )
+            what = f"key {key.key_id[:8]} is being retired but is still in use"
+            todo = "Keep both keys on the member's node"
             if key.member_id not in renewed:
                 what += ", and the member has no other node key"
                 todo = "To add one, see docs/operate/keys.md, Change a node key. Leave the node running"
@@ -333,7 +333,8 @@ def _check_allowances(best: NodeAnswers) -> Iterator[Finding]:
     for member_id, parts in allowances:
         for part, use in parts.items():
             if use.used_bytes * 100 >= use.limit_bytes * ALLOWANCE_WARN_PERCENT:
-                used, limit = megabytes_text(use.used_bytes), megabytes_text(use.limit_bytes)
+                used = megabytes_text(use.used_bytes)
+                limit = megabytes_text(use.limit_bytes)
                 what = f"the member has used {used} of {limit} for {ALLOWANCE_PARTS[part]} today"
                 todo = (
                     "If this is normal traffic, vote for a larger allowance. Otherwise check for a "
@@ -347,7 +348,8 @@ def _check_allowances(best: NodeAnswers) -> Iterator[Finding]:
 def _check_proposals(best: NodeAnswers) -> Iterator[Finding]:
     for each in best.proposals or ():
         left_ms = each.proposal.expires_ms - best.status.now_ms
-        about, lacks = f"proposal {each.proposal_id[:8]}", each.weight_needed - each.weight
+        about = f"proposal {each.proposal_id[:8]}"
+        lacks = each.weight_needed - each.weight
         what = f"proposed by {each.proposer}, needs {lacks:,} more voting weight"
         what += f", expires in {duration_text(max(0, left_ms))}"
         if left_ms < EXPIRES_SOON_MS:
@@ -365,7 +367,8 @@ def _check_decisions(best: NodeAnswers) -> Iterator[Finding]:
     decided = best.decisions
     for each in decided.decisions if decided is not None else ():
         assert decided is not None
-        about, lacks = f"decision {each.decision_id[:8]}", -(-2 * decided.weight // 3) - each.weight
+        about = f"decision {each.decision_id[:8]}"
+        lacks = -(-2 * decided.weight // 3) - each.weight
         if lacks > 0:
             yield good("governance", about, f"the rule change needs {lacks:,} more voting weight")
         elif each.not_able:

@@ -72,7 +72,8 @@ def _findings_of_settlement(settlement: SettlementAnswers) -> Iterator[Finding]:
 
 def findings_of_agent(agent: AgentAnswers) -> Iterator[Finding]:
     """Yield the findings about an agent."""
-    health, about = agent.health, f"agent {agent.url}"
+    health = agent.health
+    about = f"agent {agent.url}"
     yield good("answer", about, f"ledger-agent {health.version}")
     if health.status == "full":
         yield bad(
@@ -123,7 +124,8 @@ def _check_gap(about: str, gap: SpoolGap) -> Finding:
 
 def _check_storage_and_delivery(agent: AgentAnswers) -> Iterator[Finding]:
     """Yield the findings about an agent's vault, backlog, dead letters and free space."""
-    health, about = agent.health, f"agent {agent.url}"
+    health = agent.health
+    about = f"agent {agent.url}"
     if agent.metrics_fault:
         what = (
             f"the agent's metrics cannot be read ({agent.metrics_fault}), so vault and file problems are not shown here"
@@ -171,7 +173,8 @@ def _check_storage_and_delivery(agent: AgentAnswers) -> Iterator[Finding]:
 
 def _check_time_left(agent: AgentAnswers) -> Iterator[Finding]:
     """Yield when an agent's disks are full, and when its waiting calls become too old for the chain."""
-    health, about = agent.health, f"agent {agent.url}"
+    health = agent.health
+    about = f"agent {agent.url}"
     for name, disk in health.disks.items():
         yield check_disk(about if len(health.disks) == 1 else f"{about}, {name}", disk)
     if health.window_left_ms is not None:

@@ -175,7 +175,8 @@ def _check_store_format(file: Path) -> None:
 def _check_database(file: Path) -> None:
     """Raise StoreDamaged if an SQLite file is shorter than its header says, and no log or journal completes it."""
     with suppress(OSError), file.open("rb") as stream:
-        head, size = stream.read(100), file.stat().st_size
+        head = stream.read(100)
+        size = file.stat().st_size
         if any(path.stat().st_size for path in file.parent.glob(f"{file.name}-*")):
             return
         if head and (
@@ -202,7 +203,8 @@ def _check_accounts(carrier: Carrier, *, reported: Collection[str]) -> Iterator[
     checks: _Checks = {}
     # A damaged log or secret has its own finding.
     with suppress(LedgerError):
-        contents, settlement = open_books_log(carrier.path).read(), carrier.own_chain.settlement
+        contents = open_books_log(carrier.path).read()
+        settlement = carrier.own_chain.settlement
         checks[settlement] = partial(check_no_account_is_lost, contents, settlement)
     for chain in carrier.stored_chains():
         with suppress(LedgerError):
@@ -223,7 +225,8 @@ def _check_accounts(carrier: Carrier, *, reported: Collection[str]) -> Iterator[
 def _check_link_keys(chain: Chain) -> Iterator[Finding]:
     """Yield a finding if an own account lacks its link key, of which no partner has a copy."""
     try:
-        partners, secret = account_names(chain.settlement), read_secret(chain.member_secret)
+        partners = account_names(chain.settlement)
+        secret = read_secret(chain.member_secret)
     except LedgerError:
         return
     try:

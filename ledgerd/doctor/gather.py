@@ -188,17 +188,14 @@ def _foreign_answer_error(status: int, body: bytes, document: Any) -> ApiFault:
         what = document["detail"].removesuffix(f". {hint}")
         return ApiFault(f"the server returned {status}: {what}", status=status, hint=hint)
     if status in {401, 403}:
-        what, hint = (
-            f"the server requires authentication (HTTP {status})",
-            "If the node is behind a proxy, query it directly",
-        )
+        what = f"the server requires authentication (HTTP {status})"
+        hint = "If the node is behind a proxy, query it directly"
     elif body.lstrip()[:1] == b"<":
-        what, hint = (
-            f"received a web page (HTTP {status}), not a ledgerd response",
-            "Another program or a proxy is using this port",
-        )
+        what = f"received a web page (HTTP {status}), not a ledgerd response"
+        hint = "Another program or a proxy is using this port"
     elif 300 <= status < 400:
-        what, hint = f"the server returned a redirect (HTTP {status})", "Use the address that it redirects to"
+        what = f"the server returned a redirect (HTTP {status})"
+        hint = "Use the address that it redirects to"
     else:
         what = f"received HTTP {status} with {len(body)} bytes, not a ledgerd response"
         hint = "Use the api address shown in the node's log, not the peer address"
@@ -268,14 +265,12 @@ def _complete_node_answers(client: Client, node: NodeAnswers, timeout_s: float) 
 
     # Requested after the status, so that the votes for the block that was final then are known.
     producers = ask("/v1/producers", Producers)
-    candidates, peers, proposals, decisions, keys, members = (
-        ask("/v1/candidates", list[RankedCandidate], "candidates"),
-        ask("/v1/peers", list[PeerAnswer], "peers"),
-        ask("/v1/proposals", list[ProposalAnswer], "proposals"),
-        ask(DECISIONS, Decisions),
-        ask("/v1/keys", list[Key], "keys"),
-        ask("/v1/members", list[MemberAnswer], "members"),
-    )
+    candidates = ask("/v1/candidates", list[RankedCandidate], "candidates")
+    peers = ask("/v1/peers", list[PeerAnswer], "peers")
+    proposals = ask("/v1/proposals", list[ProposalAnswer], "proposals")
+    decisions = ask(DECISIONS, Decisions)
+    keys = ask("/v1/keys", list[Key], "keys")
+    members = ask("/v1/members", list[MemberAnswer], "members")
     pending = ask(f"/v1/blocks/{producers.pending.height}", BlockAnswer) if producers and producers.pending else None
     recent = None
     if producers is not None:

@@ -24,7 +24,8 @@ def examine_mail(carrier: Carrier, timeout_s: float) -> Iterator[Finding]:
             return
         outbox = read_outbox(carrier.outbox)
         if outbox.waiting:
-            problem, waiting = outbox.problem, f"; {format_count(len(outbox.waiting), 'message')} waiting"
+            problem = outbox.problem
+            waiting = f"; {format_count(len(outbox.waiting), 'message')} waiting"
         with server.connect(timeout_s):
             pass
     except LedgerError as error:

@@ -95,7 +95,8 @@ def findings_of_nodes(answers: Answers) -> Iterator[Finding]:
 
 
 def _check_proof(node: NodeAnswers, answers: Answers) -> Iterator[Finding]:
-    proof, said = node.proof, node.status.final.height
+    proof = node.proof
+    said = node.status.final.height
     if answers.chain_id and node.status.chain_id != answers.chain_id:
         yield bad(
             "chain",
@@ -187,7 +188,8 @@ def _check_topic(node: NodeAnswers) -> Iterator[Finding]:
 
 
 def _check_sync(node: NodeAnswers, answers: Answers) -> Finding:
-    sync, best = node.status.sync, answers.highest_node
+    sync = node.status.sync
+    best = answers.highest_node
     if best is not None and sync.state == "in-step":
         behind = best.status.final.height - node.status.final.height
         if behind > _height_tolerance(best, node, answers) and best.status.chain_id == node.status.chain_id:
@@ -304,7 +306,8 @@ def _check_scrub(node: NodeAnswers) -> Iterator[Finding]:
 
 
 def _check_archive(node: NodeAnswers) -> Iterator[Finding]:
-    archive, joined = node.status.archive, node.status.joined
+    archive = node.status.archive
+    joined = node.status.joined
     if joined is not None:
         what = f"the node joined from a snapshot at block {joined.height}; earlier blocks are on other nodes"
         yield good("archive", node.name, what)

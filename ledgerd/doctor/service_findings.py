@@ -155,7 +155,8 @@ def _check_waiting(partner: str, waiting: WaitingStatus) -> Finding:
 
 
 def _examine_chain(carrier: Carrier, status: ChainStatus, *, timeout_s: float, is_brief: bool) -> list[Finding]:
-    chain, about = Chain(carrier, status.view_of or status.name), f"chain {status.name}"
+    chain = Chain(carrier, status.view_of or status.name)
+    about = f"chain {status.name}"
     if status.state == "closed":
         return [good("chain", about, "closed")]
     if status.state == "starting":
@@ -205,7 +206,8 @@ def _not_running(chain: Chain, about: str, error: str) -> Finding:
 
 def _cause_of_disconnection(chain: Chain, status: ChainStatus) -> Finding | None:
     """Return why the partner does not stay connected, if that is known."""
-    about, partner = f"chain {status.name}", ", ".join(status.partners)
+    about = f"chain {status.name}"
+    partner = ", ".join(status.partners)
     if status.has_second_node:
         what = f"a second node uses this node's key: a copy of {chain.carrier.path} is running elsewhere"
         return bad("chain", about, what, STOP_THE_COPY)

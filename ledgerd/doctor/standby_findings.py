@@ -22,7 +22,8 @@ LAG_BAD_MS: Final = HOUR_MS
 def examine_standby(home: Path, now_ms: int) -> Iterator[Finding]:
     """Yield the findings about a standby's directory, or about a primary's standby if it has one."""
     try:
-        primary, standby = read_primary_link(home), read_standby_link(home)
+        primary = read_primary_link(home)
+        standby = read_standby_link(home)
     except LedgerError as error:
         yield bad("standby", str(error.where), error.summary(), error.hint)
         return

@@ -200,7 +200,8 @@ def _pair_bursts(db: DuckDBPyConnection, key: str, near_ms: int, reason_sql: str
         GROUP BY digits, moment // {near_ms} HAVING count(*) > {BUSY_CALLS}""")
     if db.execute("SELECT count(*) FROM busy").fetchone() == (0,):
         return False
-    is_busy, talk = f"{key} IN (FROM busy)", "(talk_ms + 500) // 1000"
+    is_busy = f"{key} IN (FROM busy)"
+    talk = "(talk_ms + 500) // 1000"
     is_odd = f"({reason_sql}) IS NOT NULL OR a.number IS DISTINCT FROM b.number"
     steps = [(f"caller, {talk}, rang_ms // 1000", 0), (f"caller, {talk}", 0)]
     steps += [(same, SIMULTANEOUS_CALLS_MAX) for same in ("caller", talk, "NULL")]

@@ -290,7 +290,8 @@ class OffsetCurve(NamedTuple):
 def fit_offset_curve(pairs: Sequence[Pair]) -> OffsetCurve:
     """Return the curve of the clock offset over time that fits most pairs. ``pairs`` must not be empty."""
     pairs = sorted(pairs)[:: -(-len(pairs) // PAIRS_MAX)]
-    begin_ms, end_ms = pairs[0][0], pairs[-1][0] + 1
+    begin_ms = pairs[0][0]
+    end_ms = pairs[-1][0] + 1
     count = max(1, min(STRETCHES_MAX, len(pairs) // STRETCH_PAIRS))
     fit = OffsetCurve(begin_ms, -(-(end_ms - begin_ms) // count), (0,) * count, _estimate_drift(pairs))
     stretches = _errors_by_stretch(fit, pairs)
@@ -298,7 +299,8 @@ def fit_offset_curve(pairs: Sequence[Pair]) -> OffsetCurve:
     fit = fit._replace(
         ahead_ms=_fill_gaps([_majority_offset(stretch, MAJORITY_PAIRS) for stretch in stretches], usual or 0)
     )
-    near_ms, stretches = 2 * BIN_MS, _errors_by_stretch(fit, pairs)
+    near_ms = 2 * BIN_MS
+    stretches = _errors_by_stretch(fit, pairs)
     for _ in range(REFINEMENT_ROUNDS):
         near = [[one for one in stretch if abs(one) <= near_ms] for stretch in stretches]
         better = [round(median(one)) if len(one) >= MAJORITY_PAIRS else 0 for one in near]
@@ -315,7 +317,9 @@ def fit_offset_curve(pairs: Sequence[Pair]) -> OffsetCurve:
 def _errors_by_stretch(fit: OffsetCurve, pairs: Sequence[Pair]) -> list[list[int]]:
     """Return, for each stretch of time, how much the offset of each pair of calls differs from the curve."""
     stretches: list[list[int]] = [[] for _ in fit.ahead_ms]
-    begin_ms, stretch_ms, offset_at = fit.begin_ms, fit.stretch_ms, fit.offset_at
+    begin_ms = fit.begin_ms
+    stretch_ms = fit.stretch_ms
+    offset_at = fit.offset_at
     for time_ms, ahead_ms in pairs:
         stretches[(time_ms - begin_ms) // stretch_ms].append(ahead_ms - offset_at(time_ms))
     return stretches
@@ -332,7 +336,8 @@ def _estimate_drift(pairs: Sequence[Pair]) -> int:
     most = max(Counter(ahead_ms // (2 * DRIFT_TOLERANCE_MS) for _, ahead_ms in sample).values())
     most = max(most, len(sample) // 4, MAJORITY_PAIRS)
     for (time_ms, ahead_ms), (later_ms, ahead_later_ms) in combinations(sample, 2):
-        far_ms, more_ms = later_ms - time_ms, ahead_later_ms - ahead_ms
+        far_ms = later_ms - time_ms
+        more_ms = ahead_later_ms - ahead_ms
         if far_ms <= long_ms or abs(more_ms) > far_ms // DRIFT_MAX:
             continue
         near = sum(
@@ -340,7 +345,8 @@ def _estimate_drift(pairs: Sequence[Pair]) -> int:
             for other_ms, other in sample
         )
         if near > most:
-            best, most = more_ms * BILLION // far_ms, near
+            best = more_ms * BILLION // far_ms
+            most = near
     return best
 
 

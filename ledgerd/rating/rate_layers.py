@@ -74,7 +74,8 @@ def _spans_within(rows: Sequence[Row], from_ms: int, until_ms: int) -> Iterator[
     for following, row in enumerate(rows, 1):
         next_row_ms = rows[following].from_ms if following < len(rows) else FOREVER_MS
         expiry_ms = FOREVER_MS if row.until_ms is None else row.until_ms
-        start_ms, end_ms = max(row.from_ms, from_ms), min(expiry_ms, next_row_ms, until_ms)
+        start_ms = max(row.from_ms, from_ms)
+        end_ms = min(expiry_ms, next_row_ms, until_ms)
         if start_ms < end_ms:
             yield Span(start_ms, end_ms, row)
 
@@ -83,6 +84,7 @@ def _uncovered_parts(wanted: Span[Row], covered: Sequence[Span[Row]]) -> Iterato
     gap_starts = [0, *(span.until_ms for span in covered)]
     gap_ends = [*(span.from_ms for span in covered), FOREVER_MS]
     for gap_start_ms, gap_end_ms in zip(gap_starts, gap_ends, strict=True):
-        start_ms, end_ms = max(gap_start_ms, wanted.from_ms), min(gap_end_ms, wanted.until_ms)
+        start_ms = max(gap_start_ms, wanted.from_ms)
+        end_ms = min(gap_end_ms, wanted.until_ms)
         if start_ms < end_ms:
             yield Span(start_ms, end_ms, wanted.row)

@@ -23,7 +23,8 @@ def rule_sentence(rule: dict[str, Any]) -> str:
 
 def describe_proposal(proposal: dict[str, Any]) -> str:
     """Return a sentence on the effect of a proposal."""
-    action, member = proposal["action"], proposal["member_id"]
+    action = proposal["action"]
+    member = proposal["member_id"]
     if action == "admit":
         return f"admit {member} with weight {proposal['weight']} and {format_count(len(proposal['keys']), 'key')}"
     if action == "reweigh":
@@ -51,7 +52,9 @@ def describe_changes(decision: dict[str, Any], in_force: dict[str, Any]) -> list
 
 
 def _changes(decision: dict[str, Any], in_force: dict[str, Any]) -> Iterator[str]:
-    version, parameters, rules = decision["version"], decision["parameters"], decision["rules"]
+    version = decision["version"]
+    parameters = decision["parameters"]
+    rules = decision["rules"]
     if version != in_force["protocol"]["version"]:
         yield f"protocol version {version} instead of {in_force['protocol']['version']}"
     if in_force["protocol"]["version"] < HAS_SINCE <= version:

@@ -60,13 +60,15 @@ def make_decision(state: dict[str, Any], request: RuleChangeRequest) -> Decision
     state: the node's answer to ``/v1/decisions``.
     """
     if request.version > VERSION_NEWEST:
-        expected, hint = f"at most {VERSION_NEWEST}", "Upgrade ledgerd to use a later protocol version"
+        expected = f"at most {VERSION_NEWEST}"
+        hint = "Upgrade ledgerd to use a later protocol version"
         raise ConfigError(
             "unsupported protocol version", where="--version", expected=expected, actual=request.version, hint=hint
         )
     if request.rules not in RULES:
         raise ConfigError("invalid choice", where="--rules", expected=" | ".join(RULES), actual=request.rules)
-    protocol, parameters = state["protocol"], from_readable(state["parameters"], Parameters)
+    protocol = state["protocol"]
+    parameters = from_readable(state["parameters"], Parameters)
     changed = _change_parameters(parameters, request.parameters)
     if changed.carbon_basis != parameters.carbon_basis and request.rules != "newest":
         what = "changing the carbon basis requires rules with matching emission factors"

@@ -24,7 +24,8 @@ def height_since(client: Client, since_ms: int) -> int:
 
     If there is no such block, returns the height of the last final block.
     """
-    low, high = 1, max(1, client.get("/v1/head")["final"]["height"])
+    low = 1
+    high = max(1, client.get("/v1/head")["final"]["height"])
     while low < high:
         middle = (low + high) // 2
         if client.get(f"/v1/blocks/{middle}")["time_ms"] < since_ms:

@@ -186,8 +186,10 @@ def wait_for_last_votes(client: Client, *, timeout_s: float = LAG_WAIT_S) -> Non
     Nodes receive the deciding votes at slightly different times. Without this wait, a command that immediately follows
     a partner's could miss its result. Only a block with a child can be final elsewhere.
     """
-    tips, deadline = client.get("/v1/head"), time.monotonic() + timeout_s
-    final, unfinal = tips["final"]["height"], tips["head"]["height"] - tips["final"]["height"]
+    tips = client.get("/v1/head")
+    deadline = time.monotonic() + timeout_s
+    final = tips["final"]["height"]
+    unfinal = tips["head"]["height"] - tips["final"]["height"]
     if not 2 <= unfinal <= LAG_BLOCKS_MAX:
         return
     sealed = client.get(f"/v1/light/headers?from={final + 1}&count={unfinal - 1}")["headers"]

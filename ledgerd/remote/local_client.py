@@ -71,7 +71,9 @@ class _Stream:
     """One response, of which the route makes at most two pieces ahead. Use its methods in the event loop."""
 
     def __init__(self, api: LocalApi, url: str, request: Request) -> None:
-        self._api, self._url, self._request = api, url, request
+        self._api = api
+        self._url = url
+        self._request = request
         self._pieces = asyncio.Queue[bytes](1)
         self._call: asyncio.Task[Answer] | None = None
         self._is_closed = self._is_read = False
@@ -87,7 +89,8 @@ class _Stream:
         piece.cancel()
         if (answer := self._call.result()).status != HTTPStatus.OK:
             raise response_error(answer.status, answer.body, self._url + self._request.path)
-        rest, self._is_read = b"" if self._is_read else answer.body, True
+        rest = b"" if self._is_read else answer.body
+        self._is_read = True
         return rest
 
     def close(self) -> None:

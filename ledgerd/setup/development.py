@@ -84,7 +84,9 @@ def _write_files(names: dict[str, Path], now_ms: int) -> None:
     """Write keys, secret, tokens and genesis; the token last, because it marks the files as complete."""
     for path in names.values():
         path.unlink(missing_ok=True)
-    node, submit, govern = PrivateKey.generate(), PrivateKey.generate(), PrivateKey.generate()
+    node = PrivateKey.generate()
+    submit = PrivateKey.generate()
+    govern = PrivateKey.generate()
     comment = DEVELOPMENT_MARK.decode()
     write_key(names["node.pem"], node, comment=comment)
     write_key(names["submit.pem"], submit, comment=comment)
@@ -106,7 +108,8 @@ def newest_version_decision(home: Path, state: State, chain_id: bytes) -> list[D
     path = home / "dev" / "govern.pem"
     if state.protocol.version >= VERSION_SHARED or not path.exists():
         return []
-    key, epoch = read_key(path, is_dev=True), state.epoch.epoch
+    key = read_key(path, is_dev=True)
+    epoch = state.epoch.epoch
     if state.key_with_role(key.key_id, Role.GOVERN) is None:
         return []
     rules = default_rule_set_pin(state.parameters.carbon_basis, VERSION_SHARED)

@@ -165,7 +165,8 @@ def encode_archive(span: Span, blocks: Iterable[ArchivedBlock], prove: Callable[
     """
     chunk_offsets: list[ChunkOffset] = []
     chunk: list[ArchivedBlock] = []
-    size, height = 0, span.first_height
+    size = 0
+    height = span.first_height
     yield MAGIC + _VERSION.pack(ARCHIVE_VERSION)
     piece = make_frame(FrameType.SPAN, encode(span))
     offset = _BEGIN_BYTES + len(piece)
@@ -179,7 +180,8 @@ def encode_archive(span: Span, blocks: Iterable[ArchivedBlock], prove: Callable[
             chunk_offsets.append(ChunkOffset(height, offset))
             offset += len(piece)
             height += len(chunk)
-            chunk, size = [], 0
+            chunk = []
+            size = 0
             yield piece
     piece = make_frame(FrameType.PROOF, _compress(prove()))
     yield piece

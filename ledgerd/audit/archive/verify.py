@@ -104,7 +104,8 @@ def verify_archive(
     is_quick: skip the contents of records, for a node that has checked them before. on_block: called with the height of
     each block. Raises StoreDamaged if the file cannot be read, InvalidProof naming the invalid part.
     """
-    span, chain_id = reader.span, chain_id_of(genesis)
+    span = reader.span
+    chain_id = chain_id_of(genesis)
     # [REJECT] It is of this chain
     if span.chain_id != chain_id:
         raise InvalidProof(
@@ -120,7 +121,8 @@ def verify_archive(
     keys = _check_keys(proof)
     rules = None if is_quick else RuleSet(genesis.rules, carbon_basis=genesis.parameters.carbon_basis)
     report = ArchiveReport(reader.name, chain_id, span.first_height, span.last_height)
-    report.final_height, report.set_id = proof.final.header.height, voting_set.set_id
+    report.final_height = proof.final.header.height
+    report.set_id = voting_set.set_id
     checker = _BlockVerifier(report, keys, rules, genesis.rules)
     for block in reader.blocks():
         checker.add(block)
@@ -158,7 +160,8 @@ def _check_keys(proof: ArchiveProof) -> dict[bytes, KeyEntry]:
         key_id = key_id_of(key.entry.public_key)
         # [REJECT] The key is in the state of the final block
         try:
-            path, siblings = state_path("key", key_id), StateProof(tuple(key.siblings))
+            path = state_path("key", key_id)
+            siblings = StateProof(tuple(key.siblings))
             verify_state_proof(proof.final.header.state_root, path, encode(key.entry), siblings)
         except InvalidProof as error:
             raise InvalidProof.from_error(error, where=f"keys[{number}]") from None
@@ -209,8 +212,10 @@ class _BlockVerifier:
         self._add_header(sealed.header)
 
     def _add_header(self, header: Header) -> None:
-        report, totals = self._report, header.totals
-        self._parent, report.last_id = header, block_id_of(header)
+        report = self._report
+        totals = header.totals
+        report.last_id = block_id_of(header)
+        self._parent = header
         self._leaves.append(merkle.leaf_hash(report.last_id))
         report.transactions += header.tx_count
         report.records += totals.records + totals.void
@@ -221,7 +226,8 @@ class _BlockVerifier:
 
     def check_history(self, span: Span, proof: ArchiveProof) -> None:
         """Check that the verified blocks are ancestors of the final block in ``proof``. Raises InvalidProof."""
-        index, final = span.last_height, proof.final.header
+        index = span.last_height
+        final = proof.final.header
         path = [*merkle.inclusion_proof(self._leaves, span.leaf_count - 1), *proof.path]
         # [REJECT] They lead to the root that the final block has of its history
         try:
@@ -231,7 +237,8 @@ class _BlockVerifier:
             raise InvalidProof.from_error(error, what=what, where="path") from None
 
     def _check_header(self, sealed: SealedHeader) -> None:
-        header, parent = sealed.header, self._parent
+        header = sealed.header
+        parent = self._parent
         # [REJECT] It is of this chain, and the next block
         _check_equal("chain_id", self._report.chain_id, header.chain_id)
         _check_equal("height", self.height, header.height)

@@ -105,7 +105,8 @@ class ChainAuditor:
         point, header: that block. state: the chain's state after it.
         """
         position, voting, below = restore_position(point, self.chain.chain_id, state)
-        self.last, self.header = BlockNode(None, position, voting), header
+        self.last = BlockNode(None, position, voting)
+        self.header = header
         votables = [*below, VotableBlock(self.last.link, voting)]
         self._votables = {votable.link.target.height: votable for votable in votables}
 
@@ -121,7 +122,8 @@ class ChainAuditor:
         self._prechecked = prechecked
         # Unknown rules must be reported first, because they may change the encoding.
         self._rules = self._rules_of(self.chain.state)
-        sealed, parent = decode_part(raw.sealed, SealedHeader, "header"), self.last
+        sealed = decode_part(raw.sealed, SealedHeader, "header")
+        parent = self.last
         header = sealed.header
         self._check_continues_chain(header, raw.stated_id)
         schedule = check_slot(parent, header.slot, header.producer_key_id)
@@ -147,7 +149,8 @@ class ChainAuditor:
         expiries: dict[bytes, int] = {tx.tx_id: tx.envelope.expires_ms for tx in transactions}
         self.index.add_block_contents(header.height, counted.overlay, expiries, time_ms)
         self._raw.clear()
-        self.header, self.last = header, parent.make_child(block, chain, finality, schedule, counted.overlay)
+        self.last = parent.make_child(block, chain, finality, schedule, counted.overlay)
+        self.header = header
         # Without this, every block would stay in memory.
         self.last.parent = None
         self._votables[header.height] = VotableBlock(self.last.link, self.last.voting)
@@ -237,7 +240,8 @@ class ChainAuditor:
         _check_equal("rule_set", self.chain.state.rule_set, header.rule_set)
 
     def _check_signature(self, sealed: SealedHeader, schedule: Schedule) -> None:
-        owner, block_id = producer_at(schedule, sealed.header.slot), block_id_of(sealed.header)
+        owner = producer_at(schedule, sealed.header.slot)
+        block_id = block_id_of(sealed.header)
         # [REJECT] The producer signed it
         if not self._prechecked.is_valid(owner.public_key, block_id, sealed.signature):
             raise InvalidBlock(

@@ -62,12 +62,10 @@ class IndexRowChecker:
 
     def continue_after(self, counts: ExpectedRowCounts) -> None:
         """Continue an earlier audit; ``counts``: the rows that it expected and compared."""
-        self._heights, self._transactions, self._record_rows, self.checked = (
-            counts.heights,
-            counts.transactions,
-            counts.record_rows,
-            counts.checked,
-        )
+        self._heights = counts.heights
+        self._transactions = counts.transactions
+        self._record_rows = counts.record_rows
+        self.checked = counts.checked
 
     def check_block(self, height: int, tx_ids: list[bytes], overlay: Overlay) -> Difference | None:
         """Compare a block's transactions and record keys with their index rows; return the first difference or None."""
@@ -148,7 +146,8 @@ class IndexRowChecker:
             return
         minutes_at = lru_cache(MINUTES_CACHED_BLOCKS)(self._setup_minutes_at)
         for key, _ in self._store.scan(*space_range(KeySpace.RECORD)):
-            minute, height = int.from_bytes(key[1:5]), int.from_bytes(key[5:])
+            minute = int.from_bytes(key[1:5])
+            height = int.from_bytes(key[5:])
             if len(key) != 13 or minute not in minutes_at(height):
                 what = "unexpected row in the record index"
                 yield Difference(height, f"record_row[minute {minute}]", what, "no row", key.hex())
@@ -174,7 +173,8 @@ class IndexRowChecker:
         if stored is None:
             return None if not point.height else Difference(point.height, "final_point", "the row is missing")
         for name in FinalPoint.__struct_fields__:
-            expected, actual = getattr(point, name), getattr(stored, name)
+            expected = getattr(point, name)
+            actual = getattr(stored, name)
             if name == "below":
                 actual = sorted(actual, key=lambda row: row.t_height)
             if expected != actual:
@@ -209,14 +209,16 @@ class IndexRowChecker:
 
         trusted: the voting set of genesis.
         """
-        proofs, joined = read_voting_set_changes(self._store), read_joined_snapshot(self._store)
+        proofs = read_voting_set_changes(self._store)
+        joined = read_joined_snapshot(self._store)
         # The proof of a pending change is stored already.
         expected = state.voting.set_id + (state.voting.pending is not None)
         if len(proofs) != expected:
             what = "each voting set change must have exactly one proof"
             return Difference(point.height, "set_change_row", what, str(expected), str(len(proofs)))
         for number, proof in enumerate(proofs, 1):
-            field, height = f"set_change_row[{number}]", proof.header.height
+            field = f"set_change_row[{number}]"
+            height = proof.header.height
             try:
                 trusted = check_set_change(proof, trusted, proof.header.chain_id, where=field)
             except InvalidProof as error:

@@ -217,7 +217,8 @@ class UpdateTracker:
 
     def updates(self, state: State) -> ChainUpdate | None:
         """Return the keys, voting sets and rules that are new in ``state``; None if there are none."""
-        previous, self._state = self._state, state
+        previous = self._state
+        self._state = state
         has_terms = previous is not None and rule_inputs_of(previous) == rule_inputs_of(state)
         if previous is not None and previous.keys is state.keys and previous.voting is state.voting and has_terms:
             return None

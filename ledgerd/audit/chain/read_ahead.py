@@ -231,7 +231,8 @@ class ReadAhead:
                 try:
                     block = next(blocks, None)
                 except LedgerError as error:
-                    block, failure = None, error
+                    block = None
+                    failure = error
                 if block is None:
                     is_at_end = True
                 else:

@@ -125,7 +125,9 @@ class SeenRecords:
                     self._temporary.enter_context(tempfile.TemporaryDirectory(prefix="ledger-verify-"))
                 )
             self._pages.write(WriteBatch(self._unwritten_pages))
-        self._unwritten_keys, self._unwritten_pages, self._unwritten_count = {}, [], 0
+        self._unwritten_keys = {}
+        self._unwritten_pages = []
+        self._unwritten_count = 0
         self._keys.written()
 
     def _page_row(self, row_key: bytes) -> bytes | None:

@@ -93,8 +93,10 @@ def _read_headers(store: Store, base: AuditStartRow) -> list[SealedHeader]:
 
 def _history_before(store: Store, base: AuditStartRow, chain_id: bytes) -> merkle.Frontier:
     """Return the Merkle tree over the ids of the blocks before the snapshot's block."""
-    size, tree = base.proof.header.height, HistoryTree(store, chain_id)
-    subtrees, begin = [], 0
+    size = base.proof.header.height
+    tree = HistoryTree(store, chain_id)
+    subtrees = []
+    begin = 0
     for bit in range(size.bit_length() - 1, -1, -1):
         if size >> bit & 1:
             subtrees += tree.subtree_roots(begin >> bit, 1, 1 << bit)
@@ -114,10 +116,12 @@ def _add_records(store: Store, state: State, height: int, auditor: ChainAuditor,
 
     The record keys come from the store, and must agree with the state. Returns how many rows of the store have them.
     """
-    days, rows = state.entries_of("counted"), 0
+    days = state.entries_of("counted")
+    rows = 0
     positions: dict[bytes, array[int]] = {}
     for key, value in store.scan(*space_range(KeySpace.RECORD)):
-        minute, row_height = int.from_bytes(key[1:5]), int.from_bytes(key[5:])
+        minute = int.from_bytes(key[1:5])
+        row_height = int.from_bytes(key[5:])
         if row_height > height:
             continue
         name = (minute // DAY_MINUTES).to_bytes(4)

@@ -283,14 +283,16 @@ class NodeSource(ExportSource):
 
         After a reconnection, ``head`` may have changed, because the node continues to add blocks.
         """
-        height, lost = first_height, 0
+        height = first_height
+        lost = 0
         if first_height > 1:
             self._reconnect(first_height)
         while True:
             try:
                 for block in self._reader.blocks():
                     yield block
-                    height, lost = height + 1, 0
+                    height = height + 1
+                    lost = 0
             except (OSError, http.client.HTTPException, StoreDamaged) as error:
                 lost += 1
                 is_cut = not isinstance(error, StoreDamaged) or error.what == "the export is truncated"
@@ -337,7 +339,9 @@ def yield_unless_slow(
 
     Only the time spent waiting for the node counts, not the time that the caller needs for each piece.
     """
-    waited_s, size, asked_s = 0.0, 0, clock()
+    waited_s = 0.0
+    size = 0
+    asked_s = clock()
     for piece in pieces:
         waited_s += clock() - asked_s
         size += len(piece)
@@ -346,7 +350,8 @@ def yield_unless_slow(
                 raise StoreError(
                     "the node is sending its chain too slowly", where=url, actual=f"{size} bytes in {SLOW_S:.0f} s"
                 )
-            waited_s, size = 0.0, 0
+            waited_s = 0.0
+            size = 0
         yield piece
         asked_s = clock()
 
@@ -375,5 +380,6 @@ class _PieceFile(io.RawIOBase):
         if not self._rest:
             self._rest = next(self._pieces, b"")
         size = min(len(buffer), len(self._rest))
-        buffer[:size], self._rest = self._rest[:size], self._rest[size:]
+        buffer[:size] = self._rest[:size]
+        self._rest = self._rest[size:]
         return size

@@ -84,7 +84,8 @@ def verify_chain(
     )
     run.report.head_id = auditor.chain.block_id
     # An audit makes millions of objects without cycles: garbage collection would take a tenth of the time.
-    was_collecting, switch_s = gc.isenabled(), sys.getswitchinterval()
+    was_collecting = gc.isenabled()
+    switch_s = sys.getswitchinterval()
     gc.disable()
     sys.setswitchinterval(SWITCH_S)
     try:
@@ -131,7 +132,9 @@ class _AuditRun:
 
     def audit(self, ahead: ReadAhead) -> Difference | None:
         """Read the source and fill the report; return the first difference, None if the chain is valid."""
-        report, auditor, source = self.report, self.auditor, self.source
+        report = self.report
+        auditor = self.auditor
+        source = self.source
         try:
             source.open(report.chain_id)
             report.lost_transactions = source.lost_transactions
@@ -163,7 +166,9 @@ class _AuditRun:
 
     def _check_blocks(self, ahead: ReadAhead, rows: IndexRowChecker | None) -> Difference | None:
         """Verify the blocks after the last one in the report; return the first difference or None."""
-        report, auditor, source = self.report, self.auditor, self.source
+        report = self.report
+        auditor = self.auditor
+        source = self.source
         blocks = source.blocks(report.height + 1) if report.height else source.blocks()
         for raw, prechecked in ahead.blocks(blocks):
             self.on_block(raw)
@@ -199,8 +204,10 @@ class _AuditRun:
         self.resume.continue_after(self.auditor)
         if rows is not None and saved.rows is not None:
             rows.continue_after(saved.rows)
-        report, sums = self.report, saved.sums
-        report.height, report.head_id = saved.point.height, saved.point.block_id
+        report = self.report
+        sums = saved.sums
+        report.height = saved.point.height
+        report.head_id = saved.point.block_id
         for name in AuditTotals.__struct_fields__:
             setattr(report, name, getattr(sums, name))
         report.struck = list(sums.struck)
@@ -221,7 +228,9 @@ class _AuditRun:
             return None
         counts = start_after_snapshot(self.source.store, base, self.auditor)
         rows.continue_after(counts)
-        chain, header, report = self.auditor.chain, self.auditor.header, self.report
+        chain = self.auditor.chain
+        header = self.auditor.header
+        report = self.report
         assert header is not None
         report.height = chain.height
         report.head_id = chain.block_id
@@ -236,7 +245,8 @@ class _AuditRun:
             )
         for known in self.known:
             if known.height == chain.height and known.history_root not in {None, header.history_root}:
-                expected, actual = (known.history_root or b"").hex(), header.history_root.hex()
+                expected = (known.history_root or b"").hex()
+                actual = header.history_root.hex()
                 return Difference(
                     chain.height,
                     "history_root",
@@ -266,7 +276,9 @@ class _AuditRun:
 
         Returns the first difference, None if there is none.
         """
-        report, head, height = self.report, self.source.head, self.report.height
+        report = self.report
+        head = self.source.head
+        height = self.report.height
         if height != head.final_height:
             what = "the chain does not end at the height that the source reports"
             field = "block" if self.source.store is None else "height_row"
@@ -328,9 +340,11 @@ def _compare_known(known: Sequence[KnownBlock], chain: ChainState) -> Difference
     """
     for block in known:
         if block.height == chain.height and block.block_id not in {None, chain.block_id}:
-            what, field = "the block differs from the trusted block at this height", "block_id"
+            what = "the block differs from the trusted block at this height"
+            field = "block_id"
             if not chain.height:
-                what, field = "the chain id differs from the trusted chain id", "chain_id"
+                what = "the chain id differs from the trusted chain id"
+                field = "chain_id"
             return Difference(chain.height, field, what, (block.block_id or b"").hex(), chain.block_id.hex())
         # The history of a block contains the blocks below it.
         if block.height == chain.history.size and block.history_root not in {None, root := chain.history.root()}:
@@ -344,7 +358,8 @@ def _known_row(block: KnownBlock) -> KnownBlockRow:
 
 
 def _add_to_report(report: AuditReport, block: VerifiedBlock) -> None:
-    report.height, report.head_id = block.height, block.block_id
+    report.height = block.height
+    report.head_id = block.block_id
     report.blocks += 1
     report.elections += block.is_election
     report.set_changes = block.set_id

@@ -99,7 +99,8 @@ class WorkerProcesses(Closable, Pool):
     def send(self, batch: PrecheckBatch) -> None:
         """Send a batch to the process with the fewest unfinished ones. Raises WorkInterrupted if that has ended."""
         worker = min((worker for worker in self._workers if worker.is_ready), key=lambda worker: len(worker.batches))
-        updates, worker.updates_sent = self._chain_updates[worker.updates_sent :], len(self._chain_updates)
+        updates = self._chain_updates[worker.updates_sent :]
+        worker.updates_sent = len(self._chain_updates)
         worker.batches.append(batch)
         self._write(worker, encode(batch.task(updates)))
 

@@ -48,7 +48,8 @@ def main() -> None:
     """Run the worker until its input ends."""
     gc.disable()
     sys.setswitchinterval(SWITCH_S)
-    tasks, answers = Connection(0, writable=False), Connection(os.dup(1), readable=False)
+    tasks = Connection(0, writable=False)
+    answers = Connection(os.dup(1), readable=False)
     # Other output goes to standard error, because standard output has the answers.
     os.dup2(2, 1)
     status = 0

@@ -179,7 +179,8 @@ class LightClient:
                 raise _header_error(
                     header, "slot", "the block's slot is not later than its parent's slot", f"> {slot}", header.slot
                 )
-            point, slot = point_of(header), header.slot
+            point = point_of(header)
+            slot = header.slot
         # [REJECT] The last of them is in the history of the final block
         if path is not None:
             check_history(point, last, path)
@@ -187,7 +188,8 @@ class LightClient:
     def _accept_final_block(self, proof: VotingProof, path: Sequence[bytes] | None) -> None:
         """Check that a block and the last final one are on the same chain, and remember the higher one as the last."""
         last = self.final
-        point, height = self.point, proof.header.height
+        point = self.point
+        height = proof.header.height
         if last is not None and height == point.height:
             if point_of(proof.header) != point:
                 raise HistoryMismatch(last, proof, "two different blocks are final at the same height")
@@ -214,7 +216,8 @@ class HistoryMismatch(InvalidProof):
     """Raised if the lower of two final blocks is not proven to be an ancestor of the higher one."""
 
     def __init__(self, lower: VotingProof, higher: VotingProof, what: str) -> None:
-        self.lower, self.higher = lower, higher
+        self.lower = lower
+        self.higher = higher
         point = point_of(lower.header)
         where = f"height {higher.header.height}, field history_root"
         super().__init__(what, where=where, expected=f"block {point.height} with id {point.block_id.hex()}")

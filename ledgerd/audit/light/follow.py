@@ -165,10 +165,12 @@ class Follower(SourceHistory):
         higher: follows the other node. Raises InvalidProof if that is not proven, ConflictingHistories if the other
         node proves that another block is final at the same height.
         """
-        lower, final = self.client.final, higher.client.final
+        lower = self.client.final
+        final = higher.client.final
         if lower is None or final is None:
             return
-        point, end = point_of(lower.header), point_of(final.header)
+        point = point_of(lower.header)
+        end = point_of(final.header)
         try:
             if point.height == end.height:
                 if point != end:
@@ -215,7 +217,8 @@ class Follower(SourceHistory):
             for sealed in page:
                 self._remember(sealed)
                 yield FinalHeader(sealed.header)
-            before, height = page[-1].header, height + len(page)
+            before = page[-1].header
+            height = height + len(page)
         if height < last.height:
             yield FinalHeader(last)
 
@@ -241,7 +244,8 @@ class Follower(SourceHistory):
 
         If the two blocks differ, raises ConflictingHistories if both are proven final, otherwise InvalidProof.
         """
-        known, final = self._recent.get(proof.header.height), self.client.final
+        known = self._recent.get(proof.header.height)
+        final = self.client.final
         if known is not None and final is not None and known.header != proof.header:
             if self.client.is_final(proof):
                 raise ConflictingHistories(self._conflict(proof, known.header, final, None))
@@ -258,7 +262,8 @@ class Follower(SourceHistory):
         error: two final blocks, of which the lower is not proven to be an ancestor of the higher. other: the source
         that has the lower block, if it is not this one.
         """
-        lower, higher = error.lower, error.higher
+        lower = error.lower
+        higher = error.higher
         height = lower.header.height
         if height == higher.header.height:
             raise ConflictingHistories(self._conflict(lower, higher.header, higher, other)) from None

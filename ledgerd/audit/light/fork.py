@@ -74,7 +74,8 @@ def find_fork(lower: SourceHistory, higher: SourceHistory) -> Fork:
 
     Raises InvalidProof if a source cannot prove its own blocks.
     """
-    same, differs = 0, lower.client.point.height
+    same = 0
+    differs = lower.client.point.height
     while differs - same > 1:
         middle = (same + differs) // 2
         if _fork_side(lower, middle).header == _fork_side(higher, middle).header:
@@ -112,14 +113,17 @@ def _fork_side(history: SourceHistory, height: int) -> ForkSide:
 
 
 def _find_culprits(lower: SourceHistory, higher: SourceHistory, height: int, sides: tuple[ForkSide, ForkSide]) -> Fork:
-    lower_sets, higher_sets = known_voting_sets(lower), known_voting_sets(higher)
-    first, second = _last_certificate(lower), _last_certificate(higher)
+    lower_sets = known_voting_sets(lower)
+    higher_sets = known_voting_sets(higher)
+    first = _last_certificate(lower)
+    second = _last_certificate(higher)
     accused: list[DoubleVoter] = []
     tolerated = 0
     for page in range(CERTIFICATE_PAGES_MAX):
         above = height + page * HEADERS_MAX
         new = lower.certificates(above, HEADERS_MAX), higher.certificates(above, HEADERS_MAX)
-        first, second = [*first, *new[0]], [*second, *new[1]]
+        first = [*first, *new[0]]
+        second = [*second, *new[1]]
         if not page:
             tolerated = faults_tolerated(_voting_set_size(new[0] or first, lower_sets))
         accused = find_double_voters(first, second, lower_sets, lower.client.chain_id, other_sets=higher_sets)

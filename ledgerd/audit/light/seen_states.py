@@ -177,8 +177,10 @@ def check_chain_extends(genesis: Genesis, source: LightSource, seen: Sequence[Se
 
 def _check_extends(follower: Follower, state: SeenState) -> None:
     """Check that the chain up to the final block extends a state seen earlier. Raises InvalidProof."""
-    client, source = follower.client, follower.source
-    point, final = client.point, client.final
+    client = follower.client
+    source = follower.source
+    point = client.point
+    final = client.final
     if state.block_id is not None and point.height == state.height and point.block_id != state.block_id:
         raise _other_block_error(state, point.block_id)
     if state.block_id is not None and not state.height and state.block_id != client.chain_id:

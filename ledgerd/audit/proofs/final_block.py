@@ -79,7 +79,8 @@ class ProofReader:
 
     def final_block(self) -> FinalBlock | None:
         """Return the final block with its state, None for genesis. Raises StoreDamaged."""
-        problem, height = "", 0
+        problem = ""
+        height = 0
         with self._lock:
             for _ in range(READS_MAX):
                 point = read_final_point(self._store)
@@ -143,7 +144,8 @@ class ProofReader:
         for key, value in rows.items():
             if self._rows.get(key) != value:
                 tree = tree.set(_state_path_of_row(key), value)
-        self._rows, self._tree = rows, tree
+        self._rows = rows
+        self._tree = tree
 
 
 def _state_path_of_row(row_key: bytes) -> bytes:

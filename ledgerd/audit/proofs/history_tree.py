@@ -146,7 +146,8 @@ class HistoryTree:
 
     def _path(self, height: int, size: int) -> list[bytes]:
         path: list[bytes] = []
-        start, end = 0, size
+        start = 0
+        end = size
         while end - start > 1:
             middle = start + merkle.largest_power_below(end - start)
             if height < middle:

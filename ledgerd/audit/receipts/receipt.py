@@ -145,7 +145,9 @@ def receipt_fields(
 
     position: of the transaction in ``block``.
     """
-    header, item, envelope = block.sealed.header, block.body[position], transaction.envelope
+    header = block.sealed.header
+    item = block.body[position]
+    envelope = transaction.envelope
     final = view.voting_proof()
     is_final_block = header == view.header
     key = _proven_key(view, envelope.key_id)

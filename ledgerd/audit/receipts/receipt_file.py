@@ -29,7 +29,8 @@ def pack_final_proof(proof: VotingProof) -> str:
 
     The current voting set is left out, because it follows from the earlier proofs in the receipt.
     """
-    voting, certificate = proof.voting, proof.certificate
+    voting = proof.voting
+    certificate = proof.certificate
     pending = voting.pending and [
         voting.pending.height,
         [[producer.member_id, producer.public_key] for producer in voting.pending.producers],

@@ -21,8 +21,10 @@ from ledgerd.audit.reference.structs import (
 )
 from ledgerd.audit.reference.wire import Refused, expect
 
-AGREEMENT, LETTER, MAILBOX = 10, 11, 12
-"""Kinds of transactions since protocol version 2: agreements, encrypted messages, and members' keys for messages."""
+# Kinds of transactions since protocol version 2: agreements, encrypted messages, and members' keys for messages.
+AGREEMENT = 10
+LETTER = 11
+MAILBOX = 12
 DAY_MS = 86_400_000
 
 
@@ -99,8 +101,9 @@ def _accept_offer(state: State, own: str, other: str, accepted: Any, chain_id: b
     state.put(("agreement", *pair), entry)
 
 
-STATEMENT, DISPUTE = 13, 14
-"""Kinds of transactions since protocol version 2: statements of what two members owe each other, and dispute steps."""
+# Kinds of transactions since protocol version 2: statements of what two members owe each other, and dispute steps.
+STATEMENT = 13
+DISPUTE = 14
 OPEN, ACCEPT, REJECT, COUNTER, WITHDRAW, REFER, DECIDE = range(1, 8)
 WAITING, REJECTED, REFERRED, ACCEPTED, DROPPED, WITHDRAWN, DECIDED = range(1, 8)
 FIELDS = {
@@ -137,7 +140,8 @@ def apply_statement(state: State, own: str, payload: Any, time_ms: int) -> None:
 
     own: the member that makes the statement. time_ms: time of the block.
     """
-    pair, today = _sorted_pair(state, own, payload.member_id), time_ms // DAY_MS
+    pair = _sorted_pair(state, own, payload.member_id)
+    today = time_ms // DAY_MS
     if not state.get("agreement", *pair):
         raise Refused("member_id", "no agreement")
 
@@ -163,7 +167,8 @@ def apply_statement(state: State, own: str, payload: Any, time_ms: int) -> None:
 def apply_dispute_step(state: State, envelope: Any, tx_id: bytes, payload: Any, time_ms: int) -> None:
     """Apply a step of a dispute to the state; ``time_ms``: of the block. Raises Refused."""
     pair = _sorted_pair(state, envelope.member_id, payload.member_id)
-    own, entry = pair.index(envelope.member_id), state.get("dispute", *pair)
+    own = pair.index(envelope.member_id)
+    entry = state.get("dispute", *pair)
     disputes = [_after_deadline(dispute, time_ms) for dispute in (entry.disputes if entry else [])]
     disputes = [d for d in disputes if d.stage < ACCEPTED or time_ms - d.changed_ms < 90 * DAY_MS]
     if payload.step == OPEN:
@@ -185,7 +190,8 @@ def _after_deadline(dispute: Any, time_ms: int) -> Any:
 
 
 def _open_dispute(state: State, pair: list[str], own: int, payload: Any, tx_id: bytes, time_ms: int) -> Any:
-    agreement, stated = state.get("agreement", *pair), state.get("statement", *pair)
+    agreement = state.get("agreement", *pair)
+    stated = state.get("statement", *pair)
     if not agreement:
         raise Refused("member_id", "no agreement")
     digests = [digest for period in (stated.periods if stated else []) for digest in (*period.digests, period.agreed)]
@@ -209,7 +215,9 @@ def _drop_oldest(disputes: list[Any], own: int) -> list[Any]:
 
 
 def _continue_dispute(dispute: Any, own: int, payload: Any, chain_id: bytes, time_ms: int) -> Any:
-    step, stage, rules = payload.step, dispute.stage, dispute.rules
+    step = payload.step
+    stage = dispute.stage
+    rules = dispute.rules
     if step in {ACCEPT, REJECT, COUNTER}:
         is_allowed = own != dispute.said_by and (step != REJECT or stage == WAITING)
     elif step == WITHDRAW:

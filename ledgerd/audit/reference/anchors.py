@@ -34,7 +34,8 @@ def apply_anchor(state: State, member_id: str, payload: Any) -> None:
     if payload.previous != (tagged_hash("anchor", entry.latest) if entry else ZERO32):
         raise Refused("previous", "not the digest of the previous checkpoint")
     for log in LOGS:
-        old, new = getattr(entry.latest, log) if entry else LOG_RANGE(0, 0, 0, 0, ZERO32), getattr(payload, log)
+        old = getattr(entry.latest, log) if entry else LOG_RANGE(0, 0, 0, 0, ZERO32)
+        new = getattr(payload, log)
         restarts = new.restarts - old.restarts
         if restarts not in {0, 1} or (restarts == 0 and new != old and new.last <= old.last):
             raise Refused(log, "the range does not extend the previous one")

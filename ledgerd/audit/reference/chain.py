@@ -81,7 +81,9 @@ class ExportReader:
     """
 
     def __init__(self, file: BinaryIO, name: str) -> None:
-        self.file, self.name, self.offset = file, name, 0
+        self.file = file
+        self.name = name
+        self.offset = 0
         preamble = self.read(len(MAGIC))
         if preamble[:-2] != MAGIC[:-2]:
             raise self.damage_error("invalid export", 0)
@@ -107,7 +109,8 @@ class ExportReader:
 
     def read(self, size: int) -> bytes:
         """Return the next bytes of the file."""
-        pieces, missing = [], size
+        pieces = []
+        missing = size
         while missing and (piece := self.file.read(missing)):
             pieces.append(piece)
             missing -= len(piece)
@@ -118,8 +121,11 @@ class ExportReader:
 
     def read_frame(self) -> tuple[int, bytes]:
         """Return the type and the contents of the next frame (section of the export)."""
-        begin, front = self.offset, self.read(9)
-        kind, length, checksum = front[0], int.from_bytes(front[1:5]), int.from_bytes(front[5:])
+        begin = self.offset
+        front = self.read(9)
+        kind = front[0]
+        length = int.from_bytes(front[1:5])
+        checksum = int.from_bytes(front[5:])
         if length > FRAME_BYTES_MAX:
             raise self.damage_error("a frame is too long", begin)
         payload = self.read(length)
@@ -154,7 +160,8 @@ class ExportReader:
 
         Each is None if the export lacks it.
         """
-        child, certificate = self.take_payload(CHILD), self.take_payload(CERTIFICATE_FRAME)
+        child = self.take_payload(CHILD)
+        certificate = self.take_payload(CERTIFICATE_FRAME)
         if self.kind != END:
             raise self.damage_error("frames out of order")
         if self.file.read(1):
@@ -169,14 +176,17 @@ class Chain:
     """The state of a chain after its last valid block. Verifies the next blocks."""
 
     def __init__(self, genesis: Any, check: CheckRecord) -> None:
-        self.genesis, self.check_record = genesis, check
+        self.genesis = genesis
+        self.check_record = check
         self.chain_id = tagged_hash("genesis", genesis)
         self.state: State = initial_state(genesis)
         self.terms = rule_terms_of(self.state)
         put_first_seats(self.state, self.chain_id)
         epoch = self.state.entries["epoch",]
         self.schedule: Schedule = make_schedule(epoch.seats, 0, epoch.seed, genesis.parameters.epoch_slots)
-        self.height, self.slot, self.block_id = 0, -1, self.chain_id
+        self.height = 0
+        self.slot = -1
+        self.block_id = self.chain_id
         self.history = GrowingMerkleTree()
         self.history.append(self.chain_id)
         self.justified = self.final = BlockPoint(0, self.chain_id)
@@ -214,12 +224,15 @@ class Chain:
         self.check_contents(sealed, body, totals)
         self.check_producer_signature(sealed, schedule)
         # The block is valid: from here on it is the last one.
-        self.height, self.slot, self.schedule = header.height, header.slot, schedule
+        self.height = header.height
+        self.slot = header.slot
+        self.schedule = schedule
         self.block_id = tagged_hash("header", header)
         self.history.append(self.block_id)
         self.links[self.height] = justified, BlockPoint(self.height, self.block_id), self.sets
         self.links = {height: link for height, link in self.links.items() if height > justified.height}
-        self.justified, self.final = justified, final
+        self.justified = justified
+        self.final = final
         self.sets = required_voting_sets(self.state.entries["voting",])
         self.last_records_height = self.height if body else self.last_records_height
         self.struck += election.struck if election else []
@@ -230,14 +243,16 @@ class Chain:
 
     def load_rules(self) -> None:
         """Load new rules if members decided on them in the last block. Raises Unusable."""
-        version, terms = self.state.protocol.version, rule_terms_of(self.state)
+        version = self.state.protocol.version
+        terms = rule_terms_of(self.state)
         if version > VERSION_NEWEST:
             raise Unusable(
                 f"the chain uses protocol version {version} from height {self.height}; supported versions "
                 f"are 1 to {VERSION_NEWEST}"
             )
         if terms != self.terms:
-            self.check_record, self.terms = compile_record_check(*terms), terms
+            self.check_record = compile_record_check(*terms)
+            self.terms = terms
 
     def check_header_position(self, header: Any) -> None:
         """Check a header's chain id, height, parent and rules: they must be those of the next block."""
@@ -349,7 +364,8 @@ def compile_record_check(pin: Any, carbon_basis: str, written: list[Any] | None 
     """
     tables = load_tables(pin, carbon_basis)
     run_vectors(pin)
-    check_pinned, check_written = make_rules_check(pin, tables), make_written_rules_check(written or [])
+    check_pinned = make_rules_check(pin, tables)
+    check_written = make_written_rules_check(written or [])
 
     def check(record: Any) -> None:
         check_pinned(record)

@@ -10,7 +10,8 @@ from ledgerd.audit.reference.state import State
 from ledgerd.audit.reference.structs import COUNTED_DAY, HORIZON_ENTRY, SPENT_ENTRY, USAGE_ENTRY
 from ledgerd.audit.reference.wire import ZERO32, Refused
 
-DAY_MS, DAY_MINUTES = 86_400_000, 1_440
+DAY_MS = 86_400_000
+DAY_MINUTES = 1_440
 
 
 def earliest_setup_minute(state: State) -> int:
@@ -61,7 +62,9 @@ def add_counted_records(
         state.put(("spent", height.to_bytes(8)), entry)
 
 
-DAY_MS, MEGABYTE, USUAL_MEGABYTES = 86_400_000, 1_000_000, 20_000
+DAY_MS = 86_400_000
+MEGABYTE = 1_000_000
+USUAL_MEGABYTES = 20_000
 
 
 class Allowances:
@@ -71,7 +74,8 @@ class Allowances:
     """
 
     def __init__(self, before: State, time_ms: int) -> None:
-        self.before, self.day = before, time_ms // DAY_MS
+        self.before = before
+        self.day = time_ms // DAY_MS
         self.is_in_force = before.protocol.version >= 3
         self.used: dict[str, list[int]] = {}
 

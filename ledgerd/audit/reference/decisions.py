@@ -44,7 +44,9 @@ def _check_ascending(names: list[Any], place: str) -> None:
 
 def apply_amendment(state: State, amendment: Any, chain_id: bytes, height: int) -> None:
     """Apply a decision to the state in the block at ``height``. Raises Refused."""
-    decision, protocol, parameters = amendment.decision, state.protocol, state.parameters
+    decision = amendment.decision
+    protocol = state.protocol
+    parameters = state.parameters
     expect("decision.number", decision.number, protocol.decisions + 1)
     if decision.version < protocol.version:
         raise Refused("decision.version", "the protocol version cannot be lowered")
@@ -80,7 +82,9 @@ def _approving_keys(state: State, amendment: Any) -> list[Any]:
 
 WORDS = re.compile(r'"[^"]*"|[a-z][a-z0-9_.]*|[0-9][0-9_]*|[=!<>]=|//|[-+*%<>()]| +|.')
 NUMBER = re.compile(r"(0|[1-9](_?[0-9])*)\Z")
-OPERATORS_MAX, NESTING_MAX, VALUE_MAX = 50, 20, 2**127 - 1
+OPERATORS_MAX = 50
+NESTING_MAX = 20
+VALUE_MAX = 2**127 - 1
 HAS_SINCE = 5
 COMPARISONS: dict[str, Callable[[Any, Any], bool]] = {
     "==": operator.eq,
@@ -96,7 +100,10 @@ PRODUCTS: dict[str, Callable[[Any, Any], int]] = {
     "//": operator.floordiv,
     "%": operator.mod,
 }
-TRUTH, NUMERIC, NAMED, TEXT = "truth", "number", "named", "text"
+TRUTH = "truth"
+NUMERIC = "number"
+NAMED = "named"
+TEXT = "text"
 
 
 class Expression(NamedTuple):
@@ -190,7 +197,8 @@ class RuleParser:
         """Parse an ``or`` expression."""
         left = self.parse_and()
         while self.accept("or"):
-            a, b = self.check_type(left, TRUTH).value, self.check_type(self.parse_and(), TRUTH).value
+            a = self.check_type(left, TRUTH).value
+            b = self.check_type(self.parse_and(), TRUTH).value
             left = Expression(TRUTH, combine_expressions(operator.or_, a, b))
         return left
 
@@ -198,7 +206,8 @@ class RuleParser:
         """Parse an ``and`` expression."""
         left = self.parse_not()
         while self.accept("and"):
-            a, b = self.check_type(left, TRUTH).value, self.check_type(self.parse_not(), TRUTH).value
+            a = self.check_type(left, TRUTH).value
+            b = self.check_type(self.parse_not(), TRUTH).value
             left = Expression(TRUTH, combine_expressions(operator.and_, a, b))
         return left
 

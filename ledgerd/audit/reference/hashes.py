@@ -62,7 +62,8 @@ def load_key(public_key: bytes) -> Any:
 def is_signature_valid(public_key: bytes, digest: bytes, signature: bytes) -> bool:
     """Return whether ``signature``, ``r || s`` with low s, is by ``public_key`` over ``digest``."""
     key = load_key(public_key)
-    r, s = int.from_bytes(signature[:32]), int.from_bytes(signature[32:])
+    r = int.from_bytes(signature[:32])
+    s = int.from_bytes(signature[32:])
     if key is None or len(signature) != 64 or not 0 < r < ORDER or not 0 < s <= (ORDER - 1) // 2:
         return False
     try:
@@ -103,7 +104,8 @@ class GrowingMerkleTree:
 
     def append(self, data: bytes) -> None:
         """Add a leaf."""
-        size, root = 1, leaf_hash(data)
+        size = 1
+        root = leaf_hash(data)
         while self.roots and self.roots[-1][0] == size:
             root = node_hash(self.roots.pop()[1], root)
             size *= 2
@@ -126,7 +128,8 @@ def root_by_path(data: bytes, index: int, size: int, path: Sequence[bytes]) -> b
     """
     if not 0 <= index < size:
         return None
-    root, last = leaf_hash(data), size - 1
+    root = leaf_hash(data)
+    last = size - 1
     hashes = list(path)
     while last:
         # The last node of a level moves up unchanged if it has no sibling.
@@ -135,5 +138,6 @@ def root_by_path(data: bytes, index: int, size: int, path: Sequence[bytes]) -> b
                 return None
             sibling = hashes.pop(0)
             root = node_hash(sibling, root) if index % 2 else node_hash(root, sibling)
-        index, last = index // 2, last // 2
+        index = index // 2
+        last = last // 2
     return None if hashes else root

@@ -28,8 +28,12 @@ from ledgerd.audit.reference.quality import (
 )
 from ledgerd.audit.reference.wire import Refused
 
-STREAM, CONFERENCE, CONVERSATIONAL, METERED = 3, 4, 2, 4
-MESH, MCU = 1, 2
+STREAM = 3
+CONFERENCE = 4
+CONVERSATIONAL = 2
+METERED = 4
+MESH = 1
+MCU = 2
 PAYLOADS = {41: 33, 42: 33, 44: 15, 62: 110, 72: 62, 80: 1_275, 81: 638, 82: 2_550, 83: 3_825, 84: 321}
 """Maximum payload of an RTP packet in octets, by row of the codec table, for codecs with a variable rate."""
 LINES = {1: (1_500, 240), 2: (18_000, 23_400), 3: (18_000, 113_400), 4: (1_200, 360_000)}
@@ -89,7 +93,8 @@ def _check_packets(call: Any, d: int, tables: QualityTables) -> None:
     if call.quality:
         _limit("packets", "quality.packets_expected", call.quality.packets_expected, max(sent, received))
     for side, n in (("sent", sent), ("received", received)):
-        packets, octets = getattr(call, f"packets_{side}"), getattr(call, f"octets_{side}")
+        packets = getattr(call, f"packets_{side}")
+        octets = getattr(call, f"octets_{side}")
         if call.version == STREAM:
             _limit("octets", f"octets_{side}", octets, 1_250_000 * (d + 1_000))
             continue
@@ -140,7 +145,9 @@ def _mos_lost_by_delay(one_way_us: int, idd_milli: Sequence[int]) -> int:
 
 def _check_mos(quality: Any, parameters: Mapping[str, int], tables: QualityTables) -> None:
     spare = parameters["freeswitch_spare_milli" if quality.method == FREESWITCH else "mos_spare_milli"]
-    mean, expected, rest = quality.mean, quality.packets_expected, (parameters["delay_ms_max"], tables.idd_milli)
+    mean = quality.mean
+    expected = quality.packets_expected
+    rest = (parameters["delay_ms_max"], tables.idd_milli)
     counted = 10**6 * min(quality.packets_lost, expected) // expected if expected else 0
     for name, reading in _readings(quality):
         loss = max(mean.loss_ppm, counted) if name == "mean" else reading.loss_ppm
@@ -162,7 +169,9 @@ def _check_mos(quality: Any, parameters: Mapping[str, int], tables: QualityTable
 
 
 def _check_simplified(quality: Any, spare: int) -> None:
-    mean, one_way_us, expected = quality.mean, quality.one_way_us, quality.packets_expected
+    mean = quality.mean
+    one_way_us = quality.one_way_us
+    expected = quality.packets_expected
     loss = mean.loss_ppm or (10**6 * quality.packets_lost // expected if expected else 0)
     mean_mos = mos_by_simplified_formula(mean.rtt_us if one_way_us is None else one_way_us, mean.jitter_us, loss)
     figures = [("mean.mos_milli", mean.mos_milli, mean_mos)]

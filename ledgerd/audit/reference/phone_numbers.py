@@ -11,8 +11,11 @@ from ledgerd.audit.reference.state import State
 from ledgerd.audit.reference.structs import POINTS_ENTRY, RANGE_ENTRY, WARNED, WARNINGS_ENTRY, WISH, WISHES_ENTRY
 from ledgerd.audit.reference.wire import Refused
 
-GRANT, ANNOUNCING, POINTS, WARNING = 15, 16, 17, 18
-"""Kinds of transactions about phone numbers, since protocol version 2."""
+# Kinds of transactions about phone numbers, since protocol version 2.
+GRANT = 15
+ANNOUNCING = 16
+POINTS = 17
+WARNING = 18
 MONTH_MS = 2_592_000_000
 
 
@@ -31,7 +34,8 @@ def apply_numbers(state: State, envelope: Any, payload: Any, time_ms: int) -> No
 
     time_ms: time of the block.
     """
-    own, kind = envelope.member_id, envelope.kind
+    own = envelope.member_id
+    kind = envelope.kind
     if not state.get("member", own):
         raise Refused("envelope.member_id", "the sender is not a member")
     if kind == GRANT:

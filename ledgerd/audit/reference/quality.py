@@ -13,9 +13,17 @@ from typing import Any, NamedTuple
 
 from ledgerd.audit.reference.wire import Refused
 
-G107, G107_1, G107_2, RTPENGINE_10, RTPENGINE_13, FREESWITCH = 1, 2, 3, 4, 5, 6
+G107 = 1
+G107_1 = 2
+G107_2 = 3
+RTPENGINE_10 = 4
+RTPENGINE_13 = 5
+FREESWITCH = 6
 SIMPLIFIED = 9
-NARROWBAND, WIDEBAND, SUPER_WIDEBAND, FULLBAND = 1, 2, 3, 4
+NARROWBAND = 1
+WIDEBAND = 2
+SUPER_WIDEBAND = 3
+FULLBAND = 4
 ONE_WAY_US_MAX = 2_000_000
 
 
@@ -103,11 +111,14 @@ def rate_by_emodel(method: int, codec: Codec, quality: Any, idd: Sequence[int]) 
 
     Returns None for burst losses if the model is wideband or fullband: these models do not cover them.
     """
-    ie, bpl, one_way_us = codec.ie_milli, codec.bpl_milli, quality.one_way_us
+    ie = codec.ie_milli
+    bpl = codec.bpl_milli
+    one_way_us = quality.one_way_us
     assert ie is not None
     assert bpl is not None
     assert one_way_us is not None
-    lost, expected = quality.packets_lost, quality.packets_expected
+    lost = quality.packets_lost
+    expected = quality.packets_expected
     b = burst_ratio(lost, expected, quality.loss_events)
     delay = idd_of(idd, one_way_us)
     scale = SCALES[method]
@@ -210,8 +221,11 @@ def check_quality(call: Any, parameters: Mapping[str, int], tables: QualityTable
 
 
 def _check_readings(call: Any, parameters: Mapping[str, int]) -> None:
-    quality, duration_ms = call.quality, call.end_ms - call.setup_ms
-    mean, worst, best = quality.mean, quality.worst, quality.best
+    quality = call.quality
+    duration_ms = call.end_ms - call.setup_ms
+    mean = quality.mean
+    worst = quality.worst
+    best = quality.best
     if (worst and worst.mos_milli > mean.mos_milli) or (best and best.mos_milli < mean.mos_milli):
         raise _rule_error("order", "mean.mos_milli")
     _check_mos_range(quality, MOS_MAX[quality.band])
@@ -236,7 +250,8 @@ def _check_mos_range(quality: Any, most: int) -> None:
 
 
 def _check_counters(quality: Any) -> None:
-    lost, arrived = quality.packets_lost, quality.packets_expected - quality.packets_lost
+    lost = quality.packets_lost
+    arrived = quality.packets_expected - quality.packets_lost
     if arrived < 0:
         raise _rule_error("lost", "packets_lost")
     if quality.packets_discarded > arrived:
@@ -249,8 +264,11 @@ def _check_counters(quality: Any) -> None:
 
 def _check_emodel(call: Any, tables: QualityTables) -> None:
     quality = call.quality
-    codec, scale = tables.codecs.get(call.codec), SCALES[quality.method]
-    lost, expected, one_way_us = quality.packets_lost, quality.packets_expected, quality.one_way_us
+    codec = tables.codecs.get(call.codec)
+    scale = SCALES[quality.method]
+    lost = quality.packets_lost
+    expected = quality.packets_expected
+    one_way_us = quality.one_way_us
     if quality.band != scale.band:
         raise _rule_error("unratable", "band")
     if codec is None or not _is_ratable(codec, scale):
@@ -285,7 +303,8 @@ def _is_ratable(codec: Codec, scale: EmodelParameters) -> bool:
 
 def _check_rtpengine(call: Any, parameters: Mapping[str, int], tables: QualityTables) -> None:
     quality = call.quality
-    is_10, band = quality.method == RTPENGINE_10, quality.band
+    is_10 = quality.method == RTPENGINE_10
+    band = quality.band
     _check_mos_range(quality, 4_300 if not is_10 and band != FULLBAND else 4_400)
     for name, reading in (("worst", quality.worst), ("best", quality.best)):
         if reading:
@@ -315,7 +334,8 @@ def _check_mos_of_r(quality: Any, slack: int) -> None:
 
 
 def _check_loss(quality: Any, parameters: Mapping[str, int]) -> None:
-    expected, loss_ppm = quality.packets_expected, quality.mean.loss_ppm
+    expected = quality.packets_expected
+    loss_ppm = quality.mean.loss_ppm
     if expected and loss_ppm:
         counted = divide_rounded(1_000_000 * quality.packets_lost, expected)
         if abs(loss_ppm - counted) > parameters["loss_slack_ppm"]:

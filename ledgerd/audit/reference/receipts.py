@@ -65,7 +65,8 @@ def verify_receipt_facts(data: bytes, genesis_json: bytes) -> ProvenFacts:
     chain_id = tagged_hash("genesis", genesis)
     receipt, revealed, other_keys = read_receipt(data)
     expect("chain_id", receipt.chain_id, chain_id)
-    part, key = receipt.envelope, receipt.key
+    part = receipt.envelope
+    key = receipt.key
     check_path(
         "item_path", encode(receipt.record), (receipt.index, part.item_count), receipt.item_path, part.items_root
     )
@@ -140,7 +141,8 @@ def check_block(receipt: Any, header: Any, chain_id: bytes) -> None:
 
 def check_key(receipt: Any, state_root: bytes) -> None:
     """Check that the submitter's key is in the chain's state, has the role to submit, and signed the transaction."""
-    key, member_id = receipt.key, receipt.envelope.member_id
+    key = receipt.key
+    member_id = receipt.envelope.member_id
     if not key.roles & SUBMIT:
         raise Refused("key.roles", "the key does not have the submit role")
     check_key_in_state("key.path", key.path, KEY_ENTRY(member_id, key.public_key, key.roles, key.standing), state_root)
@@ -159,7 +161,9 @@ def check_final_proof(place: str, proof: Any, trusted: VotingSet, chain_id: byte
 
     Returns the next voting set if a change is pending, else None.
     """
-    header, pending, (set_id, producers) = proof.header, None, trusted
+    header = proof.header
+    pending = None
+    set_id, producers = trusted
     if proof.pending:
         next_producers = [
             PRODUCER(named.member_id, key_id_of(named.public_key), named.public_key) for named in proof.pending[1]

@@ -61,7 +61,9 @@ def make_rules_check(pin: Any, tables: PinnedTables) -> Callable[[Any], None]:
 
 
 def _check_shape(call: Any, parameters: Mapping[str, int], tables: PinnedTables) -> None:
-    setup_ms, answer_ms, end_ms = call.setup_ms, call.answer_ms, call.end_ms
+    setup_ms = call.setup_ms
+    answer_ms = call.answer_ms
+    end_ms = call.end_ms
     if end_ms < setup_ms:
         raise Refused("end_ms", "call-shape/end-before-setup")
     if answer_ms and answer_ms < setup_ms:
@@ -80,7 +82,8 @@ def _check_shape(call: Any, parameters: Mapping[str, int], tables: PinnedTables)
 
 # -- energy ------------------------------------------------------------------------------------------------------------
 
-AVERAGE_KWH_GB, METERED = 1, 4
+AVERAGE_KWH_GB = 1
+METERED = 4
 DEVICE_MW = {
     0: (0, 0),
     1: (500, 10_000),
@@ -98,7 +101,9 @@ def _check_energy(call: Any, parameters: Mapping[str, int], tables: PinnedTables
     if call.energy is None:
         return
     method, boundary, device, device_mj, network, server_mj, pue, zone, intensity, table, co2_ug = call.energy
-    setup_ms, answer_ms, end_ms = call.setup_ms, call.answer_ms, call.end_ms
+    setup_ms = call.setup_ms
+    answer_ms = call.answer_ms
+    end_ms = call.end_ms
     talk_ms = end_ms - answer_ms if answer_ms else 0
     total_mj = device_mj + network + divide_rounded(server_mj * pue, 1_000)
     if talk_ms and device and not total_mj:
@@ -149,12 +154,15 @@ def _check_levels(call: Any, parameters: Mapping[str, int], _tables: PinnedTable
     for name, period in (("burst_ms", levels.burst_ms), ("gap_ms", levels.gap_ms)):
         if period is not None and period > longest_ms:
             raise Refused(f"levels.{name}", "levels/period")
-    burst_ms, burst, gap = levels.burst_ms, levels.burst_density, levels.gap_density
+    burst_ms = levels.burst_ms
+    burst = levels.burst_density
+    gap = levels.gap_density
     if burst_ms is not None and burst is not None and bool(burst_ms) != bool(burst):
         raise Refused("levels.burst_density", "levels/burst")
     if burst and gap is not None and gap > burst:
         raise Refused("levels.gap_density", "levels/density")
-    usual_ms, greatest_ms = levels.jitter_buffer_ms, levels.jitter_buffer_max_ms
+    usual_ms = levels.jitter_buffer_ms
+    greatest_ms = levels.jitter_buffer_max_ms
     if usual_ms is not None and greatest_ms is not None and usual_ms > greatest_ms:
         raise Refused("levels.jitter_buffer_ms", "levels/buffer")
 
@@ -217,7 +225,9 @@ MODULES = {
 
 # -- tables ------------------------------------------------------------------------------------------------------------
 
-NONE, LIFECYCLE, DIRECT = "none", "lifecycle", "direct"
+NONE = "none"
+LIFECYCLE = "lifecycle"
+DIRECT = "direct"
 CARBON = {
     "ember-2026": (LIFECYCLE, "grid_ember.csv"),
     "ember-us-2026": (LIFECYCLE, "grid_ember_us.csv"),
@@ -283,22 +293,26 @@ def _read_table(table_id: str, data: Path) -> tuple[str, tuple[str, ...], list[A
     columns: tuple[str, ...]
     rows: list[Row]
     if table_id == "codecs-1":
-        columns, basis = CODEC_COLUMNS, NONE
+        columns = CODEC_COLUMNS
+        basis = NONE
         rows = [
             tuple(row[key] if key in CODEC_TEXTS else int(row[key]) if row[key] else None for key in columns)
             for row in _read_csv(folder / "codecs.csv")
         ]
     elif table_id == "g107-idd-2015":
-        columns, basis = ("ta_ms", "idd_milli"), NONE
+        columns = ("ta_ms", "idd_milli")
+        basis = NONE
         rows = [(int(row["ta_ms"]), int(row["idd_milli"])) for row in _read_csv(folder / "g107_idd.csv")]
     elif table_id == "network-1":
-        columns, basis = ("method", "boundary", "base_mw", "mwh_per_gb", "nj_per_bit"), NONE
+        columns = ("method", "boundary", "base_mw", "mwh_per_gb", "nj_per_bit")
+        basis = NONE
         rows = [
             (*(ENERGY.fields[key].from_json(row[key]) for key in columns[:2]), *(int(row[key]) for key in columns[2:]))
             for row in _read_csv(folder / "network_factors.csv")
         ]
     elif table_id in CARBON:
-        columns, (basis, name) = ("zone", "mg_per_kwh"), CARBON[table_id]
+        columns = ("zone", "mg_per_kwh")
+        basis, name = CARBON[table_id]
         rows = [(row["zone"], int(row["mg_per_kwh"])) for row in _read_csv(folder / name) if row["table"] == table_id]
     else:
         raise Unusable(f"unknown table {table_id}")
@@ -320,7 +334,8 @@ def run_vectors(pin: Any, *, data: Path = DATA) -> int:
     """
     cases = 0
     for name, version, _vectors, _parameters in pin.modules:
-        module, vectors = MODULES[name, version], json.loads(_read_vectors(name, version, data))
+        module = MODULES[name, version]
+        vectors = json.loads(_read_vectors(name, version, data))
         table_ids = [*module.tables, *vectors["carbon_tables"]]
         tables = _make_tables({table_id: _read_table(table_id, data)[2] for table_id in table_ids})
         for case in vectors["cases"]:

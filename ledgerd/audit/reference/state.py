@@ -23,10 +23,14 @@ from ledgerd.audit.reference.structs import (
 )
 from ledgerd.audit.reference.wire import ZERO32, Refused, Unusable, decode, encode
 
-NODE, SUBMIT, GOVERN = 1, 2, 4
-"""Roles of a key."""
-REVOKED, ACTIVE, RETIRING = 0, 1, 2
-"""Status of a key. A retiring key is revoked as soon as it is no longer needed for producing or voting."""
+# Roles of a key.
+NODE = 1
+SUBMIT = 2
+GOVERN = 4
+# Status of a key. A retiring key is revoked as soon as it is no longer needed for producing or voting.
+REVOKED = 0
+ACTIVE = 1
+RETIRING = 2
 GENESIS_BYTES_MAX = 1 << 20
 VERSION_NEWEST = 5
 """The newest protocol version that this implementation knows."""
@@ -116,7 +120,8 @@ class State:
     def read_only_copy(self) -> State:
         """Return a read-only copy, which later changes do not affect."""
         copy = State()
-        copy.entries, copy._tree = dict(self.entries), self._tree
+        copy.entries = dict(self.entries)
+        copy._tree = self._tree
         return copy
 
     @property
@@ -291,7 +296,9 @@ def _change_keys(state: State, member_id: str, changes: list[Any], time_ms: int)
     open_proposals = [entry.proposal for _, entry in state.scan("proposal") if entry.proposal.expires_ms > time_ms]
     promised = {key.public_key for proposal in open_proposals for key in proposal.keys}
     for index, change in enumerate(changes):
-        place, roles, new_id = f"changes[{index}]", change.roles, None
+        place = f"changes[{index}]"
+        roles = change.roles
+        new_id = None
         if change.key_id is not None:
             ended = state.get("key", change.key_id)
             if ended is None or ended.member_id != member_id or ended.standing != ACTIVE:
@@ -370,7 +377,8 @@ def _count_approvals(state: State, proposal_id: bytes, entry: Any, height: int) 
 
 def _check_proposal(state: State, proposal: Any) -> None:
     """Check that a proposal can be applied to the present state."""
-    action, name = proposal.action, proposal.member_id
+    action = proposal.action
+    name = proposal.member_id
     is_member = state.get("member", name) is not None
     members = sum(1 for _ in state.scan("member"))
     if action == 5 or (action == 6 and name is None):
@@ -390,7 +398,8 @@ def _check_proposal(state: State, proposal: Any) -> None:
 
 
 def _apply_proposal(state: State, proposal: Any, height: int) -> None:
-    action, name = proposal.action, proposal.member_id
+    action = proposal.action
+    name = proposal.member_id
     if action == 1:
         state.put(("member", name), MEMBER_ENTRY(proposal.weight, height))
         for key in proposal.keys:

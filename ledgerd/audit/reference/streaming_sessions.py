@@ -13,7 +13,10 @@ from typing import Any
 from ledgerd.audit.reference.quality import divide_rounded
 from ledgerd.audit.reference.wire import Refused
 
-REAL_TIME, HANDHELD, SUMMARY_1, MEASURED = 3, 2, 1, 9
+REAL_TIME = 3
+HANDHELD = 2
+SUMMARY_1 = 1
+MEASURED = 9
 LARGE_DEVICES = {3, 4, 6}
 """Device classes that are not handheld: laptop, desktop, television."""
 
@@ -25,7 +28,8 @@ def check_streaming_session(call: Any, parameters: Mapping[str, int]) -> None:
     """
     if call.version != 3:
         return
-    stream, slack_ms = call.stream, parameters["time_slack_ms"]
+    stream = call.stream
+    slack_ms = parameters["time_slack_ms"]
     if stream.delivery != REAL_TIME:
         for name in ("codec", "packets_sent", "packets_received"):
             if getattr(call, name):
@@ -85,7 +89,8 @@ def _to_fixed(decimal: str) -> int:
     return divide_rounded(int(whole + fraction) << 32, 10 ** len(fraction))
 
 
-LN_2, LG_2 = _to_fixed("0.693147180559945309417"), _to_fixed("0.301029995663981195214")
+LN_2 = _to_fixed("0.693147180559945309417")
+LG_2 = _to_fixed("0.301029995663981195214")
 SOUNDS = {1: ("0.02", 15_480), 2: ("0.03", 15_700), 3: ("0.05", 14_600), 4: ("0.11", 20_060)}
 """Coefficients D and B of the formula for sound, by audio codec: MP2, AC-3, AAC-LC, HE-AAC."""
 PICTURES = {
@@ -99,10 +104,13 @@ IN_THE_HAND = (3_409_000, -36_936_000, 212_382_000, -60_293_000)
 
 def _log2(a: int, b: int) -> int:
     w = a.bit_length() - b.bit_length()
-    a, b = a << max(0, -w), b << max(0, w)
+    a = a << max(0, -w)
+    b = b << max(0, w)
     if a < b:
-        w, a = w - 1, 2 * a
-    r, bits = (a << 62) // b, 0
+        w = w - 1
+        a = 2 * a
+    r = (a << 62) // b
+    bits = 0
     for _ in range(32):
         r = r * r >> 62
         bits = 2 * bits + (r >= 2**63)
@@ -134,7 +142,8 @@ def _mos_of_r(q: int) -> int:
 
 
 def _r_of_mos(m: int) -> int:
-    low, high = 0, 100_000
+    low = 0
+    high = 100_000
     while low < high:
         middle = (low + high) // 2
         low, high = (low, middle) if _mos_of_r(middle) >= m else (middle + 1, high)
@@ -147,7 +156,9 @@ def _cubic(coefficients: tuple[int, ...], m: int) -> int:
 
 
 def _picture_mos(shown: Any, screen_px: int, is_handheld: bool) -> int:
-    k, p, f = shown.kbps, shown.width_px * shown.height_px, shown.fps_milli or 25_000
+    k = shown.kbps
+    p = shown.width_px * shown.height_px
+    f = shown.fps_milli or 25_000
     y = _to_fixed("41.2475074001") + (
         LN_2 * _log2(k * (2**32 * 1000 * k * k + _to_fixed("0.13183165961") * p * f), 2**32 * p * f) >> 32
     )

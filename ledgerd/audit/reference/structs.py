@@ -16,7 +16,9 @@ from ledgerd.audit.reference.wire import (
 )
 
 COUNT = Number(0, COUNT_MAX)
-U8, U16, U32 = Number(0, 2**8 - 1), Number(0, 2**16 - 1), Number(0, 2**32 - 1)
+U8 = Number(0, 2**8 - 1)
+U16 = Number(0, 2**16 - 1)
+U32 = Number(0, 2**32 - 1)
 TIME_MS = Number(0, TIME_MAX)
 BYTES16, BYTES20, BYTES32, BYTES33, BYTES64 = (Bytes(size) for size in (16, 20, 32, 33, 64))
 MEMBER_ID = Text(r"[a-z0-9-]{1,32}")

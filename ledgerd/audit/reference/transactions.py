@@ -35,7 +35,8 @@ CheckRecord = Callable[[Any], None]
 """Raises Refused for a record that violates a rule; ``where`` is the field."""
 TRANSACTION_BYTES_MAX = 524_288
 LIFETIME_MS_MAX = 86_400_000
-MINUTE_MS, EDGE_MS = 60_000, 5_000
+MINUTE_MS = 60_000
+EDGE_MS = 5_000
 SIMPLIFIED_SINCE = 3
 """The first version of the protocol with the quality method ``simplified``."""
 
@@ -128,7 +129,10 @@ def read_records(member_id: str, items: list[bytes], check_record: CheckRecord, 
 def summarize_record(member_id: str, record: Any) -> RecordSummary:
     """Return the fields of a record that are needed to recognise duplicates and to add up the block's totals."""
     key = tagged_hash("record", [member_id, record.call_commitment, record.leg])[:16]
-    energy, quality, answer_ms, end_ms = record.energy, record.quality, record.answer_ms, record.end_ms
+    energy = record.energy
+    quality = record.quality
+    answer_ms = record.answer_ms
+    end_ms = record.end_ms
     talk_ms = end_ms - answer_ms if 0 < answer_ms < end_ms else 0
     octets = record.octets_sent + record.octets_received
     if energy:
@@ -282,7 +286,8 @@ def _check_evidence(evidence: Any, chain_id: bytes, version: int) -> None:
 
 def apply_transaction(state: State, tx: CheckedTransaction, height: int, time_ms: int) -> None:
     """Apply a transaction without records to the state; ``time_ms``: of the block. Raises Refused."""
-    kind, payload = tx.envelope.kind, tx.payload
+    kind = tx.envelope.kind
+    payload = tx.payload
     if kind == AMEND:
         apply_amendment(state, payload, tx.envelope.chain_id, height)
     elif kind == ERASURE:
@@ -312,8 +317,11 @@ class BlockApplier:
 
     def __init__(self, begin: State, height: int, time_ms: int, index: DuplicateFinder) -> None:
         drop_old_days(begin, height, time_ms)
-        self.state, self.before = begin, begin.read_only_copy()
-        self.height, self.time_ms, self.index = height, time_ms, index
+        self.state = begin
+        self.before = begin.read_only_copy()
+        self.height = height
+        self.time_ms = time_ms
+        self.index = index
         self.allowances = Allowances(self.before, time_ms)
         self.sums = BlockTotals()
         self.count = self.records = self.bytes = self.payloads = 0
@@ -381,7 +389,9 @@ class BlockApplier:
         self.allowances.add(tx.envelope.member_id, tx.size, is_records=not is_payload, is_submitted=is_submitted)
 
     def _check_at_block_time(self, tx: CheckedTransaction) -> None:
-        envelope, limits, time_ms = tx.envelope, self.before.parameters, self.time_ms
+        envelope = tx.envelope
+        limits = self.before.parameters
+        time_ms = self.time_ms
         latest = time_ms + 2 * limits.slot_ms
         if not self.before.is_active(envelope.key_id, envelope.member_id, signing_role_of(envelope.kind)):
             raise Refused("envelope.key_id", "the key is not an active key of the member, or lacks the required role")

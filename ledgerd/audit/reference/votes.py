@@ -64,7 +64,9 @@ def check_voting_proof(proof: Any, trusted: VotingSet, chain_id: bytes) -> Votin
 
     Returns the next voting set if a change is pending, else None.
     """
-    header, voting, certificate = proof.header, proof.voting, proof.certificate
+    header = proof.header
+    voting = proof.voting
+    certificate = proof.certificate
     if header.chain_id != chain_id:
         raise Refused("header.chain_id", "the proof is for a different chain")
     if root_by_siblings(("voting",), voting, proof.siblings) != header.state_root:
@@ -123,7 +125,8 @@ def hold_election(state: State, turns: list[Any]) -> ElectionOutcome:
 
     state: after the epoch's last block. turns: how many slots each seat sealed and missed in the epoch.
     """
-    voting, old_seats = state.entries["voting",], state.entries["epoch",].seats
+    voting = state.entries["voting",]
+    old_seats = state.entries["epoch",].seats
     struck = {key[1]: entry for key, entry in state.scan("struck")}
     waiting = [name for _, name in sorted((entry.height, name) for name, entry in struck.items() if not entry.is_out)]
     producers = old_seats + voting.producers + (voting.pending.producers if voting.pending else [])
@@ -135,7 +138,8 @@ def hold_election(state: State, turns: list[Any]) -> ElectionOutcome:
     proven = {seat.key_id for seat, turn in zip(old_seats, turns, strict=True) if turn.sealed}
     seats = rank_candidates(state, idle, excluded) or old_seats
     present = {producer.member_id: producer for producer in voting.producers}
-    voters, free = [], 0
+    voters = []
+    free = 0
     for seat in seats:
         if seat in voting.producers or seat.key_id in proven:
             voters.append(seat)
@@ -168,7 +172,8 @@ class Schedule(NamedTuple):
 
         seats: the producers. turns: for each of them, the numbers of slots sealed and missed so far.
         """
-        size, new_turns = len(self.order), []
+        size = len(self.order)
+        new_turns = []
         for seat, turn in zip(seats, turns, strict=True):
             first_own = self.first_slot + self.order.index(seat)
             # Of the slots own, own + size, own + 2 size, ... those below ``end`` less those below ``first``.
@@ -230,10 +235,13 @@ def begin_block(
     # 1. Completion
     if old_voting.pending and final.height >= old_voting.pending.height:
         voting = VOTING_ENTRY(old_voting.set_id + 1, old_voting.pending.producers, None)
-    turns, seats, first = state.entries["turns",].turns, state.entries["epoch",].seats, parent_slot + 1
+    turns = state.entries["turns",].turns
+    seats = state.entries["epoch",].seats
+    first = parent_slot + 1
     # 2. Election
     if election:
-        seats, first = election.seats, schedule.first_slot
+        seats = election.seats
+        first = schedule.first_slot
         turns = [TURN(0, 0)] * len(seats)
         state.put(("epoch",), EPOCH_ENTRY(schedule.epoch, schedule.seed, seats))
         for name in election.struck:

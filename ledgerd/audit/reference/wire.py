@@ -30,7 +30,10 @@ class Refused(Exception):
     """
 
     def __init__(self, where: str, what: str, height: int | None = None, *, is_element: bool = False) -> None:
-        self.where, self.what, self.height, self.is_element = where, what, height, is_element
+        self.where = where
+        self.what = what
+        self.height = height
+        self.is_element = is_element
         super().__init__(f"{where}: {what}" if where else what)
 
     def within(self, place: str) -> Refused:
@@ -83,7 +86,8 @@ class Reader:
     """Reads MessagePack values in order."""
 
     def __init__(self, data: bytes) -> None:
-        self.data, self.at = data, 0
+        self.data = data
+        self.at = 0
 
     def take(self, size: int) -> bytes:
         """Return the next ``size`` bytes. Raises Malformed if there are fewer."""
@@ -165,7 +169,8 @@ class Number(FieldType):
     """An integer from ``low`` to ``high``."""
 
     def __init__(self, low: int, high: int) -> None:
-        self.low, self.high = low, high
+        self.low = low
+        self.high = high
 
     def read(self, reader: Reader) -> Any:
         """Read the next value, an integer, and check its bounds. Raises the errors of ``FieldType.read``."""
@@ -207,7 +212,8 @@ class Bytes(FieldType):
     """A byte string of ``low`` to ``high`` bytes."""
 
     def __init__(self, low: int, high: int | None = None) -> None:
-        self.low, self.high = low, low if high is None else high
+        self.low = low
+        self.high = low if high is None else high
 
     def read(self, reader: Reader) -> Any:
         """Read the next value, a byte string, and check its length. Raises the errors of ``FieldType.read``."""
@@ -289,7 +295,9 @@ class Array(FieldType):
     """An array of ``low`` to ``high`` values of one type."""
 
     def __init__(self, kind: FieldType, low: int, high: int) -> None:
-        self.kind, self.low, self.high = kind, low, high
+        self.kind = kind
+        self.low = low
+        self.high = high
 
     def read(self, reader: Reader) -> Any:
         """Read an array, and check its length and each value. Raises the errors of ``FieldType.read``."""
@@ -336,7 +344,8 @@ class Struct(FieldType):
     """An array of exactly these fields; a named tuple in Python."""
 
     def __init__(self, name: str, /, **fields: FieldType) -> None:
-        self.name, self.fields = name, fields
+        self.name = name
+        self.fields = fields
         make: Any = NamedTuple
         self.row: Any = make(name, [(field, Any) for field in fields])
         self.validate_decoded = self._compile_validation()
@@ -347,11 +356,9 @@ class Struct(FieldType):
         A record has some forty fields.
         """
         names = [f"v{index}" for index in range(len(self.fields))]
-        checks, values, known = (
-            ["type(value) is list"],
-            [],
-            {"TypeMismatch": TypeMismatch, "row": self.row, "new": tuple.__new__},
-        )
+        checks = ["type(value) is list"]
+        values = []
+        known = {"TypeMismatch": TypeMismatch, "row": self.row, "new": tuple.__new__}
         for name, kind in zip(names, self.fields.values(), strict=True):
             check = _generate_check_code(kind, name)
             if check:
@@ -417,7 +424,8 @@ class Versions(FieldType):
     """
 
     def __init__(self, *kinds: tuple[int, Struct]) -> None:
-        self.kinds, self.name = kinds, kinds[0][1].name
+        self.kinds = kinds
+        self.name = kinds[0][1].name
         self.by_version = {version: kind for version, (_, kind) in enumerate(kinds, 1)}
 
     def up_to(self, version: int) -> Versions:

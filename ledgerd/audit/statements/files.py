@@ -151,7 +151,8 @@ def read_rows(file: IO[bytes] | io.BufferedIOBase) -> Iterator[dict[str, str]]:
 
 def sum_by_destination(rows: Iterable[Row]) -> list[list[str]]:
     """Return the rows of the totals by destination. Adjustments count as one destination."""
-    calls, seconds = Counter[tuple[str, ...]](), Counter[tuple[str, ...]]()
+    calls = Counter[tuple[str, ...]]()
+    seconds = Counter[tuple[str, ...]]()
     amounts = defaultdict[tuple[str, ...], Decimal](Decimal)
     for row in rows:
         is_call = row["kind"] != ADJUSTMENT

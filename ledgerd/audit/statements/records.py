@@ -64,7 +64,8 @@ def read_tree_proof(lines: Iterable[str], statement: ClosedStatement) -> Iterato
     """Yield the calls of each line. They are proven only once all are read. Raises LedgerError."""
     all_leaves = list[bytes]()
     for line in lines:
-        group, stamp = msgspec.json.decode(line, type=RecordGroup), None
+        group = msgspec.json.decode(line, type=RecordGroup)
+        stamp = None
         leaves = [record.leaf() for record in group.records]
         all_leaves += leaves
         if group.stamped is not None:
@@ -89,7 +90,8 @@ def read_receipt_proof(lines: Iterable[str], genesis: Genesis) -> Iterator[Prove
 
 def _verify_transaction(proof: TransactionProof, genesis: Genesis) -> ProvenGroup:
     receipt = verify_receipt(proof.receipt.encode(), genesis)
-    paths, tx_id = msgspec.json.decode(proof.receipt, type=_ReceiptPaths), receipt.tx_id.hex()
+    paths = msgspec.json.decode(proof.receipt, type=_ReceiptPaths)
+    tx_id = receipt.tx_id.hex()
     # The proven record and its path determine the root, and so all other leaves.
     if (
         read_record(proof.records[receipt.index]) != receipt.record

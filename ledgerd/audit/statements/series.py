@@ -30,7 +30,8 @@ def check_series(latest: VerifiedStatement, earlier: Sequence[VerifiedStatement]
     series = [*sorted(earlier, key=lambda verified: _position(verified.facts)), latest]
     for before, after in pairwise(series):
         _check_link(before.facts, after.facts)
-    seen, repeated = set[str](), set[str]()
+    seen = set[str]()
+    repeated = set[str]()
     for verified in series:
         repeated = seen.intersection(verified.billed)
         if twice := [record for record in repeated if not verified.billed[record]]:
@@ -66,7 +67,8 @@ def _find_uncovered_days(statements: Sequence[ClosedStatement]) -> list[str]:
     for before, after in pairwise(sorted(statements, key=lambda statement: statement.first_day)):
         if after.first_day <= before.last_day:
             raise InvalidProof(f"two statements cover {after.first_day}")
-        first, last = before.last_day + timedelta(1), after.first_day - timedelta(1)
+        first = before.last_day + timedelta(1)
+        last = after.first_day - timedelta(1)
         if first <= last:
             uncovered.append(f"{first} to {last}")
     return uncovered

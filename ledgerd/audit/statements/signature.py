@@ -17,7 +17,8 @@ from ledgerd.audit.statements.container import hash_file, read_small_file
 
 def read_signed_statement(archive: ZipFile, genesis: Genesis) -> files.ClosedStatement:
     """Return the statement, after checking the signature and the hash of every file. Raises LedgerError."""
-    signed, signature = read_small_file(archive, files.MANIFEST_FILE), read_small_file(archive, files.SIGNATURE_FILE)
+    signed = read_small_file(archive, files.MANIFEST_FILE)
+    signature = read_small_file(archive, files.SIGNATURE_FILE)
     manifest = msgspec.json.decode(signed, type=files.Manifest)
     public_key = bytes.fromhex(manifest.public_key)
     if not is_valid_signature(public_key, files.signed_digest(signed), signature):

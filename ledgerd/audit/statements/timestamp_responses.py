@@ -32,7 +32,8 @@ class _SentResponse:
     """A decoded response whose signature is verified on the bytes that the authority sent."""
 
     def __init__(self, decoded: TimeStampResponse, token: bytes) -> None:
-        self._decoded, self._token = decoded, token
+        self._decoded = decoded
+        self._token = token
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._decoded, name)
@@ -60,7 +61,8 @@ def _descend(data: bytes, path: tuple[int, ...]) -> list[_Element]:
 
 def _with_sorted_sets(data: bytes) -> bytes:
     """Sort the signed attributes, and the sets within SignedData. Anything else is left for the library to judge."""
-    fields, result = _descend(data, _SIGNED_DATA_PATH), bytearray(data)
+    fields = _descend(data, _SIGNED_DATA_PATH)
+    result = bytearray(data)
     signers = _children(data, fields[-1]) if fields else []
     sets = [each for one in signers for each in _children(data, one) if data[each.start] == _SIGNED_ATTRIBUTES_TAG]
     for field in (*sets, *(each for each in fields if data[each.start] in _SET_TAGS)):
@@ -71,9 +73,11 @@ def _with_sorted_sets(data: bytes) -> bytes:
 
 def _children(data: bytes, parent: _Element) -> list[_Element]:
     """Return the values within another; none unless they fill it exactly."""
-    found, start = list[_Element](), parent.content
+    found = list[_Element]()
+    start = parent.content
     while start + 2 <= parent.end:
-        length, content = data[start + 1], start + 2
+        length = data[start + 1]
+        content = start + 2
         if length >= _LONG_LENGTH:
             content += length - _LONG_LENGTH
             length = int.from_bytes(data[start + 2 : content], "big")

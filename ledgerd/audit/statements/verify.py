@@ -92,7 +92,8 @@ def verify_statement(
         facts = StatementFacts(chain_id_of(genesis).hex())
         if not _is_unsigned_format(archive):
             facts.statement = read_signed_statement(archive, genesis)
-            facts.member_id, facts.sha256 = facts.statement.issuer, hash_file(archive, files.STATEMENT_FILE)
+            facts.member_id = facts.statement.issuer
+            facts.sha256 = hash_file(archive, files.STATEMENT_FILE)
         with closing(read_lines(archive, files.PROOF_FILE)) as lines:
             proven = _prove_calls(archive, _read_proof(lines, facts.statement, genesis), authorities, facts)
         billed = _check_calls(archive, proven, facts)
@@ -130,7 +131,8 @@ def _prove_calls(
     def stamp_time_ms(name: str, message: bytes) -> int:
         return verify_timestamp(read_small_file(archive, name), message, authorities, name)
 
-    proven, statement_times = dict[str, ProvenCall](), []
+    proven = dict[str, ProvenCall]()
+    statement_times = []
     facts.has_timestamps = any(name.endswith(".tsr") for name in archive.namelist())
     if authorities and files.TIMESTAMP_FILE in archive.namelist():
         statement_times = [stamp_time_ms(files.TIMESTAMP_FILE, read_small_file(archive, files.STATEMENT_FILE))]
@@ -140,7 +142,8 @@ def _prove_calls(
         is_repeated = len(calls) < len(group.calls) or not proven.keys().isdisjoint(calls)
         if is_repeated or facts.member_id not in {"", group.member_id}:
             raise InvalidProof("a record is repeated, or is not the issuer's", where=files.PROOF_FILE)
-        facts.member_id, facts.recorded_by = group.member_id, max(facts.recorded_by, group.recorded_by)
+        facts.member_id = group.member_id
+        facts.recorded_by = max(facts.recorded_by, group.recorded_by)
         proven |= calls if authorities else {record: call._replace(route=None) for record, call in calls.items()}
         times = list(statement_times)
         if authorities and group.stamp is not None:
@@ -155,9 +158,11 @@ def _prove_calls(
 def _check_calls(archive: ZipFile, proven: dict[str, ProvenCall], facts: StatementFacts) -> dict[str, bool]:
     """Check each call against its record and its rate. Return for each record whether it is billed as a correction."""
     rates = _read_rates(archive) if facts.statement else {}
-    billed, not_recomputed = dict[str, bool](), defaultdict[tuple[str, str], Decimal](Decimal)
+    billed = dict[str, bool]()
+    not_recomputed = defaultdict[tuple[str, str], Decimal](Decimal)
     for number, row in enumerate(_read_table(archive, files.CALLS_FILE), 2):
-        where, rate_ids = f"{files.CALLS_FILE}, line {number}", []
+        where = f"{files.CALLS_FILE}, line {number}"
+        rate_ids = []
         if row["kind"] != files.ADJUSTMENT:
             call = _take_record(row, proven, where)
             billed[row["record"]] = row["kind"] == files.CORRECTED
@@ -174,7 +179,8 @@ def _check_calls(archive: ZipFile, proven: dict[str, ProvenCall], facts: Stateme
             not_recomputed[row["charged_by"], row["currency"]] += Decimal(row["price"])
     if proven:
         raise InvalidProof("a proven call is missing from the list", where=files.CALLS_FILE, expected=min(proven))
-    facts.calls, facts.not_recomputed = len(billed), _describe_charges(not_recomputed)
+    facts.calls = len(billed)
+    facts.not_recomputed = _describe_charges(not_recomputed)
     return billed
 
 

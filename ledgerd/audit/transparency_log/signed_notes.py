@@ -227,9 +227,12 @@ def parse_signature(line: str) -> NoteSignature:
 
 
 def _verify_signature(key: NoteKey, line: NoteSignature, text: str) -> VerifiedSignature:
-    time_s, signature, message = None, line.body, text.encode()
+    time_s = None
+    signature = line.body
+    message = text.encode()
     if key.kind == COSIGNATURE:
-        time_s, signature = int.from_bytes(line.body[:_TIME_BYTES]), line.body[_TIME_BYTES:]
+        time_s = int.from_bytes(line.body[:_TIME_BYTES])
+        signature = line.body[_TIME_BYTES:]
         message = _cosignature_message(text, time_s)
     # [REJECT] The signature has the length of its kind, and a time that there may be
     # [REJECT] It is by that key over that message

@@ -250,7 +250,8 @@ async def read_body(request: web.Request, *, content_type: str, bytes_max: int) 
     too_large = TooLarge("the body is too large", where="body", expected=f"at most {bytes_max} bytes")
     if (request.content_length or 0) > bytes_max:
         raise too_large
-    bodies, parts = request.app[BODY_MEMORY], bytearray()
+    bodies = request.app[BODY_MEMORY]
+    parts = bytearray()
     try:
         async for chunk in body_chunks(request):
             parts += chunk

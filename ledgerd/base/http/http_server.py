@@ -290,7 +290,8 @@ class _Connection(asyncio.Protocol):
         """
         if not request.size:
             return
-        head, end = request.head, self._chunk.find(HEAD_END) + len(HEAD_END)
+        head = request.head
+        end = self._chunk.find(HEAD_END) + len(HEAD_END)
         is_whole = self._wire_bytes == len(self._chunk) == end + request.size
         is_special = request.is_last or self._parser.should_upgrade()
         if head is None or request.error is not None or not is_whole or is_special or b"expect" in head.headers:
@@ -304,7 +305,9 @@ class _Connection(asyncio.Protocol):
         self._chunk = data
         if self._coming is None:
             self._since_s = time.monotonic()
-            self._is_head_split, self._head_bytes, self._wire_bytes = False, 0, 0
+            self._is_head_split = False
+            self._head_bytes = 0
+            self._wire_bytes = 0
         elif self._coming.head is None:
             self._head_bytes += len(data)
         self._wire_bytes += len(data)
@@ -424,7 +427,8 @@ class _Connection(asyncio.Protocol):
 
     def on_message_complete(self) -> None:
         """Queue the complete request."""
-        request, self._coming = self._coming, None
+        request = self._coming
+        self._coming = None
         if request is None or self._ending_since_s:
             return
         self._remember_head(request)
@@ -437,7 +441,8 @@ class _Connection(asyncio.Protocol):
         """Pass the next waiting request to the application, or read on if there is none."""
         while self._transport is not None and self._at_work is None and self._is_writable:
             if not self._waiting:
-                unread, self._unread = self._unread, b""
+                unread = self._unread
+                self._unread = b""
                 if not unread:
                     self._wait_for_data()
                     return
@@ -453,7 +458,8 @@ class _Connection(asyncio.Protocol):
             self._send_reply(request, self._server.application.reply_to(request.error))
         else:
             # Release the buffer, so that a long body is not in memory twice while the application works.
-            body, request.body = bytes(request.body), b""
+            body = bytes(request.body)
+            request.body = b""
             self._server.application.handle(request.head, body, partial(self._send_reply, request), self._client)
 
     def _wait_for_data(self) -> None:
@@ -496,7 +502,8 @@ class _Connection(asyncio.Protocol):
 
     def _release_body(self, request: _Request) -> None:
         self._server.body_bytes -= request.held
-        request.held, request.body = 0, b""
+        request.held = 0
+        request.body = b""
 
     # -- ends --------------------------------------------------------------------------------------------------------
 

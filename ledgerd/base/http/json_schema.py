@@ -54,7 +54,8 @@ class SchemaBuilder:
 
     def schema(self, kind: Any, usage: Usage) -> JsonObject:
         """Return the schema of a type. Raises TypeError if it has no JSON form, or its name is already taken."""
-        origin, arguments = get_origin(kind), get_args(kind)
+        origin = get_origin(kind)
+        arguments = get_args(kind)
         if origin is Annotated:
             return self._annotated(arguments[0], arguments[1:], usage)
         if origin in {Union, UnionType}:
@@ -94,13 +95,15 @@ class SchemaBuilder:
     def _annotated(self, kind: Any, annotations: tuple[object, ...], usage: Usage) -> JsonObject:
         for annotation in annotations:
             if isinstance(annotation, Readable):
-                kind, usage = annotation.kind, usage._replace(is_readable=True)
+                kind = annotation.kind
+                usage = usage._replace(is_readable=True)
         schema = self.schema(kind, usage)
         for meta in annotations:
             if isinstance(meta, msgspec.Meta):
                 schema |= _keywords(meta, schema, is_bytes=kind is bytes)
                 if meta.title:
-                    self.components[meta.title], schema = schema, _reference(meta.title)
+                    self.components[meta.title] = schema
+                    schema = _reference(meta.title)
         return schema
 
     def _object(self, kind: type, usage: Usage) -> JsonObject:
@@ -109,11 +112,9 @@ class SchemaBuilder:
         properties: JsonObject = {}
         if config is not None and config.tag_field:
             properties[config.tag_field] = {"type": "string", "enum": [config.tag]}
-        required, descriptions, hints = (
-            list(properties),
-            describe_fields(kind),
-            get_type_hints(kind, include_extras=True),
-        )
+        required = list(properties)
+        descriptions = describe_fields(kind)
+        hints = get_type_hints(kind, include_extras=True)
         for field in _fields_of(kind, hints):
             schema = properties[field.encode_name] = self.schema(hints[field.name], usage)
             if field.name in descriptions:

@@ -58,7 +58,8 @@ class LocalApi:
         return await asyncio.shield(task)
 
     async def _answer(self, server: web.Server, url: str, request: Request, take: TakePiece | None) -> Answer:
-        connection, writer = web.RequestHandler(server, loop=self.loop), _PieceWriter(take)
+        connection = web.RequestHandler(server, loop=self.loop)
+        writer = _PieceWriter(take)
         connection.transport = _NoTransport()
         # Below its limit, the reader never asks the connection to pause.
         body = StreamReader(connection, limit=len(request.body or b"") + 1, loop=self.loop)
@@ -80,10 +81,13 @@ LOCAL_API: Final = web.AppKey("local API", LocalApi)
 
 
 def _head_of(url: str, request: Request) -> RawRequestMessage:
-    path, headers = URL(url).raw_path.rstrip("/") + request.path, CIMultiDict[str]()
-    headers[hdrs.HOST], headers[hdrs.ACCEPT] = "localhost", request.accept
+    path = URL(url).raw_path.rstrip("/") + request.path
+    headers = CIMultiDict[str]()
+    headers[hdrs.HOST] = "localhost"
+    headers[hdrs.ACCEPT] = request.accept
     if request.body is not None:
-        headers[hdrs.CONTENT_TYPE], headers[hdrs.CONTENT_LENGTH] = request.content_type, str(len(request.body))
+        headers[hdrs.CONTENT_TYPE] = request.content_type
+        headers[hdrs.CONTENT_LENGTH] = str(len(request.body))
     return RawRequestMessage(
         method=request.method,
         path=path,
@@ -112,7 +116,8 @@ class _PieceWriter(AbstractStreamWriter):
     """Passes on the body of a streamed response, without any encoding for the wire."""
 
     def __init__(self, take: TakePiece | None) -> None:
-        self.collected, self._take = bytearray(), take
+        self.collected = bytearray()
+        self._take = take
 
     async def write(self, chunk: bytes | bytearray | memoryview) -> None:
         if self._take is None:

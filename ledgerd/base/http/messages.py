@@ -117,7 +117,8 @@ def _token_digest(authorization: bytes, role: str) -> bytes:
     """Return the SHA-256 of the token in an Authorization header, in hex. Raises Unauthorized without one."""
     scheme, _, text = authorization.partition(b" ")
     if scheme.lower() == b"basic" and len(text) <= 2 * TOKEN_BYTES_MAX:
-        scheme, text = b"bearer", password_of(text)
+        scheme = b"bearer"
+        text = password_of(text)
     if scheme.lower() != b"bearer" or not text or len(text) > TOKEN_BYTES_MAX:
         raise Unauthorized("a token is required", where="Authorization", expected=f"Bearer TOKEN with role {role}")
     return sha256(text.strip()).hexdigest().encode()
@@ -171,7 +172,8 @@ def encode_reply(reply: Reply, *, is_last: bool = False, is_head: bool = False) 
 
     is_last: the connection is closed after it. is_head: leave out the body, because the method of the request was HEAD.
     """
-    body, begin = reply.body, _response_head(reply.status, reply.content_type, int(time.time()))
+    body = reply.body
+    begin = _response_head(reply.status, reply.content_type, int(time.time()))
     if not reply.headers and not is_last and not is_head:
         return b"%b%d\r\n\r\n%b" % (begin, len(body), body)
     lines = [b"%b: %b\r\n" % header for header in reply.headers]

@@ -115,8 +115,10 @@ def _error_statuses(route: Route) -> set[int]:
 
 
 def _parameter(parameter: Parameter, route: Route, builder: SchemaBuilder) -> JsonObject:
-    schema, is_query = builder.schema(parameter.kind, Usage(is_request=True)), parameter in route.query_parameters
-    description, (example, *_) = schema.pop("description", ""), schema.pop("examples", [None])
+    schema = builder.schema(parameter.kind, Usage(is_request=True))
+    is_query = parameter in route.query_parameters
+    description = schema.pop("description", "")
+    example, *_ = schema.pop("examples", [None])
     if parameter.example is not None:
         example = parameter.example
     return {

@@ -114,7 +114,8 @@ def route_of(request: web.Request) -> Route | None:
 
 def parameters_of(kind: type[Struct], names: Collection[str]) -> list[Parameter]:
     """Return some fields of a request body as query parameters."""
-    hints, descriptions = get_type_hints(kind, include_extras=True), describe_fields(kind)
+    hints = get_type_hints(kind, include_extras=True)
+    descriptions = describe_fields(kind)
     return [
         Parameter(field.name, hints[field.name], descriptions.get(field.name, ""), is_required=field.required)
         for field in structs.fields(kind)

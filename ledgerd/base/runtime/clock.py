@@ -46,7 +46,8 @@ class LedgerClock:
 
     def __init__(self, *, wall_ms: Callable[[], int], steady_ms: Callable[[], int]) -> None:
         """Start with the time of the wall clock; ``steady_ms``: returns a time that only increases."""
-        self._wall_ms, self._steady_ms = wall_ms, steady_ms
+        self._wall_ms = wall_ms
+        self._steady_ms = steady_ms
         self._offset_ms = wall_ms() - steady_ms()
         self._confirmed_offset_ms: int | None = None
         """``wall_offset_ms`` when a node last reported its time."""

@@ -55,7 +55,8 @@ class DiskMonitor:
 
         others: further directories on the same disk, whose sizes are added.
         """
-        self._directory, self._others = directory, others
+        self._directory = directory
+        self._others = others
         self._samples: deque[tuple[int, int]] = deque(maxlen=SAMPLES_MAX)
         self._usage = DiskUsage(0, 0)
         self.measure(now_ms=steady_ms())
@@ -125,7 +126,8 @@ def warn_world_readable(paths: Iterable[Path | None]) -> None:
 
 def size_of(directory: Path) -> int:
     """Return the size of all files below a directory."""
-    total, folders = 0, [str(directory)]
+    total = 0
+    folders = [str(directory)]
     while folders:
         try:
             with os.scandir(folders.pop()) as entries:

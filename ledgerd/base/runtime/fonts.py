@@ -82,7 +82,8 @@ def cover_text(
     letters_of_text = {letter for letter in text if not letter.isspace()}
     if letters_of_text <= LATIN:
         return [], set()
-    wanted, found = set(map(ord, letters_of_text)), list[Font]()
+    wanted = set(map(ord, letters_of_text))
+    found = list[Font]()
     installed = _font_files(font_folders() if folders is None else folders)
     for font, letters in chain(_read_fonts(user_fonts), [(BUNDLED, _bundled_letters())], _read_fonts(installed)):
         if wanted & letters:

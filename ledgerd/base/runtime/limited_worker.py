@@ -68,7 +68,8 @@ def _is_small_text(path: Path) -> bool:
 
 def _enforce_limits(memory_bytes_max: int) -> None:
     """End this process when it exceeds a limit, or its parent is gone."""
-    parent, deadline_s = os.getppid(), time.monotonic() + TIME_S_MAX
+    parent = os.getppid()
+    deadline_s = time.monotonic() + TIME_S_MAX
     while os.getppid() == parent and time.monotonic() < deadline_s and _resident_bytes() <= memory_bytes_max:
         time.sleep(_CHECK_INTERVAL_S)
     os._exit(_OVER_LIMIT_STATUS)

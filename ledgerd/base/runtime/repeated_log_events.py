@@ -108,15 +108,18 @@ class RepeatFilter:
             return event
         places = (str(event.get(name, "")) for name in PLACES)
         reasons = (_FIGURES.sub("", str(event.get(name, ""))) for name in REASONS)
-        key, now_ms = (event["event"], *places, *reasons), self._clock()
+        key = (event["event"], *places, *reasons)
+        now_ms = self._clock()
         met = self._met.pop(key, None)
         if met is None or now_ms - met.at_ms >= RESOLVED_AFTER_MS:
             met = _RepeatedEvent(now_ms)
-        self._met[key], met.at_ms = met, now_ms
+        self._met[key] = met
+        met.at_ms = now_ms
         drop_oldest(self._met, TRACKED_EVENTS_MAX)
         if not met.reminder.is_due(now_ms):
             met.left_out += 1
             raise structlog.DropEvent
         if met.left_out:
-            event["left_out"], met.left_out = met.left_out, 0
+            event["left_out"] = met.left_out
+            met.left_out = 0
         return event

@@ -41,7 +41,8 @@ async def run_in_thread(work: Callable[[], T]) -> T:
             future.set_result(result)  # type: ignore[arg-type]
 
     def run() -> None:
-        result, error = None, None
+        result = None
+        error = None
         try:
             result = work()
         except BaseException as caught:  # noqa: BLE001 - handed on to who waits

@@ -52,7 +52,8 @@ async def poll_until(check: Callable[[], object], interval_s: float) -> None:
     The task is not resumed meanwhile. Raises what ``check`` raises.
     """
     loop = asyncio.get_running_loop()
-    key, future = (id(loop), interval_s), loop.create_future()
+    key = (id(loop), interval_s)
+    future = loop.create_future()
     ticker = _tickers.get(key) or _tickers.setdefault(key, _Ticker(interval_s))
     ticker.checks[future] = copy_context(), check
     try:

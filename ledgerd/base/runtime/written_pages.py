@@ -20,7 +20,8 @@ class WrittenPages:
     """The pages of one open database that were written since tracking began."""
 
     def __init__(self, log: Path, page_bytes: int) -> None:
-        self._log, self._page_bytes = log, page_bytes
+        self._log = log
+        self._page_bytes = page_bytes
         self._checkpoints = self._forgotten = 0
         self._last_written: dict[int, int] = {}
         """By page number, the checkpoint that wrote it last; only those after ``_forgotten``."""

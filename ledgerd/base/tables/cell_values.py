@@ -154,7 +154,8 @@ def parse_number(text: str, *, comma: bool = False, thousands: str = "") -> str 
 def check_spreadsheet_error(text: str, field: str) -> None:
     """Raise FieldError if a cell has an error of a spreadsheet, such as ``#NAME?``."""
     if _FAILED.fullmatch(text):
-        what, expected = "the cell contains a spreadsheet error", "a value"
+        what = "the cell contains a spreadsheet error"
+        expected = "a value"
         raise FieldError(what, where=field, expected=expected, hint=_HINT)
 
 
@@ -182,7 +183,8 @@ def _expand_exponent(text: str, field: str) -> str | None:
     found = _EXPONENT.fullmatch(text)
     if found:
         sign, digits, fraction, short, exponent = found.groups()
-        fraction, places = fraction or "", int(exponent)
+        fraction = fraction or ""
+        places = int(exponent)
         # Digits far after the decimal point are rounding errors of binary fractions: 4.4207946010100002E11.
         if places <= len(fraction) and not fraction[places : places + 3].strip("0"):
             return f"{sign}{digits or short}{fraction[:places]}"

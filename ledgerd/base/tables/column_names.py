@@ -102,7 +102,8 @@ def split_column_name(name: str) -> str:
 
 def guess_columns(names: Sequence[str], vocabulary: ColumnVocabulary) -> dict[str, list[int]]:
     """Return the possible columns for each field, such as ``called``, judged by their names; the most likely first."""
-    forms, spaced = [_name_variants(name) for name in names], [split_column_name(name) for name in names]
+    forms = [_name_variants(name) for name in names]
+    spaced = [split_column_name(name) for name in names]
     found = {}
     for fact, known in vocabulary.names.items():
         places = [place for word in known for place, form in enumerate(forms) if word in form]

@@ -111,7 +111,8 @@ def join_row(cells: Iterable[str], delimiter: str = ",") -> str:
 @lru_cache(maxsize=64)
 def _cell_patterns(delimiter: str, style: QuoteStyle) -> tuple[re.Pattern[str], re.Pattern[str], re.Pattern[str]]:
     """Return the patterns of a quoted cell, of one whose quotes do not end, and of a plain cell."""
-    end, blanks = re.escape(delimiter), "[ ]*" if delimiter == "\t" else r"[ \t]*"
+    end = re.escape(delimiter)
+    blanks = "[ ]*" if delimiter == "\t" else r"[ \t]*"
     return (
         re.compile(rf'{blanks}"({style.value})"{blanks}(?={end}|\r*(?:\n|\Z))', re.DOTALL),
         re.compile(rf'{blanks}"{style.value}\\?\Z', re.DOTALL),

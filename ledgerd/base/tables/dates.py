@@ -227,7 +227,9 @@ def _parse_common(text: str, field: str, order: DateOrder, mark: str, other: Dat
     if not month:
         return None
     year = int(parts["year"]) + (2000 if len(parts["year"]) == 2 else 0)
-    hour, second, fraction = int(parts["hour"]), parts["second"], parts["fraction"]
+    hour = int(parts["hour"])
+    second = parts["second"]
+    fraction = parts["fraction"]
     if parts["half"]:
         hour = hour % 12 + 12 * (parts["half"] in "pP") if 1 <= hour <= 12 else 24
     microsecond = int((fraction or "").ljust(6, "0")[:6])
@@ -272,13 +274,15 @@ def _day_and_month(first: int, following: int, mark: str, order: DateOrder, text
     """Return day and month of a date that ends with the year. Raises FieldError if it is ambiguous."""
     by_value: DateOrder = "mdy" if following > 12 >= first else "dmy" if first > 12 else ""
     if by_value and order and by_value != order:
-        what, expected = "day and month are swapped", f"{order[0]}{mark}{order[1]}, as in the mapping"
+        what = "day and month are swapped"
+        expected = f"{order[0]}{mark}{order[1]}, as in the mapping"
     else:
         # In dates with points, the day always comes first.
         chosen = by_value or order or ("dmy" if first == following or mark == "." else "")
         if chosen:
             return (first, following) if chosen == "dmy" else (following, first)
-        what, expected = "ambiguous date", "e.g. 2026-11-24"
+        what = "ambiguous date"
+        expected = "e.g. 2026-11-24"
     hint = "Specify the order in the mapping, or format the column as 2026-11-24 11:00:00"
     raise FieldError(what, where=field, expected=expected, actual=mask_text(text), hint=hint)
 

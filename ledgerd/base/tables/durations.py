@@ -71,7 +71,8 @@ def parse_duration_ms(text: str, *, is_clock: bool, is_days: bool = False) -> in
         return _parse_twice_ms(twice[1], twice[2], is_clock=is_clock)
     named = _CLOCK_WITH_UNIT.fullmatch(text) if text[-1:].isalpha() else None
     if named:
-        first, second = int(named[1]), int(named[2])
+        first = int(named[1])
+        second = int(named[2])
         return _to_ms(0, first, second, 0, None) if named[3][0] in "hH" else _to_ms(0, 0, first, second, None)
     text = _SPREADSHEET_DATE.sub("", text) if len(text) > CLOCK_CHARACTERS_MAX else text
     found = _CLOCK.fullmatch(_DOTTED.sub(r"\1:\2:\3", text) if text.count(".") == 2 else text)

@@ -94,7 +94,8 @@ def _guess_utf16(begin: bytes) -> str:
     if b"\0" not in looked_at:
         return "utf-8"
     pairs = max(len(looked_at) // 2, 1)
-    even, odd = looked_at[::2].count(0) / pairs, looked_at[1::2].count(0) / pairs
+    even = looked_at[::2].count(0) / pairs
+    odd = looked_at[1::2].count(0) / pairs
     if odd > 0.5 and even < 0.1:
         return "utf-16-le"
     return "utf-16-be" if even > 0.5 and odd < 0.1 else "utf-8"

@@ -96,7 +96,8 @@ class _Unpacker:
     """Writes the files within one of the user's files, up to a limit for all of them together."""
 
     def __init__(self, file: Path) -> None:
-        self._file, self._written = file, 0
+        self._file = file
+        self._written = 0
         self._bytes_max = min(UNPACKED_BYTES_MAX, max(SMALL_BYTES, EXPANSION_MAX * file.stat().st_size))
 
     def write(self, packed: IO[bytes], path: Path) -> None:

@@ -151,7 +151,8 @@ def find_header(lines: Sequence[str], vocabulary: ColumnVocabulary, user_columns
     platform_names = vocabulary.name_columns(rows[:HEADERLESS_ROWS]) if vocabulary.name_columns else ()
     if not platform_names and not vocabulary.by_content:
         return None
-    first_line, names = layout.rows[0].begin, list(platform_names) or [""] * max(map(len, rows))
+    first_line = layout.rows[0].begin
+    names = list(platform_names) or [""] * max(map(len, rows))
     return Header(layout.delimiter, HeadRow(first_line, first_line, names))
 
 
@@ -161,9 +162,11 @@ def _find_named_header(
     names_min = NAMES_MIN if vocabulary.by_content else min(NAMES_MIN, len(vocabulary.needed))
     # A title such as "From, To" is narrower than the table.
     width_min = layout.rows[0].count_filled() // 2 + 1 if layout and vocabulary.by_content else names_min
-    best, most_known = None, names_min - 1
+    best = None
+    most_known = names_min - 1
     for delimiter, row in rows_by_delimiter(lines):
-        filled, values = row.count_filled(), row.count_values()
+        filled = row.count_filled()
+        values = row.count_values()
         is_mostly_words = values < max(NAMES_MIN, filled // 4)
         if filled < width_min or not is_mostly_words or (values and layout and row in layout.rows):
             continue
@@ -171,5 +174,6 @@ def _find_named_header(
         known = {columns[0] for columns in guess_columns(cells, vocabulary).values()}
         known |= {column for column, cell in enumerate(cells) if normalize_column_name(cell) in user_columns}
         if len(known) > most_known:
-            best, most_known = Header(delimiter, row), len(known)
+            best = Header(delimiter, row)
+            most_known = len(known)
     return best

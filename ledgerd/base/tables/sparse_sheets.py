@@ -102,7 +102,8 @@ def read_chunks(stream: IO[bytes]) -> Iterator[bytes]:
 
 def _is_sparse(archive: zipfile.ZipFile, name: str) -> bool:
     """Return whether a sheet's last row and column enclose far more cells than its file can contain."""
-    last_row, columns = 0, {b"Z"}
+    last_row = 0
+    columns = {b"Z"}
     with archive.open(name) as stream:
         for chunk in read_chunks(stream):
             columns.update(_FAR_COLUMN.findall(chunk))
@@ -145,7 +146,11 @@ def _blank_strings(archive: zipfile.ZipFile) -> set[int]:
 
 def _compact_sheet(stream: IO[bytes], out: IO[bytes], blanks: set[int], cells_max: int, where: str) -> None:
     """Copy a sheet without its blank cells and without long gaps between rows."""
-    last, closed, width, far, rest = 0, 0, 0, "", b""
+    last = 0
+    closed = 0
+    width = 0
+    far = ""
+    rest = b""
     for chunk in read_chunks(stream):
         *rows, rest = _split_rows(rest + chunk)
         for row in rows:
@@ -169,7 +174,8 @@ def _compact_sheet(stream: IO[bytes], out: IO[bytes], blanks: set[int], cells_ma
                     out.write(cell[0])
                     continue
                 if (column := _column_number(name[1])) > width:
-                    width, far = column, (name[1] + name[2]).decode()
+                    width = column
+                    far = (name[1] + name[2]).decode()
                 out.write(cell[0][: name.start(2)] + new + cell[0][name.end(2) :])
             out.write(text[text.rindex(b"</") :])
         if (last - closed) * width > cells_max:

@@ -187,7 +187,8 @@ class _Part(NamedTuple):
 def _open_file(file: Path, vocabulary: ColumnVocabulary, folder: Path, user_columns: Collection[str]) -> TableFile:
     """Open one file as a table. Sheets, and files in an archive, are joined if they have the same columns."""
     parts = [_Part(title, path) for title, path in extract_tables(file, folder)]
-    sheets, errors = list[TableFile](), dict[_Part, ConfigError]()
+    sheets = list[TableFile]()
+    errors = dict[_Part, ConfigError]()
     for part in parts:
         try:
             sheet = _open_text_file(file, part.path, vocabulary, folder=folder, user_columns=user_columns)
@@ -202,7 +203,8 @@ def _open_file(file: Path, vocabulary: ColumnVocabulary, folder: Path, user_colu
         raise InputError("the file is empty", where=str(file)) if largest is None else errors[largest]
 
     relevant = [sheet for sheet in sheets if not re.search(vocabulary.other_sheets, sheet.title)] or sheets
-    main, joined = _choose_main_sheet(relevant, vocabulary), list[TableFile]()
+    main = _choose_main_sheet(relevant, vocabulary)
+    joined = list[TableFile]()
     unread = [(sheet.title, sheet.path) for sheet in sheets if sheet not in relevant]
     for sheet in relevant:
         continues_main = sheet.is_unnamed and len(sheet.names) == len(main.names)
@@ -262,7 +264,8 @@ def _open_text_file(
         )
     if lines[header.begin].count(delimiter) == lines[header.begin].count(f"{delimiter} ") > 1:
         # Quotes are not recognised after a blank.
-        spaced, close = f"{delimiter} ".encode(), delimiter.encode()
+        spaced = f"{delimiter} ".encode()
+        close = delimiter.encode()
         path = rewrite_lines(path, folder, lambda lines: (line.replace(spaced, close) for line in lines))
     unrepaired = path
     has_quotes, path = find_and_repair_quotes(path, folder, delimiter, len(names))

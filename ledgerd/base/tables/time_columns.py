@@ -237,7 +237,8 @@ def _day_number_sql(text: str, zone: str) -> str:
 
 
 def _parsed_sql(text: str, sample: Sequence[str], distinct: DistinctValues, order: str, zone: str) -> str:
-    key, rest = text, "0"
+    key = text
+    rest = "0"
     cells = sample[:: len(sample) // VERIFIED_CELLS + 1]
     if clock := next((clock for clock in _CLOCKS if _splits_correctly(*clock, cells, order)), None):
         pattern, zeros = clock
@@ -254,7 +255,8 @@ def _splits_correctly(pattern: str, zeros: str, cells: Sequence[str], order: str
     matches = [match for cell in cells if (match := re.match(pattern, cell))]
     for match in matches:
         head, minutes, seconds, fraction, tail = match.groups("")
-        hour, whole = read_time(head + zeros + tail, order), read_time(match[0], order)
+        hour = read_time(head + zeros + tail, order)
+        whole = read_time(match[0], order)
         rest = int(minutes) * MINUTE_MS + int(seconds or 0) * 1000 + int(fraction.ljust(3, "0")[:3])
         if hour is None or whole is None or hour.ms + rest != whole.ms:
             return False

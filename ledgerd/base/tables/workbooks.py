@@ -38,7 +38,8 @@ def add_sheet(book: Workbook, title: str) -> Any:
 
 def write_sheet(book: Workbook, title: str, names: Sequence[str], rows: Iterable[Sequence[Any]]) -> None:
     """Add a sheet with a table. Its header stays in view and has filters. Decimal numbers are shown as amounts."""
-    sheet, header = add_sheet(book, title), book.add_format({"bold": True})
+    sheet = add_sheet(book, title)
+    header = book.add_format({"bold": True})
     formats = {
         Decimal: book.add_format({"num_format": MONEY}),
         datetime: book.add_format({"num_format": "yyyy-mm-dd hh:mm:ss"}),

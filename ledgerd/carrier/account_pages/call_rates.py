@@ -43,7 +43,8 @@ class CallRates(msgspec.Struct, frozen=True):
 
 def read_call_rates(log: AccountLog, tables: DatabaseReader, call: Mapping[str, Any]) -> CallRates:
     """Return the rates of a call that ``find_call`` has returned. Raises LedgerError."""
-    partner, start_ms = call["partner"], round(call["start"].timestamp() * 1000)
+    partner = call["partner"]
+    start_ms = round(call["start"].timestamp() * 1000)
     if call["price_ours"] is None or not call["seconds_ours"]:
         return CallRates([])
     priced = [

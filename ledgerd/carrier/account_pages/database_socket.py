@@ -220,10 +220,8 @@ def answer_request(request: DatabaseRequest, folder: Path, tables: LocalReader) 
     time_ms = tables.read_position().time_ms
     if request.days is not None:
         lines = read_destination_lines(tables, request.partner, *request.days)
-        gaps, zone = (
-            read_gaps(tables, request.partner, request.days),
-            read_calendar(tables, request.partner).zone_on(request.days[1]),
-        )
+        gaps = read_gaps(tables, request.partner, request.days)
+        zone = read_calendar(tables, request.partner).zone_on(request.days[1])
         left_out = count_ignored_records(tables, request.days)
         return DatabaseResponse(time_ms, [], lines=lines, left_out=left_out, gaps=gaps, time_zone=zone)
     rows = tables.differences(request.after_ms, time_ms, partner=request.partner, limit=request.most)

@@ -57,7 +57,8 @@ class AgreementPages:
 
     def __init__(self, settlement: Accounts, govern_key: Path | None) -> None:
         """govern_key: read only when something is signed, so it may be offline at other times."""
-        self._settlement, self._govern_key = settlement, govern_key
+        self._settlement = settlement
+        self._govern_key = govern_key
         self._relay = SignatureRelay()
         self.readers: dict[str, Callable[[WebPageRequest], object]] = {
             "agreements": lambda request: self._list(request.partner),
@@ -134,7 +135,9 @@ class AgreementPages:
         return self._describe(offer.partner, terms.hex())
 
     def _answer(self, request: WebPageRequest) -> OfferDetails:
-        answer, partner, offer_id = request.offer_step, request.partner, request.subject
+        answer = request.offer_step
+        partner = request.partner
+        offer_id = request.subject
         assert answer is not None
         settlement = require_shared(self._settlement, partner)
         state = self._describe(partner, offer_id).offer.state
@@ -166,7 +169,8 @@ class AgreementPages:
             signer = BrowserSubmitter(base, self._relay, browser_key.session, browser_key.public_key)
         elif self._govern_key is not None and self._has_key():
             key = read_key(self._govern_key, is_dev=True)
-            key_id, signer = key.key_id, TransactionSubmitter(base.clients, key, member_id=base.member_id)
+            key_id = key.key_id
+            signer = TransactionSubmitter(base.clients, key, member_id=base.member_id)
         elif self._govern_key is not None and is_encrypted_file(self._govern_key):
             hint = "Ask your operator to sign this step on the command line"
             raise ConfigError("the governance key is protected by a passphrase", hint=hint)

@@ -291,7 +291,8 @@ def page_requester(folder: Path, send: RequestPage | None = None) -> RequestPage
 
     send: reaches the service, or raises OSError. By default, requests go through the socket in the folder.
     """
-    slots, send = asyncio.Semaphore(REQUESTS_MAX), send or partial(_send_request, folder)
+    slots = asyncio.Semaphore(REQUESTS_MAX)
+    send = send or partial(_send_request, folder)
 
     async def ask(request: WebPageRequest) -> WebPageResponse:
         async with slots:

@@ -175,7 +175,8 @@ class DisputeCache:
         states = {name: self._settlement.disputes_with(name) for name in sorted(self._settlement.partners())}
         # A dispute may also end by its deadline, without a change on the chain.
         if states != self._states or time.monotonic() > self._read_s + REFRESH_INTERVAL_S:
-            found, calls = list[Dispute](), dict[str, responses.DisputeReference]()
+            found = list[Dispute]()
+            calls = dict[str, responses.DisputeReference]()
             for name in (name for name, known in states.items() if known):
                 shared = require_shared(self._settlement)
                 mail = shared.correspondence(name)
@@ -186,7 +187,8 @@ class DisputeCache:
                         calls |= dict.fromkeys(disputed_records([case], mail)[0], about)
             self._found = sorted(found, key=lambda one: -one.course[0].time_ms if one.course else 0)
             self.calls = calls
-            self._states, self._read_s = states, time.monotonic()
+            self._states = states
+            self._read_s = time.monotonic()
         return self._found
 
 
@@ -209,7 +211,9 @@ class PageService:
         accounts: has the sums of the days that have not changed since they were last read.
         """
         self._accounts = accounts
-        self._tables, self._settlement, self._folder = tables, settlement, folder
+        self._tables = tables
+        self._settlement = settlement
+        self._folder = folder
         self._agents = agents or AgentQueries(())
         self._signing = SigningQueue()
         self._dispute_cache = DisputeCache(settlement)
@@ -267,7 +271,8 @@ class PageService:
 
     def read_chain_overview(self) -> ChainOverview:
         """Return what the start page of a carrier's service shows of this chain. Raises LedgerError."""
-        accounts, disputes = self._read_accounts(""), self._list_disputes().disputes
+        accounts = self._read_accounts("")
+        disputes = self._list_disputes().disputes
         return ChainOverview(accounts.accounts, accounts.problems, disputes, list_agreements(self._settlement))
 
     def _sign_change(self, request: WebPageRequest) -> WebPageResponse:
@@ -295,7 +300,9 @@ class PageService:
         return member if self._settlement.form.needs_approval else msgspec.structs.replace(member, steps=[])
 
     def _read_accounts(self, partner: str) -> responses.Accounts:
-        accounts, problems, names = [], [], self._partners(partner)
+        accounts = []
+        problems = []
+        names = self._partners(partner)
         found = map(self._read_alone, names) if self._accounts is None else self._accounts.read_accounts(names)
         for name, account in zip(names, found, strict=True):
             if isinstance(account, LedgerError):
@@ -303,7 +310,8 @@ class PageService:
                 problems.append(responses.AccountProblem(partner=name, text=account.what))
             else:
                 accounts.append(account)
-        invoices, complete = AcceptedInvoices(self._folder), with_period_totals(accounts, self._settlement)
+        invoices = AcceptedInvoices(self._folder)
+        complete = with_period_totals(accounts, self._settlement)
         return responses.Accounts(accounts=list(map(invoices.add_to_account, complete)), problems=problems)
 
     def _read_alone(self, partner: str) -> Account | LedgerError:
@@ -345,7 +353,8 @@ class PageService:
         return call
 
     def _read_parties(self, request: WebPageRequest) -> CallParties:
-        call, parties = self._find_call(request.place), None
+        call = self._find_call(request.place)
+        parties = None
         if (place := call["record_ours"]) is not None:
             day = int(call["start"].timestamp()) * 1000 // DAY_MS
             moved = read_moved_records(self._settlement.journal_of(call["partner"]), (day, day))
@@ -394,7 +403,8 @@ class PageService:
         return parse_period_days(read_latest_month(self._tables) or f"{now_utc():%Y-%m}")
 
     def _list_disputes(self) -> responses.Disputes:
-        known, found = self._dispute_cache.calls, self._dispute_cache.read_all()
+        known = self._dispute_cache.calls
+        found = self._dispute_cache.read_all()
         if known is not self._dispute_cache.calls:
             # Overviews show which calls are in a dispute, which has changed.
             self._caches["overview"].clear()
@@ -420,7 +430,8 @@ class PageService:
     def _preview_claim(self, request: WebPageRequest) -> ClaimPreview:
         claim = request.claim
         assert claim is not None
-        days, choice = parse_period_days(claim.period), CallFilter(claim.outcome, claim.destination, claim.direction)
+        days = parse_period_days(claim.period)
+        choice = CallFilter(claim.outcome, claim.destination, claim.direction)
         shared = require_shared(self._settlement, claim.partner)
         return preview_claim(shared, self._tables, claim.partner, days, claim.reason, choice)
 
@@ -466,9 +477,11 @@ class PageService:
             with suppress(FileNotFoundError):
                 if old.stat().st_mtime < time.time() - EXPORT_KEEP_S:
                     old.unlink()
-        review, path = self._review(request), self._folder / f"export-{secrets.token_hex(8)}.csv"
+        review = self._review(request)
+        path = self._folder / f"export-{secrets.token_hex(8)}.csv"
         if request.file == "proof":
-            names, keys = self._read_names(request), IssuerKeys(self._settlement, self._govern_key)
+            names = self._read_names(request)
+            keys = IssuerKeys(self._settlement, self._govern_key)
             write_proven_statement(path.with_suffix(".zip"), self._settlement, self._tables, review, names, keys=keys)
             return path.with_suffix(".zip")
         calls = iter_posted_calls(self._settlement, self._tables, review)
@@ -477,11 +490,9 @@ class PageService:
         return path
 
     def _read_overview(self, request: WebPageRequest) -> responses.Overview:
-        position, days, partner = (
-            self._tables.read_position(),
-            self._days_or_latest_month(request.days),
-            request.partner,
-        )
+        position = self._tables.read_position()
+        days = self._days_or_latest_month(request.days)
+        partner = request.partner
         trunks, destinations = read_top_differences(self._tables, days, partner)
         owed = read_month_balances(self._tables, days[1] - BALANCE_DAYS, partner)
         months = {parse_period_days(row.month) for row in owed}

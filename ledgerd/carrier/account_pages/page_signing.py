@@ -45,7 +45,9 @@ RATE_CHANGES_MAX: Final = 1_000
 def _change_statement(settlement: AccountLog, tables: DatabaseReader, request: WebPageRequest) -> StatedBalance:
     assert request.balance is not None
     balance = send_or_agree_to_statement(settlement, tables, request.balance, request.actor)
-    step, partner, period = request.balance.step, request.balance.partner, request.balance.period
+    step = request.balance.step
+    partner = request.balance.partner
+    period = request.balance.period
     get_log("ledger-settle").info(
         "balance step submitted from explorer", step=step, partner=partner, period=period, actor=request.actor
     )
@@ -53,7 +55,9 @@ def _change_statement(settlement: AccountLog, tables: DatabaseReader, request: W
 
 
 def _change_dispute(settlement: AccountLog, tables: DatabaseReader, request: WebPageRequest) -> Dispute:
-    claim, step, actor = request.claim, request.step, request.actor
+    claim = request.claim
+    step = request.step
+    actor = request.actor
     if claim is not None:
         dispute = open_dispute(
             require_shared(settlement, claim.partner),
@@ -89,7 +93,8 @@ def _correct(settlement: AccountLog, tables: DatabaseReader, request: WebPageReq
     assert correction is not None
     if correction.kind == "shift":
         shift = ShiftRequest(correction.shift, correction.since, correction.until)
-        partner, days = correction.partner, request.days
+        partner = correction.partner
+        days = request.days
         return send_shift(settlement, tables, partner, days, shift, reason=correction.reason, actor=request.actor)
     changes = [RecordChange(change.record, "", change.seconds) for change in correction.changes]
     if correction.file is not None:
@@ -126,7 +131,9 @@ def reroute(
 
 
 def _change_note(settlement: AccountLog, _tables: DatabaseReader, request: WebPageRequest) -> NoteView:
-    note, step, actor = request.note, request.note_step, request.actor
+    note = request.note
+    step = request.note_step
+    actor = request.actor
     if step is not None:
         return answer_note(
             require_shared(settlement, request.partner),
@@ -206,7 +213,8 @@ class SigningQueue:
 
     def start_task(self, sign: Callable[[], msgspec.Raw]) -> str:
         """Start a task that calls ``sign``, and return its id."""
-        task_id, task = secrets.token_hex(16), Future[msgspec.Raw]()
+        task_id = secrets.token_hex(16)
+        task = Future[msgspec.Raw]()
         for old in [name for name, known in list(self._tasks.items()) if known.done()][: -FINISHED_TASKS_MAX + 1]:
             self._tasks.pop(old, None)
         self._tasks[task_id] = task

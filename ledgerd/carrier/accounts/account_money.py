@@ -71,7 +71,8 @@ def _open_earlier_costs(account: AccountState) -> dict[str, tuple[EarlierCost, .
 
 def billed_periods(account: AccountState) -> list[BilledPeriod]:
     """Return what each agreed statement bills in each currency."""
-    periods, in_force = [], account.closed.in_force
+    periods = []
+    in_force = account.closed.in_force
     for statement in account.history.agreed:
         if (sent := account.history.find(statement.digest)) is None:
             continue
@@ -132,18 +133,22 @@ def _open_periods(account: AccountState, periods: Iterable[AccountPeriod]) -> It
     for line in list_adjustments(account):
         sign = -1 if line.charged_by == account.partner else 1
         adjustments[line.currency] += sign * to_call_units(Decimal(line.amount))
-    unstated, pending = adjustments.copy(), account.history.latest_pending()
+    unstated = adjustments.copy()
+    pending = account.history.latest_pending()
     for period in sorted(periods, key=lambda each: each.first_day):
         if period.state == "agreed" or period.state == "superseded":  # noqa: PLR1714 - narrows the type
             continue
-        days, amounts, is_outdated = parse_period_days(period.period), _owed_to_us(account, period.payments), False
+        days = parse_period_days(period.period)
+        amounts = _owed_to_us(account, period.payments)
+        is_outdated = False
         if period.state in {"running", "due"}:
             yield from _nonzero(
                 account, "difference", _differences(account, range(days[0], days[1] + 1)), period.period
             )
         elif account.is_synced:
             draft = account.draft(days, pending[days].basis)
-            is_outdated, change = account.is_outdated(pending[days], draft), _net(account, draft.entries)
+            is_outdated = account.is_outdated(pending[days], draft)
+            change = _net(account, draft.entries)
             change.subtract(amounts)
             # The draft includes the open adjustments.
             unstated.subtract(adjustments)
@@ -171,7 +176,8 @@ def _differences(account: AccountState, days: range) -> Counter[str]:
     amounts = Counter[str]()
     for group in account.books.groups:
         if group.outcome == "differs" and group.currency and group.day in days:
-            ours, theirs = group.recorded[account.own], group.recorded[other_side(account.own)]
+            ours = group.recorded[account.own]
+            theirs = group.recorded[other_side(account.own)]
             # A record without a price counts as zero, which is no evidence of a difference.
             change = theirs.amount - ours.amount
             if not (theirs.unpriced and change < 0):

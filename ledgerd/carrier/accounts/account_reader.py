@@ -41,7 +41,9 @@ class AccountReader:
 
     def __init__(self, log: AccountLog, tables: CallDatabase, change_count: Callable[[], int]) -> None:
         """change_count: returns a number that grows whenever calls, agreements or messages have changed."""
-        self._log, self._tables, self._change_count = log, tables, change_count
+        self._log = log
+        self._tables = tables
+        self._change_count = change_count
         self._readings: dict[str, _Reading] = {}
         self._sums = DaySums()
         self._lock = Lock()
@@ -71,7 +73,8 @@ class AccountReader:
         with self._lock:
             if is_described:
                 self._readings = {name: reading for name, reading in self._readings.items() if reading.account}
-            day_versions, changes = self._tables.read_versions(), self._change_count()
+            day_versions = self._tables.read_versions()
+            changes = self._change_count()
             with self._tables.snapshot() as tables:
                 is_synced = tables.wait_until_synced(final_height, 0)
                 versions = self._versions(tables, partners, (final_height, changes), day_versions) if is_synced else {}
@@ -111,7 +114,9 @@ class AccountReader:
         day_versions: Mapping[str, Mapping[int, int]],
     ) -> list[AccountState]:
         """Return the accounts that can be read, with their sums."""
-        accounts, breakdowns, open_state = [], [], self._opener(tables, final_height)
+        accounts = []
+        breakdowns = []
+        open_state = self._opener(tables, final_height)
         for partner in partners:
             try:
                 account = open_state(partner)
@@ -163,7 +168,8 @@ class OwnAccountReader(AccountReader):
         }
 
     def _opener(self, tables: DatabaseReader, final_height: int) -> Callable[[str], AccountState]:
-        revisions, keys = self._log.revisions(), self._log.key_store.read_reference_keys()
+        revisions = self._log.revisions()
+        keys = self._log.key_store.read_reference_keys()
 
         def open_state(partner: str) -> AccountState:
             version = revisions.get(partner), keys, now_ms() // DAY_MS

@@ -40,7 +40,8 @@ class AlertDelivery(NamedTuple):
         """Add an alert to the outbox, once for each key. Raises StoreError."""
         if self.outbox is None:
             return
-        subject, text = alert.get("title") or _SUBJECTS[event].format_map(alert), alert["text"]
+        subject = alert.get("title") or _SUBJECTS[event].format_map(alert)
+        text = alert["text"]
         if text.startswith(LAST_DAY_PREFIX):
             subject = LAST_DAY_PREFIX + subject
         if "first_day" in alert:

@@ -126,7 +126,8 @@ def differences_to_alert(
     """
     found = {}
     for total in sums:
-        name, amount = f"{total.day} {total.partner} {total.currency}", Decimal(total.amount)
+        name = f"{total.day} {total.partner} {total.currency}"
+        amount = Decimal(total.amount)
         if amount > limit and (name not in sent or amount >= 2 * Decimal(sent[name])):
             found[name] = total
     return found
@@ -139,7 +140,8 @@ def send_difference_alerts(
     sums = read_daily_differences(tables, time_ms // DAY_MS - ALERT_DAYS)
     for name, one in differences_to_alert(sums, limit, alerts.sent).items():
         worth = f"{one.amount} {one.currency}".rstrip()
-        calls, differ = format_count(one.calls, "call"), "differs" if one.calls == 1 else "differ"
+        calls = format_count(one.calls, "call")
+        differ = "differs" if one.calls == 1 else "differ"
         text = f"{one.partner}: {calls} on {one.day} {differ} by {worth}. The limit is {limit}."
         alert = DifferenceAlert(text, member_id, one.partner, one.day, one.amount, one.currency, one.calls, str(limit))
         alerts.send("difference limit exceeded", alert, name, one.amount)
@@ -155,8 +157,11 @@ class AlertSender:
 
     def __init__(self, folder: Path, webhook: Webhook | None, delivery: AlertDelivery | None = None) -> None:
         """folder: where the alert history is stored. Raises ConfigError if it cannot be read."""
-        self._webhook, self._log, self._notes = webhook, get_log("ledger-settle"), AlertHistory(folder / FILE_NAME)
-        self._delivery, self.sent = delivery, self._notes.read()
+        self._webhook = webhook
+        self._log = get_log("ledger-settle")
+        self._notes = AlertHistory(folder / FILE_NAME)
+        self._delivery = delivery
+        self.sent = self._notes.read()
         self._waiting: Queue[tuple[str, str, bytes]] = Queue(QUEUE_MAX)
         self._stopped = threading.Event()
         self.counts: Counter[str] = Counter(dict.fromkeys(OUTCOMES, 0))
@@ -168,7 +173,8 @@ class AlertSender:
 
         event: the log event. key, note: what the alert history stores, so that the alert is not sent again.
         """
-        fields, url = msgspec.to_builtins(alert), ""
+        fields = msgspec.to_builtins(alert)
+        url = ""
         if self._delivery is not None:
             self._delivery.send_mail(event, fields, f"{key} {note}")
             url = self._delivery.link(fields)

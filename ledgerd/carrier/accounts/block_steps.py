@@ -43,7 +43,8 @@ class BlockStep:
 
     def add(self, block: Block) -> None:
         """Add the next block."""
-        self.height, self.time_ms = block.height, block.time_ms
+        self.height = block.height
+        self.time_ms = block.time_ms
         self.tx_ids.update(block.tx_ids)
         if isinstance(block, BlockLegs):
             self.batch = self.batch or Batch([], [])
@@ -57,7 +58,8 @@ class BlockStep:
 
 def divide_into_steps(blocks: Iterable[Block], first_height: int, last_height: int | None) -> Iterator[BlockStep]:
     """Yield the steps of some blocks, up to ``last_height`` if there is one."""
-    step, began = BlockStep(), first_height
+    step = BlockStep()
+    began = first_height
     for block in blocks:
         if not step.can_take(block):
             yield step
@@ -67,6 +69,7 @@ def divide_into_steps(blocks: Iterable[Block], first_height: int, last_height: i
             break
         if step.size >= STEP_RECORDS or block.height - began >= STEP_BLOCKS:
             yield step
-            step, began = BlockStep(), block.height
+            step = BlockStep()
+            began = block.height
     if step.height:
         yield step

@@ -90,7 +90,8 @@ class AccountFollower(ABC):
 
     def __init__(self, log: AccountLog, settings: FollowerSettings) -> None:
         """Open the tables. Raises ConfigError, StoreError, ApiFault."""
-        self._account_log, self._signer = log, log.signer
+        self._account_log = log
+        self._signer = log.signer
         self._log = get_log("ledger-settle")
         self.tables = _open_tables(settings, self._signer.chain_id, self._signer.member_id)
         self._restored = RestoredCalls(
@@ -242,7 +243,8 @@ class AccountFollower(ABC):
                 self._is_stale |= self._restored.find_new_numbers(client, self._agreed.terms)
                 self._catch_up_with(client)
             except LedgerError as error:
-                fault, self.quiet_since = fault or error, None
+                fault = fault or error
+                self.quiet_since = None
             else:
                 return
         raise fault or ConfigError("no node is configured", where=Setting("node"))
@@ -257,7 +259,9 @@ class AccountFollower(ABC):
         if self._is_stale or self._has_legs_to_reprice or self._is_overdue(now_ms()):
             self._read_height = self._position = None
         if final_height != self._read_height:
-            position, self._read_height, self._position = self._position, None, None
+            position = self._position
+            self._read_height = None
+            self._position = None
             if position is not None and 0 < position.height < final_height:
                 self._read_new_blocks(client, position)
             else:
@@ -310,10 +314,12 @@ class AccountFollower(ABC):
 
     def _read_new_blocks(self, client: Client, position: ReadPosition) -> None:
         """Read the blocks after a finished step. Empty ones, such as heartbeats, cost a single statement."""
-        height, time_ms = position.height, position.time_ms + 1
+        height = position.height
+        time_ms = position.time_ms + 1
         with closing(self._open_blocks(client, height + 1, are_new=True)) as blocks:
             for block in blocks:
-                height, time_ms = block.height, max(time_ms, block.time_ms)
+                height = block.height
+                time_ms = max(time_ms, block.time_ms)
                 if isinstance(block, BlockLegs) or not block.is_empty or self._is_overdue(time_ms):
                     self.quiet_since = None
                     self._add_blocks(chain([block], blocks), height)
@@ -352,13 +358,15 @@ class AccountFollower(ABC):
         """Read the agreements and messages if they may have changed, and then the calls that they affect."""
         self._is_stale |= self._account_log.key_store.read_reference_keys() != self._links
         if self._is_stale or self.tables.needs_dropped_calls:
-            self._is_stale, self.tables.needs_dropped_calls = True, False
+            self._is_stale = True
+            self.tables.needs_dropped_calls = False
             links, agreed = self._read_terms()
             terms = self._to_read_again(self._restored.with_changes(agreed.terms))
             with self._superseding(terms) if links else nullcontext():
                 self._update_terms(client, links, agreed)
                 while self.tables.needs_dropped_calls:
-                    self._is_stale, self.tables.needs_dropped_calls = True, False
+                    self._is_stale = True
+                    self.tables.needs_dropped_calls = False
                     self._update_terms(client, *self._read_terms())
                 self._read_again(client)
         else:
@@ -417,10 +425,13 @@ class AccountFollower(ABC):
         except LedgerError as error:
             # The node may have archived these blocks. The calls then stay without a price.
             self._log.warning("settlement: reading calls failed", error=error.sentence())
-        self._agreed, self._links, self.starts = agreed, links, agreed.starts(links)
+        self.starts = agreed.starts(links)
+        self._agreed = agreed
+        self._links = links
         self._closer.note_messages()
         self._terms_reads += 1
-        self._is_stale, self.is_incomplete = False, bool(agreed.problems) or not links
+        self._is_stale = False
+        self.is_incomplete = bool(agreed.problems) or not links
 
     def _earliest_record_ms(self, terms: Sequence[PartnerTerms]) -> int:  # noqa: ARG002
         """Return a time before which no block has a record of the accounts whose terms have changed."""

@@ -61,7 +61,8 @@ def query_vaults(runner: Accounts, vault: Vault, query: Callable[[Vault], bytes]
     response = query(vault)
     if b"null" not in response:
         return response
-    calls, partner = msgspec.json.decode(response), msgspec.json.decode(body, type=_Query).member_id
+    calls = msgspec.json.decode(response)
+    partner = msgspec.json.decode(body, type=_Query).member_id
     for chain in filter(None, map(runner.former_chain, [partner] if partner else runner.moves)):
         if not _lacks_calls(calls):
             break

@@ -58,7 +58,8 @@ class LegFollower(AccountFollower):
         """
         super().__init__(log, settings)
         self._books = log_of_account(settings.folder / ACCOUNTS_DIRECTORY / log.member_id)
-        self._new_legs, self._billed = new_legs, BilledPrices(log.member_id, log.journal_of, self.tables.db)
+        self._new_legs = new_legs
+        self._billed = BilledPrices(log.member_id, log.journal_of, self.tables.db)
         log.final_records.agents = AgentQueries(settings.agents, local=settings.local_agent)
         self._moves: dict[str, Move] = {}
         """By partner, for the accounts that began on another chain."""

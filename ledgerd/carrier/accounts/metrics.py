@@ -51,7 +51,9 @@ class SettlementMetrics(Collector):
     """Collects the metrics from the database when Prometheus requests them."""
 
     def __init__(self, tables: DatabaseReader, progress: ServiceStatus, clock_ms: Callable[[], int] = now_ms) -> None:
-        self._tables, self._progress, self._clock_ms = tables, progress, clock_ms
+        self._tables = tables
+        self._progress = progress
+        self._clock_ms = clock_ms
 
     def describe(self) -> Iterator[Metric]:
         """Return nothing, so that registering this collector does not read the database."""
@@ -66,7 +68,8 @@ class SettlementMetrics(Collector):
             {"version": program_version(), "python": python},
         )
         yield from self._call_metrics()
-        position, progress = self._tables.read_position(), self._progress
+        position = self._tables.read_position()
+        progress = self._progress
         yield GaugeMetricFamily("ledger_settle_height", "Height of the last block read.", position.height)
         behind = max(0, progress.final_height - position.height)
         yield GaugeMetricFamily(

@@ -28,12 +28,14 @@ class PeriodSums:
         today = account.breakdown.today
         past = [each for each in sums if each.day < today]
         if (source := (past, len(account.history.agreed), len(account.terms))) != self._source:
-            self._source, self._merged = source, _merge_days(account, past)
+            self._source = source
+            self._merged = _merge_days(account, past)
         return [*self._merged, *(each for each in sums if each.day >= today)]
 
 
 def _merge_days(account: AccountState, sums: Sequence[CallSums]) -> list[CallSums]:
-    books, cut_offs = account.closed, sorted({0, *account.breakdown.cut_offs})
+    books = account.closed
+    cut_offs = sorted({0, *account.breakdown.cut_offs})
     open_parts = cache(books.open_parts)
 
     @cache

@@ -85,7 +85,8 @@ class _RemoteCursor:
     """
 
     def __init__(self, connection: socket.socket) -> None:
-        self._connection, self._responses = connection, connection.makefile("rb")
+        self._connection = connection
+        self._responses = connection.makefile("rb")
         self.description: Sequence[tuple[Any, ...]] = []
         self._is_reading_ahead = False
 

@@ -55,10 +55,14 @@ class RestoredCalls:
 
         read_resent_ms: returns when a person last confirmed that lost CDRs were resent; 0 if that never happened.
         """
-        self._member_id, self._has_local_agent = member_id, has_local_agent
-        self._may_have_unknown, self._unknown_interval_s = has_local_agent, INTERVAL_S
-        self._read_resent_ms, self._resent_ms = read_resent_ms, 0
-        self._tables, self._look_up_numbers = tables, look_up_numbers
+        self._member_id = member_id
+        self._has_local_agent = has_local_agent
+        self._may_have_unknown = has_local_agent
+        self._unknown_interval_s = INTERVAL_S
+        self._read_resent_ms = read_resent_ms
+        self._resent_ms = 0
+        self._tables = tables
+        self._look_up_numbers = look_up_numbers
         self._backup_ms, self._restored_ms = read_restore_time(folder)
         self._due_s = 0.0
         self.is_watching = True
@@ -81,7 +85,8 @@ class RestoredCalls:
         numbers = self._look_up_numbers(terms, records)
         is_unknown = (number is UNKNOWN_NUMBER or number.is_lost for number in numbers)
         if self._has_local_agent and not self._may_have_unknown and any(is_unknown):
-            self._may_have_unknown, self._unknown_interval_s = True, INTERVAL_S
+            self._may_have_unknown = True
+            self._unknown_interval_s = INTERVAL_S
             self._due_s = min(self._due_s, time.monotonic() + INTERVAL_S)
         return numbers
 
@@ -126,13 +131,15 @@ class RestoredCalls:
 
     def _follow_confirmation(self) -> bool:
         """Have all recent calls without a number read again, which a sample may miss; return whether there are any."""
-        resent_ms, height = self._read_resent_ms(), self._tables.read_position().height
+        resent_ms = self._read_resent_ms()
+        height = self._tables.read_position().height
         query = f"SELECT partner, min(start_ms) // {DAY_MS} {_WITHOUT_NUMBER} GROUP BY partner"
         rows = self._tables.fetch_rows(query, [now_ms() - WATCH_MS]) if now_ms() <= resent_ms + WATCH_MS else []
         for partner, first_day in rows:
             self._changes[partner] = TermsChange(f"resent {resent_ms}", first_day, None, height, is_rate=False)
         # The last CDRs may still be on their way.
-        self._resent_ms, self._unknown_interval_s = resent_ms, INTERVAL_S
+        self._resent_ms = resent_ms
+        self._unknown_interval_s = INTERVAL_S
         self._due_s = min(self._due_s, time.monotonic() + INTERVAL_S)
         return bool(rows)
 
@@ -140,14 +147,20 @@ class RestoredCalls:
         """Set the time of the next search. Return since when calls are searched now; None if none are."""
         since_ms: int | None = now_ms() - WATCH_MS
         if self._has_several_nodes(client):
-            interval_s, self.is_watching = INTERVAL_S, True
+            interval_s = INTERVAL_S
+            self.is_watching = True
         elif now_ms() <= self._restored_ms + WATCH_MS:
-            interval_s, self.is_watching, since_ms = INTERVAL_S, True, self._backup_ms - HOUR_MS
+            interval_s = INTERVAL_S
+            self.is_watching = True
+            since_ms = self._backup_ms - HOUR_MS
         elif self._may_have_unknown:
-            interval_s, self.is_watching = self._unknown_interval_s, False
+            interval_s = self._unknown_interval_s
+            self.is_watching = False
             self._unknown_interval_s = min(2 * interval_s, UNKNOWN_INTERVAL_S_MAX)
         else:
-            interval_s, self.is_watching, since_ms = IDLE_INTERVAL_S, False, None
+            interval_s = IDLE_INTERVAL_S
+            self.is_watching = False
+            since_ms = None
         self._due_s = time.monotonic() + interval_s
         return since_ms
 

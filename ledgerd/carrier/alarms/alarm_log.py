@@ -74,7 +74,8 @@ def update_alarms(
             groups[_key_of(finding)].append(finding)
     updated = []
     for alarm in alarms:
-        kind, quiet_ms = alarm.finding.kind, now_ms - alarm.seen_ms
+        kind = alarm.finding.kind
+        quiet_ms = now_ms - alarm.seen_ms
         if not alarm.has_ended and (group := groups.pop(_key_of(alarm.finding), None)):
             updated.append(_continue(alarm, group, now_ms))
         elif quiet_ms < KEPT_MS:
@@ -115,7 +116,8 @@ def _raise(group: Sequence[Finding], now_ms: int) -> Alarm:
 
 def _continue(alarm: Alarm, group: Sequence[Finding], now_ms: int) -> Alarm:
     """Update an alarm. It is sent again if it has spread, or if spending has grown tenfold."""
-    worst, is_spending = group[0], alarm.finding.kind == UNUSUAL_SPENDING
+    worst = group[0]
+    is_spending = alarm.finding.kind == UNUSUAL_SPENDING
     unreported = [finding for finding in group if finding.subject and finding.subject not in alarm.subjects]
     # A fraud must not wait behind an earlier alarm, but a failing supplier must not send one for each destination.
     # Late calls are checked only once, so they cannot wait either.
@@ -125,7 +127,8 @@ def _continue(alarm: Alarm, group: Sequence[Finding], now_ms: int) -> Alarm:
     until_ms = max(alarm.checked_until_ms, *(finding.as_of_ms or now_ms for finding in group))
     if has_spread or has_grown:
         again = replace(_raise(group, now_ms), checked_until_ms=until_ms)
-        news, subjects = worst if has_grown else unreported[0], alarm.subjects | again.subjects
+        news = worst if has_grown else unreported[0]
+        subjects = alarm.subjects | again.subjects
         return replace(again, id=alarm.id, raised_ms=alarm.raised_ms, finding=news, subjects=subjects)
     is_shown = worst.kind in CREDIT_KINDS or worst.stake.units > alarm.finding.stake.units
     return replace(alarm, seen_ms=now_ms, checked_until_ms=until_ms, finding=worst if is_shown else alarm.finding)

@@ -111,7 +111,8 @@ def _compare(symptom: Symptom, supplier: str, cells: Sequence[Cell]) -> Verdict 
         is_its_own = are_others_spared and is_changed(symptom, whole, SURPRISE_MIN)
         return Verdict("customer", worst, whole, 1, others) if is_its_own else None
     if _is_affected(symptom, peers):
-        whole, customers = Tally.of([route, peers]), len({cell.customer for cell in cells})
+        whole = Tally.of([route, peers])
+        customers = len({cell.customer for cell in cells})
         is_general = _is_affected(symptom, Tally.of(cell.tally for cell in cells if cell.customer != worst))
         if not is_changed(symptom, whole, SURPRISE_MIN):
             return None

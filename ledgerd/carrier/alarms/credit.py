@@ -78,8 +78,10 @@ def find_low_credit(
 ) -> Iterator[Finding]:
     """Yield the accounts that have little or nothing left."""
     for account, allowance in allowances.items():
-        (partner, currency), owed = account, owed_by_account.get(account, 0)
-        available, granted = allowance.available(owed), allowance.limit or allowance.top_up
+        partner, currency = account
+        owed = owed_by_account.get(account, 0)
+        available = allowance.available(owed)
+        granted = allowance.limit or allowance.top_up
         is_unused = not granted and not owed
         if is_unused or 100 * available > LOW_PERCENT * granted:
             continue

@@ -79,7 +79,8 @@ class Detectors:
         self.unchecked = set[str]()
         self.is_idle = False
         self.lesson: Lesson | None = None
-        self._silence, self._late = SilenceDetector(), LateCalls()
+        self._silence = SilenceDetector()
+        self._late = LateCalls()
         self._baselines: _Baselines | None = None
         self._counted: tuple[Hashable, tuple[int, int]] = (None, (0, 0))
         self._routes_checked_ms = self._all_checked_ms = 0
@@ -98,9 +99,12 @@ class Detectors:
         )
         self.is_idle = not day_calls and not self._late.is_waiting
         if self.is_idle:
-            self.unchecked, self.lesson = set(), None
+            self.unchecked = set()
+            self.lesson = None
             return [], CUSTOMER_KINDS | ROUTE_KINDS if is_complete else frozenset()
-        usual, findings, kinds = self.review(calls), list[Finding](), frozenset[str]()
+        usual = self.review(calls)
+        findings = list[Finding]()
+        kinds = frozenset[str]()
         pause_s = current_calls // CURRENT_CALLS_PER_ROUTES_PAUSE_S
         if usual is not None:
             findings += usual.spending.find(calls)
@@ -120,7 +124,8 @@ class Detectors:
 
     def _check_late_calls(self, calls: Calls, usual: _Baselines) -> list[Finding]:
         """Return what would have been found at the end of each hour that has gained calls since."""
-        findings, hours = list[Finding](), self._late.find_due(calls.now_ms)
+        findings = list[Finding]()
+        hours = self._late.find_due(calls.now_ms)
         for end_ms in hours:
             then = calls._replace(now_ms=end_ms, is_late=True)
             findings += (
@@ -145,7 +150,8 @@ class Detectors:
         """Set ``lesson``, twice a day and after an import. Return the baselines, unless they would mislead."""
         known = self._baselines
         if known is not None:
-            age_ms, (period, counts) = abs(calls.now_ms - known.learned_ms), known.lesson
+            age_ms = abs(calls.now_ms - known.learned_ms)
+            period, counts = known.lesson
             change = max(abs(now - then) for now, then in zip(self._count_legs(calls, period), counts, strict=True))
             is_changed = change > LATE_SHARE * counts[0]
             # Without most of their history, established customers look new.

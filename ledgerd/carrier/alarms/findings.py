@@ -131,7 +131,8 @@ class Calls(NamedTuple):
 
     def ended_within(self, window_ms: int) -> str:
         """Return the SQL condition for the calls that ended in the last ``window_ms``."""
-        from_ms, now_ms = self.now_ms - window_ms, self.now_ms
+        from_ms = self.now_ms - window_ms
+        now_ms = self.now_ms
         return f"start_ms BETWEEN {from_ms - CALL_MS_MAX} AND {now_ms} AND {END} BETWEEN {from_ms} AND {now_ms}"
 
     def factor(self, source: str, target: str) -> float | None:

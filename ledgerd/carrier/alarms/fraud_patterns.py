@@ -44,7 +44,8 @@ def find_cold_calls(calls: Calls, trunks: TrunkHistory) -> Iterator[Finding]:
         if attempts <= FLOOD_PEAK_FACTOR * trunks.peak_hour(customer) or (destination is None and customer in reported):
             continue
         reported.add(customer)
-        stake, where = Amounts(), f" to {destination}" if destination else ""
+        stake = Amounts()
+        where = f" to {destination}" if destination else ""
         for currency, units in amounts:
             stake.add(currency, units)
         yield Finding(

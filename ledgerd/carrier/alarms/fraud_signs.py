@@ -108,7 +108,8 @@ def _weigh(sums: ScopeSums, *, has_failed_calls: bool) -> Evidence:
     attempts, _, answered, seconds, squared_seconds = sums.busy if is_concentrated else sums.whole
     if answered < ANSWERED_MIN:
         return Evidence()
-    asr, mean_s = answered / attempts, seconds / answered
+    asr = answered / attempts
+    mean_s = seconds / answered
     deviation_s = math.sqrt(answered * squared_seconds - seconds**2) / answered
     ranges = format_count(sums.busy_ranges, "number range")
     tests = {

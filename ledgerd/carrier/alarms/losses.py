@@ -52,11 +52,13 @@ def find_losses(calls: Calls) -> tuple[list[Finding], set[str]]:
 
 
 def _describe(calls: Calls, route: tuple[str, str], sales: list[_Sale], window_ms: int) -> Finding:
-    (supplier, destination), loss = route, Amounts()
+    supplier, destination = route
+    loss = Amounts()
     for sale in sales:
         loss.add(sale.currency, sale.loss)
     customer = sales[0].customer if len(sales) == 1 else ""
-    count, senders = sum(sale.calls for sale in sales), customer or format_count(len(sales), "customer")
+    count = sum(sale.calls for sale in sales)
+    senders = customer or format_count(len(sales), "customer")
     return Finding(
         kind=BELOW_COST,
         partner=supplier,

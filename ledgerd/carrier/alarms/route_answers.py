@@ -99,7 +99,9 @@ class AnswerDetector:
         self._routes: dict[Route, _Shares] = {}
         self._factors: dict[Route, _Shares] = {}
         for route, (attempts, *sums) in totals.items():
-            prior, counts, by_habit = self._destinations[route[1] or ""], sums[: len(OUTCOMES)], sums[len(OUTCOMES) :]
+            prior = self._destinations[route[1] or ""]
+            counts = sums[: len(OUTCOMES)]
+            by_habit = sums[len(OUTCOMES) :]
             self._routes[route] = shares = _blend(counts, attempts, prior)
             pairs = zip(shares, _blend(by_habit, attempts, prior), strict=True)
             self._factors[route] = [share / usual if usual else 1 for share, usual in pairs]
@@ -109,7 +111,8 @@ class AnswerDetector:
         if not self._destinations:
             return
         findings: dict[tuple[str, str, str], Finding] = {}
-        named, suspects = set[tuple[str, str]](), self._screen(calls, comparable)
+        named = set[tuple[str, str]]()
+        suspects = self._screen(calls, comparable)
         places = {name for *_, destinations in suspects for name in destinations}
         attempts = self._read_attempts(calls, comparable, places) if suspects else {}
         for (supplier, destination), window_ms, symptom, destinations in suspects:
@@ -133,7 +136,8 @@ class AnswerDetector:
 
     def _screen(self, calls: Calls, comparable: str) -> list[tuple[Route, int, Symptom, Collection[str]]]:
         """Return the suspects with their destinations: the routes before the suppliers, and short windows first."""
-        routes, width = defaultdict[Route, dict[int, Sequence[float]]](dict), len(OUTCOMES)
+        routes = defaultdict[Route, dict[int, Sequence[float]]](dict)
+        width = len(OUTCOMES)
         served = defaultdict[str, set[str]](set)
         for supplier, destination, shortest, attempts, *counts in calls.query(
             f"""SELECT supplier, destination, {calls.shortest_window_sql(WINDOWS_MS)}, count(*), {OUTCOME_COUNTS}
@@ -155,10 +159,8 @@ class AnswerDetector:
                 attempts, *sums = total = list(map(add, total, parts[index]))
                 if attempts < ATTEMPTS_MIN:
                     continue
-                shares, destinations = (
-                    [each / attempts for each in sums[width:]],
-                    served[route[0]] if route[1] is None else [route[1]],
-                )
+                shares = [each / attempts for each in sums[width:]]
+                destinations = served[route[0]] if route[1] is None else [route[1]]
                 suspects += (
                     (route, WINDOWS_MS[index], symptom, destinations)
                     for symptom in SYMPTOMS
@@ -195,7 +197,8 @@ class AnswerDetector:
             )
         }
         # Refused calls are retried, which is no surge of the customer's own.
-        volumes, surges = Counter[tuple[int, str, str]](), set[tuple[str, str]]()
+        volumes = Counter[tuple[int, str, str]]()
+        surges = set[tuple[str, str]]()
         for window_ms, customer, _, destination, _, unrefused, *_ in rows:
             volumes[window_ms, customer, destination] += unrefused
         for (window_ms, customer, destination), attempts in volumes.items():
@@ -218,7 +221,8 @@ class AnswerDetector:
 
     def _estimate_stake(self, verdict: Verdict, rows: Sequence[_Attempts]) -> Amounts:
         """Return the usual charges for as many calls as were affected."""
-        stake, share = Amounts(), abs(verdict.tally.actual - verdict.tally.expected) / sum(row.attempts for row in rows)
+        stake = Amounts()
+        share = abs(verdict.tally.actual - verdict.tally.expected) / sum(row.attempts for row in rows)
         for row in rows:
             for currency, units in self._charges[row.destination].items():
                 stake.add(currency, units * row.attempts * share)
@@ -242,7 +246,9 @@ def _describe(
     def percent(count: float, tally: Tally) -> str:
         return f"{100 * count / tally.attempts:.0f} %"
 
-    tally, others, where = verdict.tally, verdict.others, destination and f" to {destination}"
+    tally = verdict.tally
+    others = verdict.others
+    where = destination and f" to {destination}"
     name, compared, nobody = {
         "supplier": (
             f"{where} via {verdict.partner}",

@@ -103,14 +103,16 @@ def _has_dropped(sums: _Comparison) -> bool:
 
 
 def _describe(calls: Calls, route: Route, sums: _Comparison, window_ms: int) -> Finding:
-    (supplier, destination), stake = route, Amounts()
+    supplier, destination = route
+    stake = Amounts()
     for currency, units in calls.query(
         f"""SELECT {CURRENCY}, sum({AMOUNT}) FROM call
         WHERE {calls.ended_within(window_ms)} AND supplier = ? AND destination = coalesce(?, destination) GROUP BY 1""",
         *route,
     ):
         stake.add(currency, units)
-    actual, usual = sums.actual / sums.count / 1000, sums.expected / sums.count / 1000
+    actual = sums.actual / sums.count / 1000
+    usual = sums.expected / sums.count / 1000
     name = f"to {destination} via {supplier}" if destination else f"via {supplier}"
     return Finding(
         kind=MOS_DROP,

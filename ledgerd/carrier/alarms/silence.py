@@ -107,7 +107,8 @@ class SilenceDetector:
     """Remembers which CDRs arrived promptly, because the end of an imported file is not a silence."""
 
     def __init__(self) -> None:
-        self._live, self._fed_by_files = set[Trunk](), set[Trunk]()
+        self._live = set[Trunk]()
+        self._fed_by_files = set[Trunk]()
         self._checked_ms = 0
         self._latest: dict[Trunk, tuple[int, int]] = {}
         self._prompt_since_ms: int | None = None
@@ -123,7 +124,8 @@ class SilenceDetector:
             if last_ms > self._latest.get(trunk, (0, 0))[0]:
                 is_late = last_ms < self._checked_ms - FILE_DELAY_MS
                 (self._fed_by_files.add if is_late else self._fed_by_files.discard)(trunk)
-        self._latest, self._checked_ms = latest, calls.now_ms
+        self._latest = latest
+        self._checked_ms = calls.now_ms
         newest_ms = max((last_ms for last_ms, _ in latest.values()), default=0)
         self._watch_feed(calls.now_ms, newest_ms)
         self._live &= latest.keys()
@@ -157,7 +159,8 @@ def _read_latest(calls: Calls) -> dict[Trunk, tuple[int, int]]:
 
 
 def _describe(calls: Calls, trunk: Trunk, last_ms: int, *, missing: int, stake: Amounts) -> Finding:
-    title, filters = "No CDRs are arriving", {}
+    title = "No CDRs are arriving"
+    filters = {}
     if _MAY_NAME_A_PERSON.search(trunk.name):
         # Alarms are stored and mailed, where an erasure would not reach them.
         trunk = trunk._replace(name="")

@@ -110,7 +110,8 @@ class SpendingDetector:
         self._first_ms: dict[str | None, int] = {
             name: first_ms for name, first_ms in calls.query(first_calls) if first_ms
         }
-        self._until_ms, self._days = history.until_ms, defaultdict[Scope, list[_Day]](list)
+        self._until_ms = history.until_ms
+        self._days = defaultdict[Scope, list[_Day]](list)
         self._examiner = Examiner()
         self._usual: dict[tuple[Scope, int, int], _Usual] = {}
         for day in history.days(math.ceil(self._count_days(None, history.until_ms))):
@@ -133,10 +134,12 @@ class SpendingDetector:
         """Return what is usual. For late calls, the history ends earlier, so that they are not their own baseline."""
         until_ms = self._until_ms - DAY_MS * max(0, math.ceil((self._until_ms - now_ms + window_ms) / DAY_MS))
         if (key := (scope, window_ms, until_ms)) not in self._usual:
-            days, index = self._count_days(scope.customer, until_ms), WINDOWS_MS.index(window_ms)
+            days = self._count_days(scope.customer, until_ms)
+            index = WINDOWS_MS.index(window_ms)
             peaks = [(day.until_ms, day.peaks[index]) for day in self._days.get(scope, ()) if day.until_ms <= until_ms]
             newer_days = int(max(days / 2, min(days - OLDER_DAYS_MIN, (1 - OLDER_SHARE) * days))) * (days >= KNOWN_DAYS)
-            middle_ms, peak = until_ms - newer_days * DAY_MS, _peak([units for _, units in peaks], days)
+            middle_ms = until_ms - newer_days * DAY_MS
+            peak = _peak([units for _, units in peaks], days)
             older = min(peak, _peak([units for end_ms, units in peaks if end_ms <= middle_ms], days - newer_days))
             excess = sum(max(0, units - PEAK_FACTOR * older) for end_ms, units in peaks if end_ms > middle_ms)
             self._usual[key] = _Usual(days, peak, older, middle_ms, excess)
@@ -144,7 +147,8 @@ class SpendingDetector:
 
     def find(self, calls: Calls) -> Iterator[Finding]:
         """Yield each customer's unusual destinations or else its total, and suspect destinations of all customers."""
-        recent, findings = _read_spending(calls), dict[Scope, Finding]()
+        recent = _read_spending(calls)
+        findings = dict[Scope, Finding]()
         for window_ms, spending in recent.items():
             raised = dict(self._select_raised(calls, recent, window_ms))
             charges = {
@@ -170,7 +174,8 @@ class SpendingDetector:
         self, calls: Calls, recent: dict[int, dict[Scope, Spent]], window_ms: int
     ) -> Iterator[tuple[Scope, Spent]]:
         """Yield what is still above the lowest threshold. All customers count together only if each spends little."""
-        raised, explained = dict[Scope, Spent](), Counter[Scope]()
+        raised = dict[Scope, Spent]()
+        explained = Counter[Scope]()
         for scope, spent in recent[window_ms].items():
             usual = self._usual_before(scope, window_ms, calls.now_ms)
             if spent.units > PEAK_FACTOR * usual.older_peak + RELEVANT_EUROS * calls.euro(scope.currency):
@@ -184,7 +189,9 @@ class SpendingDetector:
 
     def _is_large(self, calls: Calls, scope: Scope, spending: dict[Scope, Spent], window_ms: int) -> bool:
         """Return whether spending is worth an alarm by its size, whatever its cause."""
-        spent, whole, euro = spending[scope], scope._replace(destination=None), calls.euro(scope.currency)
+        spent = spending[scope]
+        whole = scope._replace(destination=None)
+        euro = calls.euro(scope.currency)
         usual, whole_peak = (self._usual_before(each, window_ms, calls.now_ms) for each in (scope, whole))
         excess = spent.units - EXCESS_EUROS * euro
         if excess <= PEAK_FACTOR * usual.peak:
@@ -194,10 +201,8 @@ class SpendingDetector:
             is_beyond_rerouting = excess > PEAK_FACTOR * usual.peak + REROUTED_SHARE * whole_peak.peak
             are_expensive = spent.costs_at_least(EXPENSIVE_EUROS_PER_MINUTE * euro)
             return are_long or are_expensive or is_beyond_rerouting or scope == whole
-        bursts, is_most_spending = (
-            spent.units / (BURST_EUROS[window_ms] * euro),
-            2 * spent.units >= spending[whole].units,
-        )
+        bursts = spent.units / (BURST_EUROS[window_ms] * euro)
+        is_most_spending = 2 * spent.units >= spending[whole].units
         is_burst = is_most_spending and bursts >= 1 and spent.costs_at_least(SHARED_EUROS_PER_MINUTE * euro)
         is_newcomer = (
             self._count_days(None, self._until_ms)
@@ -215,10 +220,8 @@ class SpendingDetector:
         has_grown = window_ms == DAY_MS and usual.newer_excess and excess >= EXCESS_EUROS * calls.euro(scope.currency)
         if not (is_large or evidence.signs or (has_grown and scope.customer is not None)):
             return None
-        stake, peak = (
-            Money(spent.units, scope.currency),
-            Money(usual.peak if is_large else usual.older_peak, scope.currency),
-        )
+        stake = Money(spent.units, scope.currency)
+        peak = Money(usual.peak if is_large else usual.older_peak, scope.currency)
         if not usual.days:
             comparison = "There is no history to compare with."
         elif peak.units < usual.peak:
@@ -226,7 +229,8 @@ class SpendingDetector:
             comparison = f"Until {format_day(usual.older_until_ms // DAY_MS)}, {before}."
         else:
             comparison = f"The usual peak is {peak}." if peak.units else "There are usually almost no such calls."
-        where, sender = f" to {scope.destination}" if scope.destination else "", describe_customer(scope.customer or "")
+        where = f" to {scope.destination}" if scope.destination else ""
+        sender = describe_customer(scope.customer or "")
         text = f"{stake} for {format_count(spent.calls, 'call')}{where} in {calls.describe_window(window_ms)}."
         finding = Finding(
             kind=UNUSUAL_SPENDING,

@@ -44,9 +44,11 @@ class Symptom(NamedTuple):
 
     def tally(self, attempts: float, counts: Sequence[float], shares: Sequence[float]) -> Tally:
         """Return the tally of some attempts, from the counts and the usual shares of all ``OUTCOMES``."""
-        count, share = counts[_INDEX[self.outcome]], shares[_INDEX[self.outcome]]
+        count = counts[_INDEX[self.outcome]]
+        share = shares[_INDEX[self.outcome]]
         if self.is_inverse:
-            count, share = attempts - count, 1 - share
+            count = attempts - count
+            share = 1 - share
         return Tally(attempts, count, attempts * min(max(share, SHARE_MIN), 1 - SHARE_MIN))
 
     def level(self, tally: Tally) -> float:

@@ -100,7 +100,9 @@ def make_gateway(service: CarrierService, hosts: Collection[str]) -> web.Applica
     app = web.Application(middlewares=[problem_middleware, host_check_middleware(hosts), sign_in.middleware])
     app.middlewares.append(wait_for_moving_account)
     app.middlewares.append(wait_for_moving_calls)
-    app[SERVICE], app[BODY_MEMORY], app[SIGN_IN] = service, BodyMemory(), sign_in
+    app[SERVICE] = service
+    app[BODY_MEMORY] = BodyMemory()
+    app[SIGN_IN] = sign_in
     app[LOCAL_API] = service.local_api
     add_erasure_requests(app)
     add_uploads(app)
@@ -147,8 +149,11 @@ async def post_routes(request: web.Request) -> web.Response:
     """Compare the product and number of recorded calls with the present trunks, and correct them if asked to."""
     service = request.app[SERVICE]
     service.tokens.require(request, "settle")
-    query, vault = await read_json(request, RouteQuery, bytes_max=BODY_BYTES_MAX), _agent_of(request).vault
-    runner, references, region = _runner_of(request), service.trunks.references, service.platform.region
+    query = await read_json(request, RouteQuery, bytes_max=BODY_BYTES_MAX)
+    vault = _agent_of(request).vault
+    runner = _runner_of(request)
+    references = service.trunks.references
+    region = service.platform.region
 
     def correct() -> list[list[RouteState]]:
         with vaults_of(runner, vault, query.member_id) as vaults:
@@ -178,7 +183,8 @@ async def get_readiness(request: web.Request) -> web.Response:
 
 async def get_metrics(request: web.Request) -> web.Response:
     """Return the metrics of all chains; those with amounts only to a user who may read amounts."""
-    service, roles = request.app[SERVICE], None
+    service = request.app[SERVICE]
+    roles = None
     with suppress(Unauthorized):
         roles = service.tokens.roles_of(request)
     metrics = [*await collect_metrics(service), alarm_metric(request.app[ALARMS].alarms)]
@@ -210,11 +216,14 @@ async def get_agent_page(request: web.Request) -> web.Response:
 async def post_agent_query(request: web.Request) -> web.Response:
     """Answer a query about the calls in a chain's vault."""
     request.app[SERVICE].tokens.require(request, READING_ROLE)
-    agent, query = _agent_of(request), QUERIES.get(f"/v1/records/{request.match_info['query']}".encode())
+    agent = _agent_of(request)
+    query = QUERIES.get(f"/v1/records/{request.match_info['query']}".encode())
     if query is None:
         raise web.HTTPNotFound
     body = await read_body(request, content_type="application/json", bytes_max=BODY_BYTES_MAX)
-    runner, partner, region = _runner_of(request), _viewed_partner(request), agent.profile.region
+    runner = _runner_of(request)
+    partner = _viewed_partner(request)
+    region = agent.profile.region
     if request.match_info["query"] == "find":
         if (former := runner.former_chain(partner)) is None:
             return raw_response(await asyncio.to_thread(find_calls, agent.vault, region, body, partner))
@@ -227,7 +236,8 @@ async def post_agent_query(request: web.Request) -> web.Response:
 
 
 def _runner_of(request: web.Request) -> ChainRunner:
-    service, name = request.app[SERVICE], request.match_info["chain"]
+    service = request.app[SERVICE]
+    name = request.match_info["chain"]
     runner, _ = service.find_chain(name)
     if runner is None:
         raise NotFound(

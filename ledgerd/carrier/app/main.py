@@ -80,7 +80,8 @@ def run_service(home: Path) -> int:
 
 
 async def _serve(carrier: Carrier) -> int:
-    stop, loop = asyncio.Event(), asyncio.get_running_loop()
+    stop = asyncio.Event()
+    loop = asyncio.get_running_loop()
     loop.set_default_executor(ThreadPoolExecutor(THREADS_MAX))
     had_terminal = sys.stderr.isatty()
     for number in (signal.SIGTERM, signal.SIGINT):
@@ -97,7 +98,8 @@ async def _serve(carrier: Carrier) -> int:
 
 
 def _announce(service: CarrierService) -> None:
-    log, carrier = get_log("service"), service.carrier
+    log = get_log("service")
+    carrier = service.carrier
     log_missing_modules("ledgerd")
     warn_world_readable([carrier.path])
     log.info(
@@ -151,7 +153,8 @@ async def _reload_certificates(service: CarrierService, reload: asyncio.Event) -
 
 async def _serve_only_standby(carrier: Carrier, primary: Primary, stop: asyncio.Event) -> None:
     """Answer the standby until it has either taken over or shown that it has not."""
-    where, app = f"{carrier.settings_file}: listen", web.Application()
+    where = f"{carrier.settings_file}: listen"
+    app = web.Application()
     app.router.add_routes([primary.route])
     tls = open_peer_tls(carrier).context
     async with AsyncExitStack() as port:
@@ -182,7 +185,8 @@ def _open_vaults(service: CarrierService) -> list[Vault]:
 @asynccontextmanager
 async def running_service(carrier: Carrier, primary: Primary | None = None) -> AsyncIterator[CarrierService]:
     """Open the ports and the intake; the chains start with ``run``. Raises ConfigError or StoreError."""
-    settings, file = carrier.settings, carrier.settings_file
+    settings = carrier.settings
+    file = carrier.settings_file
     listen = parse_address(settings.listen, where=f"{file}: listen")
     api = parse_address(settings.api, where=f"{file}: api")
     hosts = load_config(node_options(settings.node, file), {}).allowed_hosts

@@ -51,12 +51,15 @@ class Notifier:
     """Finds what is new, and passes it to an ``AlertSender``."""
 
     def __init__(self, service: CarrierService, money: MoneyKeeper, alerts: AlertSender) -> None:
-        self._service, self._money, self._alerts = service, money, alerts
+        self._service = service
+        self._money = money
+        self._alerts = alerts
         self._versions: dict[str, Hashable] = {}
         self._offers: dict[str, list[OpenOffer]] = {}
         self._expiring = set[str]()
         self._books_version: Hashable = None
-        self._started_ms, self._expiry_check_ms = now_ms(), 0
+        self._started_ms = now_ms()
+        self._expiry_check_ms = 0
 
     async def run(self) -> None:
         """Check at intervals until cancelled."""
@@ -95,7 +98,8 @@ class Notifier:
         await self._send(vote_reminders(self._service, time_ms))
 
     async def _check_payments(self, time_ms: int) -> None:
-        file, today = self._service.carrier.books, time_ms // DAY_MS
+        file = self._service.carrier.books
+        today = time_ms // DAY_MS
         version = today, file.exists() and (file.stat().st_mtime_ns, file.stat().st_size)
         if version != self._books_version:
             debts = self._money.balances(self._money.book_due_entries(), today).debts
@@ -121,7 +125,8 @@ class Notifier:
         self._expiry_check_ms = time_ms + EXPIRY_INTERVAL_MS
 
     async def _check_summary(self, time_ms: int) -> None:
-        due, (today, today_ms) = self._service.carrier.settings.daily_summary, divmod(time_ms, DAY_MS)
+        due = self._service.carrier.settings.daily_summary
+        today, today_ms = divmod(time_ms, DAY_MS)
         if not due or reminders.summary_key(today) in self._alerts.sent:
             return
         hour, minute = map(int, due.split(":"))

@@ -31,7 +31,8 @@ class _SocketWithHello(web.WebSocketResponse):
         """Return the next message."""
         if self.hello is None:
             return await super().receive(timeout)
-        hello, self.hello = self.hello, None
+        hello = self.hello
+        self.hello = None
         return WSMessage(WSMsgType.BINARY, hello, None)
 
 
@@ -40,7 +41,8 @@ class PeerPort:
 
     def __init__(self, transport_of: Callable[[bytes], Transport | None], is_closed: Callable[[bytes], bool]) -> None:
         """transport_of: returns the transport of the running chain with an id. is_closed: whether a chain is closed."""
-        self._transport_of, self._is_closed = transport_of, is_closed
+        self._transport_of = transport_of
+        self._is_closed = is_closed
         self._handshakes = HandshakeLimiter()
 
     async def handle(self, request: web.Request) -> web.StreamResponse:
@@ -51,7 +53,8 @@ class PeerPort:
         except ConnectionError:
             # The peer has given up. Nobody reads this response, but aiohttp would log an exception as an error.
             return web.Response(status=400)
-        transport, reason = None, CHAIN_NOT_RUNNING
+        transport = None
+        reason = CHAIN_NOT_RUNNING
         with contextlib.suppress(TimeoutError, EncodingError, PeerError, OSError, aiohttp.ClientError):
             async with self._handshakes.begin(Side.ACCEPTOR):
                 reader = HandshakeReadBuffer(ws)

@@ -44,7 +44,8 @@ _ABSENCES: Final[dict[str, Literal["closed", "not running"]]] = {
 
 async def service_status(service: CarrierService) -> ServiceStatus:
     """Return the state of the service. Raises StoreError."""
-    time_ms, windows_ms = now_ms(), {name: runner.record_window_ms for name, runner in service.chains.items()}
+    time_ms = now_ms()
+    windows_ms = {name: runner.record_window_ms for name, runner in service.chains.items()}
     limits_ms = _limits_of_unassigned_calls(windows_ms.values())
     counts, waiting, deadline_ms = await service.read_router(
         lambda router: (
@@ -56,9 +57,11 @@ async def service_status(service: CarrierService) -> ServiceStatus:
     in_doubt = (
         await service.read_router(lambda router: router.store.held.partners_with_numbers_in_doubt()) if waiting else ()
     )
-    carrier, facts = service.carrier, list(service.chain_facts())
+    carrier = service.carrier
+    facts = list(service.chain_facts())
     chains = _all_chains(service)
-    chosen, problems = chain_of_each_partner(facts), list(service.problems.values())
+    chosen = chain_of_each_partner(facts)
+    problems = list(service.problems.values())
     if other_calls := carrier.settings.other_calls:
         own = next((each for each in facts if each.name == other_calls and takes_other_calls(each)), None)
         if own is None:
@@ -214,10 +217,13 @@ def _chain_status(runner: ChainRunner) -> ChainStatus:
     )
     if running is not None and running.agent is not None:
         node = running.node.status()
-        status.sync, status.peers = node.sync.state, node.peers
+        status.sync = node.sync.state
+        status.peers = node.peers
         status.awaits_admission = running.node.identity.member_id is None
-        status.final_height, status.final_age_ms = node.final.height, node.final_age_ms
-        status.backlog, status.dead_letters = running.agent.backlog, running.agent.dead_letter_count
+        status.final_height = node.final.height
+        status.final_age_ms = node.final_age_ms
+        status.backlog = running.agent.backlog
+        status.dead_letters = running.agent.dead_letter_count
         status.missing_link_keys = sorted(runner.link_keys.lost)
         status.has_second_node = node.has_second_node
         if (transport := running.node.driver.transport) is not None and not runner.is_shared and not node.peers:

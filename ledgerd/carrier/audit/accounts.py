@@ -30,7 +30,9 @@ if TYPE_CHECKING:
 
 NOW: Final = sys.maxsize
 """In place of a step's number: after all steps."""
-_NONCE_BYTES, _TAG_BYTES, _CHUNK_BYTES = 12, 16, 1 << 20
+_NONCE_BYTES = 12
+_TAG_BYTES = 16
+_CHUNK_BYTES = 1 << 20
 
 
 class ClosedPeriod(NamedTuple):
@@ -65,11 +67,14 @@ class Account:
 
     def __init__(self, folder: Path, secret: bytes | None, *, carrier: str, partner: str) -> None:
         """Read all steps. secret: None if the files are not encrypted."""
-        self.path, self.carrier, self.partner = folder / JOURNAL_DIRECTORY, carrier, partner
+        self.path = folder / JOURNAL_DIRECTORY
+        self.carrier = carrier
+        self.partner = partner
         self.own_side = int(carrier > partner)
         self._key = None if secret is None else derive_key(secret, "own-records")
         count = max((int(file.name) for file in self.path.glob("[0-9]" * 8)), default=1)
-        self.hashes, stored = list[str](), list[Step]()
+        self.hashes = list[str]()
+        stored = list[Step]()
         try:
             for number in range(1, count + 1):
                 data = self.read(f"{number:08}")

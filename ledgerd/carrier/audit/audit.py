@@ -85,8 +85,10 @@ def audit_files(
 
 
 def _conclude(report: Report, findings: Findings) -> None:
-    report.problems, report.problem_counts = findings.problems, dict(findings.problem_counts)
-    report.undecided, report.counts = findings.undecided, dict(findings.counts)
+    report.problems = findings.problems
+    report.problem_counts = dict(findings.problem_counts)
+    report.undecided = findings.undecided
+    report.counts = dict(findings.counts)
     for what, count in findings.unchecked.items():
         amounts = sorted(findings.unchecked_amounts[what].items())
         named = {currency: format_amount(units) for currency, units in amounts if currency}
@@ -103,13 +105,18 @@ class _CarrierAudit:
     """The order of the checks, and what later ones need of earlier ones."""
 
     def __init__(self, context: AuditContext) -> None:
-        self._context, self._files, self._findings = context, context.files, context.findings
+        self._context = context
+        self._files = context.files
+        self._findings = context.findings
         self._books: Books | None = None
-        self._checkpoints, self._own, self._agreed = Checkpoints(), list[OwnAccounts](), dict[str, Closing | None]()
+        self._checkpoints = Checkpoints()
+        self._own = list[OwnAccounts]()
+        self._agreed = dict[str, Closing | None]()
         self._own_summary: ChainSummary | None = None
 
     def run(self) -> None:
-        context, own_chain = self._context, self._files.own_chain
+        context = self._context
+        own_chain = self._files.own_chain
         with context.reporting_damage("books"):
             self._books = Books(self._files, self._findings)
         moved = own_chain.account_folders.keys() if own_chain else set()
@@ -154,7 +161,8 @@ class _CarrierAudit:
             self._agreed |= shared.mail.agreed_statements()
 
     def _audit_own_chain(self, own: OwnAccounts, work: Workspace, former: dict[str, ChainFiles]) -> None:
-        chain, is_carriers = own.chain, own.chain is self._files.own_chain
+        chain = own.chain
+        is_carriers = own.chain is self._files.own_chain
         users = [self._checkpoints.add] if is_carriers else []
         audit = OwnChainAudit(self._context, own, work, self._books)
         if not own.is_complete:
@@ -172,7 +180,9 @@ class _CarrierAudit:
             self._own_summary = summary
 
     def _check_books(self, books: Books) -> None:
-        report, findings, own_chain = self._context.report, self._findings, self._files.own_chain
+        report = self._context.report
+        findings = self._findings
+        own_chain = self._files.own_chain
         accounts = {partner: account for own in self._own for partner, account in own.accounts.items()}
         on_own_chain = next((own.accounts for own in self._own if own.chain is own_chain), {})
         check_steps(books, on_own_chain, own_chain.account_folders if own_chain else (), findings)

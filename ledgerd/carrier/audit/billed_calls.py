@@ -106,9 +106,12 @@ def check_billed_calls(work: Workspace, statements: Sequence[StoredStatement]) -
 
 
 def _price_again(work: Workspace, statement: StoredStatement, schedule: Schedule, rows: Iterable[_Row]) -> None:
-    account, step, unknown = statement.account, statement.closed.step, 0
+    account = statement.account
+    step = statement.closed.step
+    unknown = 0
     tariff_of = cache(partial(schedule.tariff, account.rate_steps(step)))
-    codes, has_schedule = _read_codes(statement), account.has_schedule(step)
+    codes = _read_codes(statement)
+    has_schedule = account.has_schedule(step)
     for row in rows:
         direction = INCOMING if row.is_incoming else OUTGOING
         prices = set[int | None]()

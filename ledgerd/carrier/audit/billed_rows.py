@@ -86,14 +86,17 @@ def load_billed(work: Workspace, statements: Sequence[StoredStatement], period: 
     rows = (_Statement(number, each.account.partner, each.closed.step) for number, each in chosen.items())
     work.load("statement", _Statement, rows)
     work.db.execute(_BILLED)
-    folder, batch, size = work.folder / "statements", dict[int, StoredStatement](), 0
+    folder = work.folder / "statements"
+    batch = dict[int, StoredStatement]()
+    size = 0
     for done, (number, statement) in enumerate(chosen.items(), 1):
         batch[number] = statement
         size += _unpack(work, statement, number, folder)
         if size >= BATCH_BYTES or done == len(chosen):
             _load_batch(work, batch, folder)
             shutil.rmtree(folder)
-            batch, size = {}, 0
+            batch = {}
+            size = 0
             show("statements", done, len(chosen))
     work.sort_by_key("billed")
     work.load("span", _Span, _list_spans(work, statements, period))
@@ -106,10 +109,12 @@ def _periods_of(statement: StoredStatement) -> set[Days]:
 
 def _unpack(work: Workspace, statement: StoredStatement, number: int, folder: Path) -> int:
     """Decrypt the tables of a statement, and check their hashes; return their size."""
-    file, size = statement.file, 0
+    file = statement.file
+    size = 0
     hashes = {"calls": file.calls_sha256, "rates": file.rates_sha256} if file else {}
     for kind in statement.tables:
-        name, path = statement.name_of(kind), folder / kind / f"{number}.csv.gz"
+        name = statement.name_of(kind)
+        path = folder / kind / f"{number}.csv.gz"
         path.parent.mkdir(parents=True, exist_ok=True)
         with path.open("wb") as target:
             statement.account.copy(name, target)
@@ -155,7 +160,8 @@ def _root_of(leaves: Iterator[bytes]) -> bytes:
 
 def _check_sums(work: Workspace, batch: Mapping[int, StoredStatement]) -> None:
     """Compare the rows of each statement with its lines."""
-    listed, due = Counter[tuple[int, Days, str, str]](), Counter[tuple[int, Days, str, str]]()
+    listed = Counter[tuple[int, Days, str, str]]()
+    due = Counter[tuple[int, Days, str, str]]()
     for number, period, party, currency, units, _ in work.rows(_SUMS):
         listed[number, parse_period(period or ""), party or "", currency or ""] += units
     for number, statement in batch.items():
@@ -177,7 +183,8 @@ def _check_sums(work: Workspace, batch: Mapping[int, StoredStatement]) -> None:
 def _list_spans(work: Workspace, statements: Sequence[StoredStatement], period: Days) -> Iterator[_Span]:
     for number, name in work.rows("SELECT DISTINCT statement, coalesce(period, '') FROM billed"):
         statement = statements[number]
-        account, step = statement.account, statement.closed.step
+        account = statement.account
+        step = statement.closed.step
         closed = {each.closing.days for each in account.closed[: statement.closed.number]}
         try:
             days = parse_period(name)
@@ -186,5 +193,6 @@ def _list_spans(work: Workspace, statements: Sequence[StoredStatement], period: 
         if days not in closed:
             work.findings.fail("statements", statement.title, "it bills a period that is not closed", actual=name)
         elif overlaps(days, period):
-            from_ms, until_ms = account.day_start_ms(days[0], step), account.day_start_ms(days[1] + 1, step)
+            from_ms = account.day_start_ms(days[0], step)
+            until_ms = account.day_start_ms(days[1] + 1, step)
             yield _Span(number, name, days[0], from_ms, until_ms, terms_step=account.last_terms_step(step))

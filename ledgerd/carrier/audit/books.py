@@ -157,7 +157,9 @@ class Books:
 
     def __init__(self, files: CarrierFiles, findings: Findings) -> None:
         """Raises StoreDamaged."""
-        self.lines, self.hashes, self.entries = list[bytes](), list[str](), list[LogEntry]()
+        self.lines = list[bytes]()
+        self.hashes = list[str]()
+        self.entries = list[LogEntry]()
         head, log = (files.root / name for name in (BOOKS_HEAD_FILE, BOOKS_LOG_FILE))
         # What follows the last line feed was never committed.
         for line in (log.read_bytes() if log.exists() else b"").split(b"\n")[:-1]:
@@ -285,12 +287,15 @@ def check_periods(
     """Report booked periods that differ from their statements. agreed: those that partners have signed, by digest."""
     own = {(name, each.closing.digest.hex()): each.closing for name, one in accounts.items() for each in one.closed}
     for entry, period in books.periods().values():
-        where, name = f"{entry.where}, {period.partner} {format_days(period.days)}", (period.partner, period.digest)
+        where = f"{entry.where}, {period.partner} {format_days(period.days)}"
+        name = (period.partner, period.digest)
         if name in own and period.superseded_day is not None:
             findings.fail("books", where, "the period is marked as superseded, but its statement is in force")
         elif (closing := own.get(name) or agreed.get(period.digest)) is not None:
-            charges, side = closing.charges().get(period.currency, (0, 0)), int(carrier > period.partner)
-            due, booked = (charges[side], charges[1 - side]), (period.revenue, period.cost)
+            charges = closing.charges().get(period.currency, (0, 0))
+            side = int(carrier > period.partner)
+            due = (charges[side], charges[1 - side])
+            booked = (period.revenue, period.cost)
             if due != booked or closing.days != period.days or period.partner not in closing.statement.period.members:
                 expected, actual = (" and ".join(map(format_amount, pair)) for pair in (due, booked))
                 what = "the revenue, cost, days or partner differ from the statement"
@@ -357,7 +362,8 @@ def find_unbooked(books: Books, agreed: Mapping[str, Closing | None], findings: 
         is_same_account = one is not other and one.statement.period.members == other.statement.period.members
         return is_same_account and one.days[0] <= other.days[1] and other.days[0] <= one.days[1]
 
-    booked, readable = {digest for _, digest, _ in books.periods()}, list(filter(None, agreed.values()))
+    booked = {digest for _, digest, _ in books.periods()}
+    readable = list(filter(None, agreed.values()))
     unbooked = [closing for digest, closing in agreed.items() if digest not in booked]
     certain = [one for one in filter(None, unbooked) if not any(overlaps(one, other) for other in readable)]
     findings.skip("Agreed statements that the books and the balances do not have yet", len(unbooked) - len(certain))

@@ -170,7 +170,8 @@ class ChainReader:
 
     def read(self) -> ChainSummary | None:
         """Return the summary; None if the chain is invalid. Raises LedgerError if it cannot be read."""
-        chain, latest = self.chain, list[FinalBlock]()
+        chain = self.chain
+        latest = list[FinalBlock]()
 
         def note_block(raw: RawBlock) -> None:
             latest[:] = [FinalBlock(chain, raw)]

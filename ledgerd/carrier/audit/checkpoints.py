@@ -88,7 +88,8 @@ class _ManifestRanges:
     """
 
     def __init__(self) -> None:
-        self._packed, self.lost = bytearray(), 0
+        self._packed = bytearray()
+        self.lost = 0
 
     def __len__(self) -> int:
         return len(self._packed) // _PACKED_RANGE.size
@@ -114,18 +115,23 @@ class Checkpoints:
     """
 
     def __init__(self) -> None:
-        self._digests, self.books, self.batches = bytearray(), list[Anchored](), _ManifestRanges()
+        self._digests = bytearray()
+        self.books = list[Anchored]()
+        self.batches = _ManifestRanges()
         self.began_ms = self._first_ms = self._last_ms = 0
-        self._is_adopted, self._heights = False, array("q")
+        self._is_adopted = False
+        self._heights = array("q")
 
     def add(self, transaction: FinalTransaction) -> None:
         """Note a transaction if it is a checkpoint."""
         if transaction.kind != ANCHOR_KIND:
             return
-        checkpoint, block = msgspec.msgpack.decode(transaction.items[0], type=_Payload), transaction.block
+        checkpoint = msgspec.msgpack.decode(transaction.items[0], type=_Payload)
+        block = transaction.block
         self._digests += tagged_hash("anchor", transaction.items[0])
         self._heights.append(block.height)
-        self._first_ms, self._last_ms = self._first_ms or block.time_ms, block.time_ms
+        self._first_ms = self._first_ms or block.time_ms
+        self._last_ms = block.time_ms
         self._is_adopted = block.chain.genesis.version < ANCHORS_SINCE
         # The manifests of an adopted chain may be of any age.
         self.began_ms = 0 if self._is_adopted else block.chain.genesis.genesis_time_ms
@@ -148,7 +154,8 @@ class Checkpoints:
 
     def describe(self) -> Anchoring | None:
         """Return None if there are no checkpoints."""
-        first, last = format_time(self._first_ms), format_time(self._last_ms)
+        first = format_time(self._first_ms)
+        last = format_time(self._last_ms)
         return Anchoring(len(self._heights), first, last, is_adopted=self._is_adopted) if self._heights else None
 
 
@@ -243,7 +250,8 @@ def find_unsealed_lines(books: Books, indexes: Iterable[int], files: CarrierFile
     key = derive_key(files.read_secret(), "books")
     for index in indexes:
         line = books.lines[index]
-        seal, previous = _SEAL.match(line), books.hashes[index - 1] if index else ""
+        seal = _SEAL.match(line)
+        previous = books.hashes[index - 1] if index else ""
         if (
             not seal
             or seal[1].decode() != hmac.digest(key, previous.encode() + b"[{" + line[seal.end() :], "sha256").hex()
@@ -253,7 +261,8 @@ def find_unsealed_lines(books: Books, indexes: Iterable[int], files: CarrierFile
 
 def check_batches(checkpoints: Checkpoints, db: sqlite3.Connection | None, end_ms: int, findings: Findings) -> None:
     """Report manifests that differ from their checkpoints. end_ms: the time of the chain's last block."""
-    ranges, count = checkpoints.batches, len(checkpoints.batches)
+    ranges = checkpoints.batches
+    count = len(checkpoints.batches)
     findings.skip("Checkpoints of manifests that were lost with the router's vault", ranges.lost)
     lowest = db.execute("SELECT min(number) FROM manifest").fetchone()[0] if db else 0
     is_stored = "SELECT 1 FROM manifest WHERE number = ? AND time_ms = ?"
@@ -265,7 +274,8 @@ def check_batches(checkpoints: Checkpoints, db: sqlite3.Connection | None, end_m
         count -= 1
     if db is None:
         return
-    expiry_ms, previous_ms = end_ms - MANIFESTS_KEPT_MS + DAY_MS, checkpoints.began_ms
+    expiry_ms = end_ms - MANIFESTS_KEPT_MS + DAY_MS
+    previous_ms = checkpoints.began_ms
     for number, span in map(ranges.__getitem__, range(count)):
         where = f"manifests {span.first} to {span.last}"
         if span.first < lowest and previous_ms <= expiry_ms:
@@ -295,15 +305,18 @@ class _Hashing:
 
 def check_named_data(account: Account, schedule: Schedule, findings: Findings) -> None:
     """Report the rates and files that differ from the hashes in an account's steps. Raises StoreDamaged."""
-    uploads, named = _hash_uploads(account, schedule), set[str]()
+    uploads = _hash_uploads(account, schedule)
+    named = set[str]()
     for number, step in account.numbered():
         for name, digest in (step.digests or {}).items():
             named.add(name)
             if name.startswith(_UPLOAD_PREFIX):
-                where, actual = f"{SCHEDULE_FILE}, {name.replace('-', ' ')}", uploads.get(name, sha256().hexdigest())
+                where = f"{SCHEDULE_FILE}, {name.replace('-', ' ')}"
+                actual = uploads.get(name, sha256().hexdigest())
             else:
                 account.copy(name, hashing := _Hashing())
-                where, actual = name, hashing.digest.hexdigest()
+                where = name
+                actual = hashing.digest.hexdigest()
             if actual != digest:
                 findings.fail("accounts", f"account {account.partner}, {where}", f"changed since step {number}")
     counted = {f"{_UPLOAD_PREFIX}{upload.number}" for upload in schedule.steps[: account.rate_steps()]}

@@ -111,7 +111,8 @@ def _lists_with(lists: tuple[str, ...], origin: int) -> Sequence[str]:
 @cache
 def _states_by_area() -> dict[str, str]:
     """Return the state of each North American area code: that of most of its cities, or else the area's name."""
-    names, cities = dict[str, str](), defaultdict[str, Counter[str]](Counter)
+    names = dict[str, str]()
+    cities = defaultdict[str, Counter[str]](Counter)
     for prefix, place in _north_american_places():
         if len(prefix) == len("1212"):
             names[prefix[1:]] = place

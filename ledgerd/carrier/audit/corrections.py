@@ -93,7 +93,8 @@ def _amendments(account: Account) -> Iterator[_Amendment]:
     for number, step in account.numbered():
         changed = dict[str, _Amendment]()
         for correction in (recorded.correction for recorded in step.corrections):
-            days, kind = (correction.first_day, correction.last_day), correction.kind
+            days = (correction.first_day, correction.last_day)
+            kind = correction.kind
             for record in correction.records if 0 <= days[1] - days[0] < CORRECTION_DAYS_MAX else ():
                 before = latest.get(record.place)
                 talk_ms, direction = amend(

@@ -86,10 +86,13 @@ def _convert(number: int, step: Step, closed: set[bytes]) -> Step:
     decoded = ((data, msgspec.msgpack.decode(data, type=_Message)) for data in step.messages)
     messages = [(data, message) for data, message in decoded if message.prices == message.conditional == _NULL]
     parts = [message.account for _, message in messages]
-    terms, corrections, closing = [], [], None
+    terms = []
+    corrections = []
+    closing = None
     for index, (data, message) in enumerate(messages):
         if message.offered is not None:
-            offer, billing = message.offered.offer, msgspec.convert(parts[index - 1], _BillingTerms)
+            offer = message.offered.offer
+            billing = msgspec.convert(parts[index - 1], _BillingTerms)
             version = Terms(offer.first_day, billing.zone, billing.currencies)
             terms.append(TermsVersion(offer.terms_digest, offer.number, version))
         elif message.account and message.account[0] == CORRECTION_TAG:
@@ -98,6 +101,7 @@ def _convert(number: int, step: Step, closed: set[bytes]) -> Step:
         elif message.stated and (digest := sha256(STATEMENT_DIGEST_TAG + bytes(message.stated[0])).digest()) in closed:
             closed.remove(digest)
             statement = msgspec.msgpack.decode(message.stated[0], type=Statement)
-            details, signed = msgspec.convert(parts[index - 1], Details), msgspec.convert(parts[index + 1], _SignedStep)
+            details = msgspec.convert(parts[index - 1], Details)
+            signed = msgspec.convert(parts[index + 1], _SignedStep)
             closing = Closing(digest, statement, details, signed.actor, signed.overrides)
     return replace(step, terms=terms, corrections=corrections, closing=closing)

@@ -160,7 +160,8 @@ class Evidence:
 
     def __init__(self, paths: Sequence[Path], authorities: Sequence[Certificate]) -> None:
         """authorities: the root certificates for time stamps. Raises ConfigError, OSError."""
-        self._items, self._authorities = {str(path): _read_item(path) for path in paths}, authorities
+        self._items = {str(path): _read_item(path) for path in paths}
+        self._authorities = authorities
         self._heights = defaultdict[str, set[int]](set)
         self._blocks = dict[tuple[str, int], tuple[str, int]]()
         """The ID and the time of each wanted block that a chain has."""

@@ -100,7 +100,8 @@ def check_export(
             findings.fail("export", EXPORT_FILE, "the export is not signed with an active submit key of the carrier")
         return None
     info = read_export_info(files.root)
-    signed, actual = info.files, hash_files(files.root)
+    signed = info.files
+    actual = hash_files(files.root)
     for name in sorted(signed.keys() | actual.keys()):
         if signed.get(name) != actual.get(name):
             change = "added" if name not in signed else "changed" if name in actual else "removed"

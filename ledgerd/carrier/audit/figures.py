@@ -194,7 +194,8 @@ def sum_records(work: Workspace, chain: str, period: Days, void: str) -> RecordF
 
 def list_account_changes(account: Account, uploads: Sequence[Upload], period: Days) -> Iterator[Change]:
     """Yield the corrections, backdated rates and terms, and overridden closings that affect some days."""
-    counted, is_new = 0, True
+    counted = 0
+    is_new = True
     for number, step in account.numbered():
         changes = list(_describe_corrections(step, period))
         for upload in uploads[counted : step.rate_steps] if account.has_schedule(number - 1) else ():
@@ -207,7 +208,8 @@ def list_account_changes(account: Account, uploads: Sequence[Upload], period: Da
             changes.append((step.closing.actor, f"Closed {format_days(step.closing.days)}, overriding: {accepted}"))
         for actor, what in changes:
             yield Change(format_time(step.time_ms), actor, account.partner, what.replace(_DIGIT_JOINER, ""))
-        counted, is_new = step.rate_steps or counted, is_new and not step.terms
+        counted = step.rate_steps or counted
+        is_new = is_new and not step.terms
 
 
 def _describe_corrections(step: Step, period: Days) -> Iterator[tuple[str, str]]:
@@ -219,7 +221,8 @@ def _describe_corrections(step: Step, period: Days) -> Iterator[tuple[str, str]]
 
 def describe_correction(correction: Correction, period: Days) -> str:
     """Return a sentence; empty if the correction is of other days."""
-    days, count = (correction.first_day, correction.last_day), len(correction.records)
+    days = (correction.first_day, correction.last_day)
+    count = len(correction.records)
     what = f"{_VERBS[correction.kind]} {count:,} call{'s' * (count != 1)} of {format_days(days)}: {correction.reason}"
     return what.replace(_DIGIT_JOINER, "") if overlaps(days, period) else ""
 
@@ -257,7 +260,8 @@ def list_book_changes(books: Books, period: Days) -> Iterator[Change]:
             continue
         posting = postings[reversal.entry_id]
         if _affects(posting, period) or (posting.kind == "payment" and period[0] <= reversal.day <= period[1]):
-            amount, kind = format_amount(posting.face_amount, posting.currency), posting.kind.replace("_", " ")
+            amount = format_amount(posting.face_amount, posting.currency)
+            kind = posting.kind.replace("_", " ")
             what = f"Reversed the {kind} of {amount} dated {date_of(posting.day)}"
             yield Change(format_time(entry.time_ms), entry.actor, posting.partner, what)
     for entry in books.of_kind("loss"):

@@ -55,9 +55,12 @@ class Findings:
     """
 
     def __init__(self) -> None:
-        self.problems, self.problem_counts = list[Problem](), Counter[Check]()
-        self.undecided, self.outdated = list[str](), set[str]()
-        self.counts, self.unchecked = Counter[str](), Counter[str]()
+        self.problems = list[Problem]()
+        self.problem_counts = Counter[Check]()
+        self.undecided = list[str]()
+        self.outdated = set[str]()
+        self.counts = Counter[str]()
+        self.unchecked = Counter[str]()
         self.unchecked_amounts = defaultdict[str, Counter[str]](Counter)
 
     def fail(

@@ -61,8 +61,10 @@ def read_held_days(db: sqlite3.Connection) -> list[tuple[int, int]]:
 
 def check_rows(db: sqlite3.Connection | None, period: Days, findings: Findings) -> dict[str, int]:
     """Return by fate the rows that were received on some days in UTC."""
-    fates, decode = Counter[str](), msgspec.msgpack.Decoder(_Manifest).decode
-    last_number, end_row = 0, 0
+    fates = Counter[str]()
+    decode = msgspec.msgpack.Decoder(_Manifest).decode
+    last_number = 0
+    end_row = 0
     for number, time_ms, body in db.execute("SELECT number, time_ms, body FROM manifest ORDER BY number") if db else ():
         where = f"manifest {number}"
         try:
@@ -86,7 +88,8 @@ def check_rows(db: sqlite3.Connection | None, period: Days, findings: Findings) 
             findings.fail("rows", where, what, expected=manifest.end_row - manifest.first_row, actual=counted)
         for count in manifest.counts if period[0] <= time_ms // DAY_MS <= period[1] else ():
             fates[count.fate] += count.rows
-        last_number, end_row = number, manifest.end_row
+        last_number = number
+        end_row = manifest.end_row
     if not last_number:
         findings.skip("The fates of received rows, because there are no manifests")
     return dict(sorted((+fates).items()))

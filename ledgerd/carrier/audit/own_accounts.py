@@ -73,13 +73,15 @@ def read_accounts(context: AuditContext, chain: ChainFiles) -> OwnAccounts:
     for done, (partner, folder) in enumerate(chain.account_folders.items(), 1):
         with context.reporting_damage("accounts"):
             account = Account(folder, chain.secret, carrier=context.files.name, partner=partner)
-            statements, uploads = check_sequence(account, context.findings), []
+            statements = check_sequence(account, context.findings)
+            uploads = []
             if account.has_schedule():
                 with open_schedule(account) as schedule:
                     verify_schedule(account, schedule)
                     check_named_data(account, schedule, context.findings)
                     uploads = schedule.steps
-            own.accounts[partner], own.uploads[partner] = account, uploads
+            own.accounts[partner] = account
+            own.uploads[partner] = uploads
             own.statements.extend(statements)
             context.report.statements += sum(overlaps(each.closed.closing.days, context.period) for each in statements)
             context.report.changes += list_account_changes(account, uploads, context.period)
@@ -92,16 +94,21 @@ class OwnChainAudit:
 
     def __init__(self, context: AuditContext, own: OwnAccounts, work: Workspace, books: Books | None) -> None:
         """books: None if they are damaged."""
-        self._context, self._own, self._work = context, own, work
+        self._context = context
+        self._own = own
+        self._work = work
         self._lost, self._resent_ms = (books.lost_accounts(), books.resent_ms()) if books else (set(), 0)
-        self._chain, self._findings, self._accounts = own.chain, context.findings, list(own.accounts.values())
+        self._chain = own.chain
+        self._findings = context.findings
+        self._accounts = list(own.accounts.values())
         self._scope = Scope.of(context.period, self._accounts)
         self._references = References(own.chain)
         self._read_height = self._first_unread_ms = 0
 
     def open_database(self) -> bool:
         """Return whether the settlement database has legs. Raises StoreDamaged, duckdb.Error."""
-        database, work = self._chain.database, self._work
+        database = self._chain.database
+        work = self._work
         if not database.exists():
             raise StoreDamaged("the file is missing; the service rebuilds it when it starts", where=str(database))
         tables = work.attach(database)
@@ -174,7 +181,10 @@ class OwnChainAudit:
 
     def check(self, summary: ChainSummary) -> None:
         """Check the legs, prices and statements, and add their figures to the report."""
-        context, work, accounts, scope = self._context, self._work, self._accounts, self._scope
+        context = self._context
+        work = self._work
+        accounts = self._accounts
+        scope = self._scope
         read_height = self._read_height
         if read_height > summary.height:
             what = f"the database has read block {read_height}, but the chain ends at block {summary.height}"

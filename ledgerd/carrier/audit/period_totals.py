@@ -95,7 +95,8 @@ def check_period_totals(
     ]
     days = (day for number, each in enumerate(valuations) for day in _list_days(number, each, uploads))
     work.load("valued_day", _ValuedDay, days)
-    worth, unknown = defaultdict[int, Counter[bool]](Counter), set[int]()
+    worth = defaultdict[int, Counter[bool]](Counter)
+    unknown = set[int]()
     for part in work.parts("billed", "call"):
         for number, is_incoming, units, unknown_calls in work.rows(_WORTH.replace("{part}", part)):
             worth[number][is_incoming] += units
@@ -108,7 +109,8 @@ def check_period_totals(
 
 def _list_valuations(statements: Sequence[StoredStatement], period: Days) -> Iterator[_Valuation]:
     """statements: all of one account."""
-    billed, incomplete = defaultdict[Days, Counter[bool]](Counter), set[Days]()
+    billed = defaultdict[Days, Counter[bool]](Counter)
+    incomplete = set[Days]()
     for statement in statements:
         closing = statement.closed.closing
         for line in closing.details.lines:
@@ -124,7 +126,8 @@ def _list_valuations(statements: Sequence[StoredStatement], period: Days) -> Ite
 
 
 def _list_days(number: int, valuation: _Valuation, uploads: Mapping[str, Sequence[Upload]]) -> Iterator[_ValuedDay]:
-    account, (_, step, closing) = valuation.statement.account, valuation.statement.closed
+    account = valuation.statement.account
+    _, step, closing = valuation.statement.closed
     first_day, last_day = valuation.days
     from_ms = max(account.day_start_ms(first_day, step), account.first_ms(step))
     until_ms = account.day_start_ms(last_day + 1, step)
@@ -152,7 +155,8 @@ def _list_days(number: int, valuation: _Valuation, uploads: Mapping[str, Sequenc
 
 
 def _report(work: Workspace, number: int, valuation: _Valuation, worth: Counter[bool]) -> None:
-    account, period = valuation.statement.account, format_days(valuation.days)
+    account = valuation.statement.account
+    period = format_days(valuation.days)
     for is_incoming, party in ((True, account.carrier), (False, account.partner)):
         if worth[is_incoming] != valuation.billed[is_incoming]:
             work.findings.fail(

@@ -6,7 +6,10 @@ from typing import Final
 
 import msgspec
 
-PROVEN, ERASED, ABSENT, FORGED = "proven", "erased", "absent", "forged"
+PROVEN = "proven"
+ERASED = "erased"
+ABSENT = "absent"
+FORGED = "forged"
 INCOMING: Final = "incoming"
 OUTGOING: Final = "outgoing"
 

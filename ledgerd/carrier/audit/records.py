@@ -41,7 +41,8 @@ def describe_record(record: ChainRecord, partner: str, place: str, height: int) 
     talk_ms = max(record.end_ms - answer_ms, 0) if answer_ms else 0
     row = RecordRow(partner, place, height, record.setup_ms, talk_ms, answer_ms or None)
     if (quality := record.quality) is not None:
-        row.mos_milli, row.mos_scale = quality.mean.mos_milli, _scale_name(quality.method, quality.kind, quality.band)
+        row.mos_milli = quality.mean.mos_milli
+        row.mos_scale = _scale_name(quality.method, quality.kind, quality.band)
     if (energy := record.energy) is not None:
         row.energy_mj = total_mj(energy.device_mj, energy.network_mj, energy.server_mj, energy.pue_milli)
         row.co2_ug = energy.co2_ug
@@ -78,7 +79,8 @@ class RecordLoader:
         self._offsets = {name: each.move.height for name, each in self.accounts.items() if each.move}
         if self.single is not None and self.is_former:
             moved_in = next(number for number, step in self.single.numbered() if step.move)
-            self._first_ms, self._offsets = {self.single.partner: self.single.first_ms(moved_in)}, {}
+            self._first_ms = {self.single.partner: self.single.first_ms(moved_in)}
+            self._offsets = {}
         self._reassigned = defaultdict[str, dict[tuple[int, str], tuple[int, range]]](dict)
         self._corrected = set[str]()
         for partner, account in self.accounts.items():
@@ -96,8 +98,13 @@ class RecordLoader:
         """Add the records of a transaction."""
         if transaction.kind is not Kind.RECORDS:
             return
-        tx_id, height, read_ms, pairs = transaction.tx_id, transaction.block.height, self.read_ms, dict[int, _Pair]()
-        single, by_tag, first_ms = self.single and self.single.partner, self._by_tag, self._first_ms
+        tx_id = transaction.tx_id
+        height = transaction.block.height
+        read_ms = self.read_ms
+        pairs = dict[int, _Pair]()
+        single = self.single and self.single.partner
+        by_tag = self._by_tag
+        first_ms = self._first_ms
         for index, record in transaction.records():
             if read_ms.start <= record.setup_ms < read_ms.stop:
                 row = describe_record(record, "", f"{tx_id}/{index}", height)
@@ -110,7 +117,8 @@ class RecordLoader:
         self._open_references(transaction.sender, pairs.values())
         named = [*pairs.values(), *self._reassign(tx_id, pairs)]
         for row, _ in named if self._offsets or self.is_former else ():
-            row.height, row.is_former = height + self._offsets.get(row.partner, 0), self.is_former
+            row.height = height + self._offsets.get(row.partner, 0)
+            row.is_former = self.is_former
         if self.vault is not None:
             billable = [pair for pair in named if pair[0].answer_ms or pair[0].place in self._corrected]
             self.vault.describe(transaction.sender, [pair for pair in billable if pair[0].partner])
@@ -131,13 +139,18 @@ class RecordLoader:
                 if row.partner:
                     further.append((row := describe_record(record, "", row.place, row.height), record))
                     row.is_further = True
-                row.partner, row.first_step, row.origin, row.unknown_tag = partner, step, 0, None
+                row.partner = partner
+                row.first_step = step
+                row.origin = 0
+                row.unknown_tag = None
                 row.route_mark = row.lrn_mark = None
         return further
 
     def _open_references(self, sender: str, pairs: Collection[_Pair]) -> None:
         """Read the references that decide a price or a duplicate; with the vault, those of all answered calls."""
-        opens_answered, by_caller, slots = self.vault is not None, self.by_caller, self.duplicate_slots
+        opens_answered = self.vault is not None
+        by_caller = self.by_caller
+        slots = self.duplicate_slots
         if not self.references.has_keys or not (opens_answered or by_caller or slots):
             return
         wanted = defaultdict[str, list[_Pair]](list)
@@ -175,7 +188,8 @@ def read_moved_records(account: Account, read_ms: range) -> Iterator[RecordRow]:
             for values, known in part.calls:
                 fields = dict(zip(part.record_fields, values, strict=True))
                 row = msgspec.convert({key: fields[key] for key in _MOVED_FIELDS}, RecordRow)
-                row.is_former, row.direction = True, known[part.known_fields.index("direction")]
+                row.is_former = True
+                row.direction = known[part.known_fields.index("direction")]
                 if row.start_ms in read_ms:
                     yield row
         except (ValueError, LookupError, zlib.error) as error:

@@ -54,7 +54,8 @@ class References:
 
     def __init__(self, chain: ChainFiles) -> None:
         """Raises StoreDamaged."""
-        path, self._links = chain.settlement / "links", defaultdict[str, list[ReferenceSecret]](list)
+        path = chain.settlement / "links"
+        self._links = defaultdict[str, list[ReferenceSecret]](list)
         self.has_keys = chain.secret is not None
         try:
             lines = msgspec.json.Decoder(LinkDays).decode_lines(read_links_file(path))
@@ -66,7 +67,8 @@ class References:
 
     def names_number(self, sender: str, partner: str, record: ChainRecord, called: bytes) -> bool:
         """Return whether the reference of a record has the hash of a called number."""
-        day, minute = record.setup_ms // DAY_MS, record.setup_ms // MINUTE_MS
+        day = record.setup_ms // DAY_MS
+        minute = record.setup_ms // MINUTE_MS
         keys = [key_of_day(link, day) for link in self._links[partner] if link.day <= day + 1]
         hashes = {int.from_bytes(hash_called_numbers(key, [called], [minute], _TOKEN_BYTES)[0]) >> 1 for key in keys}
         opened = self.open(sender, partner, [record] if record.version in LINKED_VERSIONS else [])

@@ -186,7 +186,8 @@ class CarrierFiles:
 def open_source(path: Path) -> Iterator[CarrierFiles]:
     """Yield the files of a directory, backup or export. Raises LedgerError, OSError."""
     with tempfile.TemporaryDirectory(prefix="ledger-audit-") as directory:
-        scratch, path = Path(directory), path.absolute()
+        scratch = Path(directory)
+        path = path.absolute()
         if (path / EXPORT_FILE).is_file():
             yield CarrierFiles(read_export_info(path).carrier, "export", path, scratch)
         elif path.is_file():

@@ -99,7 +99,8 @@ def read_statement(account: Account, closed: ClosedPeriod) -> StoredStatement:
 
 def _was_signed(statement: StoredStatement) -> bool:
     """Return whether a later release than 1.2.0 closed the period, so that a loss does not pass for that format."""
-    account, name = statement.account, statement.name_of("calls")
+    account = statement.account
+    name = statement.name_of("calls")
     if not account.steps[statement.closed.step - 1].messages or account.has_schedule(statement.closed.step):
         return True
     try:
@@ -110,7 +111,8 @@ def _was_signed(statement: StoredStatement) -> bool:
 
 def check_sequence(account: Account, findings: Findings) -> list[StoredStatement]:
     """Return an account's statements, and report those that do not fit their closings. Raises StoreDamaged."""
-    statements, previous = list[StoredStatement](), ""
+    statements = list[StoredStatement]()
+    previous = ""
     for closed in account.closed:
         statement = read_statement(account, closed)
         for earlier in statements:
@@ -126,7 +128,9 @@ def check_sequence(account: Account, findings: Findings) -> list[StoredStatement
 
 def _compare(statement: StoredStatement, previous: str) -> Iterator[tuple[str, object, object]]:
     """Yield a description, the expected value and the stated one."""
-    account, closing, file = statement.account, statement.closed.closing, statement.file
+    account = statement.account
+    closing = statement.closed.closing
+    file = statement.file
     for side, charge in enumerate(closing.statement.charges):
         lines = [line for line in closing.details.lines if (line.causes, line.charged_by) == (Cause.CALLS, side)]
         yield "its total differs from its lines", sum(line.amount for line in lines), charge.total.amount

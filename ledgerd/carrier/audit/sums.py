@@ -16,8 +16,9 @@ from ledgerd.carrier.audit.scope import Scope, within_sql
 from ledgerd.carrier.audit.units import date_of, format_amount
 from ledgerd.carrier.audit.workspace import Workspace
 
-_FIRST_SIDE, _SECOND_SIDE = slice(2, 5), slice(7, 10)
-"""Where stored totals have the calls, seconds and amount by each party's records."""
+# Where stored totals have the calls, seconds and amount by each party's records.
+_FIRST_SIDE = slice(2, 5)
+_SECOND_SIDE = slice(7, 10)
 _SUMS_OF_CALLS: Final = f"""SELECT partner, start_ms // {DAY_MS}, day, is_incoming, coalesce(currency, ''),
         count(*), sum(seconds_of(talk_ms)), coalesce(sum(units), 0)
     FROM call WHERE has_record AND (has_leg OR is_dropped) AND NOT is_duplicate AND (talk_ms > 0 OR units > 0)
@@ -87,9 +88,11 @@ def _check_closed_days(work: Workspace, scope: Scope) -> None:
             sums.update(_named(("matched", *group, side), (calls, seconds, units)))
     unknown = set(work.rows(f"SELECT DISTINCT partner, start_ms // {DAY_MS} FROM call WHERE is_frozen OR NOT is_read"))
     dropped = f"SELECT partner, day FROM book.dropped_day WHERE day BETWEEN {scope.checked[0]} AND {scope.checked[1]}"
-    unsummed, seen = set(work.rows(dropped)), set[tuple[str, int]]()
+    unsummed = set(work.rows(dropped))
+    seen = set[tuple[str, int]]()
     for partner, day, groups in read_stored_sums(work, scope):
-        stored, due = Counter[tuple[Any, ...]](), expected.get((partner, day), Counter())
+        stored = Counter[tuple[Any, ...]]()
+        due = expected.get((partner, day), Counter())
         for each in groups:
             for side, totals in enumerate(each.by_side()):
                 stored.update(_named((each.outcome, each.day, each.is_incoming, each.currency, side), totals))

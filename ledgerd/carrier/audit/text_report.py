@@ -16,7 +16,8 @@ NO_EVIDENCE: Final = (
     "A holder of the carrier's keys could have rewritten all of this. To rule that out, keep the report that --json "
     "writes, and pass it to a later audit with --evidence."
 )
-_MJ_PER_KWH, _UG_PER_KG = 3_600_000_000, 10**9
+_MJ_PER_KWH = 3_600_000_000
+_UG_PER_KG = 10**9
 
 
 def describe_report(report: Report) -> Iterator[str]:
@@ -113,7 +114,8 @@ def _describe_figures(report: Report) -> Iterator[str]:
 
 
 def _describe_records(figures: RecordFigures) -> Iterator[str]:
-    energy, co2e = Decimal(figures.energy_mj) / _MJ_PER_KWH, Decimal(figures.co2e_ug) / _UG_PER_KG
+    energy = Decimal(figures.energy_mj) / _MJ_PER_KWH
+    co2e = Decimal(figures.co2e_ug) / _UG_PER_KG
     yield f"chain {figures.chain}: {format_count(figures.records)}, {energy:,.3f} kWh, {co2e:,.3f} kg CO2e"
     yield from (f"  MOS {each.mos:.2f} in {format_count(each.records)} ({each.scale})" for each in figures.mos)
     yield from ["  no record has a MOS"] * (not figures.mos)

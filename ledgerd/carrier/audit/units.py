@@ -43,7 +43,8 @@ def _parse_dates(text: str) -> tuple[date, date]:
         monday = date.fromisocalendar(int(match[1]), int(match[2]), 1)
         return monday, monday + timedelta(6)
     if match := re.fullmatch("([0-9]{4})-([0-9]{2})(-H[12])?", text):
-        year, month = int(match[1]), int(match[2])
+        year = int(match[1])
+        month = int(match[2])
         first = _FIRST_HALF_DAYS + 1 if match[3] == "-H2" else 1
         last = _FIRST_HALF_DAYS if match[3] == "-H1" else monthrange(year, month)[1]
         return date(year, month, first), date(year, month, last)

@@ -63,16 +63,19 @@ class Workspace:
     """
 
     def __init__(self, scratch: Path, findings: Findings) -> None:
-        self.folder, self.findings = Path(tempfile.mkdtemp(dir=scratch)), findings
+        self.folder = Path(tempfile.mkdtemp(dir=scratch))
+        self.findings = findings
         settings: dict[str, Any] = {"memory_limit": MEMORY_LIMIT, "threads": THREADS}
         # The audited file must not make DuckDB load code.
         settings |= {"autoinstall_known_extensions": False, "autoload_known_extensions": False}
         # Tables in memory are not logged or compressed, and move to this directory beyond the limit.
         self.db = duckdb.connect(config=settings | {"temp_directory": str(self.folder / "tmp")})
         self.db.execute(f"SET enable_progress_bar = false; {_MACROS}")
-        self.named_in, self._filled = list[str](), set[str]()
+        self.named_in = list[str]()
+        self._filled = set[str]()
         self._encoder = msgspec.json.Encoder()
-        self._loader, self._loading = ThreadPoolExecutor(1), list[Future[None]]()
+        self._loader = ThreadPoolExecutor(1)
+        self._loading = list[Future[None]]()
 
     def close(self) -> None:
         """Delete the database."""

@@ -39,7 +39,8 @@ class LinkKeys:
     """
 
     def __init__(self, folder: Path, member_secret: bytes) -> None:
-        self.links, self._secret = folder / "links", member_secret
+        self.links = folder / "links"
+        self._secret = member_secret
         self._links_read: tuple[bytes, list[ReferenceSecret]] = (b"", [])
         """The contents of ``links`` when it was last decrypted, and its keys."""
 
@@ -50,7 +51,8 @@ class LinkKeys:
 
     def read_reference_keys(self) -> list[ReferenceSecret]:
         """Return the partner-reference keys for all partners. Raises ConfigError, StoreDamaged."""
-        data, (known, links) = read_links_file(self.links), self._links_read
+        data = read_links_file(self.links)
+        known, links = self._links_read
         if data != known:
             links = decrypt_reference_secrets(data, self.links, self._secret)
             self._links_read = data, links

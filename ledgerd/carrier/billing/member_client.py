@@ -33,7 +33,9 @@ class MemberClient:
     ) -> None:
         """Creates the folder if necessary. Raises ConfigError."""
         create_folder(folder)
-        self.signer, self.submit_signer, self.folder = signer, submit_signer, folder
+        self.signer = signer
+        self.submit_signer = submit_signer
+        self.folder = folder
         self.key_store = LinkKeys(folder, member_secret)
         self.is_standalone = False
 

@@ -24,7 +24,9 @@ def make_statement(
     own = [each for each in list_movements(books) if (each.partner, each.currency) == (partner, currency)]
     own.sort(key=lambda movement: (movement.effective_day, movement.group != "opening"))
     brought_forward = sum(movement.amount for movement in own if movement.effective_day < days[0])
-    balance, sums, lines = brought_forward, Counter[Group](), []
+    balance = brought_forward
+    sums = Counter[Group]()
+    lines = []
     for movement in own:
         if days[0] <= movement.effective_day <= days[1]:
             balance += movement.amount

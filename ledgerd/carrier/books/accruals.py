@@ -58,7 +58,8 @@ def _sum_by_month(period: BilledPeriod, billed: _SplitMonths) -> Counter[tuple[i
     for total in period.split_months:
         key = period.partner, period.currency, total.days, total.month_end
         before = billed.get(key, MonthCharges(total.days, total.month_end, revenue=0, cost=0))
-        revenue, cost = total.revenue - before.revenue, total.cost - before.cost
+        revenue = total.revenue - before.revenue
+        cost = total.cost - before.cost
         add(total.month_end, revenue, cost)
         add(month_end(total.days[1]), -revenue, -cost)
         billed[key] = total
@@ -69,6 +70,7 @@ def _accrue(part: Movement, last_day: int) -> Iterator[Movement]:
     """Yield the movements that shift a part of a statement to the month that ends on ``last_day``."""
     if part.amount and last_day != month_end(part.effective_day):
         month = format_period(period_of(last_day, "month"))
-        name, text = f"{part.id}-{month}", f"for {month}: {part.text}"
+        name = f"{part.id}-{month}"
+        text = f"for {month}: {part.text}"
         yield part._replace(id=f"{name}-accrual", text=f"Accrual {text}", effective_day=last_day)
         yield part._replace(id=f"{name}-release", text=f"Release of the accrual {text}", amount=-part.amount)

@@ -57,9 +57,11 @@ def make_adjustment(books: CarrierBooks, request: EntryRequest, author: Author, 
 
     currencies: those of the account.
     """
-    reference, day = require_text(request.reference, "reference"), check_date(request.date, author)
+    reference = require_text(request.reference, "reference")
+    day = check_date(request.date, author)
     account = AccountKey(request.partner, choose_currency(request.currency, currencies))
-    creditor, days = _creditor_of(request), _period_of(request, day)
+    creditor = _creditor_of(request)
+    days = _period_of(request, day)
     if request.hold_back and request.kind != "invoice":
         raise ConfigError("only a part of an invoice can be held back", where=_HOLD_BACK)
     adjuster = _Adjuster(books, request, account, author.today)
@@ -139,7 +141,8 @@ class _Adjuster:
     """Computes what one request does to an account."""
 
     def __init__(self, books: CarrierBooks, request: EntryRequest, account: AccountKey, today: int) -> None:
-        self._request, self._account = request, account
+        self._request = request
+        self._account = account
         self._balances = compute_balances(books, today)
         self._entries = [entry for entry in books.entries_in_force if (entry.partner, entry.currency) == account]
         self._periods = [period for period in books.periods_in_force if (period.partner, period.currency) == account]
@@ -173,7 +176,8 @@ class _Adjuster:
         return parse_money(self._request.amount, self._account.currency)
 
     def _amount_up_to(self, limit: int, state: str) -> int:
-        text, currency = self._request.amount, self._account.currency
+        text = self._request.amount
+        currency = self._account.currency
         if not limit:
             raise ConfigError(f"nothing is {state}", where=PERIOD)
         amount = parse_money(text, currency, settles=limit) if text else limit
@@ -190,7 +194,8 @@ class _Adjuster:
 
     def _credit(self, days: Days | None) -> _Effect:
         """A supplier's credit note first cancels what we hold back, which was never part of the balance."""
-        amount, creditor = self._stated_amount(), self._request.creditor
+        amount = self._stated_amount()
+        creditor = self._request.creditor
         cancelled = min(amount, self._held_for_credit(days)) if creditor == "partner" else 0
         return _Effect(amount, on_balance=-charge_by(creditor, amount - cancelled), on_held=-cancelled)
 
@@ -206,9 +211,11 @@ class _Adjuster:
 
     def _write_off(self, days: Days | None) -> _Effect:
         if days is None:
-            left, state = self._balances.on_account.get(self._account, 0), "on account"
+            left = self._balances.on_account.get(self._account, 0)
+            state = "on account"
         else:
-            left, state = self._balances.outstanding(self._account).get(days, 0), "outstanding for this period"
+            left = self._balances.outstanding(self._account).get(days, 0)
+            state = "outstanding for this period"
         amount = self._amount_up_to(abs(left), state)
         return _Effect(amount, on_balance=-amount if left > 0 else amount)
 
@@ -217,7 +224,8 @@ class _Adjuster:
             if entry.kind == "invoice" and overlaps(entry.periods[0], days):
                 problem = f"an invoice for {format_period(entry.periods[0])} has already been accepted"
                 raise ConfigError(problem, where=PERIOD, hint="Reverse that entry first")
-        invoiced, own_figure = self._stated_amount(), self._booked_cost(days)
+        invoiced = self._stated_amount()
+        own_figure = self._booked_cost(days)
         held = self.amount_to_hold(invoiced, own_figure)
         accepted = invoiced - held
         return _Effect(invoiced, on_balance=own_figure - accepted, on_held=held)
@@ -268,5 +276,6 @@ def make_reversal(books: CarrierBooks, entry: Entry, reason: str, author: Author
     if (invoice := _invoice_that_replaced(books, entry)) is not None:
         problem = f"the accepted invoice for {format_period(invoice.periods[0])} has replaced this fee"
         raise ConfigError(problem, hint="Reverse the invoice first, or enter the supplier's credit note")
-    day, reason = max(author.today, entry.day), require_text(reason, "reason")
+    day = max(author.today, entry.day)
+    reason = require_text(reason, "reason")
     return [Reversal(entry_id=entry.id, day=day, reason=reason, actor=author.actor, time_ms=author.time_ms)]

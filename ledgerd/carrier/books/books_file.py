@@ -75,8 +75,10 @@ class BooksFile:
 
     def __init__(self, home: Path) -> None:
         """home: the carrier's directory."""
-        self._log, self._lock = open_books_log(home), RLock()
-        self._contents, self._books = LogContents(), CarrierBooks()
+        self._log = open_books_log(home)
+        self._lock = RLock()
+        self._contents = LogContents()
+        self._books = CarrierBooks()
         self._earlier_file = home / "books.json"
         self._earlier_marker = home / "books.payments"
         """If it exists, so must ``books.json``."""
@@ -87,7 +89,8 @@ class BooksFile:
     def read(self) -> CarrierBooks:
         """Return the books."""
         with self._lock:
-            earlier_version, contents = file_version(self._earlier_file), self._log.read()
+            earlier_version = file_version(self._earlier_file)
+            contents = self._log.read()
             if contents is not self._contents:
                 if not contents.continues(self._contents):
                     hint = "If you have restored it from a backup, restart the service"
@@ -97,7 +100,8 @@ class BooksFile:
                 if self._unconverted is not None:
                     self._earlier_version = ()
             if earlier_version != self._earlier_version:
-                self._unconverted, self._earlier_version = self._read_unconverted(), earlier_version
+                self._unconverted = self._read_unconverted()
+                self._earlier_version = earlier_version
             return self._books if self._unconverted is None else self._unconverted[1]
 
     def _read_unconverted(self) -> tuple[str, CarrierBooks] | None:

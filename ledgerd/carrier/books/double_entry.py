@@ -76,10 +76,13 @@ def list_postings(
     books: CarrierBooks, first: dt.date, last: dt.date, numbers: Mapping[str, str] = NO_NUMBERS
 ) -> list[Posting]:
     """Return the two postings of each movement that belongs to the days from ``first`` to ``last``, in order."""
-    postings, names_for = list[Posting](), cache(partial(account_names, books))
+    postings = list[Posting]()
+    names_for = cache(partial(account_names, books))
     movements = *list_movements(books), *list_accruals(books)
     for movement in sorted(movements, key=lambda each: (each.effective_day, each.partner)):
-        day, partner, currency = date_of(movement.effective_day), movement.partner, movement.currency
+        day = date_of(movement.effective_day)
+        partner = movement.partner
+        currency = movement.currency
         if not movement.amount or not first <= day <= last:
             continue
         sides: dict[AccountRole, int] = {"partner": movement.amount, movement.contra: -movement.amount}

@@ -57,7 +57,8 @@ def with_expected_offsets(books: CarrierBooks, account: AccountFacts) -> Account
 
 def due_offsets(books: CarrierBooks, time_ms: int) -> list[Entry]:
     """Return the entries that bring the offsets of all periods up to date."""
-    entries, periods = defaultdict[AccountKey, list[Entry]](list), _periods_with_earlier_costs(books)
+    entries = defaultdict[AccountKey, list[Entry]](list)
+    periods = _periods_with_earlier_costs(books)
     for entry in books.entries_in_force:
         if entry.kind in {"invoice", "invoice_offset", "credit_note"}:
             entries[AccountKey(entry.partner, entry.currency)].append(entry)
@@ -117,7 +118,8 @@ def _periods_with_earlier_costs(books: CarrierBooks) -> defaultdict[AccountKey, 
 def _changes(entries: Sequence[Entry], periods: Sequence[BilledPeriod]) -> Iterator[tuple[Days, int, str]]:
     """Yield each period of an account whose offset is outdated, with the change and the invoices that it concerns."""
     invoices = sorted((entry for entry in entries if entry.kind == "invoice"), key=lambda entry: entry.periods)
-    changes, references = Counter[Days](), dict[Days, str]()
+    changes = Counter[Days]()
+    references = dict[Days, str]()
     for offset in (entry for entry in entries if entry.kind == "invoice_offset"):
         changes[offset.periods[0]] -= offset.amount
         references[offset.periods[0]] = offset.reference
@@ -144,10 +146,13 @@ def _unexplained(invoice: Entry, entries: Sequence[Entry]) -> int:
 
 def _covered_costs(invoice: Entry, unexplained: int, periods: Sequence[BilledPeriod]) -> Iterator[tuple[Days, int]]:
     """Yield the later periods that change the cost of an invoice's days, with the part that the invoice has."""
-    invoiced_days, changed, covered = invoice.periods[0], 0, 0
+    invoiced_days = invoice.periods[0]
+    changed = 0
+    covered = 0
     for period in sorted(periods, key=lambda each: (each.booked_day, each.days)):
         if not is_within(period.days, invoiced_days):
             changed += sum(cost.amount for cost in period.earlier_costs if is_within(cost.days, invoiced_days))
-            covered_before, covered = covered, usable_part(changed, unexplained)
+            covered_before = covered
+            covered = usable_part(changed, unexplained)
             if covered != covered_before:
                 yield period.days, covered - covered_before

@@ -84,7 +84,8 @@ def end_fee(books: CarrierBooks, fee: MonthlyFee, last_month: str, author: Autho
 
 def due_fees(books: CarrierBooks, today: int) -> list[Entry]:
     """Return the entries that are missing for the months that have ended."""
-    ended, entries = last_days(books), []
+    ended = last_days(books)
+    entries = []
     for fee in books.records(MonthlyFee):
         yesterday = today - 1
         for month in _whole_months(fee.first_day, min(yesterday, ended.get(fee.id, yesterday))):

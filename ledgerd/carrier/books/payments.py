@@ -51,7 +51,8 @@ def make_payment(
 
     if (repeated := find_repeat(books, request, has_same_details)) is not None:
         return repeated
-    reference, day = require_text(request.reference, "reference"), check_date(request.date, author)
+    reference = require_text(request.reference, "reference")
+    day = check_date(request.date, author)
     if periods and day < periods[0][0]:
         raise ConfigError(f"the period began later, on {format_day(periods[0][0])}", where=Setting("date"))
     outstanding = balances.outstanding(AccountKey(request.partner, currency))
@@ -113,7 +114,8 @@ def _amount_received(request: PaymentRequest, currency: str, owed: int) -> int:
 def _divide(received: int, owed: Mapping[Days, int]) -> tuple[Share, ...]:
     """Offset the periods that the payee owes, settle the others from the earliest, and leave any rest on account."""
     payee_owes = {days: amount for days, amount in owed.items() if amount * received < 0}
-    shares, rest = [], received - sum(payee_owes.values())
+    shares = []
+    rest = received - sum(payee_owes.values())
     for days, amount in owed.items():
         if days in payee_owes:
             settled = amount

@@ -92,12 +92,14 @@ def _make_position(key: AccountKey, sides: Counter[tuple[str, Direction]]) -> Po
 
 def sum_days(accounts: Accounts, today: int) -> list[DayTotal]:
     """Return the revenue and cost of recent days, rounded so that they add up to the rounded sum of their calls."""
-    revenue, cost = Counter[tuple[int, str]](), Counter[tuple[int, str]]()
+    revenue = Counter[tuple[int, str]]()
+    cost = Counter[tuple[int, str]]()
     for charges in (charges for facts in accounts.values() for account in facts for charges in account.days):
         if charges.day > today - CHART_DAYS:
             revenue[charges.day, charges.currency] += charges.revenue
             cost[charges.day, charges.currency] += charges.cost
-    revenues, costs = _round_days(revenue), _round_days(cost)
+    revenues = _round_days(revenue)
+    costs = _round_days(cost)
     return [DayTotal(format_day(key[0]), key[1], revenues[key], costs[key]) for key in sorted(revenue)]
 
 

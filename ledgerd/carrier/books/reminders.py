@@ -25,7 +25,8 @@ from ledgerd.rating.periods import format_day, format_period, parse_period_days
 EXPIRY_NOTICE_MS: Final = 7 * DAY_MS
 TOKEN_NOTICE_MS: Final = 14 * DAY_MS
 SUMMARY_TASKS_MAX: Final = 10
-_FIRST, _LAST = "first", "last"
+_FIRST = "first"
+_LAST = "last"
 _COLUMNS: Final = {
     "overdue": "Overdue",
     "unpaid": "Agreed, unpaid",
@@ -80,7 +81,8 @@ def offer_reminder(chain: str, offer: OpenOffer, time_ms: int) -> Reminder:
 
 def statement_reminders(chain: str, account: AccountFacts) -> Iterator[Reminder]:
     """Yield a notification for each statement that awaits our approval."""
-    partner, statements = account.partner, defaultdict[tuple[str, str], list[OpenAmount]](list)
+    partner = account.partner
+    statements = defaultdict[tuple[str, str], list[OpenAmount]](list)
     for item in account.open:
         if item.state == "received":
             statements[item.period, item.digest].append(item)
@@ -123,7 +125,8 @@ def expiry_reminders(partner: str, cause: str, left_ms: int, time_ms: int) -> It
     """Yield a notification if calls will soon be too old to record. partner: empty for unassigned trunks."""
     if left_ms > EXPIRY_NOTICE_MS:
         return
-    calls, end_ms = f"Calls with {partner}" if partner else "Calls on unassigned trunks", time_ms + left_ms
+    calls = f"Calls with {partner}" if partner else "Calls on unassigned trunks"
+    end_ms = time_ms + left_ms
     yield Reminder(
         event="calls expire soon",
         partner=partner,

@@ -39,7 +39,8 @@ class CallEnds:
     """The ends of one step's calls. Calls over the same trunks share their routes, and therefore these results."""
 
     def __init__(self, table: RoutingTable, key: bytes) -> None:
-        self._table, self._key = table, key
+        self._table = table
+        self._key = key
         self._trunk_hashes: dict[int, int] = {}
         self._holders: dict[int, tuple[Route, dict[str, list[Holder]]]] = {}
         self._passages: dict[tuple[int, tuple[End, ...]], Passage] = {}
@@ -68,7 +69,8 @@ class CallEnds:
         return passage
 
     def _make_passage(self, delivery: Delivery, read: ReadCall) -> Passage:
-        holders, ends = self.holders_of(read.route), list[End]()
+        holders = self.holders_of(read.route)
+        ends = list[End]()
         for route in delivery.routes:
             direction = self.direction_of(route, read.call)
             trunks = [holder.trunk for holder in holders.get(direction, ()) if holder.partner == route.partner]
@@ -125,6 +127,7 @@ def has_same_trunks(read: ReadCall, cdr: Fingerprint, earlier: Fingerprint) -> b
     """Return whether a call and an earlier CDR with its Call-ID agree in all that decides the call's partners."""
     if cdr.trunks != earlier.trunks or cdr.call_id != earlier.call_id:
         return False
-    rules, compared = [trunk.rule for trunk in read.route.matched.trunks], {trunk.field for trunk in read.trunks}
+    rules = [trunk.rule for trunk in read.route.matched.trunks]
+    compared = {trunk.field for trunk in read.trunks}
     deciding = {".".join(field.path) for rule in rules for field in rule.fields}
     return bool(compared) and deciding <= compared and not any(rule.tech_prefix or rule.port for rule in rules)

@@ -80,7 +80,9 @@ class ChainVaults:
 
     def __init__(self, own: Vault, by_chain: Mapping[str, ChainVault], *, counted_since_ms: int, now_ms: int) -> None:
         """own: the router's vault. Raises StoreError."""
-        self.by_chain, self._own, self._counted_since_ms = by_chain, own, counted_since_ms
+        self.by_chain = by_chain
+        self._own = own
+        self._counted_since_ms = counted_since_ms
         beginning = _Beginning(now_ms, frozenset(name for name, vault in by_chain.items() if vault.exists))
         with own.transaction() as db:
             db.execute(
@@ -108,7 +110,8 @@ class ChainVaults:
 
     def remembered_chains(self, now_ms: int) -> list[str]:
         """Return the chains that may have got calls since the router began to remember them. Raises StoreError."""
-        began_ms, earlier = self._beginning.time_ms, self._beginning.chains
+        began_ms = self._beginning.time_ms
+        earlier = self._beginning.chains
         counts = read_call_counts(self._own, 0, now_ms // DAY_MS) if earlier else ()
         unused = earlier - {count.chain for count in counts if count.changed_ms >= began_ms}
         return [name for name, vault in self.by_chain.items() if vault.exists and name not in unused]
@@ -119,7 +122,8 @@ class ChainVaults:
 
     def chains_before_beginning(self, call: SourceCall) -> frozenset[str]:
         """Return the chains that may have got a call from release 1.2.0. Raises StoreError."""
-        chains, day = self._beginning.chains, call.setup_ms // DAY_MS
+        chains = self._beginning.chains
+        day = call.setup_ms // DAY_MS
         if not chains or call.setup_ms >= self._beginning.time_ms:
             return frozenset()
         if day * DAY_MS <= self._counted_since_ms or not call.answer_ms:
@@ -135,7 +139,8 @@ class ChainVaults:
 
     def find(self, chain: str, table: RoutingTable, calls: Sequence[SourceCall]) -> list[list[RecordedSide]]:
         """Return a chain's records of each call. Raises LedgerError if its vault cannot be read now."""
-        location, sides = self.by_chain.get(chain), [list[RecordedSide]() for _ in calls]
+        location = self.by_chain.get(chain)
+        sides = [list[RecordedSide]() for _ in calls]
         if location is None or not location.exists:
             return sides
         if chain in self.unread:
@@ -168,7 +173,9 @@ def _possible_keys(
         for shift in ((0, ANSWERED_CSEQ) if call.answer_ms else (0,))
     ]
     commitments = call_commitments(secret, [identity for _, identity in identities])
-    indexes, records, all_legs = list[int](), list[tuple[bytes, int]](), list(Leg)
+    indexes = list[int]()
+    records = list[tuple[bytes, int]]()
+    all_legs = list(Leg)
     for (index, _), commitment in zip(identities, commitments, strict=True):
         if accounts:
             leg = calls[index].leg

@@ -107,7 +107,8 @@ class DeliveredCalls:
         by_hash = f"""{_IN_SLOT} AND (identity >> {CALLED_SHIFT} IN (SELECT value FROM json_each(?))
             OR call.key & {CALL_ID_MASK} IN (SELECT value FROM json_each(?))
             OR talk_ms > 0 AND (identity >> {CALLER_SHIFT}) % {1 << CALLER_BITS} IN (SELECT value FROM json_each(?)))"""  # noqa: S608 - constants
-        sightings, listed = dict[CdrName, Sighting](), str(sorted(keys))
+        sightings = dict[CdrName, Sighting]()
+        listed = str(sorted(keys))
         with self._vault.read_connection() as db:
             platforms = read_platforms(db)
             _add_rows(sightings, platforms, db.execute(by_key, (listed,)))
@@ -177,7 +178,9 @@ class DeliveredCalls:
         numbers = msgspec.json.decode(db.execute(query, (distinct,)).fetchone()[0])
         tags = {sighting.cdr.platform for sighting in sightings} - {0}
         db.executemany("INSERT OR IGNORE INTO platform (tag) VALUES (?)", [(tag,) for tag in tags])
-        rows, platforms, has_long_identity = [], read_platforms(db), _have_platforms_sent_copies(db, sightings)
+        rows = []
+        platforms = read_platforms(db)
+        has_long_identity = _have_platforms_sent_copies(db, sightings)
         pairs_by_ids = dict[tuple[int, ...], list[tuple[int, int]]]()
         for sighting in sightings:
             if (pairs := pairs_by_ids.get(ids := tuple(map(id, sighting.passages)))) is None:
@@ -253,7 +256,8 @@ def _add_rows(sightings: dict[CdrName, Sighting], platforms: Sequence[int], rows
     for row in rows:
         # A row is joined with each of its deliveries.
         if (columns := row[:-1]) != previous:
-            stored, previous = unpack_sighting(columns, platforms), columns
+            stored = unpack_sighting(columns, platforms)
+            previous = columns
             sighting = sightings.setdefault(stored.name, stored)
             sighting.originals |= stored.originals
         encoded = row[-1]

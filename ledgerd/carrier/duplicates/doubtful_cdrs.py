@@ -119,7 +119,8 @@ class DoubtfulCdrs:
         """Note that some doubtful CDRs are duplicates; return those that must be read again rather than dropped."""
         sides = self._select("fate IN (?, ?, ?)", Fate.ADD_SIDE, Fate.COMPARE_AGAIN, Fate.MATCH)
         by_hash = {self.hash_of(document): document for document in documents} if sides else {}
-        again, confirmed = set[bytes](), list[DoubtfulSide]()
+        again = set[bytes]()
+        confirmed = list[DoubtfulSide]()
         for side in sides:
             if own := [by_hash[each] for each in side.hashes if each in by_hash]:
                 again.update(own)
@@ -149,7 +150,9 @@ class Claims:
 
     def __init__(self, store: DoubtfulCdrs, writer: int, cdrs: Sequence[Fingerprint], indexes: Sequence[int]) -> None:
         """indexes: those of the writer among the CDRs of a step."""
-        self._store, self._writer, self._cdrs = store, writer, cdrs
+        self._store = store
+        self._writer = writer
+        self._cdrs = cdrs
         self.has_any = store.has_any(writer)
         self._by_slot: dict[int, dict[SideName, list[DoubtfulSide]]] = {}
         self._call_ids = {cdrs[index].call_id for index in indexes} if self.has_any else set()
@@ -187,7 +190,8 @@ class Claims:
         self, index: int, suspect: Suspect, documents: Iterable[bytes], *, has_other_side: bool
     ) -> list[DoubtfulSide]:
         """Return a doubtful CDR as it is stored."""
-        hashes, fate = b"".join(map(self._store.hash_of, documents)), Fate.ADD_SIDE if has_other_side else Fate.DROP
+        hashes = b"".join(map(self._store.hash_of, documents))
+        fate = Fate.ADD_SIDE if has_other_side else Fate.DROP
         key, content = name_of(self._cdrs[index])
         return [
             DoubtfulSide(key, content, side, self._writer, *earlier, suspect.rank, fate, hashes)

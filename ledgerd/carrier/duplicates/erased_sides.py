@@ -62,7 +62,8 @@ class ErasedSides:
     """The sides in the router's vault. Methods block, and raise StoreError."""
 
     def __init__(self, vault: Vault, now_ms: int) -> None:
-        self._vault, self._chains_by_slot = vault, dict[int, set[str]]()
+        self._vault = vault
+        self._chains_by_slot = dict[int, set[str]]()
         self._counts: list[ErasedCount] | None = None
         with vault.transaction() as db:
             db.execute("DELETE FROM erased_side WHERE setup_ms < ?", (now_ms - KEEP_MS,))
@@ -104,7 +105,8 @@ class ErasedSides:
         """Return the doubt about a CDR that may describe only such sides. ends: each partner with its direction."""
         if not (cdr.is_answered and self.chains_near(cdr.setup_ms)):
             return None
-        own_ends, alike = set(ends), dict[tuple[str, str], Fingerprint]()
+        own_ends = set(ends)
+        alike = dict[tuple[str, str], Fingerprint]()
         for side in self.between(cdr.setup_ms - NEAR_MS, cdr.setup_ms + NEAR_MS):
             if side.may_be(cdr):
                 alike.setdefault((side.partner, side.direction), side.compared_with(cdr))

@@ -28,7 +28,9 @@ class InterruptedSteps:
     """The steps that were begun but not committed, in the router's vault. Methods block, and raise StoreError."""
 
     def __init__(self, vault: Vault) -> None:
-        self._vault, self._last_read, self._begun = vault, 0, 0
+        self._vault = vault
+        self._last_read = 0
+        self._begun = 0
         self._deliveries: dict[_Cdr, list[Delivery]] = {}
 
     def refresh(self) -> None:
@@ -49,7 +51,9 @@ class InterruptedSteps:
     def begin(self, deliveries: Iterable[tuple[Fingerprint, Delivery]], now_ms: int) -> None:
         """Durably note the deliveries of a step."""
         # Calls over the same trunks share one object, whose hash is slow to compute.
-        distinct, cdrs, self._begun = dict[int, Delivery](), defaultdict[int, list[_Cdr]](list), 0
+        distinct = dict[int, Delivery]()
+        cdrs = defaultdict[int, list[_Cdr]](list)
+        self._begun = 0
         for cdr, delivery in deliveries:
             if not self._deliveries or all(known.partners != delivery.partners for known in self.deliveries_of(cdr)):
                 distinct[id(delivery)] = delivery

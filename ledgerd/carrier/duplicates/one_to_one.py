@@ -16,10 +16,12 @@ def match_one_to_one(candidates: Mapping[int, Mapping[Call, Distance]]) -> dict[
     candidates: for each row, the calls that it may describe.
     """
     pairs = [(distance, row, call) for row, calls in candidates.items() for call, distance in calls.items()]
-    call_of, row_of = dict[int, Call](), dict[Call, int]()
+    call_of = dict[int, Call]()
+    row_of = dict[Call, int]()
     for _, row, call in sorted(pairs, key=lambda pair: pair[:2]):
         if row not in call_of and call not in row_of:
-            call_of[row], row_of[call] = call, row
+            call_of[row] = call
+            row_of[call] = row
     # Among redials a second apart, rounding can make the closest call the wrong one, and leave a row without any.
     exhausted = set[Call]()
     for row in candidates:
@@ -36,7 +38,8 @@ def _make_room(
     exhausted: set[Call],
 ) -> None:
     """Give a row a call by moving other rows to free calls. If that fails, add the calls tried to ``exhausted``."""
-    wanted_by, rows = dict[Call, int](), deque([unmatched])
+    wanted_by = dict[Call, int]()
+    rows = deque([unmatched])
     while rows:
         row = rows.popleft()
         for call in candidates[row]:

@@ -246,9 +246,11 @@ def _is_within(row: Fingerprint, call: Fingerprint) -> bool:
 
 
 def _compare_answered(new: Fingerprint, earlier: Fingerprint, sides: Sides) -> Verdict:
-    has_same_called, has_same_caller = _agree(new.called, earlier.called), _agree(new.caller, earlier.caller)
+    has_same_called = _agree(new.called, earlier.called)
+    has_same_caller = _agree(new.caller, earlier.caller)
     has_same_numbers = has_same_called and not _differ(new.caller, earlier.caller)
-    has_same_start, has_same_duration = are_simultaneous(new, earlier), are_equally_long(new, earlier)
+    has_same_start = are_simultaneous(new, earlier)
+    has_same_duration = are_equally_long(new, earlier)
     if has_same_numbers and has_same_start and has_same_duration:
         return Verdict.SAME if sides.agree else Verdict.OTHER_PARTNER
     # A call that begins after another has ended is a redial, however similar they are.

@@ -116,7 +116,8 @@ def pack_sighting(sighting: Sighting, platforms: Sequence[int], *, has_long_iden
 
     platforms: the tags by number. has_long_identity: spend two bytes on ``Fingerprint.last_identity``.
     """
-    cdr, origin = sighting.cdr, None
+    cdr = sighting.cdr
+    origin = None
     identity = cdr.called << CALLED_SHIFT | cdr.caller << CALLER_SHIFT | cdr.ring_s << RING_SHIFT | cdr.identity
     flags = _KNOWN_SOURCE_FLAG | cdr.call_id_form | cdr.is_attempt * _ATTEMPT_FLAG
     flags |= cdr.has_whole_minutes * _MINUTES_FLAG | cdr.is_ported * _PORTED_FLAG

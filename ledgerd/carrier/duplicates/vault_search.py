@@ -35,7 +35,10 @@ class VaultSearch:
     """
 
     def __init__(self, vaults: ChainVaults, recover: Recover, keys: FingerprintKeys, ends: CallEnds) -> None:
-        self._vaults, self._recover, self._keys, self._ends = vaults, recover, keys, ends
+        self._vaults = vaults
+        self._recover = recover
+        self._keys = keys
+        self._ends = ends
         self.searched: set[int] = set()
         self.recorded: dict[int, list[CallRoute]] = {}
         self.doubts: dict[int, Doubt] = {}

@@ -50,7 +50,8 @@ def own_databases_in(folder: Path, vault: Vault) -> list[Path]:
 
     A carrier has a vault and a secret for each chain. If no database has this secret, the backup is the wrong one.
     """
-    found, own = sorted(folder.rglob("vault.sqlite")), []
+    found = sorted(folder.rglob("vault.sqlite"))
+    own = []
     for path in found:
         try:
             own += [path] if vault.erasure_check.is_own(path) else []
@@ -84,7 +85,8 @@ def documents_in_dead_letters(directory: Path, skipped_ids: Container[str] = ())
 
 
 def _documents_in_segment(path: Path) -> Iterator[StoredDocument]:
-    data, first = _read(path), int(path.stem) if path.stem.isdecimal() else 0
+    data = _read(path)
+    first = int(path.stem) if path.stem.isdecimal() else 0
     frames, end, _ = decode_frames(data, SpoolPosition(first, 0, first), len(data), len(data), 0)
     yield from ((frame.kind, frame.document, frame.time_ms) for frame in frames)
     if end.offset < len(data):

@@ -130,7 +130,8 @@ class StoredCdrs:
             # A CDR that is just being written is unreadable, and so a possible match.
             matches = (target.match(self.reader.parse(*each)) for each in documents_in_spool(self.spool))
             return sum(match is not None and match.is_sure for match in matches)
-        opened, count = Spool(self.spool), 0
+        opened = Spool(self.spool)
+        count = 0
         try:
             if opened.cursor.sequence == opened.end.sequence and not includes_built:
                 return 0
@@ -153,7 +154,8 @@ class StoredCdrs:
 
     def find_held_calls(self, target: ErasureTarget, vault: Vault) -> MatchingCalls:
         """Return the calls of a person or month that a service's router holds. Raises StoreError."""
-        erasable, kept = [], 0
+        erasable = []
+        kept = 0
         for call in HeldCalls(vault) if HeldCalls.exist_in(vault) else ():
             documents = [self.reader.parse(*document, call.taken_ms) for document in call.documents]
             if not any(map(target.match, documents)):

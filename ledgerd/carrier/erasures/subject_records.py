@@ -36,7 +36,8 @@ class SubjectRecords:
     @classmethod
     def find(cls, vault: Vault, party: str, region: str, earlier: MentionSearch | None = None) -> SubjectRecords:
         """Search a vault. earlier: a search whose findings, and newer records, are all to read. Raises StoreError."""
-        finder, erasure = MentionFinder(party, region), vault.erasure
+        finder = MentionFinder(party, region)
+        erasure = vault.erasure
         search = vault.erasure_check.find_mentions(finder, earlier)
         known = stored_spellings(vault, party, region, is_exact=True)
         is_on_hold = not erasure.holds.active_targets().subjects.isdisjoint(map(erasure.party_hash, known))
@@ -78,7 +79,8 @@ class SubjectRecords:
             if SeenTrunks.exist_in(self.vault):
                 seen = SeenTrunks(self.vault)
                 seen.delete(seen.names_with(finder))
-        erasure, (first, *others) = self.vault.erasure, self.spellings or [self.party]
+        erasure = self.vault.erasure
+        first, *others = self.spellings or [self.party]
         done = [erasure.erase_party(first, reason=reason, now_ms=now_ms, mentions=self.mentions)]
         done += [erasure.erase_party(each, reason=reason, now_ms=now_ms) for each in others]
         return replace(done[0], records=sum(one.records for one in done), held=sum(one.held for one in done))

@@ -59,7 +59,8 @@ def verify_erasures(
 
     subject: what the vault has of an erased person, whom the vault itself no longer knows.
     """
-    result, log = VerificationResult(), vault.erasure.logged_erasures()
+    result = VerificationResult()
+    log = vault.erasure.logged_erasures()
     _check_vault(vault, log, result)
     if subject is not None:
         _check_subject(subject, result)
@@ -84,7 +85,8 @@ def _check_vault(vault: Vault, log: list[LoggedErasure], result: VerificationRes
 
 
 def _check_subject(subject: SubjectRecords, result: VerificationResult) -> None:
-    vault, search = subject.vault, subject.search
+    vault = subject.vault
+    search = subject.search
     if subject.spellings or subject.mentions:
         records = len({key for each in subject.spellings for key, _ in vault.records_of(each)}) + len(subject.mentions)
         result.wrong.append(

@@ -142,7 +142,8 @@ class Place(NamedTuple):
 
 def _read_rated_number(vault: Vault, record_key: bytes, callee: bytes, routes: str) -> RatedNumber:
     route = next(iter(decode_routes(routes)), CallRoute(""))
-    rated, lrn = route.renumbering.apply(callee) if route.renumbering else callee, read_lrn(vault, record_key, route)
+    rated = route.renumbering.apply(callee) if route.renumbering else callee
+    lrn = read_lrn(vault, record_key, route)
     dialled = rated[1:].decode("utf-8", "replace") if rated.startswith(b"+") else ""
     return RatedNumber(dialled, lrn and lrn.removeprefix("+"))
 
@@ -191,7 +192,8 @@ class CarrierErasure:
         check_request(party, request.reason or "dry run")
         if not any(character.isdigit() or character == "@" for character in party):
             raise ConfigError("invalid subject", where="subject", expected="a telephone number or SIP address")
-        report, finder = ErasureReport(party, request.dry_run), MentionFinder(party, platform.region)
+        report = ErasureReport(party, request.dry_run)
+        finder = MentionFinder(party, platform.region)
         if not party.startswith(("+", "sip:")):
             report.notes.append(
                 f"{party} was searched for as it is written. For its other notations, enter it with + and the "
@@ -253,11 +255,10 @@ class CarrierErasure:
     def _keep_prices(self, vault: Vault, spellings: Sequence[str]) -> None:
         """Keep the prices of the person's calls. The erasure goes on if that fails. Raises StoreError."""
         records = [record for own in vault.calls_of_each(spellings, ALL_MONTHS).values() for record in own]
-        rows, (routes, callees) = (
-            vault.find_by_number(records),
-            vault.routes_and_callees([each.record_key for each in records]),
-        )
-        names, calls = set(map(encode_party, spellings)), ErasedCalls([], [], {})
+        rows = vault.find_by_number(records)
+        routes, callees = vault.routes_and_callees([each.record_key for each in records])
+        names = set(map(encode_party, spellings))
+        calls = ErasedCalls([], [], {})
         for record_key, row in rows.items():
             if row.tx_id is not None:
                 places = calls.as_callee if callees.get(record_key) in names else calls.as_caller
@@ -274,12 +275,17 @@ class CarrierErasure:
         return checks.erase(self.finder, lambda: read_secret(place.secret), is_dry_run=self.request.dry_run)
 
     def _erase(self, place: Place, vault: Vault, erase_held: EraseHeld, *, is_running: bool) -> None:
-        report, party, region = self.report, self.report.subject, self.platform.region
+        report = self.report
+        party = self.report.subject
+        region = self.platform.region
         spool = place.spool if (place.spool / "FORMAT").exists() else None
-        cdrs, target = StoredCdrs.beside(vault, spool, self.platform, is_running=is_running), PartyTarget(party)
-        found, (calls, kept_calls) = SubjectRecords.find(vault, party, region), cdrs.find_held_calls(target, vault)
+        cdrs = StoredCdrs.beside(vault, spool, self.platform, is_running=is_running)
+        target = PartyTarget(party)
+        found = SubjectRecords.find(vault, party, region)
+        calls, kept_calls = cdrs.find_held_calls(target, vault)
         if self.request.dry_run:
-            (records, on_hold), letters = found.preview(), cdrs.find(target)
+            records, on_hold = found.preview()
+            letters = cdrs.find(target)
             unfinished = cdrs.count_incomplete_calls(target, vault) + cdrs.count_mirrored_calls(target)
             if unfinished := unfinished + cdrs.count_spooled_cdrs(target):
                 report.left.append(f"{place.name}: CDRs that are not recorded yet cannot be erased ({unfinished})")
@@ -290,7 +296,8 @@ class CarrierErasure:
         else:
             if place.chain in self.own_chains and found.spellings:
                 self._keep_prices(vault, found.spellings)
-            calls, letters = erase_held(calls) if calls else [], cdrs.shred(target, now_ms())
+            calls = erase_held(calls) if calls else []
+            letters = cdrs.shred(target, now_ms())
             # Also if only calls were deleted: this logs the request, and empties the write-ahead log.
             done = found.erase(self.request.reason, now_ms()) if found.exist or calls or letters.shredded else None
             after = SubjectRecords.find(vault, party, region, found.search)

@@ -131,7 +131,9 @@ def _parse(text: bytes, head: bytes | None, known: LogContents) -> LogContents:
     """Verify the log. known: earlier contents, which are not parsed again if the text still begins with them."""
     if not text.startswith(known.text):
         known = LogContents()
-    entries, hashes, size = list(known.entries), list(known.hashes), len(known.text)
+    entries = list(known.entries)
+    hashes = list(known.hashes)
+    size = len(known.text)
     *lines, _unfinished = text[size:].split(b"\n")
     for line in lines:
         stated_hash, _, body = line.partition(b" ")
@@ -158,7 +160,8 @@ class BooksLog:
     """Reads and extends the log. Any thread can use it, and so can several processes. Methods raise LedgerError."""
 
     def __init__(self, home: Path) -> None:
-        self.path, self._head = home / BOOKS_LOG_FILE, home / BOOKS_HEAD_FILE
+        self.path = home / BOOKS_LOG_FILE
+        self._head = home / BOOKS_HEAD_FILE
         self._lock = RLock()
         self._contents = LogContents()
         self._damage: StoreDamaged | None = None
@@ -180,7 +183,8 @@ class BooksLog:
             # The head is written last and read first, so that it is never ahead of the log.
             head = read_if_present(self._head)
             text = read_if_present(self.path) or b""
-            self._version, self._damage = version, None
+            self._version = version
+            self._damage = None
             try:
                 self._contents = self._refuse_wrong_seals(_parse(text, head, self._contents))
             except StoreDamaged as error:
@@ -211,10 +215,13 @@ class BooksLog:
 
     def check_seals(self, contents: LogContents, after: int) -> dict[int, bool | None]:
         """Return by number whether each line after some has a valid seal; None if it has none. Raises ConfigError."""
-        hashes, key, seals = contents.hashes, self._read_key(), dict[int, bool | None]()
+        hashes = contents.hashes
+        key = self._read_key()
+        seals = dict[int, bool | None]()
         count = max(len(hashes) - after, 0)
         for index, line in enumerate(contents.text.rsplit(b"\n", count + 1)[-count - 1 : -1], after):
-            body, previous_hash = line.partition(b" ")[2], hashes[index - 1] if index else b""
+            body = line.partition(b" ")[2]
+            previous_hash = hashes[index - 1] if index else b""
             is_valid = hmac.compare_digest(body, _with_seal(key, previous_hash, b"[{" + body[_SEALED_BYTES:]))
             seals[index + 1] = is_valid if body.startswith(_SEALED) else None
         return seals
@@ -225,7 +232,8 @@ class BooksLog:
     def _write(self, handle: int, contents: LogContents, body: bytes) -> None:
         if self.path.with_name("secret").exists():
             body = _with_seal(self._read_key(), contents.hashes[-1] if contents.hashes else b"", body)
-        line_hash, size = _next_hash(contents.hashes, body), len(contents.text)
+        line_hash = _next_hash(contents.hashes, body)
+        size = len(contents.text)
         try:
             # A crash may have left an unfinished line.
             os.ftruncate(handle, size)

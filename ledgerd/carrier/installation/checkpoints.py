@@ -78,7 +78,9 @@ def adopt_anchors(carrier: Carrier, read_governance_key: Callable[[], PrivateKey
 
 def next_books_range(log: BooksLog, anchor: AnchorEntry) -> LogRange:
     """Return the range that anchors the log as it is now. Raises BooksChanged, BooksBehind or another LedgerError."""
-    contents, anchored, first = log.read(), anchor.latest.books, anchor.first_books
+    contents = log.read()
+    anchored = anchor.latest.books
+    first = anchor.first_books
     is_continued = _has_range(contents, anchored)
     seals = log.check_seals(contents, anchored.last if is_continued else 0)
     for line, is_valid in seals.items():
@@ -113,21 +115,25 @@ class NewManifests:
     PAGE_ROWS: Final = 2_000
 
     def __init__(self, anchored: LogRange) -> None:
-        self._anchored, self._hash = anchored, sha256()
+        self._anchored = anchored
+        self._hash = sha256()
         self.range = anchored
         """Covers those that have been read; the anchored range if there are none."""
 
     def read_page(self, db: sqlite3.Connection) -> bool:
         """Read the next manifests from the router's vault; return whether there may be more. Raises sqlite3.Error."""
-        known, restarts = self.range, self.range.restarts
+        known = self.range
+        restarts = self.range.restarts
         after: int | None = known.last
         stored = db.execute("SELECT time_ms FROM manifest WHERE number = ?", [after]).fetchone()
         if known is self._anchored and after and stored != (known.time_ms,):
             query = "SELECT min(number) - 1 FROM manifest WHERE time_ms > ?"
-            (after,), restarts = db.execute(query, [known.time_ms]).fetchone(), restarts + 1
+            (after,) = db.execute(query, [known.time_ms]).fetchone()
+            restarts = restarts + 1
         query = "SELECT number, time_ms, CAST(body AS BLOB) FROM manifest WHERE number > ? ORDER BY number LIMIT ?"
         if rows := db.execute(query, [after, self.PAGE_ROWS]).fetchall():
-            first, (last, time_ms, _) = rows[0][0] if known is self._anchored else known.first, rows[-1]
+            first = rows[0][0] if known is self._anchored else known.first
+            last, time_ms, _ = rows[-1]
             self.range = LogRange(restarts, first, last, time_ms, self._add(rows))
         return len(rows) == self.PAGE_ROWS
 

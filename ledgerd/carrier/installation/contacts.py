@@ -136,7 +136,8 @@ def save_contacts(carrier: Carrier, changed: Mapping[str, Contact]) -> None:
     def write(books: LogContents) -> list[LogEntry]:
         details = replace(_read_details(carrier.path, books), secret=read_secret(carrier.secret))
         earlier = {} if details.recorded else read_contacts(carrier)
-        stored, entries = dict(details.stored), []
+        stored = dict(details.stored)
+        entries = []
         for name, contact in {**earlier, **changed}.items():
             digest = details.make_digest(name, contact, details.find_latest(name).revision + 1)
             stored[name] = StoredContact(contact.postal_address, contact.email, digest)

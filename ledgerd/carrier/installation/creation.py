@@ -70,7 +70,8 @@ def create_carrier(
     governance_lock: encrypts its governance key.
     """
     make_private_directory(path)
-    carrier, mark = Carrier(path, settings), path / INCOMPLETE_MARK
+    carrier = Carrier(path, settings)
+    mark = path / INCOMPLETE_MARK
     with disk_errors(path), locked(path):
         if is_initialised(path):
             raise ConfigError("already initialised", where=str(path), hint="Choose another directory with --home")

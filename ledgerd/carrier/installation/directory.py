@@ -175,7 +175,8 @@ class Chain:
     """
 
     def __init__(self, carrier: Carrier, name: str, partner: str = "") -> None:
-        self.carrier, self.partner = carrier, partner
+        self.carrier = carrier
+        self.partner = partner
         self.name = partner + OWN_SUFFIX if partner else name
         self.path = carrier.chains_path / name
         self.settings_file = self.path / "chain.toml"
@@ -394,7 +395,8 @@ class Carrier:
 
         settlement: a folder on the same disk that becomes its settlement folder.
         """
-        chain, staging = Chain(self, name), self.chains_path / f".{name}"
+        chain = Chain(self, name)
+        staging = self.chains_path / f".{name}"
         with locked(self.chains_path):
             if chain.path.exists():
                 raise ConfigError("a chain with this name already exists", where=str(chain.path))

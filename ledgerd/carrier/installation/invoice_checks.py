@@ -114,7 +114,8 @@ class StoredChecks:
                 self._write_part(check, part, data, secret)
 
     def _write_part(self, check: CheckSummary, part: str, data: bytes, secret: bytes) -> None:
-        name, nonce = f"{check.id}.{part}", secrets.token_bytes(_NONCE_BYTES)
+        name = f"{check.id}.{part}"
+        nonce = secrets.token_bytes(_NONCE_BYTES)
         replace_private_file(self._folder / name, nonce + _cipher(secret).encrypt(nonce, data, name.encode()))
 
     def take_from(self, former: StoredChecks, *, former_secret: bytes, secret: bytes) -> None:

@@ -60,7 +60,9 @@ class MailOutbox:
 
     def __init__(self, path: Path, server: MailServer) -> None:
         """Start sending. Raises StoreError."""
-        self._path, self._server, self._log = path, server, get_log("service")
+        self._path = path
+        self._server = server
+        self._log = get_log("service")
         try:
             self._state = read_outbox(path)
         except StoreDamaged:
@@ -70,7 +72,9 @@ class MailOutbox:
         self._deferrals: dict[str, str] = {}
         self._hurried = threading.Event()
         """Ends the pause before a retry."""
-        self._lock, self._woken, self._stopped = threading.Lock(), threading.Event(), threading.Event()
+        self._lock = threading.Lock()
+        self._woken = threading.Event()
+        self._stopped = threading.Event()
         self._thread = threading.Thread(target=self._run, name="mail", daemon=True)
         self._thread.start()
 
@@ -137,7 +141,8 @@ class MailOutbox:
         waiting = [mail for mail in self._state.waiting if mail.id not in self._refusals]
         if not waiting:
             return ""
-        refusals, refused = dict[str, list[Refusal]](), dict[str, Refusal]()
+        refusals = dict[str, list[Refusal]]()
+        refused = dict[str, Refusal]()
         try:
             with self._server.connect() as connection:
                 for mail in waiting:
@@ -179,7 +184,8 @@ class MailOutbox:
 
     def _send(self, connection: smtplib.SMTP, mail: Mail, skipped: dict[str, Refusal]) -> dict[str, Refusal]:
         """Send a message to the recipients who lack it, except ``skipped``; return those who were refused."""
-        everyone, accepted = self._server.recipients_of(mail), self._state.accepted.get(mail.id, [])
+        everyone = self._server.recipients_of(mail)
+        accepted = self._state.accepted.get(mail.id, [])
         recipients = [address for address in self._find_lacking(mail) if address not in skipped]
         refused = self._server.send(connection, mail, recipients) if recipients else {}
         added = [address for address in recipients if address not in refused]

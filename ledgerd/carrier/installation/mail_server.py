@@ -92,7 +92,8 @@ class MailServer:
     """Connects to the configured server. The password and the CA are read for each connection."""
 
     def __init__(self, carrier: Carrier, settings: MailSettings) -> None:
-        self.settings, self._carrier = settings, carrier
+        self.settings = settings
+        self._carrier = carrier
         self._security = settings.security or ("tls" if settings.port == DEFAULT_PORTS["tls"] else "starttls")
         self._port = settings.port or DEFAULT_PORTS[self._security]
         self.address = f"{settings.host}:{self._port}"
@@ -100,7 +101,9 @@ class MailServer:
     @contextmanager
     def connect(self, timeout_s: float = TIMEOUT_S) -> Iterator[smtplib.SMTP]:
         """Yield an authenticated connection. Raises ConfigError, also if the connection fails later."""
-        settings, password, tls = self.settings, self._read_password(), self._make_tls_context()
+        settings = self.settings
+        password = self._read_password()
+        tls = self._make_tls_context()
         try:
             if self._security == "tls":
                 connection: smtplib.SMTP = smtplib.SMTP_SSL(settings.host, self._port, timeout=timeout_s, context=tls)

@@ -79,11 +79,13 @@ class AccountCalls:
 
     def __init__(self, tables: DatabaseReader, partner: str, period: str) -> None:
         """Raises ConfigError if there are no calls."""
-        self._tables, self._values = tables, {"partner": partner}
+        self._tables = tables
+        self._values = {"partner": partner}
         self._calls = _OUR_CALLS
         if period:
             ends = [parse_period_days(end) for end in period.split("..", 1)]
-            low, high = ends[0][0] - MARGIN_DAYS, ends[-1][1] + 1 + MARGIN_DAYS
+            low = ends[0][0] - MARGIN_DAYS
+            high = ends[-1][1] + 1 + MARGIN_DAYS
             self._calls += f" AND start_ms BETWEEN {low * DAY_MS} AND {high * DAY_MS}"
         query = f"SELECT count(*), min(start_ms), max(start_ms), list(DISTINCT coalesce(product, '')) {self._calls}"
         count, first_ms, last_ms, products = tables.fetch_rows(query, self._values)[0]
@@ -114,10 +116,13 @@ class AccountCalls:
         """Write the calls; return how many have only a prefix. Raises ConfigError if there are too many."""
         if self.count > CALLS_MAX and not self._has_period:
             raise ConfigError("the account has too many calls to search", Setting("period"), hint="Enter the period")
-        names, product = "start,answer,billsec", ""
+        names = "start,answer,billsec"
+        product = ""
         if len(self.products) > 1:
-            names, product = f"{names},{PRODUCT_COLUMN}", ", ',', product"
-        start, answer = _time_sql("calls.start_ms"), _time_sql("coalesce(nullif(answer_ms, 0), calls.start_ms)")
+            names = f"{names},{PRODUCT_COLUMN}"
+            product = ", ',', product"
+        start = _time_sql("calls.start_ms")
+        answer = _time_sql("coalesce(nullif(answer_ms, 0), calls.start_ms)")
         query = f"""SELECT split_part(record_ours, '/', 1) AS tx_id, split_part(record_ours, '/', 2)::INT AS tx_index,
                 prefix, concat({start}, ',', CASE WHEN seconds_ours > 0 OR price_ours > 0 THEN {answer} END, ',',
                     coalesce(seconds_ours, 0){product}), dialled, lrn
@@ -126,13 +131,15 @@ class AccountCalls:
             LEFT JOIN (SELECT place AS record_ours, dialled, lrn FROM book.ported WHERE partner = $partner)
                 USING (record_ours)
             ORDER BY height_ours, tx_id, tx_index"""  # noqa: S608 - constants and integers only
-        unknown, written = 0, 0
+        unknown = 0
+        written = 0
         with path.open("wb") as file:
             file.write(f"{names},called,caller{',lrn' * bool(self.ported_spans)}\n".encode())
             for rows in self._tables.fetch_batches(query, self._values):
                 records = _find_records(rows, record_keys)
                 keys = [record.record_key for record in records]
-                callees, callers = dict[bytes, bytes](), dict[bytes, bytes]()
+                callees = dict[bytes, bytes]()
+                callers = dict[bytes, bytes]()
                 for vault in vaults:
                     its_callees, its_callers = self._read_numbers(vault, list(compress(records, keys)))
                     callees |= its_callees
@@ -140,7 +147,8 @@ class AccountCalls:
                 for key, (_, _, prefix, cells, dialled, lrn) in zip(keys, rows, strict=True):
                     if not (called := callees.get(key)):
                         # The call was made, so it must keep its price.
-                        called, unknown = _fill_number(dialled or prefix), unknown + 1
+                        called = _fill_number(dialled or prefix)
+                        unknown = unknown + 1
                     numbers = [called, callers.get(key, b"")]
                     if self.ported_spans:
                         numbers.append(called if lrn is None else self._read_lrn(vaults, key) or _fill_number(lrn))

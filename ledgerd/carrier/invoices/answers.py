@@ -85,7 +85,8 @@ def answer_deck_questions(profile: PartnerProfile, answer_ids: Collection[str]) 
     """Save answers for the next deck. Only a confirmation closes a question: the stored rates do not change."""
 
     def answer(key: str, deck: DeckProfile) -> DeckProfile:
-        choices, still_open = deck.choices, []
+        choices = deck.choices
+        still_open = []
         for question in deck.questions:
             if _answer_id(key, question) in answer_ids:
                 choices = add_options(choices, question.confirm)

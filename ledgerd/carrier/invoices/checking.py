@@ -161,7 +161,9 @@ async def check_file(
             if totals.differs_from(prepared.totals, result.span_ms):
                 findings.questions.append(Question(_CALLS_CHANGED, []))
         if findings.questions and findings.has_package:
-            findings.tone, findings.has_package, findings.package_note = "provisional", False, _NO_LETTER
+            findings.tone = "provisional"
+            findings.has_package = False
+            findings.package_note = _NO_LETTER
         if unknown := prepared.unknown_numbers:
             findings.notes.append(
                 f"The called number is erased or archived for {format_count(unknown, 'call')} in the account. "
@@ -172,7 +174,8 @@ async def check_file(
             parts[PACKAGE] = await asyncio.to_thread((folder / worker.PACKAGE_FILE).read_bytes)
     if await asyncio.to_thread(_logged_erasures, runner, agent.vault, request.partner) != erasures:
         raise ServiceDown("personal data was erased during the check", hint="Check the file again")
-    check, store = _summarise(request, result, digest, actor), StoredChecks(runner.chain.settlement)
+    check = _summarise(request, result, digest, actor)
+    store = StoredChecks(runner.chain.settlement)
     await asyncio.to_thread(store.add, check, parts, read_secret(runner.chain.member_secret))
     return CheckResult(check, _with_controls(result.outcome, choices))
 
@@ -213,7 +216,8 @@ def _ask_about_decks(
 
 def _with_controls(outcome: Outcome, choices: Choices) -> dict[str, Any]:
     """Return an outcome with the controls that its messages name or that are in use. The page has its own period."""
-    text, fields = msgspec.json.encode(outcome).decode(), {*_USUAL_CONTROLS, *msgspec.to_builtins(choices)}
+    text = msgspec.json.encode(outcome).decode()
+    fields = {*_USUAL_CONTROLS, *msgspec.to_builtins(choices)}
     controls = [
         control
         for control in page_controls()
@@ -234,7 +238,8 @@ def _logged_erasures(runner: ChainRunner, vault: Vault, partner: str) -> list[ob
 
 def _address_letter(runner: ChainRunner, partner: str) -> WritePackage:
     """Return the names and addresses of the dispute letter. Damaged company details do not prevent a check."""
-    carrier, addresses = runner.chain.carrier, {}
+    carrier = runner.chain.carrier
+    addresses = {}
     with suppress(StoreError):
         addresses = read_addresses(carrier.path, (carrier.name, partner))
     title = journal.listing.title if (journal := runner.journal_of(partner)) is not None else ""
@@ -253,7 +258,10 @@ def _prepare(
     loop: asyncio.AbstractEventLoop,
 ) -> _Prepared:
     """Write our calls and the rates beside the supplier's file, and return the job."""
-    follower, running, agent, partner = runner.settlement.follower, runner.running, runner.agent, request.partner
+    follower = runner.settlement.follower
+    running = runner.running
+    agent = runner.agent
+    partner = request.partner
     if follower is None or running is None or agent is None:
         raise ServiceDown("this chain is not running", hint=_RETRY)
     if not follower.wait_until_synced(running.node.engine.final.height, SYNC_WAIT_S):
@@ -283,7 +291,8 @@ def _prepare(
     choices = msgspec.structs.replace(choices, timezone=choices.timezone or zone, memory_mib=0)
     letter = _address_letter(runner, partner)
     job = worker.Job(path.name, kind=request.kind, choices=choices, letter=letter, answers=request.answers)
-    folder, period = path.parent, choices.checked().period
+    folder = path.parent
+    period = choices.checked().period
     if not period and request.kind != "invoice" and AccountCalls(follower.tables, partner, "").are_worth_narrowing:
         search = msgspec.structs.replace(job, finds_days=True)
         days = asyncio.run_coroutine_threadsafe(_run(search, folder, show), loop).result().days
@@ -298,7 +307,8 @@ def _prepare(
         moved = read_moved_keys(runner.journal_of(partner), calls.span_ms)
         with vaults_of(runner, agent.vault, partner) as vaults:
             unknown = calls.write(folder / worker.CALLS_FILE, vaults, keys_of, show)
-        times, totals = calls.read_times(), CallTotals.read(tables, partner)
+        times = calls.read_times()
+        totals = CallTotals.read(tables, partner)
     return _Prepared(
         job, unknown, agreements=agreements, products=calls.products, account_zone=zone, times=times, totals=totals
     )

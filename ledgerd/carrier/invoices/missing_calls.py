@@ -32,7 +32,8 @@ def find_gaps(times: CallTimes, span_ms: tuple[int, int]) -> list[tuple[int, int
 
     An export's days may be in another time zone, so an unusual pause of 24 hours counts wherever it begins.
     """
-    from_ms, until_ms = span_ms[0], min(span_ms[1], now_ms())
+    from_ms = span_ms[0]
+    until_ms = min(span_ms[1], now_ms())
     times_ms = [from_ms, *(time_ms for time_ms in times.daily_ends_ms if from_ms <= time_ms < until_ms), until_ms]
     unusual_ms = max(DAY_MS, UNUSUAL_INTERVALS * times.mean_interval_ms)
 
@@ -58,13 +59,16 @@ async def missing_call_questions(
     choices: those of the check. answers: the IDs of the doubts that the user has dismissed. Raises LedgerError.
     """
     genesis = await asyncio.to_thread(chain.read_genesis)
-    oldest_ms, texts = genesis.genesis_time_ms - genesis.parameters.record_window_ms, []
+    oldest_ms = genesis.genesis_time_ms - genesis.parameters.record_window_ms
+    texts = []
     if span_ms[0] < oldest_ms:
         texts.append(
             f"Your calls up to {format_day(oldest_ms // DAY_MS)} may be missing from the account, because they were "
             "too old to be recorded. Check this file against an export of your calls instead."
         )
-    from_ms, until_ms, step_ms = max(span_ms[0], oldest_ms), min(span_ms[1], now_ms()), DAYS_MAX * DAY_MS
+    from_ms = max(span_ms[0], oldest_ms)
+    until_ms = min(span_ms[1], now_ms())
+    step_ms = DAYS_MAX * DAY_MS
     deleted = dict[str, Size]()
     for start_ms in range(from_ms, until_ms, step_ms):
         reconciliation = await reconcile(service, Scope(partner, start_ms, min(start_ms + step_ms, until_ms)))
@@ -105,7 +109,8 @@ def _describe_gaps(gaps: Sequence[tuple[int, int]]) -> str:
 
 async def _count_discarded(service: CarrierService, partner: str, span_ms: tuple[int, int]) -> int:
     """Return how many CDRs that may be a partner's calls in a span were discarded before they were routed."""
-    first_day, last_day = span_ms[0] // DAY_MS, (span_ms[1] - 1) // DAY_MS
+    first_day = span_ms[0] // DAY_MS
+    last_day = (span_ms[1] - 1) // DAY_MS
     counts = await service.read_router(lambda router: read_call_counts(router.vault, first_day, now_ms() // DAY_MS))
     return sum(
         count.calls

@@ -48,7 +48,8 @@ def _runner_of(request: web.Request) -> ChainRunner:
 
 
 def _find_check(request: web.Request) -> tuple[Chain, CheckSummary]:
-    chain, check_id = _runner_of(request).chain, request.match_info["check_id"]
+    chain = _runner_of(request).chain
+    check_id = request.match_info["check_id"]
     check = next((each for each in StoredChecks(chain.settlement).read() if each.id == check_id), None)
     if check is None:
         raise NotFound("no such check", where="check_id", actual=check_id)
@@ -96,7 +97,8 @@ async def post_upload_check(request: web.Request) -> UploadState:
     """Start to check an uploaded file. The job's result is that of `postInvoiceCheck`."""
     service = request.app[SERVICE]
     bearer, _ = (service.tokens.require(request, role) for role in CHECKING_ROLES)
-    runner, upload = _runner_of(request), upload_of(request)
+    runner = _runner_of(request)
+    upload = upload_of(request)
     asked = await read_json(request, CheckSettings, bytes_max=SETTINGS_BYTES_MAX)
     file = SupplierFile(upload.name, upload.copy_to, upload.show)
     return request.app[UPLOADS].start(upload, partial(check_file, service, runner, asked, file, actor=bearer.name))

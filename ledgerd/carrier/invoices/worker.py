@@ -96,7 +96,8 @@ def find_days(job: Job) -> JobResult:
 def run_job(job: Job) -> JobResult:
     """Check the file. Unless the job says what it is, it is a call file only if its calls match ours."""
     kinds: list[FileKind] = [job.kind] if job.kind else ["invoice"] if is_pdf(Path(job.file)) else ["calls", "invoice"]
-    readings, refusals = dict[FileKind, CheckedFiles](), list[str]()
+    readings = dict[FileKind, CheckedFiles]()
+    refusals = list[str]()
     with ExitStack() as stack:
         for kind in kinds:
             try:
@@ -155,7 +156,8 @@ def _describe(job: Job, kind: FileKind, checked: CheckedFiles) -> JobResult:
 
 
 def _has_more_traffic(line: Line) -> bool:
-    theirs, ours = line.theirs, line.ours
+    theirs = line.theirs
+    ours = line.ours
     if theirs.calls is not None:
         return theirs.calls > (ours.calls or 0)
     return line.differs and (theirs.seconds is None or theirs.seconds > (ours.seconds or 0))

@@ -72,7 +72,8 @@ def select_records(account: AccountState, books: Books, first_day: int) -> Selec
     A call's day is the one on which a statement would bill it, so both carriers select the same calls even if their
     clocks put one on different sides of midnight.
     """
-    selection, day_of = Selection(), dict[int, int]()
+    selection = Selection()
+    day_of = dict[int, int]()
     # The database of a chain that release 1.2.0 closed has no such column.
     has_products = any(name == "product" for name, *_ in account.tables.fetch_rows("DESCRIBE book.call_row"))
     query = f"""SELECT record_ours, outcome, billed_ms // {QUARTER_HOUR_MS}, start_ms // {QUARTER_HOUR_MS},
@@ -124,17 +125,20 @@ class RecordConverter:
     def __init__(self, chain: ClosedChain, partner: str, links: Sequence[ReferenceSecret]) -> None:
         """links: the successor's keys for partner references."""
         self.counts = Counter[str]()
-        self._chain, self._links = chain, links
+        self._chain = chain
+        self._links = links
         self._partner = partner
 
     def convert(self, selection: Selection, first_day: int) -> Iterator[CarriedRecord]:
         """Yield the selected records, and on a chain of two the waiting ones without a partner. Raises LedgerError."""
         # On a larger chain, those may be calls with others, which this partner must not see.
         takes_unlinked = len(self._chain.partners) == 1
-        left, unfinal = dict(selection.positions), UnfinalRecords(self._chain.node.engine.index.find)
+        left = dict(selection.positions)
+        unfinal = UnfinalRecords(self._chain.node.engine.index.find)
         for transaction in self._chain.unfinal_transactions():
             tx_id = tx_id_of(transaction.envelope).hex()
-            linked, staying = set(left.pop(tx_id, ())), set(selection.staying.get(tx_id, ()))
+            linked = set(left.pop(tx_id, ()))
+            staying = set(selection.staying.get(tx_id, ()))
             for item in unfinal.pick(transaction):
                 is_linked = item.position in linked
                 is_open = item.position not in staying and item.record.setup_ms >= first_day * DAY_MS
@@ -165,7 +169,8 @@ class RecordConverter:
 
     def _with_reference(self, item: IndexedRecord, view: PrivateView | None) -> CallRecord:
         """Return a record with the partner reference that an agent of the successor would have given it."""
-        record, day = item.record, item.record.setup_ms // DAY_MS
+        record = item.record
+        day = item.record.setup_ms // DAY_MS
         fields = {name: one.value for name, one in view.fields.items()} if view is not None else {}
         caller, callee, call_id, raw = (
             fields.get(name, b"").decode("utf-8", "surrogateescape") for name in ("caller", "callee", "call_id", "raw")

@@ -68,8 +68,12 @@ class AccountTransfer:
 
         longest: another member's archive, if it has more final blocks than our copy.
         """
-        self._chain, self._account, self._successor, self._intake = chain, account, successor, intake
-        self._partner, self._actor = account.partner, actor
+        self._chain = chain
+        self._account = account
+        self._successor = successor
+        self._intake = intake
+        self._partner = account.partner
+        self._actor = actor
         self._longest = longest
 
     def run(self, first_day: int | None, *, accept_partner_periods: bool) -> Iterator[str]:
@@ -84,7 +88,8 @@ class AccountTransfer:
         cut, books, selection = self._agree_on_cut(first_day, accept_partner_periods=accept_partner_periods)
         converter = RecordConverter(self._chain, self._partner, self._successor.key_store.read_reference_keys())
         self._send_corrections(self._submit(converter.convert(selection, cut.first_day)))
-        final, waiting = converter.counts["final"], converter.counts["waiting"]
+        final = converter.counts["final"]
+        waiting = converter.counts["waiting"]
         not_final = f"{waiting:,} {'was' if waiting == 1 else 'were'} not final"
         yield f"Recorded on the successor: {format_count(final + waiting, 'record')} ({not_final})"
         differing = differing_calls(books, ALL_DAYS[cut.first_day :])
@@ -123,7 +128,8 @@ class AccountTransfer:
                     cut = CarryOver(cut.closed_chain_id, cut.statements, first.first_day)
                 if first != cut:
                     self._check_difference(cut, first, is_accepted=accept_partner_periods or first in own)
-                cut, books = first, self._books_with(first)
+                cut = first
+                books = self._books_with(first)
             selection = select_records(self._account, books, cut.first_day)
             self._check_successor(selection)
             if cut in own:
@@ -168,7 +174,8 @@ class AccountTransfer:
 
     def _books_with(self, cut: CarryOver) -> Books:
         """Return the books in which exactly the statements of a cut are agreed."""
-        books, wanted = self._account.books, {digest for _, _, digest in cut.statements}
+        books = self._account.books
+        wanted = {digest for _, _, digest in cut.statements}
         statements = [statement for statement in books.in_force if statement.digest in wanted]
         for first_day, last_day, digest in cut.statements:
             if all(statement.digest != digest for statement in statements):
@@ -212,7 +219,8 @@ class AccountTransfer:
     def _submit(self, records: Iterator[CarriedRecord]) -> list[ChangedRecord]:
         """Submit records and wait until they are final; return those that we had corrected, with their new places."""
         amendments = SharedCorrections(self._successor.member_id, self._partner, self._account.mail).amendments()
-        corrected, tx_ids = list[ChangedRecord](), dict[str, None]()
+        corrected = list[ChangedRecord]()
+        tx_ids = dict[str, None]()
         while batch := list(islice(records, BATCH_RECORDS)):
             try:
                 results = list(self._intake.submit_each([record.document for record in batch]))
@@ -250,7 +258,9 @@ class AccountTransfer:
     def _carry_adjustments(self, books: Books) -> Iterator[str]:
         """Make sure that one note for each currency has the open adjustments, whichever carrier proposes it."""
         balances = {amount.currency: amount.balance for amount in open_adjustments(books)}
-        members, today, differing = self._account.members, now_ms() // DAY_MS, differing_adjustments(books)
+        members = self._account.members
+        today = now_ms() // DAY_MS
+        differing = differing_adjustments(books)
         for currency in sorted({*balances, *(case.note.currency for case in self._find_notes())}):
             balance = balances.get(currency, 0)
             if balance and not self._find_notes(currency):
@@ -286,7 +296,8 @@ class AccountTransfer:
         ]
 
     def _describe_note(self, case: NoteCase, balance: int) -> str:
-        note, name = case.note, case.note_id.hex()[:ID_DIGITS_SHOWN]
+        note = case.note
+        name = case.note_id.hex()[:ID_DIGITS_SHOWN]
         if case.answer is not None and case.answer.step == "reject":
             return f"Note {name} was rejected. Agree on a new note with your partner."
         if (stated := -note.amount if note.to else note.amount) != balance:
@@ -300,7 +311,8 @@ class AccountTransfer:
     # -- what is not carried over --------------------------------------------------------------------------------------
 
     def _find_warnings(self, books: Books, cut: CarryOver, selection: Selection, erased: int) -> Iterator[str]:
-        account, partner = self._account, self._partner
+        account = self._account
+        partner = self._partner
         yield from self._chain.left_behind
         for statement in self._agreed_later():
             if statement in books.in_force:

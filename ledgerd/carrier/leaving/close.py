@@ -51,7 +51,8 @@ def close_chain(files: ChainFiles, path: Path) -> ClosingResult:
         raise ConfigError("the file already exists", where=str(path), hint="Choose another name")
     if not (files.node.data / "FORMAT").is_file():
         raise ConfigError("no node has run in this directory", where=str(files.node.data))
-    mark, draft = files.node.data / CLOSED_FILE, path.with_name(f"{path.name}.part")
+    mark = files.node.data / CLOSED_FILE
+    draft = path.with_name(f"{path.name}.part")
     was_closed = mark.exists()
     try:
         draft.unlink(missing_ok=True)

@@ -99,7 +99,8 @@ class ClosedChain:
 
     def unfinal_transactions(self) -> Iterator[Transaction]:
         """Yield this member's transactions that its node or its agents still have, in a fixed order, each once."""
-        store, seen = self.node.store, set[bytes]()
+        store = self.node.store
+        seen = set[bytes]()
         pending = (store.body(key[1:]) for key, _ in store.scan(*space_range(KeySpace.PENDING)))
         for source in (pending, *map(_outbox_transactions, self.vaults), *map(_packed_transactions, self.vaults)):
             for transaction in (decode(raw, Transaction) for raw in source if raw is not None):
@@ -119,7 +120,8 @@ def _packed_transactions(vault: Vault) -> Iterator[bytes | None]:
 
 
 def _outbox_transactions(vault: Vault) -> Iterator[bytes]:
-    outbox, number = Outbox(vault), 0
+    outbox = Outbox(vault)
+    number = 0
     while entries := outbox.load(number, OUTBOX_BATCH):
         yield from outbox.signed_bytes([entry.number for entry in entries])
         number = entries[-1].number
@@ -130,7 +132,8 @@ class _StoppedAgent(Client):
 
     def __init__(self, vault: Vault, linking: PartnerReferences) -> None:
         super().__init__()
-        self._vault, self._linking = vault, linking
+        self._vault = vault
+        self._linking = linking
 
     def post(self, path: str, body: bytes, *, content_type: str = "") -> Any:  # noqa: ARG002 - there is one question
         """Return where some calls went."""
@@ -143,7 +146,8 @@ def open_closed_chain(files: ChainFiles) -> Iterator[ClosedChain]:
     config = files.node
     assert config.submit_key is not None
     assert config.member_secret is not None
-    submit_key, secret = read_key(config.submit_key, is_dev=True), read_secret(config.member_secret)
+    submit_key = read_key(config.submit_key, is_dev=True)
+    secret = read_secret(config.member_secret)
     deadline_s = time.monotonic() + files.release_s
     with ExitStack() as stack:
         while True:
@@ -179,7 +183,8 @@ def _open_vaults(stack: ExitStack, files: ChainFiles, secret: bytes) -> tuple[li
     for agent in files.agents:
         if agent.vault not in vaults:
             raise ConfigError("the agent's vault does not exist", where=str(agent.vault))
-        vault, spool = vaults[agent.vault], stack.enter_context(closing(Spool(agent.spool, reserve_bytes=0)))
+        vault = vaults[agent.vault]
+        spool = stack.enter_context(closing(Spool(agent.spool, reserve_bytes=0)))
         align_spool_with_outbox(spool, Outbox(vault), spool_id(agent.spool))
         if spool.backlog:
             what = f"the agent has not processed {format_count(spool.backlog, 'CDR')} yet"
@@ -220,7 +225,9 @@ def _copy_settlement(source: Path, target: Path) -> None:
 def _serving_node(config: NodeConfig, genesis: Genesis, store: LevelStore) -> Iterator[tuple[Node, str]]:
     """Serve the API of a node that is never started, on loopback; yield the node and the address."""
     assert config.key is not None
-    key, loop, stack = read_key(config.key, is_dev=True), asyncio.new_event_loop(), AsyncExitStack()
+    key = read_key(config.key, is_dev=True)
+    loop = asyncio.new_event_loop()
+    stack = AsyncExitStack()
 
     async def serve() -> tuple[Node, str]:
         node = Node(genesis, store, key=key, is_joining=True, is_observer=True, archive=open_archive(config))

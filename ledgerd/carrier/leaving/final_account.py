@@ -47,7 +47,8 @@ def open_final_accounts(chain: ClosedChain, partners: Sequence[str]) -> Iterator
 
 
 def _add_unfinal_records(chain: ClosedChain, tables: CallDatabase) -> None:
-    settlement, height = chain.settlement, chain.node.engine.final.height + 1
+    settlement = chain.settlement
+    height = chain.node.engine.final.height + 1
     links = settlement.key_store.read_reference_keys()
     if not links or (last := read_raw_block(chain.node.store, height - 1)) is None:
         return
@@ -55,7 +56,8 @@ def _add_unfinal_records(chain: ClosedChain, tables: CallDatabase) -> None:
     agreed = read_agreed_terms(settlement, links, read_events(tables))
     matcher.set_terms(agreed.terms)
     reader = RecordsToMatchReader(settlement.member_id, links, chain.node.genesis, starts=agreed.starts(links))
-    unfinal, records = UnfinalRecords(chain.node.engine.index.find), list[RecordToMatch]()
+    unfinal = UnfinalRecords(chain.node.engine.index.find)
+    records = list[RecordToMatch]()
     for transaction in chain.unfinal_transactions():
         tx_id = tx_id_of(transaction.envelope)
         places = {f"{tx_id.hex()}/{item.position}" for item in unfinal.pick(transaction)}

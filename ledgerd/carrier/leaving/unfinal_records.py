@@ -41,7 +41,8 @@ class UnfinalRecords:
 
     def pick(self, transaction: Transaction) -> list[IndexedRecord]:
         """Return the records whose call is neither final nor in an earlier transaction."""
-        records, by_minute = indexed_records(transaction), dict[int, set[bytes]]()
+        records = indexed_records(transaction)
+        by_minute = dict[int, set[bytes]]()
         for _, key, record in records:
             by_minute.setdefault(record.setup_ms // MINUTE_MS, set()).add(key)
         for minute, keys in by_minute.items():

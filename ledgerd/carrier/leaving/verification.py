@@ -181,8 +181,10 @@ class _ArchiveCheck:
     """Checks the sections of an archive, one after the other. ``section`` names the one that an error is in."""
 
     def __init__(self, reader: ClosingReader, auditor: ChainAuditor) -> None:
-        self.section, self.records = "chain", 0
-        self._reader, self._auditor = reader, auditor
+        self.section = "chain"
+        self.records = 0
+        self._reader = reader
+        self._auditor = auditor
         self._named = dict[tuple[str, str, Days], bytes]()
         self._agreed = dict[bytes, tuple[tuple[str, str], Days]]()
 
@@ -193,7 +195,8 @@ class _ArchiveCheck:
             self.records += self._auditor.verify_next(block).totals.records
             self._note_statements(block)
         self._auditor.verify_finality(source.finality())
-        chain, head = self._auditor.chain, source.head
+        chain = self._auditor.chain
+        head = source.head
         _require(
             (head.final_height, head.final_id) == (chain.height, chain.block_id),
             "the chain does not end at the declared block",
@@ -204,7 +207,8 @@ class _ArchiveCheck:
         for raw in filter(None, block.transactions):
             if (envelope := read_envelope(raw)) is not None and envelope.kind is Kind.STATEMENT:
                 payload = decode(decode(raw, Transaction).items[0], StatementDigest)
-                sender, days = envelope.member_id, (payload.first_day, payload.last_day)
+                sender = envelope.member_id
+                days = (payload.first_day, payload.last_day)
                 self._named[sender, payload.member_id, days] = payload.digest
                 if self._named.get((payload.member_id, sender, days)) == payload.digest:
                     self._agreed.pop(payload.digest, None)
@@ -218,7 +222,8 @@ class _ArchiveCheck:
         payments = dict[bytes, list[Payment]]()
         for payload in self._reader.payloads(FrameType.STATEMENT):
             archived = self._reader.decode(payload, ArchivedStatement)
-            statement, details = archived.stated.statement, archived.details
+            statement = archived.stated.statement
+            details = archived.details
             digest = statement_digest(statement)
             _require(digest in periods, "no final block shows that both members signed this statement")
             is_whole = statement.salt == statement_salt(archived.stated.secret, details)
@@ -244,11 +249,15 @@ class _ArchiveCheck:
     def check_transactions(self) -> tuple[NotFinal, set[str]]:
         """Check the signatures of the transactions that are not final; return their totals, and who signed them."""
         self.section = "transactions that are not final"
-        chain, unfinal = self._auditor.chain, UnfinalRecords(self._auditor.index.find)
-        totals, others, signers = NotFinal(), Counter[str](), set[str]()
+        chain = self._auditor.chain
+        unfinal = UnfinalRecords(self._auditor.index.find)
+        totals = NotFinal()
+        others = Counter[str]()
+        signers = set[str]()
         for payload in self._reader.payloads(FrameType.TRANSACTION):
             transaction = self._reader.decode(payload, Transaction)
-            envelope, key = transaction.envelope, chain.state.keys.get(transaction.envelope.key_id)
+            envelope = transaction.envelope
+            key = chain.state.keys.get(transaction.envelope.key_id)
             check_envelope(transaction, chain_id=chain.chain_id, version=chain.state.protocol.version)
             _require(
                 key is not None

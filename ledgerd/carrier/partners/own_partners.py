@@ -151,14 +151,17 @@ def _new_account(carrier: Carrier, partner: str, listing: Listing, actor: str) -
 
 
 def _store_first_terms(view: Chain, schedule: OwnSchedule, terms: OwnTerms, payment_days: int, actor: str) -> None:
-    keys, steps = LinkKeys(view.settlement, read_secret(view.member_secret)), schedule.count_stored()
+    keys = LinkKeys(view.settlement, read_secret(view.member_secret))
+    steps = schedule.count_stored()
     store_terms(schedule.journal, keys, view.partner, terms, actor=actor, payment_days=payment_days, rate_steps=steps)
 
 
 @contextmanager
 def _opening_account(view: Chain, listing: Listing, actor: str) -> Iterator[OwnSchedule]:
     """Yield the empty rates of a new or a removed account, which is listed once the ``with`` block has succeeded."""
-    secret, own, partner = read_secret(view.member_secret), view.carrier.name, view.partner
+    secret = read_secret(view.member_secret)
+    own = view.carrier.name
+    partner = view.partner
     folder = view.settlement / ACCOUNTS_DIRECTORY / partner
     if folder.exists():
         schedule = OwnSchedule(OwnJournal(folder, secret), own, partner)
@@ -196,7 +199,8 @@ def draft_first_rates(
     """Read the decks of a new partner without storing anything. Raises LedgerError."""
     check_new_partner(carrier, partner)
     check_proposal(terms, has_deck=any(request.decks))
-    terms, given = _with_defaults(terms), request.answers
+    terms = _with_defaults(terms)
+    given = request.answers
     rate_zone = str(parse_zone(terms.timezone, Setting("timezone"))) if terms.timezone else terms.billing_timezone
     answers = msgspec.structs.replace(
         given,

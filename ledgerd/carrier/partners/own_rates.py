@@ -79,7 +79,9 @@ class OwnRates:
     """The rates of one such partner. All methods raise LedgerError."""
 
     def __init__(self, carrier: Carrier, partner: str) -> None:
-        self._carrier, self._partner, self._chain = carrier, partner, require_own_chain(carrier, partner)
+        self._carrier = carrier
+        self._partner = partner
+        self._chain = require_own_chain(carrier, partner)
         secret = read_secret(self._chain.member_secret)
         self._journal = OwnJournal(account_folders(self._chain.settlement)[partner], secret)
         self._keys = LinkKeys(self._chain.settlement, secret)
@@ -167,7 +169,8 @@ class OwnRates:
         return read_present_terms(self._journal).zone
 
     def _read_account(self) -> RatedAccount:
-        schedule, terms = self._schedule.read(), read_present_terms(self._journal)
+        schedule = self._schedule.read()
+        terms = read_present_terms(self._journal)
         has_statements = self._journal.has_closed_period
         priced = {each.tariff.direction for each in schedule.uploads if each.undone_ms is None or has_statements}
         return RatedAccount(
@@ -203,7 +206,8 @@ def _currencies_after(account: RatedAccount, drafts: Sequence[DraftRates]) -> li
     """Return our currency and the partner's. Only the first deck of a direction can change its currency."""
     currencies = dict(account.currencies)
     for draft in drafts:
-        direction, currency = draft.upload.tariff.direction, draft.upload.terms.currency
+        direction = draft.upload.tariff.direction
+        currency = draft.upload.terms.currency
         can_change = direction in account.open_currencies and re.fullmatch("[A-Z]{3}", currency)
         if currency != currencies[direction] and not can_change:
             what = "the rate deck is not in the account's currency"

@@ -122,10 +122,12 @@ def read_drafts(carrier: Carrier, account: RatedAccount, request: RateRequest) -
             if path is None:
                 continue
             tariff = Tariff(account.partner, direction, request.product)
-            profile, settings = PartnerProfile(carrier, account.partner), request.settings.get(direction)
+            profile = PartnerProfile(carrier, account.partner)
+            settings = request.settings.get(direction)
             saved = Choices(**asdict(settings)) if settings else profile.deck_choices(direction, request.product)
             usual_notice_days = profile.notice_days(direction, request.product)
-            choices, before = add_options(saved, answers).checked(), account.schedule.rates(tariff)
+            choices = add_options(saved, answers).checked()
+            before = account.schedule.rates(tariff)
             job = DeckJob(
                 path, choices, Path(folder), first_day=first_day, zone=account.zone, is_first=not before.uploads
             )
@@ -164,9 +166,11 @@ def _stage_in_currency(job: DeckJob, account: RatedAccount, direction: str) -> S
 
 
 def _terms_of(deck: StagedDeck, choices: Choices, account: RatedAccount, tariff: Tariff) -> RateTerms:
-    price_list, start_ms = deck.price_list, deck.file.from_ms
+    price_list = deck.price_list
+    start_ms = deck.file.from_ms
     earlier = account.schedule.rates(tariff).uploads_between(start_ms, start_ms + 1)
-    rounding, later_roundings = account.rounding, list[tuple[int, CallRounding]]()
+    rounding = account.rounding
+    later_roundings = list[tuple[int, CallRounding]]()
     if choices.call_rounding or price_list.stated_rounding:
         rounding = price_list.rounding
     elif earlier:
@@ -199,7 +203,8 @@ def check_answered(drafts: Sequence[DraftRates]) -> None:
             with errors_about(_FILE_SETTINGS[draft.upload.tariff.direction], _ANSWERS):
                 refuse_open_questions(draft.deck.price_list.questions)
         if draft.mode_question:
-            amend, whole = Command("--amend"), Command("--replace")
+            amend = Command("--amend")
+            whole = Command("--replace")
             choose = "Choose whether it amends the rates or replaces them"
             hint = Text("Use ", amend, " to keep the other codes, or ", whole, " to close them", otherwise=choose)
             where = Setting("mode", option="--amend or --replace")
@@ -232,7 +237,8 @@ def remember_answers(carrier: Carrier, stored: Sequence[DraftRates]) -> None:
     for draft in stored:
         partner, direction, product = draft.upload.tariff
         # The schedule keeps ``rate_by``, where it does not override what a later deck states.
-        choices, guesses = replace(draft.choices, currency="", rate_by=""), draft.deck.price_list.guesses
+        choices = replace(draft.choices, currency="", rate_by="")
+        guesses = draft.deck.price_list.guesses
         profile = PartnerProfile(carrier, partner)
         profile.save_deck(
             direction, product, choices, guesses=guesses, upload=str(draft.upload.number), notice_days=draft.notice_days
@@ -241,7 +247,8 @@ def remember_answers(carrier: Carrier, stored: Sequence[DraftRates]) -> None:
 
 def describe_stored(draft: DraftRates, zone: str) -> Iterator[str]:
     """Yield what an upload has done, and what to check about how its file was read."""
-    upload, price_list = draft.upload, draft.deck.price_list
+    upload = draft.upload
+    price_list = draft.deck.price_list
     partner, direction, product = upload.tariff
     calls = f"{product} calls".lstrip()
     who = f"you charge {partner} for its {calls}" if direction == INCOMING else f"{partner} charges for your {calls}"

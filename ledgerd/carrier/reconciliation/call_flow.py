@@ -118,7 +118,8 @@ class _Delivered(_Tally):
 
 def balance_calls(flow: CallFlow) -> tuple[list[ReconciledDay], list[Finding]]:
     """Return each day's calls with their outcomes, the latest day first, and the calls that are not in any account."""
-    days, missing = defaultdict[int, _Tally](_Tally), list[Finding]()
+    days = defaultdict[int, _Tally](_Tally)
+    missing = list[Finding]()
     for count in flow.router:
         if count.outcome in {call_counts.RECEIVED, call_counts.TRANSIT}:
             days[count.day].entered += _size_of(count)
@@ -238,7 +239,8 @@ def _outcome_of_held(table: RoutingTable, waits_for: str, slot_ms: int) -> Outco
 
 def _delivered_calls(flow: CallFlow) -> dict[tuple[int, str], _Delivered]:
     """Return, by day and partner, the delivered calls and what the chains have counted of them."""
-    found, chains = defaultdict[tuple[int, str], _Delivered](_Delivered), {chain.name: chain for chain in flow.chains}
+    found = defaultdict[tuple[int, str], _Delivered](_Delivered)
+    chains = {chain.name: chain for chain in flow.chains}
 
     def note_pending(count: CallCount, chain: ChainCalls) -> None:
         if chain.pending_since_ms is not None and count.changed_ms >= chain.pending_since_ms:
@@ -280,7 +282,8 @@ def _delivered_calls(flow: CallFlow) -> dict[tuple[int, str], _Delivered]:
 
 def _explain(delivered: _Delivered, day: int, partner: str, now_ms: int) -> Iterator[Finding]:
     """Give outcomes to the delivered calls that settlement lacks, and yield those that it should still get."""
-    span, limits = (day * DAY_MS, (day + 1) * DAY_MS), delivered.limits
+    span = (day * DAY_MS, (day + 1) * DAY_MS)
+    limits = delivered.limits
     # A letter that a restart wrote twice, or whose call was sent again meanwhile, may outnumber the missing calls.
     dead = delivered.outcomes.pop("dead_letters", Size())
     if not delivered.left:

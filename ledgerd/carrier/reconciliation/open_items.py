@@ -351,7 +351,8 @@ def make_notices(findings: Sequence[Finding], describe: Callable[[Sequence[Findi
 
 def _estimate(size: Size, priced: Sequence[OwnCalls]) -> Worth | None:
     """Return what calls would cost at the average price in the most used currency; None if that is unknown."""
-    seconds, amounts = Counter[str](), Counter[str]()
+    seconds = Counter[str]()
+    amounts = Counter[str]()
     for calls in (each for day in priced for each in day.priced):
         seconds[calls.currency] += calls.seconds
         amounts[calls.currency] += calls.amount

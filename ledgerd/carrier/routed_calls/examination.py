@@ -64,7 +64,8 @@ class ReadCall(NamedTuple):
 
     def to_price(self, route: CallRoute, direction: str) -> list[QuotedCall]:
         """Return the call with one partner, under each reading of its number."""
-        call, called = self.call, self.called[direction]
+        call = self.call
+        called = self.called[direction]
         numbers = [called.number] if called.number else [reading.number for reading in called.readings]
         return [
             QuotedCall(
@@ -166,7 +167,9 @@ def judge_calls(calls: Sequence[ReadCall], price_calls: PriceCalls, table: Routi
 
 
 def _judge(read: ReadCall, prices: dict[QuotedCall, Quote | None], table: RoutingTable, now_ms: int) -> Verdict:
-    verdict, is_answered, figures = Verdict({}, []), talk_seconds(read.call) > 0, find_side_figures(read.call)
+    verdict = Verdict({}, [])
+    is_answered = talk_seconds(read.call) > 0
+    figures = find_side_figures(read.call)
     for route, direction in zip(read.route.routes, read.route.directions, strict=True):
         called = read.called[direction]
         likeliest = called.number or next((reading.number for reading in called.readings), "")

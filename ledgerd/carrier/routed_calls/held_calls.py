@@ -143,8 +143,10 @@ class RoutedCall:
 
     def describe(self, call: SourceCall, sides: dict[tuple[str, str], SideOfCall]) -> None:
         """Set what its routing slips say of the call."""
-        self.call, self.sides = call, sides
-        self.setup_ms, self.seconds = call.setup_ms or call.end_ms, talk_seconds(call)
+        self.call = call
+        self.sides = sides
+        self.setup_ms = call.setup_ms or call.end_ms
+        self.seconds = talk_seconds(call)
 
     def side_for(self, delivery: Delivery) -> RoutedSide:
         """Return what a chain gets for one of its deliveries."""
@@ -243,7 +245,8 @@ class HeldCalls:
 
     def __init__(self, vault: Vault, carrier: str = "") -> None:
         """carrier: the name that stands for calls without a partner."""
-        self._vault, self._carrier = vault, carrier
+        self._vault = vault
+        self._carrier = carrier
         create_tables(vault)
         with vault.transaction() as db:
             db.execute("INSERT OR IGNORE INTO routing VALUES ('counted since', ?)", (now_ms(),))
@@ -260,7 +263,8 @@ class HeldCalls:
         self, db: sqlite3.Connection, calls: Iterable[RoutedCall], time_ms: int, ambiguous: int = 0
     ) -> CountChanges:
         """Count calls, and hold, update or release each, in the open transaction of ``db``; return the counts."""
-        changes, by_day = Counter({AMBIGUOUS: ambiguous}), CountChanges()
+        changes = Counter({AMBIGUOUS: ambiguous})
+        by_day = CountChanges()
         for call, alike in _merge_delivered(calls):
             state = call.state(self._carrier)
             is_held = (call.is_open or bool(call.waits_for)) and not call.is_unreadable
@@ -272,7 +276,9 @@ class HeldCalls:
                 else:
                     db.execute("DELETE FROM held_call WHERE number = ?", (call.number,))
             elif is_held and not self._insert(db, call, state):
-                state, is_held, call.is_held_twice = REPEATED, False, True
+                state = REPEATED
+                is_held = False
+                call.is_held_twice = True
             changes[state] += len(alike)
             if call.seconds:
                 outcome = "" if is_held else _OUTCOMES.get(state, call_counts.OWN)
@@ -288,7 +294,8 @@ class HeldCalls:
 
         outcome: of what was not delivered; empty if that is held.
         """
-        before, partners = call.counted_for, (call.sent | call.waits_for) - {self._carrier}
+        before = call.counted_for
+        partners = (call.sent | call.waits_for) - {self._carrier}
         if before is None:
             yield call_counts.RECEIVED, "", "", 1
             # Release 1.1.0 may have delivered it.
@@ -360,7 +367,8 @@ class HeldCalls:
 
     def reroute(self, held: Iterable[RoutedCall], recovered: Iterable[RoutedCall], time_ms: int) -> None:
         """Store the changed routes of held calls, hold delivered ones again, and have all examined, in one commit."""
-        changes, by_day = Counter[str](), CountChanges()
+        changes = Counter[str]()
+        by_day = CountChanges()
         with self._vault.transaction() as db:
             db.executemany(_UPDATE, [(*_changing_columns(call, call.counted_as), call.number) for call in held])
             for call in recovered:
@@ -444,7 +452,8 @@ class HeldCalls:
     def _delete(self, calls: Sequence[_DeletedCall], outcome: str) -> None:
         if not calls:
             return
-        changes, by_day = Counter[str](), CountChanges()
+        changes = Counter[str]()
+        by_day = CountChanges()
         for call in calls:
             if call.partners:
                 changes.update({call.state: -1, outcome: 1})
@@ -579,5 +588,6 @@ def _merge_delivered(calls: Iterable[RoutedCall]) -> Iterable[tuple[RoutedCall, 
 
 
 def _changing_columns(call: RoutedCall, state: str) -> tuple[str, str, str, int, int, str]:
-    sent, waits_for = " ".join(sorted(call.sent)), " ".join(sorted(call.waits_for))
+    sent = " ".join(sorted(call.sent))
+    waits_for = " ".join(sorted(call.waits_for))
     return state, sent, waits_for, call.setup_ms, call.seconds, encode_routes(call.routes)

@@ -134,7 +134,10 @@ def make_slip(
     call: SourceCall, delivery: Delivery, sides: Mapping[tuple[str, str], SideOfCall], *, is_repeat: bool = False
 ) -> RoutingSlip:
     """Return the routing slip of a delivery. sides: by ``CallRoute.side``."""
-    seconds, routes, called, callers = talk_seconds(call), [], [], []
+    seconds = talk_seconds(call)
+    routes = []
+    called = []
+    callers = []
     for route in delivery.routes:
         caller, number, delay_ms, gain_milli = sides.get(route.side, _UNREAD_SIDE)
         routes.append(replace(route, post_dial_ms=delay_ms, is_failover=call.is_attempt, mos_gain_milli=gain_milli))
@@ -308,7 +311,8 @@ class RoutingTable:
         sent: Collection[str] = (),
         earlier: Sequence[CallRoute] = (),
     ) -> Route:
-        sides, leg = CallSides.of_call(call), self.leg if call.leg is None else call.leg
+        sides = CallSides.of_call(call)
+        leg = self.leg if call.leg is None else call.leg
         untied = dict.fromkeys(trunk.rule.partner for trunk in matched.trunks if not trunk.rivals)
         ends = list(filter(None, self.references.partners_of(call)[:2]) if call.partner else untied)
         ends *= 2 if matched.is_loop and not call.partner else 1
@@ -332,7 +336,8 @@ class RoutingTable:
         for partner in partners:
             by_record.setdefault(self._place_of(partner, call.setup_ms), []).append(partner)
         has_own_record = any(self._place_of(partner, call.setup_ms)[1] for partner in sent)
-        deliveries, waits_for = list[Delivery](), set[str]()
+        deliveries = list[Delivery]()
+        waits_for = set[str]()
         for (chain, account), members in by_record.items():
             new = tuple(name for name in members if name not in sent)
             if not all(self.accepts(name, call.setup_ms, call.end_ms, now_ms) for name in new):
@@ -341,7 +346,8 @@ class RoutingTable:
                 own_routes = tuple(route for route in routes if route.partner in members)
                 delivery = self._delivery(chain, own_routes, new, () if account else sent, call.setup_ms)
                 if account:
-                    delivery, has_own_record = delivery._replace(account=account, is_further_side=has_own_record), True
+                    delivery = delivery._replace(account=account, is_further_side=has_own_record)
+                    has_own_record = True
                 deliveries.append(self._deliveries.setdefault(delivery, delivery))
         return Route(
             deliveries=tuple(deliveries),
@@ -394,7 +400,8 @@ class RoutingTable:
         self, call: SourceCall, matched: MatchedTrunks, routes: Sequence[CallRoute], delivered: CallRoute, now_ms: int
     ) -> Route:
         """Return the route of a call whose partner has one side of it, and turns out to be at the other side too."""
-        leg, partner = self.leg if call.leg is None else call.leg, delivered.partner
+        leg = self.leg if call.leg is None else call.leg
+        partner = delivered.partner
         is_ready = self.accepts(partner, call.setup_ms, call.end_ms, now_ms)
         # The agent recognises the first record, and adds the second.
         own = delivered, *(route for route in routes if is_ready and route.direction(leg) != delivered.direction(leg))

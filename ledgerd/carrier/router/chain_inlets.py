@@ -37,19 +37,24 @@ def groups_to_spool(deliveries: Sequence[tuple[RoutedCall, Delivery]]) -> Iterat
     A call is split only if it exceeds a group.
     """
     group: Documents = []
-    readings, size = list[bytes](), 0
+    readings = list[bytes]()
+    size = 0
     for call, delivery in deliveries:
         side = call.side_for(delivery)
         documents = [attach_slip(frame.kind, frame.document, frame.slip) for frame in side.frames(0)]
-        needed, reading = sum([HEADER_BYTES + len(document) for _, document in documents]), _reading_of(call, side)
+        needed = sum([HEADER_BYTES + len(document) for _, document in documents])
+        reading = _reading_of(call, side)
         for document in documents:
             own = HEADER_BYTES + len(document[1])
             if group and size + max(own, needed) > GROUP_BYTES_MAX:
                 yield group, readings
-                group, readings, size = [], [], 0
+                group = []
+                readings = []
+                size = 0
             group.append(document)
             readings.append(reading)
-            size, needed = size + own, 0
+            size = size + own
+            needed = 0
     if group:
         yield group, readings
 

@@ -102,8 +102,12 @@ class ForgottenCalls:
         erased: ErasedCdrs,
         counts: SourceCounts,
     ) -> None:
-        self._own, self._vaults, self._delivered, self._recovery = own, vaults, delivered, recovery
-        self._erased_cdrs, self._source_counts = erased, counts
+        self._own = own
+        self._vaults = vaults
+        self._delivered = delivered
+        self._recovery = recovery
+        self._erased_cdrs = erased
+        self._source_counts = counts
         self._notice_restore()
         with own.read_connection() as db:
             self._chains = {chain: _Progress(*row) for chain, *row in db.execute("SELECT * FROM forgotten")}
@@ -184,12 +188,16 @@ class ForgottenCalls:
 
     def _read_sides(self, vault: Vault, records: Sequence[NumberedRecord]) -> tuple[list[_Side], list[_ErasedRecord]]:
         """Return the sides of the records that have a route and a CDR, and the records that have only a route."""
-        rows, routes = vault.find_by_number(records), vault.routes_of([record.record_key for record in records])
-        sides, erased = list[_Side](), list[_ErasedRecord]()
+        rows = vault.find_by_number(records)
+        routes = vault.routes_of([record.record_key for record in records])
+        sides = list[_Side]()
+        erased = list[_ErasedRecord]()
         for number, key, _ in (record for record in records if routes.get(record.record_key)):
-            view, recovered = vault.private_view(key, number), None
+            view = vault.private_view(key, number)
+            recovered = None
             if view is not None and "raw" in view.fields:
-                raw, call_id = view.fields["raw"].value, view.fields["call_id"].value
+                raw = view.fields["raw"].value
+                call_id = view.fields["call_id"].value
                 recovered = self._recovery.recover_by_hash(raw, call_id, rows[key].content, vault.content_hash)
             if recovered is None:
                 erased.append(_ErasedRecord(rows[key], decode_routes(routes[key])))
@@ -204,10 +212,14 @@ class ForgottenCalls:
         known = self._delivered.find({cdr.key for cdr in cdrs}, {})
         # A record may have been made from another CDR than the one that was counted, such as a corrected dead letter.
         counted = {(each.cdr.key, name) for each in known.values() if each.cdr.is_answered for name in _partners(each)}
-        ends, forgotten, counts = CallEnds(table, self._delivered.keys.cdrs), list[Sighting](), CountChanges()
+        ends = CallEnds(table, self._delivered.keys.cdrs)
+        forgotten = list[Sighting]()
+        counts = CountChanges()
         # ``ends`` recognises these by their identity, so they must outlive it.
-        reads, deliveries = list[ReadCall](), list[Delivery]()
-        recovered, by_key = list[RecoveredSide](), defaultdict[int, set[tuple[str, int]]](set)
+        reads = list[ReadCall]()
+        deliveries = list[Delivery]()
+        recovered = list[RecoveredSide]()
+        by_key = defaultdict[int, set[tuple[str, int]]](set)
         received = list[tuple[RowSource, SourceCall]]()
         for each in known.values():
             by_key[each.cdr.key].update((name, each.cdr.content) for name in _partners(each))
@@ -259,7 +271,8 @@ class ForgottenCalls:
     def _count_erased(self, sides: Iterable[ErasedSide], counts: CountChanges) -> None:
         calls = set[tuple[int, int]]()
         for side in (side for side in sides if self._vaults.is_counted(side.setup_ms)):
-            call, seconds = (side.setup_ms, side.talk_ms), -(-side.talk_ms // 1000)
+            call = (side.setup_ms, side.talk_ms)
+            seconds = -(-side.talk_ms // 1000)
             counts.add(call_counts.TRANSIT if call in calls else call_counts.RECEIVED, side.setup_ms, seconds)
             counts.add(call_counts.DELIVERED, side.setup_ms, seconds, side.partner, side.chain)
             calls.add(call)

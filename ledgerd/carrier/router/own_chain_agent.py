@@ -51,7 +51,8 @@ class OwnChainAgent(ChainAgent):
         wake_router: Callable[[], None],
     ) -> None:
         """manifested_batch: the last batch that the router has a manifest of. Raises StoreError, ConfigError."""
-        self._manifested_batch, self._wake_router = manifested_batch, wake_router
+        self._manifested_batch = manifested_batch
+        self._wake_router = wake_router
         self._last_late_batch = 0
         super().__init__(
             settings.spool,
@@ -106,7 +107,8 @@ class OwnChainAgent(ChainAgent):
     def _commit_sides(
         self, sides: Sequence[RoutedSide], manifested: int
     ) -> tuple[BatchReceipt, list[SignedTransaction]]:
-        self._manifested_batch, batch = manifested, self._begin_batch()
+        batch = self._begin_batch()
+        self._manifested_batch = manifested
         with batch_turn(len(sides)):
             documents = [side.frames(batch.now_ms) for side in sides]
             for frames, made in zip(documents, self._recorder.builder.build_sides(sides, batch.now_ms), strict=True):
@@ -123,7 +125,8 @@ class OwnChainAgent(ChainAgent):
 
     async def _resubmit(self, documents: Sequence[tuple[int, bytes]]) -> None:
         def commit() -> list[SignedTransaction]:
-            batch, time_ms = self._begin_batch(), now_ms()
+            batch = self._begin_batch()
+            time_ms = now_ms()
             detached = (detach_slip(kind, data) for kind, data in documents)
             self._recorder.add_documents(
                 batch, [Frame(0, time_ms, kind, cdr, slip=slip) for kind, cdr, slip in detached]
@@ -186,7 +189,8 @@ class OwnChainAgent(ChainAgent):
 
     def _commit(self, batch: Batch) -> tuple[list[SignedTransaction], list[bytes]]:
         """Commit a batch under the next number; return its transactions, and the IDs of all that no manifest has."""
-        number, unmanifested = self._last_batch + 1, list[bytes]()
+        number = self._last_batch + 1
+        unmanifested = list[bytes]()
 
         def save(db: sqlite3.Connection, outgoing: Sequence[SignedTransaction]) -> None:
             tx_ids = [transaction.tx_id for transaction in outgoing]

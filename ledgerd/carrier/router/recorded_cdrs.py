@@ -30,7 +30,8 @@ class CdrRecovery:
     """Tries each adapter, first the one that read the previous call."""
 
     def __init__(self, adapters: Adapters, sorter: CallSorter) -> None:
-        self._adapters, self._sorter = [*dict.fromkeys(adapters.by_name.values()), export_adapter()], sorter
+        self._adapters = [*dict.fromkeys(adapters.by_name.values()), export_adapter()]
+        self._sorter = sorter
 
     def recover(
         self, raw: bytes, is_recorded: Callable[[SourceCall], bool], setup_ms: int = 0

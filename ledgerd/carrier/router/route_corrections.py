@@ -55,10 +55,13 @@ class RouteQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 def correct_routes(vault: Vault, linking: PartnerReferences, region: str, query: RouteQuery) -> list[RouteState]:
     """Return the state that each call's route had. An erased call counts as current. Raises StoreError."""
-    stored, states, corrected = vault.routes_of(query.record_keys), list[RouteState](), dict[bytes, str]()
+    stored = vault.routes_of(query.record_keys)
+    states = list[RouteState]()
+    corrected = dict[bytes, str]()
     for key in query.record_keys:
         setup_ms, direction = query.details.get(key, (now_ms(), ""))
-        routes, view = decode_routes(stored.get(key, "")), vault.private_view(key)
+        routes = decode_routes(stored.get(key, ""))
+        view = vault.private_view(key)
         fields = {} if view is None or view.erased else {name: field.value for name, field in view.fields.items()}
         present = tuple(
             correct_route(route, fields, setup_ms=setup_ms, direction=direction, linking=linking, region=region)
@@ -85,12 +88,14 @@ def correct_route(
     region: str,
 ) -> CallRoute:
     """Return a record's route with the product and number of the present trunks. direction: as in ``RecordedCall``."""
-    sides, recorded = CallSides.of_record(fields, setup_ms), fields["callee"].decode("utf-8", "replace")
+    sides = CallSides.of_record(fields, setup_ms)
+    recorded = fields["callee"].decode("utf-8", "replace")
     matched = linking.match(sides)
     trunk = matched.of_partner(route.partner, direction or route.trunk_direction)
     if trunk is None or trunk.rivals:
         return route
-    side, before = trunk.side or OUTGOING, route.renumbering or Renumbering()
+    side = trunk.side or OUTGOING
+    before = route.renumbering or Renumbering()
     number = NumberReader(region).read_called(sides, matched)[side].number
     is_written_so = recorded in sides.called(side) and recorded.startswith("+") and not trunk.rule.tech_prefix
     renumbering = before if is_written_so else Renumbering.between(recorded, number) or before

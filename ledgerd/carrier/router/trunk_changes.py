@@ -152,14 +152,17 @@ class TrunkChanges:
         """Note any change of the router's trunks; return the open changes."""
         with self._lock:
             if router is not self._router:
-                self._state, self._router, self._table = _read_state(router.vault), router, None
+                self._state = _read_state(router.vault)
+                self._router = router
+                self._table = None
             if (table := router.table) is not self._table:
                 state = _advance(self._state, router, table)
                 if state != self._state:
                     # On a full disk, the next start finds the same change.
                     with suppress(StoreError):
                         _write_state(router, state)
-                self._state, self._table = state, table
+                self._state = state
+                self._table = table
             assert self._state is not None
             return self._state.changes
 
@@ -195,7 +198,8 @@ def _write_state(router: Router, state: _State) -> None:
 
 def _advance(state: _State | None, router: Router, table: RoutingTable) -> _State:
     """Return the state with the trunks of a table."""
-    time_ms, vault = now_ms(), router.vault
+    time_ms = now_ms()
+    vault = router.vault
     rules = table.references.matcher.rules
     present = [TrunkOutline.of(rule, partial(hash_name, vault)) for rule in rules]
     if state is not None and present == state.present:
@@ -209,7 +213,8 @@ def _advance(state: _State | None, router: Router, table: RoutingTable) -> _Stat
         own = router.store.past_counts.read(0, OWN) if table.owners - {table.carrier} else []
         unstored = tuple(UnstoredCalls("", count.day, count.calls, count.seconds) for count in own if count.calls > 0)
         return _State(present, changes=[TrunkChange(time_ms=time_ms, from_ms=0, until_ms=until_ms, unstored=unstored)])
-    lost, gained = list(subtract(state.present, present, until_ms)), list(subtract(present, state.present, until_ms))
+    lost = list(subtract(state.present, present, until_ms))
+    gained = list(subtract(present, state.present, until_ms))
     # An import declares such a trunk for its own rows, before it delivers them.
     imported = {hash_name(vault, rule.name) for rule in rules if rule.name.startswith(f"{IMPORTED}_")}
     just_imported = imported - {old.name for old in (*state.present, *state.removed)}
@@ -292,7 +297,8 @@ def _common_span(old: TrunkOutline, new: TrunkOutline) -> tuple[int, int]:
 
 def _may_win(new: TrunkOutline, old: TrunkOutline, rule_of: Mapping[str, TrunkRule], carrier: str) -> bool:
     """Return False if a former trunk is still in use, and keeps the calls that also match a present one."""
-    rule, former = rule_of[new.digest], rule_of.get(old.digest)
+    rule = rule_of[new.digest]
+    former = rule_of.get(old.digest)
     if former is None or former.since_ms > old.since_ms or former.until_ms < old.until_ms:
         return True
     return rule in most_specific([former, rule], carrier)
@@ -347,7 +353,8 @@ def _find_unstored(
     pairs: Sequence[tuple[TrunkOutline, TrunkOutline]], uses: Sequence[TrunkUse], router: Router
 ) -> Iterator[UnstoredCalls]:
     """Yield the calls without any partner that may have used an own trunk which is now a partner's."""
-    counts, most = router.store.past_counts.read(0, OWN) if pairs else [], Counter[tuple[str, CallCount]]()
+    counts = router.store.past_counts.read(0, OWN) if pairs else []
+    most = Counter[tuple[str, CallCount]]()
     for old, new in pairs if counts else ():
         if (use := find_most_use((old, new), uses)) is not None:
             from_ms, until_ms = _common_span(old, new)

@@ -19,7 +19,8 @@ class UnjoinedCalls:
     """Keeps the time of each waiting document, because a closing asks once for each partner."""
 
     def __init__(self, parts: PendingDocuments, sorter: CallSorter) -> None:
-        self._parts, self._sorter = parts, sorter
+        self._parts = parts
+        self._sorter = sorter
         self._times_ms: dict[int, int] = {}
 
     def find(self, from_ms: int, until_ms: int) -> Iterator[Source]:
@@ -27,7 +28,8 @@ class UnjoinedCalls:
 
         Blocks; raises StoreError.
         """
-        call_of, known = self._parts.calls_by_number(), self._times_ms
+        call_of = self._parts.calls_by_number()
+        known = self._times_ms
         times_ms = {number: known[number] for number in call_of if number in known}
         new = self._read([number for number in call_of if number not in known])
         self._times_ms = times_ms | {part.number: earliest_ms(source) for part, source in new}

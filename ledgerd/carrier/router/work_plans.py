@@ -49,7 +49,9 @@ class WorkPlans:
     ) -> None:
         self.builders: Callable[[], Mapping[str, BuilderCopy]] = dict
         self.pricing: Callable[[], PricingCopy | None] = lambda: None
-        self._adapters, self._times, self._region = adapters, times, region
+        self._adapters = adapters
+        self._times = times
+        self._region = region
         self._fingerprint_keys = fingerprint_keys
         # Stands for the settings above, which change only with the router.
         self._salt = secrets.token_bytes(VERSION_BYTES)
@@ -61,7 +63,9 @@ class WorkPlans:
 
     def current(self, table: RoutingTable) -> WorkPlan:
         """Return the plan for a table and the present builders and terms."""
-        plan, builders, pricing = self._latest, self.builders(), self.pricing()
+        plan = self._latest
+        builders = self.builders()
+        pricing = self.pricing()
         versions = _versions_of(builders, pricing)
         if plan is None or plan.table is not table or _versions_of(plan.builders, plan.pricing) != versions:
             plan = self._latest = WorkPlan(

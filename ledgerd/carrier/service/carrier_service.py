@@ -110,12 +110,15 @@ class CarrierService:
         self._started: dict[str, _Started] = {}
         self._notices: dict[str, asyncio.Task[None]] = {}
         self._intake_stack = AsyncExitStack()
-        self._intake_lock, self._trunks_lock = asyncio.Lock(), asyncio.Lock()
+        self._intake_lock = asyncio.Lock()
+        self._trunks_lock = asyncio.Lock()
         self.former = FormerChains(self)
         self.traffic = TrafficService(self)
         self.handover_lock = asyncio.Lock()
-        self.moves_lock, self.moves_due = asyncio.Lock(), asyncio.Event()
-        self.move_gate, self.trunk_changes = MoveGate(), TrunkChanges()
+        self.moves_lock = asyncio.Lock()
+        self.moves_due = asyncio.Event()
+        self.move_gate = MoveGate()
+        self.trunk_changes = TrunkChanges()
         self.moves_checked = asyncio.Event()
         """Set at the end of the next round of completing moves, which ``moves_due`` starts early."""
         self._log = get_log("service")
@@ -185,7 +188,8 @@ class CarrierService:
 
     def find_chain(self, name: str) -> tuple[ChainRunner | None, str]:
         """Return the open chain with a name, or the carrier's chain and the partner whose view has that name."""
-        own, partner = self.own_runner, name.removesuffix(OWN_SUFFIX)
+        own = self.own_runner
+        partner = name.removesuffix(OWN_SUFFIX)
         if own is None or name in self.chains:
             return self.chains.get(name), ""
         if partner != name and partner in own.partners:
@@ -244,7 +248,8 @@ class CarrierService:
             if self.router.failure is not None:
                 raise self.router.failure
             await self._apply_files()
-            before, seen = seen, _state_of_chains(self.carrier.chains_path)
+            before = seen
+            seen = _state_of_chains(self.carrier.chains_path)
             if is_changed or seen != before:
                 self._start_and_stop_chains()
                 self._announce_closings()
@@ -339,7 +344,8 @@ class CarrierService:
             except LedgerError:
                 await self._open_intake(self.platform)
                 raise
-        self.platform, self.trunks = fresh, trunks
+        self.platform = fresh
+        self.trunks = trunks
         # A change that was applied during the restart would be lost. If it is invalid, its own reload reports that.
         with contextlib.suppress(LedgerError):
             self.reload_trunks()
@@ -349,7 +355,8 @@ class CarrierService:
             self.carrier, platform, self.trunks, self.tokens_in_force, accounts=self, tls=self.tls.api.context
         )
         self.intake = await self._intake_stack.enter_async_context(intake)
-        self.router.plans.builders, self.router.plans.pricing = self._builder_copies, self._pricing_copy
+        self.router.plans.builders = self._builder_copies
+        self.router.plans.pricing = self._pricing_copy
         self.router.before_step = partial(self._before_step, self.router)
         self.routes_changed.set()
 

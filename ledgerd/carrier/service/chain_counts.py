@@ -18,7 +18,9 @@ from ledgerd.rating.periods import Days
 
 async def count_chain(runner: ChainRunner, days: Days) -> ChainCalls:
     """Return what a chain has counted. While it cannot tell, all its calls are on their way."""
-    running, follower, name = runner.running, runner.settlement.follower, runner.chain.name
+    running = runner.running
+    follower = runner.settlement.follower
+    name = runner.chain.name
     if running is None or (agent := running.agent) is None:
         return ChainCalls(name, (), (), pending_since_ms=0)
     backlog_since_ms = now_ms() - agent.oldest_age_ms - DELIVERY_MS if agent.backlog else None

@@ -136,13 +136,12 @@ class ChainRunner:
     """
 
     def __init__(self, chain: Chain, platform: AgentConfig, host: ChainHost) -> None:
-        self.chain, self.platform = chain, platform
+        self.chain = chain
+        self.platform = platform
         self.genesis: Genesis | None = None
         # Until its files can be read, a chain counts as the private one of the partner that it is named after.
-        self.is_shared, self.partners = (
-            False,
-            frozenset({chain.name} - {chain.carrier.name, chain.carrier.own_chain.name}),
-        )
+        self.is_shared = False
+        self.partners = frozenset({chain.name} - {chain.carrier.name, chain.carrier.own_chain.name})
         self.error = self.settlement_error = ""
         self.running: RunningNode | None = None
         self.api: web.AppRunner | None = None
@@ -242,7 +241,8 @@ class ChainRunner:
 
     def with_present_trunks(self, profile: CarrierProfile) -> CarrierProfile:
         """Return the agent's profile with the trunks that were last saved, which reach the agent a moment later."""
-        everyone, linking = self._host.trunks.references, profile.linking
+        everyone = self._host.trunks.references
+        linking = profile.linking
         if not isinstance(linking, ChainReferences) or linking.everyone is everyone:
             return profile
         partners = _partners_among(everyone.partners, self.partners)
@@ -273,7 +273,8 @@ class ChainRunner:
         self, work: Callable[[], Awaitable[None]], stop: asyncio.Event, report: Callable[[Exception], None]
     ) -> None:
         """Repeat ``work`` until ``stop`` is set, with a growing pause after each failure."""
-        pause_s, clock = RESTART_MIN_S, asyncio.get_running_loop().time
+        pause_s = RESTART_MIN_S
+        clock = asyncio.get_running_loop().time
         while not stop.is_set():
             began_s = clock()
             try:
@@ -297,7 +298,8 @@ class ChainRunner:
     def _read_files(self) -> None:
         chain = self.chain
         if keeps_own_accounts(chain.settlement):
-            self.partners, self._revisions = frozenset(account_names(chain.settlement)), {}
+            self.partners = frozenset(account_names(chain.settlement))
+            self._revisions = {}
             self.accounts = OwnAccounts(chain.settlement, read_secret(chain.member_secret), chain.carrier.name)
         self._call_secret = derive_key(read_secret(chain.carrier.secret), SECRET_PURPOSE)
         self._is_declared_shared = chain.read_settings().shared
@@ -314,7 +316,8 @@ class ChainRunner:
         self.listings = {name: self.accounts.of(name).journal.listing for name in handovers}
         removed = {name for name, listing in self.listings.items() if listing.standing == "removed"}
         self.handovers = {name: from_ms for name, from_ms in self.handovers.items() if name not in removed}
-        self.partners, self.unreadable = frozenset(revisions.keys() - removed), frozenset(revisions.keys() - handovers)
+        self.partners = frozenset(revisions.keys() - removed)
+        self.unreadable = frozenset(revisions.keys() - handovers)
         self._revisions = revisions
         self.moves = {name: move for name in handovers if (move := self.accounts.of(name).journal.move)}
         self.settlement.woken.set()
@@ -366,7 +369,8 @@ class ChainRunner:
                 )
             )
             waking = run_in_background(wake_after_final_blocks(running.node.events, lambda: self.settlement))
-            self.running, self.error = running, ""
+            self.running = running
+            self.error = ""
             self._host.routes_changed.set()
             self._log.info("chain started", partners=sorted(self.partners))
             if self.is_shared:  # Any other chain needs all its members by design.
@@ -386,16 +390,19 @@ class ChainRunner:
 
     async def _watch(self, running: RunningNode, agent: ChainAgent, farewells: Farewells) -> None:
         """Keep the agent's partners up to date until the chain is to stop. Raises what has ended one of its parts."""
-        node, driver = running.node, running.node.start()
+        node = running.node
+        driver = running.node.start()
         events = [asyncio.create_task(event.wait()) for event in (self.stop, agent.ended)]
         ends: set[asyncio.Future[Any]] = {driver, running.index_damage, *events}
-        links, seen = os.fspath(self.chain.links), tuple[object, ...]()
+        links = os.fspath(self.chain.links)
+        seen = tuple[object, ...]()
 
         def has_news() -> bool:
             nonlocal seen
             self.read_accounts()
             # Each block, at least the heartbeat, also has the files read again.
-            before, seen = seen, (node.engine.head.slot, _version_of(links), farewells.absence, self.settlement.starts)
+            before = seen
+            seen = (node.engine.head.slot, _version_of(links), farewells.absence, self.settlement.starts)
             is_current = self.linking is not None and self.linking.everyone is self._host.trunks.references
             has_new_partners = self.linking is not None and not self.partners <= self.linking.members
             return seen != before or not is_current or has_new_partners or bool(self.link_keys.held_partners)
@@ -418,7 +425,8 @@ class ChainRunner:
             await _finish_building(agent)
 
     async def _update_linking(self, node: Node, agent: ChainAgent) -> None:
-        before, linking = self.linking, self._read_linking(node, agent.profile.record_key)
+        before = self.linking
+        linking = self._read_linking(node, agent.profile.record_key)
         if linking != before or before is None or linking.everyone is not before.everyone:
             await agent.set_partner_references(linking)
             # Only now may the router send calls that need them.
@@ -427,7 +435,8 @@ class ChainRunner:
         self._check_link_keys(node, linking, agent.profile.record_key)
 
     def _check_link_keys(self, node: Node, linking: ChainReferences, secret: bytes) -> None:
-        before, self.link_keys = self.link_keys, check_link_keys(self.chain, node, self.partners, linking.links, secret)
+        before = self.link_keys
+        self.link_keys = check_link_keys(self.chain, node, self.partners, linking.links, secret)
         if self.link_keys != before:
             self._host.routes_changed.set()
         for partner in sorted(self.link_keys.lost - before.lost):
@@ -435,7 +444,8 @@ class ChainRunner:
 
     def _read_linking(self, node: Node, secret: bytes) -> ChainReferences:
         self._set_members(list(node.state.members))
-        everyone, links = self._host.trunks.references, read_links(self.chain, secret)
+        everyone = self._host.trunks.references
+        links = read_links(self.chain, secret)
         return ChainReferences(
             _partners_among(everyone.partners, self.partners),
             links,

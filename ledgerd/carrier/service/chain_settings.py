@@ -135,7 +135,8 @@ def node_options(options: Mapping[str, Any], file: Path) -> dict[str, Any]:
 
 def node_config(chain: Chain, platform: AgentConfig | None = None) -> NodeConfig:
     """Return the configuration of a chain's node. Raises ConfigError."""
-    carrier, settings = chain.carrier, chain.read_settings()
+    carrier = chain.carrier
+    settings = chain.read_settings()
     platform = platform or read_platform(carrier)
     options = node_options(carrier.settings.node, carrier.settings_file) | node_options(
         settings.node, chain.settings_file
@@ -169,7 +170,8 @@ def agent_settings(
     chain: Chain, platform: AgentConfig, linking: PartnerReferences | None, *, url: str, api: LocalApi
 ) -> AgentSettings:
     """Return the settings of a chain's agent, which delivers to ``api`` at the path of ``url``. Raises ConfigError."""
-    genesis, keys = chain.read_genesis(), ChainKeys.read(chain.path)
+    genesis = chain.read_genesis()
+    keys = ChainKeys.read(chain.path)
     times = read_join_timeouts(platform.sources, platform.incomplete_call_timeout_s)
 
     def energy_on(terms: RuleInputs) -> EnergyProfile | None:
@@ -219,8 +221,10 @@ def read_timestamp_authority(carrier: Carrier) -> TimestampAuthority | None:
 
 def settlement_settings(chain: Chain, node: Client, *, outbox: MailOutbox | None = None) -> SettleSettings:
     """Return the settings of a chain's settlement, which reads from ``node``. Raises ConfigError."""
-    carrier, keys = chain.carrier, ChainKeys.read(chain.path)
-    options, where = settlement_options(carrier), f"{carrier.settings_file}: settlement"
+    carrier = chain.carrier
+    keys = ChainKeys.read(chain.path)
+    options = settlement_options(carrier)
+    where = f"{carrier.settings_file}: settlement"
     signer = TransactionSubmitter(
         [node], keys.submit, chain_id=chain_id_of(chain.read_genesis()), member_id=carrier.name
     )

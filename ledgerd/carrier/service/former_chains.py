@@ -67,7 +67,8 @@ class _FormerRunner(ChainRunner):
             async with running_node(
                 without_agent, self.stop, serve=self._serve, vault=vault, extensions=extensions
             ) as running:
-                self.running, self.error = running, ""
+                self.running = running
+                self.error = ""
                 try:
                     await self.stop.wait()
                 finally:
@@ -83,10 +84,13 @@ class FormerChains:
     """
 
     def __init__(self, host: MoveHost) -> None:
-        self._host, self._log = host, get_log("service")
-        self._moving, self._opening = asyncio.Lock(), asyncio.Lock()
+        self._host = host
+        self._log = get_log("service")
+        self._moving = asyncio.Lock()
+        self._opening = asyncio.Lock()
         self._open: dict[str, tuple[ChainRunner, asyncio.Task[None]]] = {}
-        self._readers, self._read_s = Counter[str](), dict[str, float]()
+        self._readers = Counter[str]()
+        self._read_s = dict[str, float]()
         self._unfinished = host.carrier.former_chains()
         self._arriving = {chain.path.name for chain in self._unfinished if _has_account(chain)}
         self._copied: ChainRunner | None = None
@@ -215,19 +219,23 @@ class FormerChains:
     async def _move(self, runner: ChainRunner) -> None:
         from ledgerd.upgrades.from_1_2.account_move import adopt_retention, move_account
 
-        host, chain = self._host, runner.chain
+        host = self._host
+        chain = runner.chain
         if chain.read_settings().peers:
             raise ConfigError("another machine also runs this chain", hint="Remove the peers from its chain.toml")
         await asyncio.to_thread(_create_own_chain, host.carrier)
         await self._wait_until(lambda: self._own_agent() is not None, "the carrier's chain is not running")
-        own, agent, follower = self._own_agent(), runner.agent, runner.settlement.follower
+        own = self._own_agent()
+        agent = runner.agent
+        follower = runner.settlement.follower
         if own is None or agent is None or follower is None:
             return
         await asyncio.to_thread(adopt_retention, agent.vault, own.vault, host.carrier.own_chain)
         settlement = settlement_settings(chain, runner.make_client()).settlement
         try:
             async with host.paused_router():
-                runner.is_moving, self._copied = True, runner
+                runner.is_moving = True
+                self._copied = runner
                 host.update_routes()
             async with agent.without_retries():
                 await self._wait_until(lambda: not agent.backlog, "it has calls that are not recorded yet")

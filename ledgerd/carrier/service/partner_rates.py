@@ -57,8 +57,10 @@ def quote_calls(service: ChainHost, calls: Sequence[QuotedCall]) -> list[Quote |
 
 def _quote(rates: TariffRates, calls: Sequence[QuotedCall]) -> dict[QuotedCall, Quote]:
     rated = (call.lrn if call.lrn and rates.rate_by(call.answer_ms) == BY_LRN else call.called for call in calls)
-    numbers, times = [number.removeprefix("+") for number in rated], [call.answer_ms for call in calls]
-    pricer, quotes = rates.pricer(numbers, min(times), max(times) + 1), {}
+    numbers = [number.removeprefix("+") for number in rated]
+    times = [call.answer_ms for call in calls]
+    pricer = rates.pricer(numbers, min(times), max(times) + 1)
+    quotes = {}
     for call, digits in zip(calls, numbers, strict=True):
         with suppress(PriceError):
             dialled = call.called.removeprefix("+")

@@ -34,7 +34,10 @@ class RoutedIntake:
 
     def __init__(self, chain: str, writer: VaultWriter, router: Callable[[], Router], partner: str) -> None:
         """writer: for the chain's vault. router: returns the present router. partner: that of the view, if any."""
-        self._chain, self._writer, self._router, self._partner = chain, writer, router, partner
+        self._chain = chain
+        self._writer = writer
+        self._router = router
+        self._partner = partner
 
     async def store(self, incoming: Sequence[IncomingRecord]) -> list[Outcome]:
         """Store CDRs durably; return the result of each, in order. Raises StoreError."""
@@ -44,7 +47,9 @@ class RoutedIntake:
             replace(record, record_key=next(filter(known.__contains__, own), own[0]))
             for record, own in zip(incoming, keys, strict=True)
         ]
-        outcomes, new, first = dict[int, Outcome](), dict[int, IncomingRecord](), dict[bytes, int]()
+        outcomes = dict[int, Outcome]()
+        new = dict[int, IncomingRecord]()
+        first = dict[bytes, int]()
         for index, record in enumerate(incoming):
             if (row := known.get(record.record_key)) is not None and row.tx_id is not None:
                 outcomes[index] = outcome_of_repeat(record, row.content, row.tx_id, row.index)
@@ -54,7 +59,8 @@ class RoutedIntake:
                 outcomes[index] = record.refusal
             else:
                 new[index] = record
-        router, expected = self._router(), dict[int, IncomingRecord]()
+        router = self._router()
+        expected = dict[int, IncomingRecord]()
         documents = [FoundDocument(record.cdr) for record in new.values()]
         faults = await router.intake.keep(router.adapters.by_kind[DocumentKind.KAMAILIO], documents) if new else []
         router.hurry()
@@ -81,7 +87,8 @@ class RoutedIntake:
 
     def _possible_keys(self, incoming: IncomingRecord) -> list[bytes]:
         """Return the key that a new record gets on this chain, then the one that it has if its leg was the default."""
-        router, commitment = self._router(), incoming.record.call_commitment
+        router = self._router()
+        commitment = incoming.record.call_commitment
         route = _route_of(router, incoming)
         if is_own := self._chain == router.table.own_chain:
             accounts = (delivery.account for delivery in route.deliveries if delivery.account)
@@ -106,7 +113,8 @@ class RoutedIntake:
 
     async def _wait_for_records(self, expected: dict[int, IncomingRecord]) -> dict[int, Outcome]:
         """Return the results of those records that the chain's agent signs in time, by index."""
-        found, until_ms = dict[int, Outcome](), steady_ms() + WAIT_MS
+        found = dict[int, Outcome]()
+        until_ms = steady_ms() + WAIT_MS
         while len(found) < len(expected) and steady_ms() < until_ms:
             await asyncio.sleep(POLL_S)
             left = {index: record for index, record in expected.items() if index not in found}

@@ -71,7 +71,8 @@ class SettlementControl:
     def __init__(self, move_gate: MoveGate | None = None) -> None:
         """move_gate: that of the carrier's service, if calls may move out of this chain's accounts."""
         self.move_gate = move_gate
-        self.woken, self.stopped = threading.Event(), threading.Event()
+        self.woken = threading.Event()
+        self.stopped = threading.Event()
         self.metrics: SettlementMetrics | None = None
         self.follower: AccountFollower | None = None
         self.pages: PageService | None = None
@@ -114,8 +115,12 @@ def serve_settlement(settings: SettleSettings, control: SettlementControl) -> No
 
 def _serve_database(settings: SettleSettings, control: SettlementControl) -> None:
     """Run the service until it is stopped, or its database turns out to be damaged."""
-    log, woken, stopped = get_log("ledger-settle"), control.woken, threading.Event()
-    following, metrics_server, posts = open_follower(settings), None, None
+    log = get_log("ledger-settle")
+    woken = control.woken
+    stopped = threading.Event()
+    following = open_follower(settings)
+    metrics_server = None
+    posts = None
     try:
         pages = PageService(
             following.tables,
@@ -128,7 +133,8 @@ def _serve_database(settings: SettleSettings, control: SettlementControl) -> Non
         posts = AlertSender(settings.folder, settings.webhook, settings.delivery)
         following.progress.alerts = posts.counts
         start_tasks(_periodic_tasks(settings, following, posts), stopped)
-        control.metrics, control.follower = SettlementMetrics(following.tables, following.progress), following
+        control.metrics = SettlementMetrics(following.tables, following.progress)
+        control.follower = following
         control.pages = pages
         if settings.metrics is not None:
             metrics_server = serve_metrics(control.metrics, settings.metrics)
@@ -174,7 +180,8 @@ def _partner_tasks(
     settings: SettleSettings, settlement: SharedAccounts, following: MatchingFollower, alerts: AlertSender
 ) -> Iterator[PeriodicTask]:
     """Yield the tasks that answer partners, and report their disputes and differences."""
-    tables, limit = following.tables, settings.alert_over
+    tables = following.tables
+    limit = settings.alert_over
     undisputed_since: int | None = None
 
     def alert_disputes() -> None:
@@ -230,7 +237,9 @@ def _statement_tasks(
 def _follow_chain(
     following: AccountFollower, woken: threading.Event, stopped: threading.Event, settings: SettleSettings
 ) -> None:
-    log, waited_s, look_s = get_log("ledger-settle"), 0.0, settings.look_s
+    log = get_log("ledger-settle")
+    waited_s = 0.0
+    look_s = settings.look_s
     while not stopped.is_set():
         woken.clear()
         following.tables.awaited.clear()

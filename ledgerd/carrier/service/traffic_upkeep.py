@@ -65,14 +65,19 @@ class TrafficService:
     """
 
     def __init__(self, host: _Host) -> None:
-        self._host, self._path = host, host.carrier.traffic
+        self._host = host
+        self._path = host.carrier.traffic
         self.updated = asyncio.Event()
         self.missing_chains: list[str] = []
         self.problem = ""
         self._opened: _Opened | None = None
         # A thread that needs several of these locks takes them in this order.
-        self._writing, self._learning, self._checking, self._reading = Lock(), Lock(), Lock(), Lock()
-        self._comparing, self._opening = Lock(), Lock()
+        self._writing = Lock()
+        self._learning = Lock()
+        self._checking = Lock()
+        self._reading = Lock()
+        self._comparing = Lock()
+        self._opening = Lock()
         self._closed_sources: dict[Path, Source | None] = {}
         self._seen: Hashable = None
         self._announced: Hashable = None
@@ -83,8 +88,10 @@ class TrafficService:
         """Their number at that comparison."""
         self._used_s: float | None = None
         """When the database was last used; None once it has released its memory."""
-        self._wanted, self._waiting = asyncio.Event(), list[asyncio.Event]()
-        self._resumed, self._is_stopped = asyncio.Event(), False
+        self._wanted = asyncio.Event()
+        self._waiting = list[asyncio.Event]()
+        self._resumed = asyncio.Event()
+        self._is_stopped = False
         self._resumed.set()
 
     @asynccontextmanager
@@ -196,16 +203,19 @@ class TrafficService:
                 return await asyncio.to_thread(run)
 
     async def _run(self) -> None:
-        has_work, waiting = False, list[asyncio.Event]()
+        has_work = False
+        waiting = list[asyncio.Event]()
         counted_legs = 0
         while True:
-            is_busy, counted_legs = self._legs - counted_legs >= BUSY_LEGS, self._legs
+            is_busy = self._legs - counted_legs >= BUSY_LEGS
+            counted_legs = self._legs
             delay_s = BUSY_INTERVAL_FACTOR * UPDATE_INTERVAL_S if is_busy else until_tick_s(UPDATE_INTERVAL_S)
             await wait_for_event(self._wanted, 0 if has_work else delay_s)
             self._wanted.clear()
             # Otherwise a burst would keep outdating the sums, long after the request that wanted them.
             is_finishing = bool(waiting) and not self._waiting
-            waiting, self._waiting = waiting + self._waiting, []
+            waiting = waiting + self._waiting
+            self._waiting = []
             try:
                 has_work = await self._in_thread(
                     partial(self._update, is_wanted=bool(waiting), is_finishing=is_finishing)
@@ -215,7 +225,8 @@ class TrafficService:
                 text = error.sentence() if isinstance(error, LedgerError) else str(error)
                 if text != self.problem:
                     get_log("service").warning("traffic update failed", error=text)
-                self.problem, has_work = text, False
+                self.problem = text
+                has_work = False
             if self._seen != self._announced:
                 self._announced = self._seen
                 self.updated.set()
@@ -253,18 +264,21 @@ class TrafficService:
     def _compare(self, summer: Summer) -> Sources:
         """Find the outdated periods, if the chains or the exchange rates have changed. Return the chains."""
         with self._comparing:
-            sources, rates = self._list_sources(), self.read_rates()
+            sources = self._list_sources()
+            rates = self.read_rates()
             self._seen = tuple((name, source and source[1:]) for name, source in sources.items())
             if (state := (self._seen, rates.rates)) != self._compared:
                 self._used_s = time.monotonic()
                 summer.find_outdated(sources, rates, now_ms())
-                self._compared, self._legs = state, summer.stamp_of(Span(0, FOREVER_MS)).legs
+                self._legs = summer.stamp_of(Span(0, FOREVER_MS)).legs
+                self._compared = state
             return sources
 
     def _list_sources(self) -> Sources:
         sources = dict[str, Source | None]()
         for chain in self._host.carrier.chains():
-            path, runner = chain.settlement / FILE_NAME, self._host.chains.get(chain.name)
+            path = chain.settlement / FILE_NAME
+            runner = self._host.chains.get(chain.name)
             if not path.exists():
                 continue
             if runner is None and chain.is_closed:

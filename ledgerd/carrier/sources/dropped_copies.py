@@ -75,7 +75,8 @@ class DroppedCopies:
     """The tasks in the router's vault. Methods block, and raise StoreError. Those with ``db`` use its transaction."""
 
     def __init__(self, vault: Vault, keys: FingerprintKeys) -> None:
-        self._vault, self._keys = vault, keys
+        self._vault = vault
+        self._keys = keys
 
     @staticmethod
     def add(db: sqlite3.Connection, file: int, copies: Iterable[DroppedCopy]) -> None:
@@ -107,7 +108,8 @@ class DroppedCopies:
             for routed in calls
             if routed.seconds and routed.call and first_ms - NEAR_MS <= routed.setup_ms <= last_ms + NEAR_MS
         ]
-        cdrs, of_other_sources = make_fingerprints(self._keys, [call for _, call in near], [()] * len(near)), []
+        cdrs = make_fingerprints(self._keys, [call for _, call in near], [()] * len(near))
+        of_other_sources = []
         for (routed, call), cdr in zip(near, cdrs, strict=True):
             values: dict[str, object] = {"key": cdr.key, "content": name_of(cdr)[1], "called": cdr.called}
             values |= {"setup_ms": cdr.setup_ms, "answer_ms": cdr.answer_ms, "talk_ms": cdr.talk_ms}

@@ -170,7 +170,8 @@ class FileLog:
     """
 
     def __init__(self, vault: Vault) -> None:
-        self._vault, self.delays = vault, dict[str | int, str]()
+        self._vault = vault
+        self.delays = dict[str | int, str]()
 
     def runs(self) -> list[ImportRun]:
         """Return the imports that have not finished, the earliest first."""

@@ -78,7 +78,10 @@ class FileRelease:
     """The release of one file; only one can be prepared at a time. Methods block, and raise StoreError."""
 
     def __init__(self, vault: Vault, delivered: DeliveredCalls, sources: SourceLog, file: int) -> None:
-        self._vault, self._delivered, self._sources, self._file = vault, delivered, sources, file
+        self._vault = vault
+        self._delivered = delivered
+        self._sources = sources
+        self._file = file
 
     def has_document(self, kind: int, document: bytes) -> bool:
         """Return whether a document is from the file."""
@@ -182,7 +185,8 @@ class FileRelease:
 
         withdrawn: those of ``listed_copies`` that a person has withdrawn. They have to be sent again too.
         """
-        file, delivered = self._file, self._delivered
+        file = self._file
+        delivered = self._delivered
         db.execute(f"DELETE FROM {_LISTED}")  # noqa: S608 - a constant
         rows = [(*each.name, each.cdr.setup_ms, each.cdr.talk_ms, each.cdr.is_export) for each in withdrawn]
         db.executemany("INSERT OR IGNORE INTO released_cdr VALUES (?, ?, ?, ?, ?)", rows)
@@ -219,7 +223,9 @@ class FileRelease:
         # Only a person's decision makes a CDR the copy of one at another time of day.
         reach = first_key_at(SHIFT_MS_MAX + HOUR_MS)
         keys = min([first_key - reach, *claiming_keys]), max([last_key + reach, *claiming_keys])
-        platforms, dropped, changes = read_platforms(db), list[DroppedCopy](), list[tuple[object, ...]]()
+        platforms = read_platforms(db)
+        dropped = list[DroppedCopy]()
+        changes = list[tuple[object, ...]]()
         for first, second, *columns in db.execute(_COPIES, keys):
             copy = unpack_sighting(tuple(columns), platforms)
             lost = {direction: name for direction, name in copy.originals.items() if _is_released(db, name)}

@@ -52,7 +52,8 @@ def read_kept(path: Path, vault: Vault) -> Iterator[bytes]:
     """Yield the parts of a file. Raises StoreDamaged if it is missing or damaged, and OSError."""
     try:
         with path.open("rb") as stream:
-            size, index = path.stat().st_size, 0
+            size = path.stat().st_size
+            index = 0
             while True:
                 sealed = stream.read(min(int.from_bytes(stream.read(_LENGTH_BYTES)), size))
                 if not (part := vault.decrypt_with_member_secret(sealed, f"{path.name}/{index}".encode())):

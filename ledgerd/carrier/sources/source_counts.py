@@ -143,7 +143,8 @@ class SourceCounts:
         db: sqlite3.Connection, source: RowSource, calls: Iterable[RoutedCall], table: RoutingTable
     ) -> None:
         """Note whose calls a source has."""
-        name, partners = source_name(source), {route.partner for call in calls for route in call.routes}
+        name = source_name(source)
+        partners = {route.partner for call in calls for route in call.routes}
         trunks = sha256(table.assignments).digest()
         db.executemany("REPLACE INTO source_partner VALUES (?, ?, ?)", [(name, each, trunks) for each in partners])
 
@@ -191,7 +192,8 @@ class SourceCounts:
         query = """SELECT json_group_array(json_array(source, hour, rows, calls, seconds)) FROM (
             SELECT source, hour, sum(rows) AS rows, sum(calls) AS calls, sum(seconds) AS seconds FROM switch_hour
             WHERE hour BETWEEN ? AND ? GROUP BY source, hour)"""
-        now_hour, hours = now_ms // HOUR_MS, dict[str, dict[int, HourCount]]()
+        now_hour = now_ms // HOUR_MS
+        hours = dict[str, dict[int, HourCount]]()
         with self._vault.read_connection() as db:
             if self._cached[0] != now_hour:
                 (encoded,) = db.execute(query, (now_hour - KEEP_MS // HOUR_MS, now_hour)).fetchone()

@@ -82,9 +82,14 @@ class SourceLog:
     """
 
     def __init__(self, vault: Vault, delivered: DeliveredCalls, manifests: ManifestLog, now_ms: int) -> None:
-        self._vault, self.counts, self.files = vault, SourceCounts(vault, manifests, now_ms), FileLog(vault)
-        self.unmarked, self.dropped = UnmarkedRows(vault, delivered), DroppedCopies(vault, delivered.keys)
-        self.doubts, self.notes, self.charges = DoubtLog(vault), FileNotes(vault), WaitingCharges(vault)
+        self._vault = vault
+        self.counts = SourceCounts(vault, manifests, now_ms)
+        self.files = FileLog(vault)
+        self.unmarked = UnmarkedRows(vault, delivered)
+        self.dropped = DroppedCopies(vault, delivered.keys)
+        self.doubts = DoubtLog(vault)
+        self.notes = FileNotes(vault)
+        self.charges = WaitingCharges(vault)
         self.numbers = NumberedFiles(vault)
         self.timed_out = TimedOutCalls(vault)
         self.senders = Senders()
@@ -97,7 +102,8 @@ class SourceLog:
         for watched in self.files.watched():
             if watched.number and watched.source in first and watched.read_ms < first[watched.source].changed_ms:
                 del first[watched.source]
-        titles, taken = dict[str, str](), Counter[str]()
+        titles = dict[str, str]()
+        taken = Counter[str]()
         sources = {file.source for file in files if file.number >> FILE_BITS} | self.counts.read_exports()
         for source in sorted(sources, key=lambda name: (first[name].changed_ms if name in first else 0, name)):
             sender = self.counts.read_sender(source) or "a watch"
@@ -141,7 +147,8 @@ class SourceLog:
 
         counts: those of its manifest.
         """
-        by_file, unmarked = defaultdict[int, list[RoutedCall]](list), list[tuple[int, RoutedCall]]()
+        by_file = defaultdict[int, list[RoutedCall]](list)
+        unmarked = list[tuple[int, RoutedCall]]()
         has_unmarked = self.unmarked.has_any(db)
         for source, calls in self._by_source(db, result, has_unmarked=has_unmarked).items():
             by_file[source.export] += calls
@@ -171,7 +178,8 @@ class SourceLog:
     def _by_source(
         self, db: sqlite3.Connection, result: RoutedStep, *, has_unmarked: bool
     ) -> Mapping[RowSource, list[RoutedCall]]:
-        of_rows, awaited = {id(row): source for source, row in result.rows}, self.unmarked.awaited_kinds(db)
+        of_rows = {id(row): source for source, row in result.rows}
+        awaited = self.unmarked.awaited_kinds(db)
         by_source = defaultdict[RowSource, list[RoutedCall]](list)
         for call in result.calls:
             if (source := of_rows.get(id(call))) is None:

@@ -32,7 +32,9 @@ class UnmarkedRows:
     """The hashes in the router's vault. Methods block, and raise StoreError. Those with ``db`` use its transaction."""
 
     def __init__(self, vault: Vault, delivered: DeliveredCalls) -> None:
-        self._vault, self._keys, self._hash_of = vault, delivered.keys, delivered.doubts.hash_of
+        self._vault = vault
+        self._keys = delivered.keys
+        self._hash_of = delivered.doubts.hash_of
 
     def add(self, file: int, kind: int, documents: Iterable[tuple[bytes, bool]], now_ms: int) -> None:
         """Remember the documents that an import is about to store, each with whether it is readable."""

@@ -109,7 +109,8 @@ def _is_inside(name: str) -> bool:
 
 def apply_changes(changes: Iterable[Change], directory: Path) -> Commit:
     """Change a directory durably; return the commit. Raises OSError, PeerError."""
-    folders, handle = set[Path](), -1
+    folders = set[Path]()
+    handle = -1
     with ExitStack() as present_file:
         for change in changes:
             if isinstance(change, Block):
@@ -120,7 +121,8 @@ def apply_changes(changes: Iterable[Change], directory: Path) -> Commit:
                 for folder in filter(Path.is_dir, folders):
                     sync_directory(folder)
                 return change
-            path, handle = directory / change.name, -1
+            path = directory / change.name
+            handle = -1
             folders.add(path.parent)
             if isinstance(change, Remove):
                 _remove(path)

@@ -123,7 +123,8 @@ def _record_commit(home: Path, link: PrimaryLink, commit: Commit) -> PrimaryLink
 
 def follow(home: Path) -> None:
     """Update the copy until the standby has been promoted."""
-    log, last_error = get_log("standby"), None
+    log = get_log("standby")
+    last_error = None
     while is_standby(home):
         error = try_update(home)
         if error != last_error and is_standby(home):

@@ -56,7 +56,8 @@ class Primary:
         self.on_retired = on_retired
         self.is_confirmed = self.is_retired = self.is_released = False
         self.route = web.post(PATH, self._handle)
-        self._home, self._opener = home, FileOpener(home)
+        self._home = home
+        self._opener = FileOpener(home)
         self._copies: dict[int, Copy] = {}
         """By sequence number, the copy that the standby has, and the one that was sent after it."""
         self._turn = asyncio.Lock()
@@ -76,7 +77,8 @@ class Primary:
 
     def _authenticate(self, credential: bytes) -> StandbyLink:
         """Return the link, bound to the sender of a request. Raises HTTPForbidden."""
-        link, digest = read_standby_link(self._home), sha256(credential).digest()
+        link = read_standby_link(self._home)
+        digest = sha256(credential).digest()
         if link is not None:
             has_code = hmac.compare_digest(link.code_hash, sha256(credential[:SECRET_BYTES]).digest())
             is_first_use = has_code and not link.credential_hash and now_ms() < link.expires_ms
@@ -155,7 +157,8 @@ class Primary:
             yield encode_frame(Commit(link.sequence, copied_ms))
 
     async def _send(self, http: web.Request, frames: Generator[bytes]) -> web.StreamResponse:
-        response, loop = web.StreamResponse(), asyncio.get_running_loop()
+        response = web.StreamResponse()
+        loop = asyncio.get_running_loop()
         try:
             with suppress(ConnectionError, TimeoutError):
                 await response.prepare(http)

@@ -53,10 +53,12 @@ def promote(home: Path, *, is_primary_off: bool) -> None:
 
 def _end_primary(home: Path, link: PrimaryLink, *, is_primary_off: bool) -> PrimaryLink:
     """Stop the primary and fetch its last changes, if it answers. Afterwards, nothing lets it start again."""
-    is_reachable, is_copy_final = _stop_primary(link, is_primary_off=is_primary_off), False
+    is_reachable = _stop_primary(link, is_primary_off=is_primary_off)
+    is_copy_final = False
     if is_reachable:
         with suppress(PrimaryOutdated):
-            link, is_copy_final = update_copy(home, link), True
+            link = update_copy(home, link)
+            is_copy_final = True
     write_link(home, link := replace(link, promotion="moving" if is_copy_final else "marking"))
     if is_reachable:
         with suppress(PeerError), ask_primary(link, "exit"):
@@ -66,7 +68,8 @@ def _end_primary(home: Path, link: PrimaryLink, *, is_primary_off: bool) -> Prim
 
 def _stop_primary(link: PrimaryLink, *, is_primary_off: bool) -> bool:
     """Return True once the primary reports that its service has stopped, or False if it is off. Raises PeerError."""
-    deadline_s, has_answered = time.monotonic() + STOP_TIMEOUT_S, False
+    deadline_s = time.monotonic() + STOP_TIMEOUT_S
+    has_answered = False
     while time.monotonic() < deadline_s:
         try:
             with ask_primary(link, "stop"):

@@ -73,7 +73,8 @@ def _lagging_folder(name: str) -> str:
 def _check_unchanged(before: Listing, after: Listing) -> None:
     """Raise FileChanged unless two listings differ only in logs that have grown."""
     for name, _ in before.items() ^ after.items():
-        old, new = before.get(name), after.get(name)
+        old = before.get(name)
+        new = after.get(name)
         has_grown = old is not None and new is not None and old.inode == new.inode and old.size < new.size
         if not has_grown or name.endswith((".sqlite", ".sqlite-wal", ".duckdb")) or "/MANIFEST-" in name:
             raise FileChanged(name)
@@ -81,7 +82,10 @@ def _check_unchanged(before: Listing, after: Listing) -> None:
 
 class _Snapshot:
     def __init__(self, opener: FileOpener, vaults: Sequence[Vault], before: Copy, staging: IO[bytes]) -> None:
-        self._opener, self._home, self._before, self._staging = opener, opener.home, before, staging
+        self._opener = opener
+        self._home = opener.home
+        self._before = before
+        self._staging = staging
         self._vaults = {f"{vault.directory.parent.relative_to(self._home)}/": vault for vault in vaults}
         self._staged: dict[tuple[str, Version], _Staged] = {}
         self._files: dict[str, CopiedFile | _Staged | OpenFile] = {}
@@ -170,7 +174,8 @@ class _Snapshot:
         return {name: file or self._stage_file(name, listing[name]) for name, file in files.items()}
 
     def _stage_file(self, name: str, version: Version) -> _Staged:
-        offset, sizes = self._staging.tell(), []
+        offset = self._staging.tell()
+        sizes = []
         with ExitStack() as stack:
             frames = self._opener.open(name, version, stack).changes_since(self._before.get(name, CopiedFile()))
             try:

@@ -45,11 +45,13 @@ class AcceptedInvoices:
         return _with_invoices(review, list(self._describe(review.partner)))
 
     def _describe(self, partner: str) -> Iterator[tuple[Days, AcceptedInvoice]]:
-        entries, held = [entry for entry in self._entries if entry.partner == partner], Counter[tuple[Days, str]]()
+        entries = [entry for entry in self._entries if entry.partner == partner]
+        held = Counter[tuple[Days, str]]()
         for entry in entries:
             held[entry.periods[0], entry.currency] += entry.held
         for entry in (entry for entry in entries if entry.kind == "invoice"):
-            days, currency = entry.periods[0], entry.currency
+            days = entry.periods[0]
+            currency = entry.currency
             invoice = AcceptedInvoice(
                 period=format_period(days),
                 reference=entry.reference,

@@ -22,7 +22,8 @@ from ledgerd.rating.schedule.store import Schedule
 
 def find_assumed_directions(account: AccountState, days: Days | None) -> Iterator[Gap]:
     """Yield the doubt about unbilled calls whose direction no trunk confirms. days: None for the whole account."""
-    books, today = account.books, account.calendar.day_of(now_ms())
+    books = account.books
+    today = account.calendar.day_of(now_ms())
     # The direction of the calls that a statement has billed is confirmed by its signatures.
     cut_off = max((each.height for each in books.in_force), default=0)
     assumed = read_assumed_calls(account.tables, account.partner, today, cut_off)
@@ -33,7 +34,8 @@ def find_missing_lrns(account: AccountState, schedule: Schedule, days: Days) -> 
     """Yield a doubt for each tariff that rates by LRN, if none of its calls since then is ported."""
     tariffs = {upload.tariff for upload in schedule.uploads if upload.terms.rate_by == BY_LRN or upload.answer}
     for tariff in sorted(tariffs):
-        from_ms, until_ms = account.calendar.start_ms(days[0]), account.calendar.start_ms(days[1] + 1)
+        from_ms = account.calendar.start_ms(days[0])
+        until_ms = account.calendar.start_ms(days[1] + 1)
         rates = schedule.rates(tariff)
         since_ms = until_ms
         for upload in rates.uploads_between(from_ms, until_ms):

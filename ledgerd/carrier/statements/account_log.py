@@ -129,7 +129,8 @@ def open_period(
             return
     items = earlier.read_open_items(days)
     with open_account(log, tables, partner, wait_s=wait_s) as account:
-        account.open_items[days], account.notices[days] = items, earlier.notices.get(days, [])
+        account.open_items[days] = items
+        account.notices[days] = earlier.notices.get(days, [])
         yield account
 
 

@@ -74,8 +74,12 @@ class AccountState(ABC):
         self, client: MemberClient, partner: str, terms: list[PartnerTerms], history: StatementHistory
     ) -> None:
         """A subclass reads its steps first, and then calls ``_use_calls``."""
-        self._client, self.partner, self.terms, self.history = client, partner, terms, history
-        self.members, self.own = pair_of(client.member_id, partner), member_index(client.member_id, partner)
+        self._client = client
+        self.partner = partner
+        self.terms = terms
+        self.history = history
+        self.members = pair_of(client.member_id, partner)
+        self.own = member_index(client.member_id, partner)
 
     def with_calls(self, tables: DatabaseReader, final_height: int) -> Self:
         """Return the account with the calls of a later snapshot. Its steps and keys must not have changed since."""
@@ -87,7 +91,8 @@ class AccountState(ABC):
         return account
 
     def _use_calls(self, tables: DatabaseReader, final_height: int) -> None:
-        self.tables, self.calendar = tables, read_calendar(tables, self.partner)
+        self.tables = tables
+        self.calendar = read_calendar(tables, self.partner)
         self.is_synced = tables.wait_until_synced(final_height, 0) and not find_unapplied(tables, self.terms)
         self.height = tables.read_position().height
         self.open_items: dict[Days, list[OpenItem]] = {}
@@ -174,7 +179,8 @@ class AccountState(ABC):
 
     def draft(self, days: Days, basis: Basis) -> Draft:
         """Return the statement of an open period. It begins with a line for the calls that each carrier charges."""
-        draft, charged = draft_statement(self.books, days, basis), list[Entry]()
+        draft = draft_statement(self.books, days, basis)
+        charged = list[Entry]()
         for side in SIDES:
             currency = self.billing_on(days[1]).currencies[side]
             lines = [entry for entry in draft.entries if (entry.causes, entry.charged_by) == (Cause.CALLS, side)]

@@ -90,13 +90,15 @@ def list_periods(account: AccountState) -> Iterator[AccountPeriod]:
             format_period(days), format_day(days[0]), format_day(days[1]), state, digest.hex(), payments
         )
 
-    books, history = account.books, account.history
+    books = account.books
+    history = account.history
     in_force = {statement.digest for statement in books.in_force}
     for agreed in history.agreed:
         sent = history.find(agreed.digest)
         payments = [] if sent is None else statement_payments(sent.statement, sent.details)
         yield make(agreed.days, "agreed" if agreed.digest in in_force else "superseded", agreed.digest, payments)
-    pending, latest = _find_pending(account), history.latest_pending()
+    pending = _find_pending(account)
+    latest = history.latest_pending()
     for days in pending:
         sent = latest[days]
         state: PeriodState = "sent" if sent.basis.sender == account.own else "received"
@@ -129,7 +131,8 @@ def _find_pending(account: AccountState) -> list[Days]:
 
 def _group_unbilled(account: AccountState, pending: Sequence[Days]) -> dict[Days, list[CallGroup]]:
     """Return the calls of each period that has no statement."""
-    books, unbilled = account.books, dict[Days, list[CallGroup]]()
+    books = account.books
+    unbilled = dict[Days, list[CallGroup]]()
     open_parts = cache(books.open_parts)
     for group in books.groups:
         if group.day not in books.closed_by and not any(first <= group.day <= last for first, last in pending):
@@ -179,7 +182,8 @@ def review_period(account: AccountState, days: Days, *, ours: bool = False, in_o
     earlier = list(_list_earlier_drafts(account, days)) if sent is None and in_order else []
     if earlier and (order := _find_order_obstacle(account, days, draft, earlier[0].period)) is not None:
         obstacles.append(order)
-        draft, compared = draft._replace(entries=_of_period(draft.entries, days)), _of_period(compared, days)
+        draft = draft._replace(entries=_of_period(draft.entries, days))
+        compared = _of_period(compared, days)
     if sent is None:
         review = _review_draft(account, days, draft)
     else:
@@ -187,7 +191,8 @@ def review_period(account: AccountState, days: Days, *, ours: bool = False, in_o
     places_of = account.places_of if sent is None else statement_places(sent.details)
     our_payments = make_payments(compared, account.members, places_of)
     if not is_received and our_payments == make_payments(draft.entries, account.members, places_of):
-        compared, our_payments = [], []
+        compared = []
+        our_payments = []
     return msgspec.structs.replace(
         review,
         our_lines=make_lines(compared, account.members, places_of),
@@ -209,7 +214,8 @@ def _of_period(entries: Sequence[Entry], days: Days) -> list[Entry]:
 def _list_earlier_drafts(account: AccountState, days: Days) -> Iterator[EarlierDraft]:
     """Yield the open periods before some days, with the lines that they will have if they are closed in order."""
     unbilled = _group_unbilled(account, pending := _find_pending(account))
-    periods, latest = [*pending, *unbilled], account.history.latest_pending()
+    periods = [*pending, *unbilled]
+    latest = account.history.latest_pending()
     # Damaged books are an obstacle of their own.
     with suppress(StoreError):
         periods += account.list_fee_periods(periods)
@@ -255,7 +261,8 @@ def _new_review(partner: str, days: Days, zone: str, made_by: str, digest: str) 
 
 
 def _review_draft(account: AccountState, days: Days, draft: Draft) -> StatementReview:
-    zone, members = account.calendar.zone_on(days[1]), account.members
+    zone = account.calendar.zone_on(days[1])
+    members = account.members
     return msgspec.structs.replace(
         _new_review(account.partner, days, zone, members[account.own], draft_digest(draft)),
         lines=make_lines(draft.entries, members, account.places_of),
@@ -265,7 +272,8 @@ def _review_draft(account: AccountState, days: Days, draft: Draft) -> StatementR
 
 
 def _review_sent(history: StatementHistory, partner: str, sent: SentStatement, state: str) -> StatementReview:
-    period, zone = sent.statement.period, "UTC" if sent.details is None else sent.details.zone
+    period = sent.statement.period
+    zone = "UTC" if sent.details is None else sent.details.zone
     return msgspec.structs.replace(
         _new_review(partner, sent.days, zone, period.members[period.made_by], sent.digest.hex()),
         state=state,
@@ -330,8 +338,10 @@ def iter_posted_calls(
 
     They are followed by all calls of each closed period that it adjusts, and by what was billed for them before.
     """
-    partner, history = review.partner, read_history(log, review.partner, tables)
-    own, members = member_index(log.member_id, partner), pair_of(log.member_id, partner)
+    partner = review.partner
+    history = read_history(log, review.partner, tables)
+    own = member_index(log.member_id, partner)
+    members = pair_of(log.member_id, partner)
     sent = None if review.state == "draft" else history.find(bytes.fromhex(review.digest))
     basis = Basis(own) if sent is None else sent.basis
     in_force = Books(own, statements=history.agreed).in_force

@@ -80,7 +80,8 @@ def _iter_billed(books: CarrierBooks, partner: str, days: Days, earlier: Sequenc
         if not isinstance(entry, Entry) or entry.partner != partner or entry.kind == "opening_balance":
             continue
         movement = entry_movement(books, entry)
-        day, is_open = movement.effective_day, entry.id not in billed and entry.id not in books.reversals
+        day = movement.effective_day
+        is_open = entry.id not in billed and entry.id not in books.reversals
         if not (is_open and movement.amount) or movement.due_day is None or day > days[1]:
             continue
         is_late = day <= closed_until and not any(each.covers(day) and each.knows(index, entry) for each in earlier)
@@ -90,7 +91,8 @@ def _iter_billed(books: CarrierBooks, partner: str, days: Days, earlier: Sequenc
 
 def find_periods_of(days: Iterable[int], cycle: Cycle, listed: Sequence[Days], closed: Sequence[Days]) -> list[Days]:
     """Return the periods that bill the entries of some days, unless they are listed already, or before a closed one."""
-    closed_until, periods = max((last for _, last in closed), default=-1), list[Days]()
+    closed_until = max((last for _, last in closed), default=-1)
+    periods = list[Days]()
     for day in sorted(day for day in days if day > closed_until):
         taken = [*listed, *closed, *periods]
         if not any(first <= day <= last for first, last in taken):

@@ -46,20 +46,25 @@ class BilledPrices:
     """Loads closed statements into a temporary table when they are first needed. For one thread at a time."""
 
     def __init__(self, own: str, journal_of: Callable[[str], OwnJournal], db: DuckDBPyConnection) -> None:
-        self._own, self._journal_of, self._db = own, journal_of, db
+        self._own = own
+        self._journal_of = journal_of
+        self._db = db
         self._loaded = dict[str, dict[str, Row]]()
         """The rates of each loaded statement."""
 
     def find(self, partner: str, legs: Sequence[Leg]) -> dict[str, BilledCall]:
         """Return by record how calls were last billed, with present durations. Raises StoreError, duckdb.Error."""
-        journal, starts = self._journal_of(partner), [leg.start_ms for leg in legs]
+        journal = self._journal_of(partner)
+        starts = [leg.start_ms for leg in legs]
         # A billing day is at most one day from that in UTC.
         days = min(starts) // DAY_MS - 1, max(starts) // DAY_MS + 1
         billed = dict[str, tuple[str, BilledCall]]()
         rates: dict[str, list[Row]] = {}
         for closing in journal.closings:
-            digest, statement = closing.digest.hex(), closing.details
-            entries, is_before_move = statement.entries, statement.height <= journal.account_height(0)
+            digest = closing.digest.hex()
+            statement = closing.details
+            entries = statement.entries
+            is_before_move = statement.height <= journal.account_height(0)
             if not any(overlaps(entry.days, days) for entry in entries):
                 continue
             if not has_record_tree(journal, digest):

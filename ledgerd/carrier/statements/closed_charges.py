@@ -130,7 +130,8 @@ def sum_by_destination(charges: Iterable[Charge], partner: str) -> list[Destinat
 
 def sum_shared_calls(account: AccountState, sent: SentStatement) -> dict[ChargeKey, ChargeSums]:
     """Return the totals of a statement on a chain, from the present calls. They add up to its exact amounts."""
-    own, partner = account.members[account.own], account.partner
+    own = account.members[account.own]
+    partner = account.partner
     used = UsedRates(own, partner, partial(account_rates, account.terms))
     sums = defaultdict[ChargeKey, ChargeSums](ChargeSums)
     for batch in iter_counted_calls(account.tables, partner, sent.days, account.own, sent.basis):
@@ -164,7 +165,8 @@ def _sum_rows(rows: Iterable[files.Row], rates: Mapping[str, files.Row]) -> dict
     for row in rows:
         # Release 1.2.0 did not store the rates.
         key, rate = find_rate(row["charged_by"], row["currency"], row["destination"], row.get("rate_ids", ""))
-        seconds, units = int(row["seconds"]), to_call_units(Decimal(row["price"] or 0))
+        seconds = int(row["seconds"])
+        units = to_call_units(Decimal(row["price"] or 0))
         sums[key].add(row["kind"] != files.ADJUSTMENT, seconds, units, _added_seconds(rate, seconds))
     return dict(sums)
 
@@ -173,7 +175,8 @@ def _added_seconds(rate: files.Row, seconds: int) -> int:
     """Return the seconds that a rate bills for a call, less its duration. rate: empty if it is unknown."""
     if not rate:
         return 0
-    minimum_s, included_s = int(rate["minimum_s"]), int(rate["included_s"])
+    minimum_s = int(rate["minimum_s"])
+    included_s = int(rate["included_s"])
     if seconds < int(rate["grace_s"]) or (included_s and seconds <= included_s):
         return -seconds
     rest_s = max(seconds - included_s - minimum_s, 0)

@@ -42,10 +42,15 @@ _DAY_ZERO: Final = date(1970, 1, 1)
 
 def store_closed_files(journal: OwnJournal, schedule: Schedule, account: AccountState, pending: Closing) -> None:
     """Store the files of a statement that is about to close its period. Raises LedgerError."""
-    statement, details = pending.statement, pending.details
-    digest, period, own = pending.digest.hex(), statement.period, account.members[account.own]
+    statement = pending.statement
+    details = pending.details
+    digest = pending.digest.hex()
+    period = statement.period
+    own = account.members[account.own]
     rates = UsedRates(own, account.partner, schedule.rates)
-    calls, records, leaves = _TableWriter(files.CALL_COLUMNS), _TableWriter(_RECORD_COLUMNS), list[bytes]()
+    calls = _TableWriter(files.CALL_COLUMNS)
+    records = _TableWriter(_RECORD_COLUMNS)
+    leaves = list[bytes]()
     with closing(calls), closing(records):
         for row, call in _list_calls(account, (period.first_day, period.last_day), details.entries, rates):
             calls.write_row(row)
@@ -61,7 +66,8 @@ def store_closed_files(journal: OwnJournal, schedule: Schedule, account: Account
             used_rates.write_row([rate[name] for name in files.RATE_COLUMNS])
     prices.store(journal, f"prices-{digest}")
     records.store(journal, f"records-{digest}")
-    calls_sha256, rates_sha256 = calls.store(journal, f"calls-{digest}"), used_rates.store(journal, f"rates-{digest}")
+    calls_sha256 = calls.store(journal, f"calls-{digest}")
+    rates_sha256 = used_rates.store(journal, f"rates-{digest}")
     earlier = closed_digests(journal)
     previous = read_closed_statement(journal, earlier[-1]) if earlier else None
     closed = files.ClosedStatement(
@@ -185,7 +191,8 @@ def _list_calls(
     account: AccountState, days: Days, entries: Sequence[Entry], rates: UsedRates
 ) -> Iterator[tuple[list[Any], OwnCall | None]]:
     """Yield the calls that no earlier statement has as they are now, and whatever else makes up the lines."""
-    books, rest = account.books, Counter[tuple[Days, Side, str]]()
+    books = account.books
+    rest = Counter[tuple[Days, Side, str]]()
     for entry in entries:
         rest[entry.days, entry.charged_by, entry.currency] += entry.amount
     for period in [days, *sorted({entry.days for entry in entries} - {days})]:
@@ -200,7 +207,8 @@ def _list_calls(
                 kind = files.CORRECTED if call.is_corrected else "call" if period == days else "late call"
                 names = [period_name, account.members[side], escape_formula(call.destination)]
                 price = "" if call.units is None else format_price(call.units)
-                start, ids = files.format_utc(call.start_ms), " ".join(map(str, rate_ids.get(call.record, ())))
+                start = files.format_utc(call.start_ms)
+                ids = " ".join(map(str, rate_ids.get(call.record, ())))
                 yield [kind, start, *names, call.seconds, price, call.currency, record_id(call.record), ids], call
     for (period, side, currency), units in sorted(rest.items()):
         if units:

@@ -57,10 +57,12 @@ def list_closed_periods(
     history: StatementHistory, partner: str, period: Days, months: Iterable[Days]
 ) -> list[ClosedPeriod]:
     """Return the closed periods that overlap a period or some months, the latest first, with billed adjustments."""
-    in_force, spans = Books(0, statements=history.agreed).in_force, [period, *months]
+    in_force = Books(0, statements=history.agreed).in_force
+    spans = [period, *months]
     if not any(overlaps(each.days, span) for each in in_force for span in spans):
         return []
-    closed, adjustments = dict[Days, list[ClosedBalance]](), defaultdict[int, list[PeriodAdjustment]](list)
+    closed = dict[Days, list[ClosedBalance]]()
+    adjustments = defaultdict[int, list[PeriodAdjustment]](list)
     for sent in filter(None, (history.find(each.digest) for each in in_force)):
         lines = statement_lines(sent.statement, sent.details)
         for line in filter(_is_adjustment, lines):
@@ -109,7 +111,8 @@ def _sum_calls(lines: Sequence[Line], partner: str) -> list[ClosedBalance]:
         total = sum(Decimal(line.amount) for line in parts)
         # A direction without a line gets the decimals of the other.
         cost = sum((Decimal(line.amount) for line in parts if line.charged_by == partner), total - total)
-        revenue, calls = total - cost, sum(line.calls for line in parts)
+        revenue = total - cost
+        calls = sum(line.calls for line in parts)
         balances.append(
             ClosedBalance(
                 currency=currency,

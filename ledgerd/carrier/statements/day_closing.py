@@ -37,7 +37,8 @@ class DayCloser:
     """Closes days in small steps. It must be used by the thread that adds records."""
 
     def __init__(self, log: AccountLog, tables: CallDatabase) -> None:
-        self._log, self._tables = log, tables
+        self._log = log
+        self._tables = tables
         self._due_ms = 0
         self.has_more = False
         """Whether the last step ended before all due days were closed."""
@@ -57,8 +58,10 @@ class DayCloser:
     def take_step(self, partners: Collection[str]) -> None:
         """Close some days, if any are due."""
         if now_ms() >= self._due_ms:
-            self._due_ms, self._days = now_ms() + INTERVAL_MS, self._close_all(sorted(partners))
-        calls, self.has_more = 0, True
+            self._due_ms = now_ms() + INTERVAL_MS
+            self._days = self._close_all(sorted(partners))
+        calls = 0
+        self.has_more = True
         for count in self._days:
             calls += count + QUERY_CALLS
             if calls >= STEP_CALLS:

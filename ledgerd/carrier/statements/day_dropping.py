@@ -36,9 +36,12 @@ class DayDropper:
         keep_days: int,
     ) -> None:
         """Restores the days that ``keep_days`` now includes; 0 keeps all. Raises StoreError."""
-        self._log, self._tables, self._count = log, tables, count
+        self._log = log
+        self._tables = tables
+        self._count = count
         self._keep_days = keep_days
-        self._due_ms, self._partners = 0, list[str]()
+        self._due_ms = 0
+        self._partners = list[str]()
         if wanted := tables.fetch_rows(
             "SELECT partner, day FROM book.dropped_day WHERE day >= ?", [self._first_kept()]
         ):
@@ -56,7 +59,8 @@ class DayDropper:
     def take_step(self) -> None:
         """Drop the days of the next account, if any are due. Raises LedgerError."""
         if self.is_due and not self._partners:
-            self._due_ms, self._partners = now_ms() + INTERVAL_MS, sorted(self._log.partners())
+            self._partners = sorted(self._log.partners())
+            self._due_ms = now_ms() + INTERVAL_MS
         if self._partners:
             partner = self._partners.pop()
             days = sorted(self._find_billed_days(partner))
@@ -84,7 +88,8 @@ class DayDropper:
                 yield day
 
     def _drop(self, partner: str, day: int, counts: list[OwnCalls]) -> None:
-        db, calls = self._tables.db, [partner, day * DAY_MS, (day + 1) * DAY_MS]
+        db = self._tables.db
+        calls = [partner, day * DAY_MS, (day + 1) * DAY_MS]
         with self._tables.transaction():
             db.execute("INSERT INTO book.dropped_day VALUES (?, ?, ?)", [partner, day, msgspec.msgpack.encode(counts)])
             for table in ("leg", "ported"):

@@ -51,7 +51,8 @@ class SortedRecords:
     def __init__(self, client: MemberClient, accounts: OwnAccounts, vault: Vault | None) -> None:
         """vault: is read along with the blocks."""
         self.versions = {partner: _version_of(client, accounts, partner) for partner in accounts.read()}
-        self._client, self._links = client, client.key_store.read_reference_keys()
+        self._client = client
+        self._links = client.key_store.read_reference_keys()
         self._agreed = read_own_terms(accounts, self._links)
         for partner in self._agreed.unreadable:
             del self.versions[partner]
@@ -84,9 +85,12 @@ class SortedRecords:
         return RoutedRecords({}, {}, {}) if self._numbers is None else self._numbers.read(partner, records)
 
     def _read_blocks(self, heights: range) -> None:
-        node, agreed, records = self._client.signer.clients[0], self._agreed, list[RecordToMatch]()
+        node = self._client.signer.clients[0]
+        agreed = self._agreed
+        records = list[RecordToMatch]()
         with open_export(node, heights.start) as source:
-            genesis, starts = decode(source.genesis() or b"", Genesis), agreed.starts(self._links)
+            genesis = decode(source.genesis() or b"", Genesis)
+            starts = agreed.starts(self._links)
             reader = RecordsToMatchReader(self._client.member_id, self._links, genesis, agreed.reassigned, starts)
             reader.is_wanted = self._may_be_billed
             for block in source.blocks():
@@ -125,7 +129,8 @@ class FinalRecords:
     """
 
     def __init__(self, client: MemberClient, accounts: OwnAccounts) -> None:
-        self._client, self._accounts = client, accounts
+        self._client = client
+        self._accounts = accounts
         self.agents: AgentQueries | None = None
         self.local_vault: LocalVault | None = None
         self._lock = threading.Lock()
@@ -137,12 +142,14 @@ class FinalRecords:
         """Yield records that were sorted by the present steps of an account. Raises LedgerError."""
         with self._lock:
             # If the block fails, they may be incomplete.
-            records, self._sorted = self._sorted, None
+            records = self._sorted
+            self._sorted = None
             if records is None or records.versions.get(partner) != _version_of(self._client, self._accounts, partner):
                 vault = None if self.local_vault is None else self.local_vault.vault
                 records = SortedRecords(self._client, self._accounts, vault)
             yield records
-            self._sorted, self._used_ms = records, steady_ms()
+            self._used_ms = steady_ms()
+            self._sorted = records
 
     def release_if_unused(self) -> None:
         """Free the temporary file if no period has been closed for a while."""

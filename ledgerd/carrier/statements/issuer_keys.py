@@ -73,7 +73,8 @@ class IssuerKeys:
     """The keys on this machine. Methods raise LedgerError."""
 
     def __init__(self, client: MemberClient, govern_key: Path | None) -> None:
-        self._client, self._govern_key = client, govern_key
+        self._client = client
+        self._govern_key = govern_key
         self._genesis: Genesis | None = None
         self._endorsed: dict[Path, list[bytes]] = {}
         """For each account, the keys that were active when it was last checked."""

@@ -75,7 +75,8 @@ class OwnAccountLog(AccountLog):
         agreed = self.read_terms(links)
         # Terms that a command stored between the two reads seem to lack their keys.
         while agreed.problems and (current := self.key_store.read_reference_keys()) != links:
-            links, agreed = current, self.read_terms(current)
+            links = current
+            agreed = self.read_terms(current)
         return links, agreed
 
     def read_statements(self, partner: str, events: Sequence[ChainEvent] = ()) -> StatementHistory:  # noqa: ARG002
@@ -99,7 +100,8 @@ class OwnAccountLog(AccountLog):
 
     def add_shift(self, partner: str, shift: TimeShift, places: list[str] | None = None) -> bytes:
         """Add a shift to an account's journal, and return its ID. places: limits it to some records."""
-        journal, span_ms = self.journal_of(partner), (shift.from_ms, shift.until_ms)
+        journal = self.journal_of(partner)
+        span_ms = (shift.from_ms, shift.until_ms)
         has_held_calls = places is None and may_arrive_later(self.read_open_items(partner, span_ms))
         with journal.changing():
             final_height = self.read_final_height()

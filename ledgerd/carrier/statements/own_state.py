@@ -64,8 +64,10 @@ class OwnAccountState(AccountState):
     ) -> None:
         """Raises LedgerError."""
         self._records = records
-        self._journal, history = account.journal, ClosingHistory(account.own, account.journal)
-        self._schedule, self._corrections = account.schedule.read(), read_own_corrections(account)
+        self._journal = account.journal
+        history = ClosingHistory(account.own, account.journal)
+        self._schedule = account.schedule.read()
+        self._corrections = read_own_corrections(account)
         self._links = [link for link in client.key_store.read_reference_keys() if link.member_id == account.partner]
         self._first_day = min((version.terms.first_day for version in account.journal.terms), default=0)
         terms, _ = read_account_terms(account, self._links)
@@ -155,11 +157,10 @@ class OwnAccountState(AccountState):
         self, stated: StatementWithSecret, details: StatementDetails, actor: str, overrides: Sequence[str]
     ) -> None:
         """Store the files of a statement, and then close its period in one step. Raises LedgerError."""
-        days, books = (
-            (stated.statement.period.first_day, stated.statement.period.last_day),
-            read_books_of(self._journal),
-        )
-        position, books = len(books.log), with_due_fees(books, days[1])
+        days = (stated.statement.period.first_day, stated.statement.period.last_day)
+        books = read_books_of(self._journal)
+        position = len(books.log)
+        books = with_due_fees(books, days[1])
         entries = find_billed_entries(books, self.partner, days, list_closings(self._journal))
         closing = Closing(
             digest=statement_digest(stated.statement),

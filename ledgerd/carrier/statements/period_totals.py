@@ -50,7 +50,8 @@ class _PartnerBooks:
         places = _find_records(books, partner)
         periods = tuple(period for period in books.periods if period.partner == partner)
         part = CarrierBooks(periods=periods, log=tuple(books.log[place] for place in places))
-        self._partner, self.books = partner, with_closings(part, journal, own, partner)
+        self._partner = partner
+        self.books = with_closings(part, journal, own, partner)
         self._closings = [
             each if each.position is None else each._replace(position=bisect_left(places, each.position))
             for each in list_closings(journal)
@@ -77,7 +78,8 @@ class _PartnerBooks:
             BilledPeriod(self._partner, periods[0], "", currency, 0, 0, now_ms() // DAY_MS, earlier_costs=costs)
             for currency, costs in earlier_costs.items()
         )
-        span, books = (periods[0][0], periods[-1][1]), replace(self.books, periods=(*self.books.periods, *drafts))
+        span = (periods[0][0], periods[-1][1])
+        books = replace(self.books, periods=(*self.books.periods, *drafts))
         books = books_at(books, self._closings, len(self._closings), span[1])
         for each in find_billed_entries(books, self._partner, span, self._closings):
             days = next(days for days in periods if each.effective_day <= days[1])
@@ -88,7 +90,8 @@ class _PartnerBooks:
 
 def _find_records(books: CarrierBooks, partner: str) -> list[int]:
     """Return the positions of a partner's records in the log."""
-    places, ids = [], set[str]()
+    places = []
+    ids = set[str]()
     for place, record in enumerate(books.log):
         if isinstance(record, Reversal):
             is_included = record.entry_id in ids
@@ -162,7 +165,8 @@ def with_due_totals(account: AccountFacts, books: CarrierBooks, journal: OwnJour
         return account
     with_calls = account.list_periods("running", "due")
     periods = sorted([*account.list_periods("due"), *_find_periods_without_calls(account, part, with_calls)])
-    items, amounts = account.open, Counter[tuple[str, str]]()
+    items = account.open
+    amounts = Counter[tuple[str, str]]()
     if periods and periods[0] < min(with_calls, default=UNBILLED):
         # The earliest period bills the adjustments.
         items = [replace(item, additions=0) for item in items]
@@ -186,7 +190,8 @@ def with_due_totals(account: AccountFacts, books: CarrierBooks, journal: OwnJour
 
 def _find_periods_without_calls(account: AccountFacts, part: _PartnerBooks, with_calls: Sequence[Days]) -> list[Days]:
     """Return the ended periods that bill fees. Late fees and adjustments need one only if no other period is open."""
-    today, closed = now_ms() // DAY_MS, [each.days for each in part.books.periods_in_force]
+    today = now_ms() // DAY_MS
+    closed = [each.days for each in part.books.periods_in_force]
     fee_days = find_fee_days(part.books, account.partner, account.cycle)
     periods = find_periods_of(fee_days, account.cycle, with_calls, closed)
     has_late_items = account.has_adjustments or any(map(part.books.awaits_statement, part.books.entries_in_force))

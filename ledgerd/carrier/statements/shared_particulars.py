@@ -62,7 +62,9 @@ def home_of_settlement(folder: Path) -> Path | None:
 
 def store_particulars(folder: Path, account: AccountState, sent: SentStatement) -> None:
     """Store the particulars of a statement that we are about to sign. Raises LedgerError."""
-    home, position, addresses = home_of_settlement(folder), None, {}
+    home = home_of_settlement(folder)
+    position = None
+    addresses = {}
     # A dispute needs a statement and has a deadline, so damage to these files must not prevent a signature.
     with suppress(StoreError):
         position = None if home is None else len(BooksFile(home).read().log)
@@ -97,7 +99,8 @@ def read_closed_destinations(log: AccountLog, review: StatementReview) -> list[D
 
 def list_signings(folder: Path, history: StatementHistory) -> list[ClosedAt]:
     """Return the agreed statements in order, each with the state of the books when we signed. Raises StoreError."""
-    signings, latest = list[ClosedAt](), _Moment(0, None)
+    signings = list[ClosedAt]()
+    latest = _Moment(0, None)
     for sent in filter(None, (history.find(each.digest) for each in history.agreed)):
         moment = _read(_path_of(folder, sent.digest.hex()), _Moment)
         if moment is None:

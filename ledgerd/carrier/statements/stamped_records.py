@@ -86,7 +86,8 @@ def build_tree(nodes: Sequence[bytes]) -> tuple[bytes, list[list[bytes]]]:
     if len(nodes) == 1:
         return nodes[0], [[]]
     half = len(nodes) // 2
-    (left, left_paths), (right, right_paths) = build_tree(nodes[:half]), build_tree(nodes[half:])
+    left, left_paths = build_tree(nodes[:half])
+    right, right_paths = build_tree(nodes[half:])
     paths = [*([*path, right] for path in left_paths), *([*path, left] for path in right_paths)]
     return follow_path(left, [right]), paths
 

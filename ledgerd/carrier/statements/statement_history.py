@@ -102,10 +102,12 @@ class ClosingHistory(StatementHistory):
 
     def __init__(self, own: str, journal: OwnJournal) -> None:
         """Raises StoreError."""
-        self._statements, self._signatures = dict[bytes | None, SentStatement](), dict[bytes, Signature]()
+        self._statements = dict[bytes | None, SentStatement]()
+        self._signatures = dict[bytes, Signature]()
         for entry in journal.entries():
             if (closing := entry.closing) is not None:
-                digest, overrides = closing.digest, list(map(comment_text, closing.overrides))
+                digest = closing.digest
+                overrides = list(map(comment_text, closing.overrides))
                 self._statements[digest] = SentStatement(
                     digest,
                     closing.statement,

@@ -67,7 +67,8 @@ def send_draft(
     log: AccountLog, account: AccountState, days: Days, approval: Approval, overrides: Sequence[str]
 ) -> SentStatement:
     """Sign our statement of a period, even if it has gaps: they are stated on it. Raises LedgerError."""
-    draft, partner = account.draft(days, Basis(account.own)), account.partner
+    draft = account.draft(days, Basis(account.own))
+    partner = account.partner
     obstacles = account.find_obstacles(days, draft)
     raise_first(each for each in obstacles if each.code in {"overlap", "terms"})
     further = account.check_signable(days, draft, is_overridden=bool(overrides))
@@ -82,7 +83,8 @@ def send_draft(
         unpriced=draft.unpriced.calls,
         unpriced_seconds=draft.unpriced.seconds,
     )
-    own, number = log.member_id, account.terms_on(days[1]).agreement
+    own = log.member_id
+    number = account.terms_on(days[1]).agreement
     period = new_period(log.signer.chain_id, own, partner, agreement=number, days=days, currency=details.currencies[0])
     summed = sum_calls(account.tables, partner, period, log.folder)
     secret = summed.secret

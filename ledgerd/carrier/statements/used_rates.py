@@ -27,13 +27,15 @@ class UsedRates:
     """Numbers rates in the order in which calls first use them."""
 
     def __init__(self, own: str, partner: str, rates_of: Callable[[Tariff], TariffRates]) -> None:
-        self._own, self._partner = own, partner
+        self._own = own
+        self._partner = partner
         self._rates_of = cache(rates_of)
         self._ids: dict[tuple[Tariff, str, Rate, CallRounding], int] = {}
 
     def identify(self, calls: Sequence[OwnCall]) -> dict[str, list[int]]:
         """Return the IDs of the rates of each priced call, by record. Raises StoreError."""
-        by_tariff, ids = defaultdict[Tariff, list[OwnCall]](list), {}
+        by_tariff = defaultdict[Tariff, list[OwnCall]](list)
+        ids = {}
         for call in calls:
             if call.units is not None:
                 by_tariff[Tariff(self._partner, INCOMING if call.is_incoming else OUTGOING, call.product)].append(call)

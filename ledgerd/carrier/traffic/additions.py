@@ -52,7 +52,8 @@ def add_new_legs(
         rates: those by which they were summed.
         outdated: the condition for the times whose attempts are missing or outdated for another reason.
     """
-    span, legs = _cover(hours), table.legs
+    span = _cover(hours)
+    legs = table.legs
     new = legs.find(span.with_margin, lambda chain: f"id > {after_ids[chain]:d}" if chain in after_ids else "false")
     calls = legs.calls_around(span.with_margin, f"(SELECT start_ms, NULL::BIGINT AS block FROM {new})")
     is_touched = f"start_ms IN (SELECT start_ms FROM {new})"
@@ -103,7 +104,8 @@ def _replace_calls(
     table: TrafficTable, parts: Mapping[str, str], hours: Collection[Span], rates: ExchangeRates
 ) -> None:
     """Replace attempts of some hours, unless they are unchanged. parts: by condition, where the new ones are."""
-    within, columns = hours_sql(hours), f"rowid AS place, is_summed, {_CHECKSUM} AS checksum"
+    within = hours_sql(hours)
+    columns = f"rowid AS place, is_summed, {_CHECKSUM} AS checksum"
     stale = " UNION ALL ".join(f"SELECT {columns} FROM recent_call WHERE {within} AND {test}" for test in parts)
     fresh = " UNION ALL ".join(f"FROM {calls} WHERE {within} AND {test}" for test, calls in parts.items())
     table.fetch_rows(f"""CREATE TEMP TABLE stale AS {stale};
@@ -126,7 +128,8 @@ def _replace_calls(
 
 
 def _subtract_removed(table: TrafficTable, hours: Collection[Span]) -> None:
-    span, condition = _cover(hours), hours_sql(hours)
+    span = _cover(hours)
+    condition = hours_sql(hours)
     _update_sums(table, span, f"SELECT * REPLACE ({_SIGNED}) FROM ({summing_sql(_WIDEST, 'removed', 'true', 0)})")
     for name, query_of in (("loss_sums", lambda calls: losses_sql(calls, 0)), ("moved_sums", moves_sql)):
         # The worst call of a sum cannot be subtracted.

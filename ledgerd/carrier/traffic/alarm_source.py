@@ -16,7 +16,8 @@ class LegCalls:
     """A ``CallSource`` for one transaction."""
 
     def __init__(self, table: TrafficTable, summer: Summer) -> None:
-        self._table, self._summer = table, summer
+        self._table = table
+        self._summer = summer
         self._from_ms: int | None = None
 
     def count_legs(self, period: Period) -> tuple[int, int]:

@@ -65,8 +65,10 @@ def list_calls(table: TrafficTable, selection: Selection, *, offset: int, is_ans
     selection = selection.as_spelt_in(table)
     if (extent := selection.read_extent(table, "answered" if is_answered else "attempts")) is None:
         return []
-    seed, condition = selection.seed(table), selection.condition + (" AND seconds > 0" if is_answered else "")
-    wanted, days_until_ms = offset + PAGE_CALLS + 1, table.read_days_until_ms()
+    seed = selection.seed(table)
+    condition = selection.condition + (" AND seconds > 0" if is_answered else "")
+    wanted = offset + PAGE_CALLS + 1
+    days_until_ms = table.read_days_until_ms()
     recent = []
     if extent.span.until_ms > days_until_ms:
         recent = _read_recent(table, f"start_ms >= {days_until_ms} AND {condition}", selection.values, wanted)
@@ -111,7 +113,8 @@ def _read_recent(table: TrafficTable, condition: str, values: Mapping[str, str],
     ((first_ms, last_ms),) = table.fetch_rows("SELECT min(start_ms), max(start_ms) FROM listed")
     if first_ms is None:
         return []
-    span, seeds = Span(first_ms, last_ms + 1), "SELECT start_ms, NULL::BIGINT AS block FROM listed"
+    span = Span(first_ms, last_ms + 1)
+    seeds = "SELECT start_ms, NULL::BIGINT AS block FROM listed"
     calls = table.legs.calls_around(span, table.legs.share(table.cursor, seeds), with_records=True)
     if table.fetch_rows(f"FROM {calls} WHERE is_loose LIMIT 1"):
         seeds += f" UNION ALL SELECT start_ms, block FROM {calls} WHERE is_loose"
@@ -125,7 +128,8 @@ def _widening(extent: Extent, wanted: int) -> Iterator[Span]:
     length_ms = max(SLOT_MS, round(_SAFETY_FACTOR * wanted * (until_ms - from_ms) / extent.calls))
     while until_ms > from_ms:
         yield Span(max(from_ms, until_ms - length_ms), until_ms)
-        until_ms, length_ms = until_ms - length_ms, _GROWTH_FACTOR * length_ms
+        until_ms = until_ms - length_ms
+        length_ms = _GROWTH_FACTOR * length_ms
 
 
 def _read_page(

@@ -31,7 +31,9 @@ def prepare_factors(table: TrafficTable, days: Days, rates: ExchangeRates, curre
     """
     query = f"""SELECT day, revenue_currency, cost_currency, sum(attempts) FROM {table.sums_sql("sums")}
         WHERE day BETWEEN ? AND ? GROUP BY ALL"""
-    sold, bought, needed = Counter[str](), Counter[str](), set[tuple[int, str]]()
+    sold = Counter[str]()
+    bought = Counter[str]()
+    needed = set[tuple[int, str]]()
     for day, sold_in, bought_in, attempts in table.fetch_rows(query, days if currency else _ALL_DAYS):
         sold[sold_in] += attempts
         bought[bought_in] += attempts

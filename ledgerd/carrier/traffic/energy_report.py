@@ -82,7 +82,8 @@ def read_month_energy(
     query = f"""SELECT customer, energy_method, sum(seconds), sum(answered), sum(energy_mj), sum(co2_ug), sum(server_mj)
         FROM {Selection(days, {}).stored_sums_sql(table, ["customer"])} WHERE NOT is_failover
         GROUP BY ALL HAVING sum(answered) > 0 OR sum(energy_mj) > 0 ORDER BY ALL"""
-    rows, by_customer = list(map(_Sums._make, table.fetch_rows(query))), defaultdict[str, list[_Sums]](list)
+    rows = list(map(_Sums._make, table.fetch_rows(query)))
+    by_customer = defaultdict[str, list[_Sums]](list)
     for row in rows:
         by_customer[row.customer].append(row)
     seconds = {customer: sum(row.seconds for row in own) for customer, own in by_customer.items()}

@@ -96,7 +96,8 @@ def figures_sql(sums: str, keys: Mapping[str, str], side: str, *, counts_failove
 
 def figures_of(row: Mapping[str, Any], currency: str) -> TrafficFigures:
     """Return the figures for a row of ``figures_sql``."""
-    attempts, answered = row["attempts"], row["answered"]
+    attempts = row["attempts"]
+    answered = row["answered"]
     has_causes = row["unexplained"] <= UNEXPLAINED_SHARE_MAX * attempts
     scales = [
         ScaleQuality(scale, calls, mean=round(mos_milli / calls / 1000, 3), bad_percent=_ratio(100 * bad, calls))
@@ -132,5 +133,6 @@ def _ratio(part: float, whole: float) -> float | None:
 
 
 def _per_minute(units: float, seconds: int) -> str | None:
-    amount, minutes = units / 10**CALL_PLACES, seconds / 60
+    amount = units / 10**CALL_PLACES
+    minutes = seconds / 60
     return f"{amount / minutes:.5f}" if seconds else None

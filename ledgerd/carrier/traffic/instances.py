@@ -42,7 +42,8 @@ class Workspace:
 
     def __init__(self, prefix: Path) -> None:
         """prefix: begins the name of its temporary directory."""
-        self._prefix, self._lock = prefix, Lock()
+        self._prefix = prefix
+        self._lock = Lock()
         self._db: DuckDBPyConnection | None = None
 
     @contextmanager

@@ -154,8 +154,11 @@ class LegReader:
             before_step: may raise an error to end a long request.
         """
         self._sources = {chain: source for chain, source in sources.items() if source is not None}
-        self.spellings, self._folder, self.before_step = spellings, folder, before_step
-        self._numbers, self._working = count(), workspace.cursor
+        self.spellings = spellings
+        self._folder = folder
+        self.before_step = before_step
+        self._numbers = count()
+        self._working = workspace.cursor
 
     def _read_chains(self, span: Span, read: Callable[[str, DatabaseReader], T]) -> dict[str, T]:
         """Return ``read(chain, tables)`` for each chain that may have legs in a span."""
@@ -203,7 +206,9 @@ class LegReader:
 
     def _plan(self, span: Span, seeds: str) -> list[_Step]:
         """Return the steps in which to read a span, the latest first. seeds: empty for all legs."""
-        slot_sql, sizes, has_blocks = f"start_ms // {SLOT_MS}", Counter[int](), False
+        slot_sql = f"start_ms // {SLOT_MS}"
+        sizes = Counter[int]()
+        has_blocks = False
         if not seeds:
             by_chain = self._query([span], lambda _, legs: f"SELECT {slot_sql}, count(*) FROM {legs} GROUP BY 1")
             for rows in by_chain.values():
@@ -293,11 +298,13 @@ class LegReader:
 
 def _split(sizes: Mapping[int, int]) -> Iterator[list[int]]:
     """Yield slots in groups of about ``STEP_LEGS``, the latest group first. sizes: the legs by slot."""
-    slots, total = list[int](), 0
+    slots = list[int]()
+    total = 0
     for slot in sorted(sizes, reverse=True):
         if total and total + sizes[slot] > STEP_LEGS:
             yield slots[::-1]
-            slots, total = [], 0
+            slots = []
+            total = 0
         slots.append(slot)
         total += sizes[slot]
     if slots:

@@ -94,7 +94,8 @@ def read_losses(
     prepare_cost_factors(table, Span.of_days(selection.days).condition, rates)
     if selection.has_long_prefix:
         calls = f"(FROM {selection.read_calls(table)} WHERE {selection.condition})"
-        sums, losses = selection.sums_of_calls_sql(calls), f"({losses_sql(calls, 0)})"
+        sums = selection.sums_of_calls_sql(calls)
+        losses = f"({losses_sql(calls, 0)})"
     else:
         sums = selection.stored_sums_sql(table, ["destination"])
         losses = f"(FROM (FROM loss_sums UNION ALL ({losses_sql(UNSUMMED, 0)})) WHERE {selection.condition})"
@@ -133,7 +134,9 @@ class _PriceHistory:
     """What one side of a call would have cost at any earlier time, at the exchange rate of its own day."""
 
     def __init__(self, call: _LosingCall, tariff: Tariff, factor: float, rates_of: RatesOf) -> None:
-        self._call, self._tariff, self._factor = call, tariff, factor
+        self._call = call
+        self._tariff = tariff
+        self._factor = factor
         self._rates = rates = rates_of(tariff, call.answer_ms)
         by_prefix = rates.read({call.prefix[:length] for length in rates.lengths})
         self._pricer = Pricer(by_prefix.get, rates.lengths, {key: each.terms for key, each in rates.uploads.items()})
@@ -154,7 +157,8 @@ class _PriceHistory:
         return self._factor * (units or 0)
 
     def describe(self, time_ms: int) -> LossCause:
-        old, new = self._rate_at(time_ms - 1), self._rate_at(time_ms)
+        old = self._rate_at(time_ms - 1)
+        new = self._rate_at(time_ms)
         upload = self._rates.uploads[new.upload]
         return LossCause(
             partner=self._tariff.partner,
@@ -174,8 +178,10 @@ def _find_cause(call: _LosingCall, rates_of: RatesOf) -> LossCause | None:
     bought = _PriceHistory(call, Tariff(call.supplier, OUTGOING, call.supplier_product), call.cost_factor, rates_of)
     for time_ms in sorted(sold.changes | bought.changes, reverse=True):
         with suppress(PriceError):
-            old_revenue, new_revenue = sold.price_at(time_ms - 1), sold.price_at(time_ms)
-            old_cost, new_cost = bought.price_at(time_ms - 1), bought.price_at(time_ms)
+            old_revenue = sold.price_at(time_ms - 1)
+            new_revenue = sold.price_at(time_ms)
+            old_cost = bought.price_at(time_ms - 1)
+            new_cost = bought.price_at(time_ms)
             if old_cost <= old_revenue and new_cost > new_revenue:
                 cost_rose_more = new_cost - old_cost >= old_revenue - new_revenue
                 return (bought if cost_rose_more else sold).describe(time_ms)

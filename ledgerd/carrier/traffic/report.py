@@ -197,7 +197,8 @@ def _prepare_sums(
 
 
 def _order_sql(by: Sequence[str], sort: str) -> str:
-    direction, names = "DESC" if sort.startswith("-") else "ASC", [f"key_{name}" for name in by]
+    direction = "DESC" if sort.startswith("-") else "ASC"
+    names = [f"key_{name}" for name in by]
     if figure := SORT_KEYS[sort.removeprefix("-")]:
         return ", ".join((f"{figure} {direction} NULLS LAST", *names))
     return ", ".join(f"{name} {direction}" for name in names)
@@ -252,7 +253,8 @@ def _find_moved(table: TrafficTable, selection: Selection, by: Sequence[str]) ->
 def _read_energy(table: TrafficTable) -> tuple[list[EnergyByMethod], list[Omission]]:
     query = """SELECT energy_method, sum(answered) AS calls, sum(energy_mj) AS mj, sum(co2_ug), sum(server_mj)
         FROM whole GROUP BY 1 HAVING calls > 0 OR mj > 0 ORDER BY mj DESC, 1"""
-    methods, omissions = [], []
+    methods = []
+    omissions = []
     for name, calls, *sums in table.fetch_rows(query):
         if name:
             methods.append(EnergyByMethod.of_sums(name, calls, *sums))

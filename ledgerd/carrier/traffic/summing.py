@@ -76,7 +76,8 @@ class Summer:
     """
 
     def __init__(self, database: TrafficDatabase) -> None:
-        self._database, self._lock = database, Lock()
+        self._database = database
+        self._lock = Lock()
         self._known = _Comparison({}, {}, ExchangeRates(), 0)
         self._outdated: dict[Span, float] = {}
         """When the legs of each last changed."""
@@ -120,7 +121,8 @@ class Summer:
             chain: _stamp(chain, source, known.chains.get(chain), hours_from_ms)
             for chain, source in current_sources(sources).items()
         }
-        stamps, stored = defaultdict[Span, _ByChain](dict), defaultdict[Span, _ByChain](dict)
+        stamps = defaultdict[Span, _ByChain](dict)
+        stored = defaultdict[Span, _ByChain](dict)
         for chain, stamped in chains.items():
             for period, stamp in stamped.stamps.items():
                 stamps[period][chain] = stamp
@@ -172,7 +174,8 @@ class Summer:
         """
         with self._lock:
             self._add_new_legs(sources, before_step)
-            known, periods = self._known, self._outdated.keys() & (periods or self._outdated)
+            known = self._known
+            periods = self._outdated.keys() & (periods or self._outdated)
             if hours := self._select_hours(periods):
                 self._note_summed(self._sum_run(known, hours, sources, before_step))
             if hours or not periods:
@@ -245,13 +248,16 @@ class Summer:
 
     def _note_summed(self, hours: Collection[Span]) -> None:
         chains = {chain: own._replace(summed_id=own.last_id, added={}) for chain, own in self._known.chains.items()}
-        self._known, self._growing, self._compacted_max = self._known._replace(chains=chains), set(), None
+        self._known = self._known._replace(chains=chains)
+        self._growing = set()
+        self._compacted_max = None
         self._outdated = {period: since for period, since in self._outdated.items() if period not in hours}
 
 
 def _replace_sums(table: TrafficTable, known: _Comparison, span: Span) -> None:
     """Pair the legs of some days or of some hours, and replace all that was derived from them."""
-    calls, hours_from_ms = table.legs.calls_sql(span), known.hours_from_ms
+    calls = table.legs.calls_sql(span)
+    hours_from_ms = known.hours_from_ms
     for name in (*SUM_TABLES, "loss_sums", "moved_sums", "used_factor", "recent_call"):
         table.fetch_rows(f"DELETE FROM {name} WHERE {span.condition}")
     if span.from_ms >= hours_from_ms:
@@ -349,7 +355,8 @@ def _stamp(chain: str, source: Source, before: _Stamped | None, hours_from_ms: i
         summed_id = last_id if before is None else before.summed_id
         if before is not None and is_same:
             new = read_stamps(tables, f"id > {before.last_id}", hours_from_ms)
-            stamps, added = _combine(before.stamps, new), _combine(before.added, new)
+            stamps = _combine(before.stamps, new)
+            added = _combine(before.added, new)
         else:
             stamps, added = (read_stamps(tables, each, hours_from_ms) for each in ("true", f"id > {summed_id}"))
     return _Stamped(source.edition, source.version, hours_from_ms, last_id, stamps, summed_id=summed_id, added=added)

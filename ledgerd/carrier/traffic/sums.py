@@ -111,7 +111,8 @@ def summing_sql(table: str, calls: str, condition: str, hours_from_ms: int) -> s
         condition: selects their times.
         hours_from_ms: from this midnight on, a period is an hour; before it, a day.
     """
-    columns, keys = SUM_TABLES[table], keys_of(table)
+    columns = SUM_TABLES[table]
+    keys = keys_of(table)
     source = next((name for name, own in SUM_TABLES.items() if columns and {*columns} < {*own}), None)
     source = source or f"({_rows_sql(table, calls, hours_from_ms)})"
     return f"SELECT {keys}, {ADDED} FROM {source} WHERE {condition} GROUP BY ALL ORDER BY {keys}"

@@ -61,7 +61,8 @@ class TrafficTable:
     """
 
     def __init__(self, cursor: DuckDBPyConnection, legs: LegReader) -> None:
-        self.cursor, self.legs = cursor, legs
+        self.cursor = cursor
+        self.legs = legs
 
     def fetch_rows(self, query: str, values: Sequence[Any] | Mapping[str, Any] = ()) -> list[Any]:
         """Return the result of a query."""
@@ -98,8 +99,10 @@ class TrafficDatabase:
         """Open, create or replace the file. Raises StoreError."""
         import duckdb
 
-        self.path, self.is_damaged = path, False
-        self._db, self._workspace = connect(f"{path}.spill", threads=THREADS), Workspace(Path(f"{path}.tmp-"))
+        self.path = path
+        self.is_damaged = False
+        self._db = connect(f"{path}.spill", threads=THREADS)
+        self._workspace = Workspace(Path(f"{path}.tmp-"))
         attach = f"ATTACH {text_sql(str(path))} AS traffic (BLOCK_SIZE {BLOCK_BYTES})"
         with suppress(duckdb.Error):
             if self._db.execute(f"{attach}; FROM traffic.about").fetchall() == [(_FORMAT,)]:
@@ -107,7 +110,8 @@ class TrafficDatabase:
                 self.spellings = Spellings(name for (name,) in names)
                 return
         self._db.close()
-        self._db, self.spellings = connect(f"{path}.spill", threads=THREADS), Spellings()
+        self._db = connect(f"{path}.spill", threads=THREADS)
+        self.spellings = Spellings()
         try:
             delete_database(path)
             self._db.execute(attach)

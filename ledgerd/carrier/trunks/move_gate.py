@@ -28,7 +28,8 @@ class MoveGate:
     """
 
     def __init__(self) -> None:
-        self._opened, self._progress_ms = asyncio.Event(), steady_ms()
+        self._opened = asyncio.Event()
+        self._progress_ms = steady_ms()
         self.closings = 0
 
     @property
@@ -39,7 +40,8 @@ class MoveGate:
     def close(self) -> None:
         """Note that a move is about to begin."""
         self._opened.clear()
-        self._progress_ms, self.closings = steady_ms(), self.closings + 1
+        self._progress_ms = steady_ms()
+        self.closings = self.closings + 1
 
     def note_round(self, *, is_under_way: bool, has_progressed: bool) -> None:
         """Open, unless a round of completing moves has left some that will soon change an account."""

@@ -143,7 +143,8 @@ class OpenMoves:
             FROM open_move, json_each('[0, 1]') WHERE setup_ms >= :from AND setup_ms < :until AND partner != ''
             GROUP BY slot, partner, value"""
         leaving = "SELECT encoded FROM open_move WHERE setup_ms >= :from AND setup_ms < :until AND leaves != ''"
-        values, holders = {"slot": QUARTER_HOUR_MS, "from": from_ms, "until": until_ms}, dict[tuple[int, str], str]()
+        values = {"slot": QUARTER_HOUR_MS, "from": from_ms, "until": until_ms}
+        holders = dict[tuple[int, str], str]()
         with self._vault.read_connection() as db:
             groups = [MoveGroup(*row) for row in db.execute(query, values)]
             for move in (_decode(encoded) for (encoded,) in (db.execute(leaving, values) if groups else ())):

@@ -207,7 +207,8 @@ def find_invalid_trunks(carrier: Carrier, new: Mapping[str, TrunkDeclaration]) -
 def _find_invalid(
     carrier: Carrier, document: Mapping[str, Any], new: Mapping[str, TrunkDeclaration]
 ) -> dict[str, ConfigError]:
-    declared, errors = _declared_in(carrier, document), dict[str, ConfigError]()
+    declared = _declared_in(carrier, document)
+    errors = dict[str, ConfigError]()
     tables = {partner: table_of(trunks) for partner, trunks in _assigned_in(carrier, document).items()}
     partners = list(parse_partners(tables, declared))
     for name, trunk in new.items():
@@ -239,7 +240,8 @@ def transfer_trunk(carrier: Carrier, transfer: Transfer) -> dict[str, TrunkDecla
     """
     with locked(carrier.path):
         document = _read_document(carrier)
-        before, partners = _declared_in(carrier, document), dict(document.get(PARTNERS, {}))
+        before = _declared_in(carrier, document)
+        partners = dict(document.get(PARTNERS, {}))
         declared = dict(before)
         for partner, trunks in _assigned_in(carrier, document).items():
             addresses = [trunk for trunk in trunks if trunk.field == ADDRESS_FIELD]

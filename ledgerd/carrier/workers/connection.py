@@ -25,7 +25,8 @@ BATCH_TIMEOUT_S: Final = 60.0
 
 def ask_service(link: ServiceLink, request: Request, kind: type[T], session: str = "") -> T:
     """Return the response to a request. Raises PeerError."""
-    body, where = msgspec.msgpack.encode(request), link.endpoint
+    body = msgspec.msgpack.encode(request)
+    where = link.endpoint
     headers = {
         "Authorization": f"Bearer {link.credential.hex()}",
         "Content-Length": str(len(body)),
@@ -44,7 +45,8 @@ def ask_service(link: ServiceLink, request: Request, kind: type[T], session: str
             )
             connection.request("POST", PATH, body, headers)
             with connection.getresponse() as response:
-                status, data = response.status, response.read()
+                status = response.status
+                data = response.read()
         except (OSError, UnicodeError, http.client.HTTPException) as error:
             hint = "Check that ledgerd serve is running there, and that this port is open"
             raise PeerError(f"cannot reach the service: {error}", where=where, hint=hint) from None
@@ -63,7 +65,8 @@ class Session:
     """The requests to one run of the service. After a failure, all fail, so that no offset passes a lost batch."""
 
     def __init__(self, link: ServiceLink) -> None:
-        self.link, self.id = link, ""
+        self.link = link
+        self.id = ""
         self._failure: PeerError | None = None
 
     async def ask(self, request: Request, kind: type[T]) -> T:

@@ -79,7 +79,8 @@ def invite_worker(carrier: Carrier, name: str, endpoint: str, now_ms: int, *, wi
         record_activity(
             carrier, "access", f"Invited the worker {name}{', with access to the rates' if with_rates else ''}"
         )
-        code_hash, expires_ms = sha256(code.secret).digest(), now_ms + CODE_LIFETIME_MS
+        code_hash = sha256(code.secret).digest()
+        expires_ms = now_ms + CODE_LIFETIME_MS
         workers[name] = Enrolment(code_hash=code_hash, expires_ms=expires_ms, with_rates=with_rates)
         _write_enrolments(carrier.path, workers)
     return CODE_PREFIX + code.to_text()
@@ -101,7 +102,8 @@ def authenticate(home: Path, credential: bytes, now_ms: int, *, may_enrol: bool)
 
     may_enrol: whether the first use of a code binds it to this credential.
     """
-    digest, code_hash = sha256(credential).digest(), sha256(credential[:SECRET_BYTES]).digest()
+    digest = sha256(credential).digest()
+    code_hash = sha256(credential[:SECRET_BYTES]).digest()
     for name, worker in read_enrolments(home).items():
         if hmac.compare_digest(worker.credential_hash, digest):
             return name

@@ -40,7 +40,8 @@ def read_former_gaps(directory: Path, present: Collection[str]) -> list[TopicPro
     with disk_errors(directory):
         for name in _names_with(directory, EXPIRED_SUFFIX):
             if name not in present:
-                gaps, topic = TopicGaps(directory, name), _topic_of(directory, name) or name
+                gaps = TopicGaps(directory, name)
+                topic = _topic_of(directory, name) or name
                 topics.append(TopicProgress(topic, [], gaps.count_expired(), "", was_replaced=gaps.was_replaced))
     return topics
 

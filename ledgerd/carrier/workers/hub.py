@@ -66,9 +66,13 @@ class WorkerHub:
 
     def __init__(self, home: Path, router: Router, kafka_config: Path | None, watches: Collection[str]) -> None:
         """watches: the names of all in the configuration."""
-        self._home, self._router, self._kafka_config = home, router, kafka_config
-        self._positions, self._watches = router.directory / "watch", watches
-        self._session, self._is_closed = secrets.token_hex(8), False
+        self._home = home
+        self._router = router
+        self._kafka_config = kafka_config
+        self._positions = router.directory / "watch"
+        self._watches = watches
+        self._session = secrets.token_hex(8)
+        self._is_closed = False
         self._topics: dict[str, SharedTopic] = {}
         self._heartbeats: dict[str, tuple[int, str]] = {}
         """The time and the error of each worker's latest one."""
@@ -192,7 +196,8 @@ class WorkerHub:
     async def _news(self, worker: str, heartbeat: Heartbeat) -> News:
         if not heartbeat.is_check:
             self._heartbeats[worker] = steady_ms(), heartbeat.error
-        plan, settings = self._router.plans.current(self._router.table), b""
+        plan = self._router.plans.current(self._router.table)
+        settings = b""
         if plan.version != heartbeat.plan_version:
             topics = [(topic.settings, topic.adapter) for topic in self._topics.values()]
             plan = plan if await self._may_have_rates(worker) else plan._replace(pricing=None)

@@ -43,7 +43,8 @@ class SpoolOffsets:
         self._was_read_before = bool(self._saved.offsets)
         self._reread_from_ms = 0 if self._file.is_damaged else reread_from_ms(spool)
         self._reports: dict[int, tuple[str, int]] = {}
-        self._saving, self._resets = asyncio.Lock(), 0
+        self._saving = asyncio.Lock()
+        self._resets = 0
 
     @property
     def stored(self) -> Mapping[int, int]:
@@ -109,7 +110,9 @@ class ReportedOffsets:
     """A reader's side: an ``OffsetStore`` that keeps nothing itself."""
 
     def __init__(self, watch: str, report: Callable[[OffsetReport], Awaitable[StoredOffsets]]) -> None:
-        self._watch, self._send, self._resets = watch, report, 0
+        self._watch = watch
+        self._send = report
+        self._resets = 0
 
     async def load(self) -> None:
         """Check that offsets can be reported, before the reader takes partitions from others."""

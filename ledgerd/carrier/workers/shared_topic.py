@@ -45,7 +45,9 @@ class SharedTopic:
         has_workers: Callable[[], bool],
     ) -> None:
         """settings: with the consumer group. Raises ConfigError, StoreError."""
-        self.settings, self.adapter, self.offsets = settings, adapter, SpoolOffsets(router.directory, settings)
+        self.settings = settings
+        self.adapter = adapter
+        self.offsets = SpoolOffsets(router.directory, settings)
         self._reader = KafkaTopicReader(
             settings,
             adapter,
@@ -55,11 +57,14 @@ class SharedTopic:
             offsets=ReportedOffsets(settings.name, partial(self.offsets.report, router.table.carrier)),
             has_room=lambda: router.has_room,
         )
-        self.name, self.counters = settings.name, self._reader.counters
-        self._kafka_config, self._has_workers = kafka_config, has_workers
+        self.name = settings.name
+        self.counters = self._reader.counters
+        self._kafka_config = kafka_config
+        self._has_workers = has_workers
         self._latest: TopicState = {}
         self._previous: TopicState = {}
-        self._error, self._opened_ms = "", steady_ms()
+        self._error = ""
+        self._opened_ms = steady_ms()
         self._sampling: asyncio.Task[None] | None = None
 
     async def poll(self) -> bool:
@@ -75,7 +80,8 @@ class SharedTopic:
         if self._error:
             raise KafkaRequestFailed(self._error, where=str(self.settings.address))
         if self.counters.partitions < len(partitions) and steady_ms() - self._opened_ms > SILENT_MS:
-            what, hint = "some partitions have no running worker", "Check the workers with ledgerctl worker list"
+            what = "some partitions have no running worker"
+            hint = "Check the workers with ledgerctl worker list"
             raise KafkaRequestFailed(what, where=str(self.settings.address), hint=hint)
         return False
 
@@ -119,7 +125,8 @@ class SharedTopic:
         return state
 
     def _partitions(self, sample: TopicState) -> list[PartitionProgress]:
-        readers, partitions = self.offsets.readers, []
+        readers = self.offsets.readers
+        partitions = []
         for number, state in sample.items():
             offset = self.offsets.stored.get(number, state.start)
             end = max(offset, state.readable_end)

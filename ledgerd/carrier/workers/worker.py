@@ -57,13 +57,15 @@ class Worker:
 
     def __init__(self, session: Session, news: News) -> None:
         """news: the response to the session's first heartbeat."""
-        self._session, session.id = session, news.session
+        self._session = session
+        session.id = news.session
         self._preparing = asyncio.Lock()
         self._pricer: WorkerPricer | None = None
         self._apply(news)
 
     def _apply(self, news: News) -> None:
-        self._usual_formats, self._clock_offset_ms = news.usual_formats, news.now_ms - steady_ms()
+        self._usual_formats = news.usual_formats
+        self._clock_offset_ms = news.now_ms - steady_ms()
         if news.settings:
             self._settings: WorkerSettings = deserialize_settings(news.settings)
             plan = self._settings.plan

@@ -225,7 +225,8 @@ def _sample_folder(
     The settings have one section ``[watch.NAME]`` for each platform that wrote files there.
     """
     table = call_source.watch[name]
-    folder, source = Path(table["directory"]), table.get("source", "")
+    folder = Path(table["directory"])
+    source = table.get("source", "")
     files = [path for path in folder.glob(table.get("pattern", "*")) if path.is_file() and path.name[:1] != "."]
     files = sorted(files, key=lambda path: path.stat().st_mtime, reverse=True)[:FILES_MAX]
     watch: dict[str, dict[str, Any]] = {}

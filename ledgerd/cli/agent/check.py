@@ -109,7 +109,8 @@ def convert_and_print(
 
 def _convert_capture(adapter: Adapter, read: Read, trial: TrialSettings) -> Iterator[TrialResult]:
     """Convert a capture. Calls that are too old for a chain are shown too, because evidence is often old."""
-    oldest_ms, too_old = trial.now_ms - trial.parameters.record_window_ms, 0
+    oldest_ms = trial.now_ms - trial.parameters.record_window_ms
+    too_old = 0
     for result in convert_file(adapter, read, trial.accept_old_calls()):
         too_old += isinstance(result, ConvertedCall) and result.record.end_ms < oldest_ms
         yield result
@@ -158,13 +159,16 @@ def trial_settings(options: AgentConfig) -> TrialSettings:
 
     Without a genesis file, the rules of a new chain apply. Numbers and names are masked unless printed to a terminal.
     """
-    parameters, version = DEFAULT_PARAMETERS, VERSION_NEWEST
+    parameters = DEFAULT_PARAMETERS
+    version = VERSION_NEWEST
     pin = default_rule_set_pin(parameters.carbon_basis, version)
     if options.genesis is not None:
         genesis = genesis_from_json(
             read_file(str(options.genesis), bytes_max=GENESIS_BYTES_MAX), where=str(options.genesis)
         )
-        parameters, pin, version = genesis.parameters, genesis.rules, genesis.version
+        parameters = genesis.parameters
+        pin = genesis.rules
+        version = genesis.version
     profile = CarrierProfile(
         bytes(32),
         leg=Leg[options.leg.upper()],

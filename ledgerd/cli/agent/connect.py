@@ -243,7 +243,8 @@ def _read_known_sample(
 
     replaces_zones: ``zone`` applies even if the settings name another.
     """
-    table, options = next(iter(source.watch.values()), {}), _agent_options(settings)
+    table = next(iter(source.watch.values()), {})
+    options = _agent_options(settings)
     if table.get("source") == EXPORT and EXPORT not in options.sources.get("mapped", {}):
         return None
     options = replace(options, sources=_remove_time_zones(options.sources)) if replaces_zones else options
@@ -278,7 +279,8 @@ def _agent_options(settings: Mapping[str, Any]) -> AgentConfig:
 
 def _preview(sample: CallSample, settings: Mapping[str, Any], zone: str, implied: str, *, is_service: bool) -> str:
     """Print the calls and what they lack. Return the time before which calls are too old, if there may be any."""
-    calls, trial = _calls_of(sample), trial_settings(_agent_options(settings))
+    calls = _calls_of(sample)
+    trial = trial_settings(_agent_options(settings))
     oldest_ms = trial.now_ms - (HISTORY_MS if is_service else trial.parameters.record_window_ms)
     has_unseen_calls = len(sample.results) >= SAMPLE_DOCUMENTS_MAX
     is_old = any(call.record.end_ms < oldest_ms for call in calls)

@@ -78,7 +78,8 @@ def list_dead_letters(spool: SpoolOption = None, as_json: Json = False, home: Ho
             print_line(msgspec.json.encode(letter_to_json(letter) | place).decode())
         else:
             mark = "  (queued for retry)" if queue.letters.is_retry_wanted(letter.id) else ""
-            when, reason = format_time(letter.time_ms), escape_unprintable(letter.reason)
+            when = format_time(letter.time_ms)
+            reason = escape_unprintable(letter.reason)
             where = f"{queue.place:{width}}  " if width else ""
             print_line(f"{letter.id}  {when}  {where}{letter.stage:8}  {reason}{mark}")
     if not as_json and not any(len(queue.letters) for queue in queues):

@@ -92,7 +92,8 @@ def feed(
         from ledgerd.carrier.installation.directory import Carrier
 
         carrier = Carrier.open(home)
-        url, token_file = carrier.agent_url, token_file or carrier.admin_token
+        url = carrier.agent_url
+        token_file = token_file or carrier.admin_token
         config = carrier.agent_config if carrier.agent_config.exists() else None
     if not url:
         warn_unused_options("a token can only be used with --url", {"--token-file": token_file})

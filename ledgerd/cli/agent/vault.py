@@ -153,8 +153,10 @@ def check_disclosed(
     try:
         document = msgspec.json.decode(read_file(file, bytes_max=DISCLOSED_BYTES_MAX))
         parts = [document["field"], bytes.fromhex(document["salt"]), bytes.fromhex(document["value_hex"])]
-        field, said = msgspec.convert(parts, PrivateField), document["value"]
-        path, root = [bytes.fromhex(step) for step in document["path"]], bytes.fromhex(commitment)
+        field = msgspec.convert(parts, PrivateField)
+        said = document["value"]
+        path = [bytes.fromhex(step) for step in document["path"]]
+        root = bytes.fromhex(commitment)
     except (msgspec.MsgspecError, KeyError, TypeError, AttributeError, ValueError):
         raise ConfigError("invalid disclosure", where=file, expected="the output of vault disclose") from None
     check_field(field, path, root)
@@ -237,7 +239,8 @@ def shred(
             done = LoggedErasure(0, kind, period, reason, now_ms(), is_done=False, records=records, held=on_hold)
             report = letters.find(target)
         elif found:
-            done, report = found.erase(reason, now_ms()), letters.shred(target, now_ms())
+            done = found.erase(reason, now_ms())
+            report = letters.shred(target, now_ms())
         else:
             done = opened.erasure.erase_month(period, reason=reason, now_ms=now_ms())
             report = letters.shred(target, now_ms())
@@ -371,7 +374,8 @@ def retention(
             opened.erasure.set_retention(parse_retention(f"{days} days", "--days") if days else None)
         if bill:
             opened.erasure.mark_bills_final(parse_months(bill, "--billed"))
-        kept, due = opened.erasure.retention, opened.erasure.expired_months(now_ms())
+        kept = opened.erasure.retention
+        due = opened.erasure.expired_months(now_ms())
         done = opened.erasure.apply_retention(now_ms()) if apply else []
         if kept:
             letters = open_dead_letters(opened, vault.vault, agent)
@@ -392,7 +396,8 @@ def parse_months(text: str, option: str) -> list[str]:
     """Return the months in ``2026-09`` or ``2026-09..2026-11``. Raises ConfigError, which names the option."""
     first, dots, last = text.partition("..")
     try:
-        next_ms, end_ms = end_of_month_ms(first), end_of_month_ms(last if dots else first)
+        next_ms = end_of_month_ms(first)
+        end_ms = end_of_month_ms(last if dots else first)
     except ConfigError:
         expected = "a month such as 2026-11, or a range such as 2026-09..2026-11"
         raise ConfigError("invalid month or range", where=option, expected=expected, actual=text) from None

@@ -30,7 +30,8 @@ def open_dead_letters(vault: Vault, directory: Path, agent: AgentOptions) -> Sto
     Uses the spool that --spool names. Without --spool, uses the one that contains the vault, or else the one in the
     agent's configuration.
     """
-    config, spool = agent.load(), agent.spool
+    config = agent.load()
+    spool = agent.spool
     if spool is not None and not _is_spool(spool):
         raise ConfigError("spool not found", where=f"--spool {spool}", expected="an agent's spool directory")
     places = [spool] if spool is not None else [directory.absolute().parent, *([config.spool] if agent.config else [])]

@@ -96,7 +96,9 @@ def _verify(vault: Vault, letters: StoredCdrs, backups: list[Path], url: str, pa
 
 def compare_with_chain(vault: Vault, url: str, result: VerificationResult) -> None:
     """Check that the private fields in the vault match the commitments of their records on the chain."""
-    client, count, others = Client(url), 0, 0
+    client = Client(url)
+    count = 0
+    others = 0
     for one in vault.erasure_check.commitments(COMMITMENTS_MAX):
         record = client.record(one.tx_id.hex(), one.index)["record"]
         count += 1
@@ -109,7 +111,8 @@ def compare_with_chain(vault: Vault, url: str, result: VerificationResult) -> No
 
 def compare_erasures(vault: Vault, url: str, result: VerificationResult) -> None:
     """Check that the chain has the reports of erasures that this vault has sent to it."""
-    client, final = Client(url), vault.erasure_reports.final_reports()[-RECEIPTS_MAX:]
+    client = Client(url)
+    final = vault.erasure_reports.final_reports()[-RECEIPTS_MAX:]
     others = 0
     for one in final:
         try:

@@ -61,7 +61,8 @@ def adopt(
         hint = "Keep the services separate; each agent has the phone numbers of its own calls"
         raise ConfigError("only one agent can be adopted", where="--agent-config", hint=hint)
     set_up_logs("warning", "text")
-    agent_file, path = agent_config[0] if agent_config else None, home_path(home)
+    agent_file = agent_config[0] if agent_config else None
+    path = home_path(home)
     old = read_installation(config, agent_file, folder=folder, settle_env=settle_env, environment=os.environ)
     if key is None and "agreement_key" in old.settle_options:
         key = Path(old.settle_options["agreement_key"])
@@ -89,7 +90,9 @@ def _unchanged(old: OldInstallation, result: Adoption) -> Iterator[str]:
 
 
 def _tasks(old: OldInstallation, result: Adoption) -> Iterator[str]:
-    chain, carrier, node = result.chain, result.chain.carrier, old.node
+    chain = result.chain
+    carrier = result.chain.carrier
+    node = old.node
     yield (
         f"In programs that use the node's API, including platforms that post to it, replace {carrier.api_url} with "
         f"{chain.api_url}. The agent's record queries are now under {chain.api_url}/agent."

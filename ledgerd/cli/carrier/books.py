@@ -73,7 +73,8 @@ def statement(
 
     Example: ledgerctl books show beta 2027-01..2027-03
     """
-    path, query = f"/v1/books/accounts/{quote(partner, safe='')}", parse_range(period) if period else {}
+    path = f"/v1/books/accounts/{quote(partner, safe='')}"
+    query = parse_range(period) if period else {}
     if out is not None:
         save_export(home, f"{path}/export", query, out, suffixes=(".csv", ".xlsx"))
         return

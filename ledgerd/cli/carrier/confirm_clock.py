@@ -29,7 +29,8 @@ def confirm_clock(
 
     Example: ledgerctl confirm-clock 2027-03-01
     """
-    carrier, time_ms = Carrier.open(home), now_ms()
+    carrier = Carrier.open(home)
+    time_ms = now_ms()
     noon_ms = round(1000 * date.replace(hour=12, tzinfo=UTC).timestamp())
     # The date may be that of another time zone.
     if abs(time_ms - noon_ms) > DAY_MS:

@@ -60,7 +60,8 @@ def upload_decks(home: Path | None, name: str, first_day: str, options: UploadOp
     from ledgerd.cli.carrier.rate_output import show_previews
     from ledgerd.rating.decks.deck_choices import DeckChoices
 
-    carrier, first_day = Carrier.open(home), resolve_partner_days(first_day, home, name)
+    carrier = Carrier.open(home)
+    first_day = resolve_partner_days(first_day, home, name)
     answers = DeckChoices(**deck.given(currency=options.currency))
     request = RateRequest(
         first_day,

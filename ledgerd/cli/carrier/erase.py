@@ -97,7 +97,8 @@ def _is_served(carrier: Carrier) -> bool:
 
 def _erase_through_service(carrier: Carrier, request: ErasureRequest) -> ErasureReport:
     client = Client(carrier.api_url, carrier.read_admin_token(), timeout_s=TIMEOUT_S)
-    progress, shown = client.post("/v1/erasure-requests", msgspec.json.encode(request)), ""
+    progress = client.post("/v1/erasure-requests", msgspec.json.encode(request))
+    shown = ""
     while progress["report"] is None:
         if progress["place"] != shown:
             typer.echo(f"searching {(shown := progress['place'])}", err=True)
@@ -106,7 +107,8 @@ def _erase_through_service(carrier: Carrier, request: ErasureRequest) -> Erasure
 
 
 def _print_report(report: ErasureReport) -> None:
-    subject, vaults = escape_unprintable(report.subject), format_count(report.searched, "vault")
+    subject = escape_unprintable(report.subject)
+    vaults = format_count(report.searched, "vault")
     if report.erased:
         print_line(f"{'To be erased' if report.dry_run else 'Erased'} for {subject}:")
         used = [name for name in _COLUMNS if any(getattr(each, name) for each in report.erased)]

@@ -65,7 +65,8 @@ def invite(
 
     Example: ledgerctl invite beta --trunk 203.0.113.0/24
     """
-    carrier, trunks = pairing.open_as_owner(home), [parse_trunk(text) for text in trunk or []]
+    carrier = pairing.open_as_owner(home)
+    trunks = [parse_trunk(text) for text in trunk or []]
     _check_partners(carrier, partners, shared)
     refuse_unused_options(pairing.NO_TRUNKS, {"--trunk": shared and trunk})
     inviter = Inviter(carrier)
@@ -195,7 +196,8 @@ def _propose(chain: Chain, invitation: Invitation, key: Path, weight: int) -> No
     assert invitation.offer is not None
     (guest,) = invitation.offer.guests
     options = SigningOptions(key, node=[chain.api_url], token=chain.carrier.read_admin_token())
-    signer, node_key = open_signer(options), guest.node.hex()
+    signer = open_signer(options)
+    node_key = guest.node.hex()
     for entry in signer.get("/v1/proposals")["proposals"]:
         if any(each["public_key"] == node_key for each in entry["proposal"]["keys"]):
             typer.echo("\n".join(proposal_status_lines(signer, entry["proposal_id"], 0)))

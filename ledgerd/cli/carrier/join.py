@@ -36,7 +36,8 @@ def join(
 
     Example: ledgerctl join ledgerd1... --trunk 198.51.100.0/24
     """
-    carrier, trunks = pairing.open_as_owner(home), [parse_trunk(text) for text in trunk or []]
+    carrier = pairing.open_as_owner(home)
+    trunks = [parse_trunk(text) for text in trunk or []]
     joiner = Joiner(carrier, parse_code(" ".join(code)))
     _poll_until(joiner, lambda: joiner.offer is not None, "the other founders to join")
     offer = joiner.offer
@@ -63,7 +64,8 @@ def join(
 
 def _poll_until(joiner: Joiner, is_done: Callable[[], bool], event: str) -> None:
     """Ask the inviter at least once, unless the chain exists, and then until a condition holds."""
-    deadline, is_announced = time.monotonic() + RETRY_TIMEOUT_S, False
+    deadline = time.monotonic() + RETRY_TIMEOUT_S
+    is_announced = False
     while True:
         try:
             joiner.poll()

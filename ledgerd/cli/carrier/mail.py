@@ -31,7 +31,8 @@ def send_test(home: Home = None) -> None:
         hint = "Add a [mail] table; see docs/operate/alarms.md"
         raise ConfigError("no mail server is configured", where=str(carrier.settings_file), hint=hint)
     body = f"This address receives the notifications of {carrier.name}. They link to:\n\n{carrier.page_url}\n"
-    mail, recipients = Mail(secrets.token_hex(), now_ms(), "Test message", body), server.settings.recipients
+    mail = Mail(secrets.token_hex(), now_ms(), "Test message", body)
+    recipients = server.settings.recipients
     with server.connect() as connection:
         refused = server.send(connection, mail, recipients)
     if accepted := [address for address in recipients if address not in refused]:

@@ -74,7 +74,8 @@ def add(
 
     if cycle not in CYCLES:
         raise ConfigError("invalid billing cycle", where="--cycle", expected=" | ".join(CYCLES), actual=cycle)
-    carrier, trunks = Carrier.open(home), [parse_trunk(text) for text in trunk or ()]
+    carrier = Carrier.open(home)
+    trunks = [parse_trunk(text) for text in trunk or ()]
     terms = ProposedTerms(
         first_day=resolve_days(first_day, lambda: today_in(timezone)),
         currency=currency,
@@ -246,7 +247,8 @@ def statement(
     from ledgerd.rating.periods import format_period, parse_period_days
     from ledgerd.remote import Client
 
-    carrier, period = Carrier.open(home), format_period(parse_period_days(resolve_partner_days(period, home, name)))
+    carrier = Carrier.open(home)
+    period = format_period(parse_period_days(resolve_partner_days(period, home, name)))
     client = Client(require_own_chain(carrier, name).api_url, carrier.read_admin_token())
     with client.stream_body(f"/v1/settlement/statements/{name}/{period}/proof") as parts:
         write_new_file(str(file), b"".join(parts), force=False, is_private=True)

@@ -77,7 +77,8 @@ def record(
     day = resolve_partner_days(day, home, partner)
     fields = {"partner": partner, "period": period, "reference": reference, "amount": amount, "currency": currency}
     result = post(home, "/v1/payments", date=parse_day(day, "--date"), direction=direction, **fields)
-    verb, payment = "Recorded" if result["is_new"] else "Already recorded", result["payment"]
+    verb = "Recorded" if result["is_new"] else "Already recorded"
+    payment = result["payment"]
     print_line(f"{verb} payment {payment['id']}: {_describe(payment)}.")
 
 

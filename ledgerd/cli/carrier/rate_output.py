@@ -74,7 +74,8 @@ def _print_reading(preview: DeckPreview) -> None:
 
 
 def _print_changes(preview: DeckPreview) -> None:
-    changes, cost = preview.changes, preview.cost
+    changes = preview.changes
+    cost = preview.cost
     rows = [
         {
             "code": f"+{change.prefix} {change.destination}",

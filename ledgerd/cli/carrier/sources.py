@@ -110,7 +110,8 @@ def import_file(
     """
     if customer and supplier:
         raise ConfigError("--customer and --supplier cannot be combined", hint="Pass only one of them")
-    partner, direction = customer or supplier or None, "incoming" if customer else "outgoing"
+    partner = customer or supplier or None
+    direction = "incoming" if customer else "outgoing"
     try:
         settings = msgspec.json.decode(choices, type=dict[str, Any]) | ({"timezone": timezone} if timezone else {})
         content = file.read_bytes()
@@ -118,7 +119,8 @@ def import_file(
         raise ConfigError("invalid settings", where="--choices", expected="a JSON object", actual=choices) from None
     except OSError as error:
         raise ConfigError(f"cannot read the file: {error.strerror}", where=str(file)) from None
-    client, query = connect(home), urlencode({"name": file.name})
+    client = connect(home)
+    query = urlencode({"name": file.name})
     earlier_files = client.get("/v1/sources")["files"]
     upload = (
         "/v1/uploads/" + client.post(f"/v1/uploads?{query}", content, content_type="application/octet-stream")["id"]

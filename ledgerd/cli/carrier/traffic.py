@@ -65,7 +65,8 @@ def traffic(
 
 
 def _print_report(report: dict[str, Any]) -> None:
-    total, groups = report["total"], report["groups"]
+    total = report["total"]
+    groups = report["groups"]
     print_line(f"{report['first_day']} to {report['last_day']}, UTC. Amounts are in {report['currency']}.")
     if total["attempts"]:
         title = ", ".join(groups[0]["key"]) if groups else "calls"

@@ -64,7 +64,8 @@ def save_export(home: Path | None, path: str, query: dict[str, Any], out: Path, 
 
 def print_entry(entry: dict[str, Any]) -> None:
     """Print an entry that was made, and whom it favours."""
-    verb, size = "Recorded" if entry["is_new"] else "Already recorded", entry["amount"].removeprefix("-")
+    verb = "Recorded" if entry["is_new"] else "Already recorded"
+    size = entry["amount"].removeprefix("-")
     favoured = "your" if size == entry["amount"] else f"{entry['partner']}'s"
     effect = f"changes by {size} {entry['currency']} in {favoured} favour" if size.strip("0.") else "is unchanged"
     print_line(f"{verb} entry {entry['id']}: {entry['description']}. The balance {effect}.")

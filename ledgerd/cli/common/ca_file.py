@@ -68,4 +68,5 @@ def set_trusted_ca(ca_file: str) -> None:
     except OSError as error:
         raise ConfigError(f"cannot be read: {error.strerror}", where=f"--ca-file {ca_file}") from None
     # OpenSSL reads these variables, so they apply to all libraries that use it.
-    os.environ["SSL_CERT_FILE"], os.environ["SSL_CERT_DIR"] = ca_file, os.devnull
+    os.environ["SSL_CERT_FILE"] = ca_file
+    os.environ["SSL_CERT_DIR"] = os.devnull

@@ -59,7 +59,8 @@ class LazyCommands(Mapping[str, Any]):
 
     def __init__(self, import_paths: Mapping[str, str], hidden: Collection[str] = ()) -> None:
         """import_paths: for each command, the module and name of its function or group, as ``module:name``."""
-        self._import_paths, self._hidden = import_paths, hidden
+        self._import_paths = import_paths
+        self._hidden = hidden
 
     def __getitem__(self, name: str) -> Any:
         return _load_command(name, self._import_paths[name], is_hidden=name in self._hidden)

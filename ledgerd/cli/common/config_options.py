@@ -36,7 +36,8 @@ def add_config_options(kind: type[Any]) -> Callable[[Callable[..., None]], Calla
             given = {option_name(flag.name): options.pop(flag.name) for flag in flags}
             command(**options, flags=given)
 
-        run.__doc__, run.__name__ = command.__doc__, command.__name__
+        run.__doc__ = command.__doc__
+        run.__name__ = command.__name__
         parameters = [each.replace(kind=inspect.Parameter.KEYWORD_ONLY) for each in own] + flags
         return set_parameters(run, parameters)
 

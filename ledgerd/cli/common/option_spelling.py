@@ -55,7 +55,8 @@ def command_line_spellings(context: Any) -> dict[str, str]:
     """Return the flag or environment variable that set each option of the running command, by each of its flags."""
     root = context.find_root()
     normalise = root.token_normalize_func or str
-    command, typed = root.command, {}
+    command = root.command
+    typed = {}
     for argument in root.meta[ARGUMENTS_KEY]:
         if argument.startswith("--"):
             flag = argument.partition("=")[0]

@@ -212,7 +212,8 @@ def warn_if_incomplete(answer: Mapping[str, Any]) -> None:
             f"The node has no records up to block {joined:,}, because it started from a snapshot or has "
             "dropped old records. Use another node for these records\n"
         )
-    height, final_height = answer.get("to_height"), answer["final_height"]
+    height = answer.get("to_height")
+    final_height = answer["final_height"]
     if height is not None and height < final_height:
         sys.stderr.write(
             f"The node is still indexing the chain: results go up to block {height:,} of {final_height:,}\n"

@@ -34,7 +34,8 @@ def archive(
 
     Run the same command again to add newer blocks; existing files are kept.
     """
-    storage, client = open_storage(target), Client(url)
+    storage = open_storage(target)
+    client = Client(url)
     if genesis:
         trusted = genesis_from_json(read_file(genesis, bytes_max=GENESIS_BYTES_MAX), where=genesis)
     else:

@@ -87,7 +87,8 @@ class ChainOptions:
         agents = [load_agent_config({}, {}, file) for file in self.agent_config or ()]
         key = next(filter(None, [self.submit_key, node.submit_key, *(one.submit_key for one in agents)]), None)
         secrets = [self.member_secret, node.member_secret, *(one.member_secret for one in agents)]
-        secret, folder = next(filter(None, secrets), None), self.folder or node.settle_folder
+        secret = next(filter(None, secrets), None)
+        folder = self.folder or node.settle_folder
         for option, value in (("--submit-key", key), ("--member-secret", secret), (f"key in {path}", node.key)):
             if value is None:
                 raise ConfigError(f"{option} is required")
@@ -224,7 +225,8 @@ def carry_over(
     from ledgerd.node.backup.files_to_copy import CLOSED_FILE
     from ledgerd.rating.periods import parse_period_days
 
-    files, carrier = at.find_files(is_closed=True), Carrier.open(at.home)
+    files = at.find_files(is_closed=True)
+    carrier = Carrier.open(at.home)
     if not (files.node.data / CLOSED_FILE).exists():
         raise ConfigError("this chain is not closed", where=str(files.node.data), hint="Run ledgerctl close first")
     token = carrier.read_admin_token()

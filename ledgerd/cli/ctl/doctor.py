@@ -69,7 +69,8 @@ def doctor(
     if is_service:
         findings = _examine_carrier(home, chain, timeout)
     else:
-        trusted, addresses = read_genesis(genesis) if genesis is not None else None, choose_urls(urls, url)
+        trusted = read_genesis(genesis) if genesis is not None else None
+        addresses = choose_urls(urls, url)
         with use_default_tokens(dict.fromkeys(addresses, read_token("", token_file)) if token_file else {}):
             answers = gather(addresses, genesis=trusted, timeout_s=timeout)
         findings = [_explain_untrusted_certificate(one) for one in examine(answers)]

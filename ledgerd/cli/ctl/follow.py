@@ -33,8 +33,10 @@ from ledgerd.remote import ApiFault
 from ledgerd.remote.light_source import ApiSource
 from ledgerd.remote.state_proofs import verify_state_answer
 
-NOT_OK, NO_ANSWER = 1, 3
-POLL_S_MIN, POLL_S_MAX = 0.2, 10.0
+NOT_OK = 1
+NO_ANSWER = 3
+POLL_S_MIN = 0.2
+POLL_S_MAX = 10.0
 
 
 def follow(
@@ -105,14 +107,16 @@ def prove(
 
     Example: ledgerctl prove member alpha --genesis genesis.json
     """
-    trusted, url = trusted_genesis(genesis, [node.url]), node.url
+    trusted = trusted_genesis(genesis, [node.url])
+    url = node.url
     key = "/".join([entry, *(names or [])])
     answer = node.client(timeout_s=60).get(f"/v1/state?key={escape_path_part(key)}")
     try:
         proved = verify_state_answer(answer, trusted, key)
     except InvalidProof as error:
         raise InvalidProof.from_error(error, what=f"{url} returned an invalid proof: {error.what}") from None
-    header, value = proved.header, to_readable(proved.value)
+    header = proved.header
+    value = to_readable(proved.value)
     node.return_or_print_json(
         {"key": key, "value": value, "height": header.height, "state_root": header.state_root.hex()}
     )

@@ -159,7 +159,8 @@ def new_network(
 
 def parse_founders(members: list[str], endpoints: list[str], zones: list[str], observers: list[str]) -> list[Founder]:
     """Return the founders given by the options. Raises ConfigError."""
-    endpoint_of, zone_of = _parse_pairs(endpoints, "--endpoint"), _parse_pairs(zones, "--zone")
+    endpoint_of = _parse_pairs(endpoints, "--endpoint")
+    zone_of = _parse_pairs(zones, "--zone")
     founders = []
     for text in members:
         member_id, *rest = text.split(":")

@@ -339,12 +339,14 @@ def submit_transaction(
         get = partial(get_from_any, clients)
         check_transaction(get, envelope.kind, payload, member_id=envelope.member_id, is_forced=is_forced)
     client = submit_to_any(clients, raw)
-    state, height = "stored", None
+    state = "stored"
+    height = None
     if wait != "stored":
         followed = wait_and_explain(client, tx_id, timeout_s=timeout)
         if followed.state != "final":
             raise not_final_error(followed, tx_id, format_time(envelope.expires_ms))
-        state, height = followed.state, followed.height
+        state = followed.state
+        height = followed.height
     if as_json:
         print_json({"tx_id": tx_id, "state": state, "height": height})
     else:

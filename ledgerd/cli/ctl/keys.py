@@ -142,7 +142,8 @@ def key_add(
 @signing_command
 def key_rotate(old: OldKey, new: NewKey) -> Change:
     """Replace a key with a new one, which takes over its roles and candidacy."""
-    old_id, public_key = parse_key_id(old), parse_public_key(new, where="NEW")
+    old_id = parse_key_id(old)
+    public_key = parse_public_key(new, where="NEW")
 
     def effect(signer: TransactionSubmitter, _tx_id: str, height: int) -> list[str]:
         new_id = key_id_of(public_key).hex()

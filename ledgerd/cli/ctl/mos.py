@@ -287,7 +287,8 @@ def _print_rating(rating: QualityRating, codec: Codec, network: Network) -> None
     verdict = mos_scales.mos_class(rating.mos_milli)
     name = mos_scales.mos_name(MosKind.CQ, rating.band)
     print_line(f"R {_format_thousandths(rating.r_milli, 2)}  MOS {_format_thousandths(rating.mos_milli, 2)}  {verdict}")
-    band, best = rating.band.name.lower().replace("_", "-"), _format_thousandths(mos_scale_max_milli(rating), 2)
+    band = rating.band.name.lower().replace("_", "-")
+    best = _format_thousandths(mos_scale_max_milli(rating), 2)
     known = "" if rating.method == QualityMethod.SIMPLIFIED else f" on {_describe_codec(codec)}"
     print_line(f"{method_name(rating.method)}{known} ({name}, {band}; at best {best})")
     print_line("")

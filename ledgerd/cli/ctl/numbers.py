@@ -81,7 +81,8 @@ def grant_status_lines(signer: TransactionSubmitter, prefixes: list[str], member
     count = len(signer.get("/v1/members")["members"])
     for by in dict.fromkeys(tuple(one["wanted_by"]) for one in waiting.values()):
         these = [one for one in waiting.values() if tuple(one["wanted_by"]) == by]
-        numbers, until_ms = format_prefixes([one["prefix"] for one in these]), min(one["until_ms"] for one in these)
+        numbers = format_prefixes([one["prefix"] for one in these])
+        until_ms = min(one["until_ms"] for one in these)
         change = f"granting {numbers} to {member}" if member is not None else f"releasing {numbers}"
         weight = f"with a total weight of {these[0]['weight']} ({these[0]['weight_needed']} needed)"
         lines.append(f"{len(by)} of {count} members approved {change}: {', '.join(by)}, {weight}")

@@ -136,7 +136,8 @@ def _search_agent(client: Client, agent: Client, search: dict[str, str]) -> dict
 
 def _table_row(document: dict[str, Any]) -> dict[str, Any]:
     """Return the fields of a record that fit into a table row."""
-    record, private = document["record"], document.get("private") or {}
+    record = document["record"]
+    private = document.get("private") or {}
     talk_ms = record["end_ms"] - record["answer_ms"] if record["answer_ms"] else 0
     rating = mos_of_record(record)
     return {

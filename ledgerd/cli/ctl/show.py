@@ -82,7 +82,8 @@ def status(
 
 def _verdict(facts: dict[str, Any]) -> str:
     """Summarise a node's status in one line. Earlier releases lack some of its fields."""
-    sync, signing = facts.get("sync", {}).get("state", "unknown"), facts.get("signing", {}).get("state", "clear")
+    sync = facts.get("sync", {}).get("state", "unknown")
+    signing = facts.get("signing", {}).get("state", "clear")
     checks = {
         "stored data is corrupt": facts.get("is_store_damaged"),
         "the disk is full": facts.get("is_disk_full"),
@@ -109,7 +110,8 @@ def block(
 ) -> None:
     """Show a block's header, totals and transactions."""
     answer = node.get(f"/v1/blocks/{escape_path_part(block)}")
-    transactions, totals = answer.pop("transactions"), answer["header"].pop("totals")
+    transactions = answer.pop("transactions")
+    totals = answer["header"].pop("totals")
     for bulky in ("certificate", "signature"):
         answer.pop(bulky, None)
     print_facts(add_readable_times(answer))
@@ -122,7 +124,9 @@ def block(
 def tx(tx_id: Annotated[str, typer.Argument(help="Transaction ID in hex.")], node: NodeQueryOptions) -> None:
     """Show a transaction's signer, status, and records or state changes."""
     answer = node.get(f"/v1/transactions/{escape_path_part(tx_id)}")
-    records, void, payload = answer.pop("records"), answer.pop("void"), answer.pop("payload")
+    records = answer.pop("records")
+    void = answer.pop("void")
+    payload = answer.pop("payload")
     print_facts(add_readable_times(answer))
     print_line("")
     if payload is not None:
@@ -219,10 +223,12 @@ def receipt(
     """
     from ledgerd.audit.receipts.revealed_fields import parse_private_fields
 
-    path, client = f"/v1/records/{parse_record_place(place)}/receipt", Client(node.url)
+    path = f"/v1/records/{parse_record_place(place)}/receipt"
+    client = Client(node.url)
     if reveal:
         parse_private_fields(reveal)
-        path, client = f"{path}?reveal={reveal}", node.client()
+        path = f"{path}?reveal={reveal}"
+        client = node.client()
     body = client.get_bytes(path)
     if out == "-":
         print_line(body.decode().rstrip())
@@ -258,7 +264,8 @@ def parse_record_place(text: str) -> str:
 
 def _table_row(index: int, record: dict[str, Any], *, is_void: bool) -> dict[str, Any]:
     """Return the fields of a record that fit into a table row."""
-    energy, rating = record.get("energy"), mos_of_record(record)
+    energy = record.get("energy")
+    rating = mos_of_record(record)
     talk_ms = record["end_ms"] - record["answer_ms"] if record["answer_ms"] else 0
     return {
         "index": index,

@@ -186,7 +186,8 @@ def open_signer(options: SigningOptions) -> TransactionSubmitter:
             raise ConfigError("this option is required when signing without a node", where="--member")
     clients = make_clients(options.node, options.token, options.token_file)
     # Development keys, which everybody knows, are accepted: only development chains have them.
-    key, member_id = read_key(options.key, is_dev=True), options.as_member or None
+    key = read_key(options.key, is_dev=True)
+    member_id = options.as_member or None
     return TransactionSubmitter(clients, key, chain_id=chain_id, member_id=member_id, role=options.role)
 
 

@@ -148,7 +148,8 @@ def add(
         return
     if len(trunks) > 1:
         raise typer.BadParameter("specify one name with options, or addresses and patterns without options")
-    carrier, name = Carrier.open(home), trunks[0]
+    carrier = Carrier.open(home)
+    name = trunks[0]
     former = read_declared_trunks(carrier).get(name)
     trunk = TrunkDeclaration(
         partner=partner,
@@ -180,7 +181,8 @@ def _parse_fields(texts: list[str]) -> dict[str, str]:
 
 def _preview(carrier: Carrier, name: str, trunk: TrunkDeclaration) -> None:
     check_declaration(carrier, name, trunk)
-    client, body = Client(carrier.api_url, carrier.read_admin_token()), msgspec.json.encode(trunk)
+    client = Client(carrier.api_url, carrier.read_admin_token())
+    body = msgspec.json.encode(trunk)
     found = client.post(f"/v1/declared-trunks/{name}/preview", body, content_type="application/json")
     print_preview(msgspec.convert(found, TrunkPreview))
 
@@ -204,8 +206,10 @@ def assign(
 
     Example: ledgerctl trunks add beta 203.0.113.0/24 'outgoing:dstchannel=PJSIP/beta-*'
     """
-    carrier, parsed = Carrier.open(home), [parse_trunk(text) for text in trunks]
-    before, named = read_trunks(carrier), {(trunk.field, trunk.value) for trunk in parsed}
+    carrier = Carrier.open(home)
+    parsed = [parse_trunk(text) for text in trunks]
+    before = read_trunks(carrier)
+    named = {(trunk.field, trunk.value) for trunk in parsed}
     with keep_owner(carrier.path):
         write_trunks(carrier, partner, parsed, keep=True)
     _print_trunks(carrier, partner)

@@ -39,7 +39,8 @@ def push(
     A witness only signs checkpoints that extend those it has seen. It must be listed in the node's witnesses option.
     """
     asked = WitnessClient(witness, parse_note_key(key, where="--verifier-key", kinds=[COSIGNATURE]))
-    client, source = node.client(), ApiSource(node.url)
+    client = node.client()
+    source = ApiSource(node.url)
     if not every:
         _push_checkpoint(client, source, asked, as_json=node.as_json)
         return

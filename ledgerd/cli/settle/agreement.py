@@ -244,7 +244,8 @@ def _send_offer(at: SettlementOptionsWithJson, settlement: SettlementClient, dra
     for note in draft.notes:
         typer.echo(f"Note: {note}.", err=True)
     offer = send_offer(settlement, draft)
-    member, name = draft.partner, offer.terms.hex()[:16]
+    member = draft.partner
+    name = offer.terms.hex()[:16]
     _print_result(
         at,
         {"member_id": settlement.member_id, "with": member, "offer": to_readable(offer)},
@@ -346,7 +347,8 @@ def show(
         for line in _describe_link_file(settlement):
             typer.echo(line)
     if said := _reference_key_deletion_days(settlement.member_id, member, mail):
-        asked, confirmed = said["asked_before"], said["confirmed_before"]
+        asked = said["asked_before"]
+        confirmed = said["confirmed_before"]
         has_done = (
             f"{member} has deleted the link keys for days before {confirmed}"
             if confirmed
@@ -501,7 +503,8 @@ def _request_reference_key_deletion(
     from ledgerd.carrier.settlement.agreements.reference_key_deletion import request_reference_key_deletion
     from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts
 
-    asked, problems = list[str](), dict[str, str]()
+    asked = list[str]()
+    problems = dict[str, str]()
     for partner in partners:
         try:
             # The partner of an own account has no keys.
@@ -567,8 +570,11 @@ def _print_offer(
     from ledgerd.cli.common.formatting import format_time
     from ledgerd.cli.common.output import print_facts
 
-    offer, terms = received.offered.offer, received.offered.terms
-    rules, billing, currencies = offer.disputes, mail.billing_of(terms), mail.currencies_of(terms)
+    offer = received.offered.offer
+    terms = received.offered.terms
+    rules = offer.disputes
+    billing = mail.billing_of(terms)
+    currencies = mail.currencies_of(terms)
     each_currency = ", ".join(f"{name} {one}" for name, one in zip(sorted((own, member)), currencies, strict=True))
     rounding = "calls rounded up" if billing is not None and billing.rounding == "up" else "rounded half up"
     by, to = ("you", member) if received.sender == own else (member, "you")

@@ -92,8 +92,10 @@ def describe_dispute(verified: VerifiedEvidence) -> Iterator[str]:
     from ledgerd.rating.money import format_amount
     from ledgerd.rating.periods import format_day
 
-    dispute, claim = verified.dispute, verified.claim
-    opener, other = verified.pair[dispute.opened_by], verified.pair[1 - dispute.opened_by]
+    dispute = verified.dispute
+    claim = verified.claim
+    opener = verified.pair[dispute.opened_by]
+    other = verified.pair[1 - dispute.opened_by]
     currency = "" if verified.terms is None else f" {verified.terms.currency}"
     yield f"The evidence is valid. Dispute {dispute.dispute_id.hex()[:8]}, opened by {opener} against {other}"
     yield f"Reason: {reason_name(dispute.reason)}, {REASONS[dispute.reason]}"
@@ -116,7 +118,8 @@ def describe_dispute(verified: VerifiedEvidence) -> Iterator[str]:
 
 
 def _describe_call(verified: VerifiedEvidence, proved: ProvedCall, currency: str) -> Iterator[str]:
-    call, pair = proved.call, verified.pair
+    call = proved.call
+    pair = verified.pair
     who = f"{pair[call.charged_by]} charges {pair[1 - call.charged_by]}"
     yield f"  a call to {call.destination or 'an unnamed destination'}, for which {who}"
     for member, side, receipt in zip(pair, call.sides, proved.receipts, strict=True):

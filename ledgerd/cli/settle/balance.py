@@ -186,7 +186,8 @@ def send(
     approval = Approval(
         current_user(), "", accept_difference, accept_unpriced, accept_unexplained, missing=accept_missing
     )
-    days, settlement = parse_period_days(period), at.open()
+    days = parse_period_days(period)
+    settlement = at.open()
     with open_tables(at.folder, settlement) as tables, _naming_options():
         # The closing itself ends some notices, such as that of a removed trunk.
         notices = read_notices(settlement, tables, partner, days)
@@ -235,7 +236,8 @@ def agree(
     approval = Approval(
         current_user(), digest, accept_difference, accept_unpriced, accept_unexplained, force, missing=accept_missing
     )
-    days, settlement = parse_period_days(period), at.open_shared(partner)
+    days = parse_period_days(period)
+    settlement = at.open_shared(partner)
     with open_tables(at.folder, settlement) as tables, _naming_options():
         agreed = agree_to_statement(settlement, tables, partner, days, approval)
         gaps = [*agreed.remarks, *statement_gaps(agreed.details), *read_left_out(tables, days)]
@@ -281,7 +283,8 @@ def show(
 
     if pdf is None:
         warn_unused_options("it only applies with --pdf", {"--name": name, "--font": font})
-    days, settlement = parse_period_days(period), at.open()
+    days = parse_period_days(period)
+    settlement = at.open()
     found = find_agreed(settlement, partner, days)
     # The database also has the records that were left out, and statements that the chain's state no longer has.
     if (found is None or pdf is not None) and (at.folder / FILE_NAME).exists():

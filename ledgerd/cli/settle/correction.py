@@ -83,11 +83,9 @@ def shift(
     """
     from ledgerd.carrier.accounts.corrections.time_shifts import ShiftRequest, send_shift
 
-    days, request, settlement = (
-        parse_period_days(period),
-        ShiftRequest(by, resolve_days(since), resolve_days(until)),
-        at.open(),
-    )
+    days = parse_period_days(period)
+    request = ShiftRequest(by, resolve_days(since), resolve_days(until))
+    settlement = at.open()
     with open_tables(at.folder, settlement) as tables:
         sent = send_shift(settlement, tables, partner, days, request, reason=reason, actor=current_user())
     _print_corrections(sent, at)
@@ -116,7 +114,9 @@ def reroute(
 
     if not agent:
         raise ConfigError("--agent is required")
-    days, settlement, token = parse_period_days(period), at.open(), read_token("", agent_token_file)
+    days = parse_period_days(period)
+    settlement = at.open()
+    token = read_token("", agent_token_file)
     with open_tables(at.folder, settlement) as tables:
         found = find_rerouting(settlement, tables, [Client(url, token) for url in agent], partner, days)
     if is_dry:
@@ -180,7 +180,8 @@ def reassign(
         check_size(len(named))
     if not all(named):
         raise ConfigError("each call needs a value in the record column", where=str(file))
-    settlement, token = at.open(), read_token("", agent_token_file)
+    settlement = at.open()
+    token = read_token("", agent_token_file)
     look_up = AgentQueries([Client(url, token) for url in agent], recognise=True).look_up_numbers
     found = find_reassignable(settlement, look_up, partner, parse_period_days(period), named=named, previous=previous)
     if not is_dry:
@@ -216,7 +217,9 @@ def _send(
 ) -> None:
     from ledgerd.carrier.accounts.corrections.corrections import read_changes, send_corrections
 
-    days, changes, settlement = parse_period_days(period), read_changes(file, kind), at.open()
+    days = parse_period_days(period)
+    changes = read_changes(file, kind)
+    settlement = at.open()
     with open_tables(at.folder, settlement) as tables:
         sent = send_corrections(
             settlement, tables, partner, days, changes, kind=kind, reason=reason, actor=current_user()

@@ -72,7 +72,8 @@ def open_(
     from ledgerd.carrier.settlement.disputes.disputes import UNKNOWN_PRICES_HINT, open_dispute, select_claimable_calls
     from ledgerd.rating.periods import parse_period_days
 
-    days, choice = parse_period_days(period), CallFilter(outcome, destination, direction)
+    days = parse_period_days(period)
+    choice = CallFilter(outcome, destination, direction)
     settlement = at.open_shared(partner)
     with open_tables(at.folder, settlement) as tables:
         found = open_dispute(

@@ -118,7 +118,8 @@ def _print_details(details: NoticeDetails, *, as_json: bool) -> None:
     if as_json:
         print_json(msgspec.to_builtins(details))
         return
-    notice, impact = details.notice, details.impact
+    notice = details.notice
+    impact = details.impact
     name = f"Rate notice {notice.id[:8]}" if notice.id else "Preview of a rate notice"
     other = f"from {notice.partner}" if notice.sender == notice.partner else f"to {notice.partner}"
     other += f" for {notice.product}" if notice.product else ""
@@ -133,7 +134,8 @@ def _print_details(details: NoticeDetails, *, as_json: bool) -> None:
     if len(details.changes) > CHANGES_SHOWN:
         typer.echo(f"{format_count(len(details.changes) - CHANGES_SHOWN, 'more change')}; use --json to see all.")
     if impact.calls:
-        calls, after = format_count(impact.calls, "call"), f"{impact.after} {notice.currency}"
+        calls = format_count(impact.calls, "call")
+        after = f"{impact.after} {notice.currency}"
         typer.echo(f"At these rates, the {calls} in {impact.month} would have cost {after} instead of {impact.before}.")
     if impact.unpriced:
         typer.echo(f"{format_count(impact.unpriced, 'call')} would have no price at these rates.")

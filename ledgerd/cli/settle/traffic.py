@@ -39,9 +39,11 @@ def traffic(
     from ledgerd.cli.common.output import print_json, print_rows
 
     period = resolve_days(period, lambda: stored_billing_today(folder, partner)) or now_utc().strftime("%Y-%m")
-    (first, last), days = parse_period(period), parse_period_days(period)
+    first, last = parse_period(period)
+    days = parse_period_days(period)
     found = request_database(folder, DatabaseRequest(partner=partner, days=days))
-    lines, left_out = found.statement_lines(), found.left_out
+    lines = found.statement_lines()
+    left_out = found.left_out
     by_side = {side: balances_by_currency(lines, side) for side in ("ours", "theirs")}
     if as_json:
         document = {
@@ -107,7 +109,8 @@ def _describe_amount(amount: str, totals: CarrierTotals) -> str:
 def _describe_debt(partner: str, balance: Balance, unpriced: int) -> str:
     from ledgerd.base.runtime.count_format import format_count
 
-    amount, calls = f"{balance.owed_to_us} {balance.currency}", format_count(unpriced, "call")
+    amount = f"{balance.owed_to_us} {balance.currency}"
+    calls = format_count(unpriced, "call")
     if unpriced and not Decimal(balance.owed_to_us):
         return f"the balance is unknown, because the price is unknown for {calls}"
     debt = f"you owe {partner} {amount[1:]}" if amount.startswith("-") else f"{partner} owes you {amount}"

@@ -68,7 +68,8 @@ def transit(
         routes, missing = _request_routes(carrier, period, token_file)
     else:
         with open_tables(folder if carrier is None else carrier.chain(chain).settlement) as tables:
-            routes, missing = read_transit_routes([tables], days), []
+            routes = read_transit_routes([tables], days)
+            missing = []
     if as_json:
         print_json({"period": period, "routes": msgspec.to_builtins(routes), "missing_chains": missing})
         return

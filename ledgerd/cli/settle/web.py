@@ -58,8 +58,10 @@ def web(
     from ledgerd.intake.config.options import parse_address
 
     set_up_logs("warning", "auto")
-    address, tls = parse_address(listen, where="--listen"), _tls_context(tls_certificate, tls_key)
-    token, notices = read_token(token_file) if token_file else "", []
+    address = parse_address(listen, where="--listen")
+    tls = _tls_context(tls_certificate, tls_key)
+    token = read_token(token_file) if token_file else ""
+    notices = []
     if token_file and len(token) < TOKEN_CHARACTERS_MIN:
         raise ConfigError("the token is too short", "--token-file", f"at least {TOKEN_CHARACTERS_MIN} characters")
     if not (token or address.is_loopback):

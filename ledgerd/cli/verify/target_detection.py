@@ -19,8 +19,10 @@ if TYPE_CHECKING:
     from ledgerd.audit.archive.archive_file import ArchiveReader
     from ledgerd.audit.chain.source import AddArchivedBlocks, ChainSource
 
-OK, NOT_OK, UNREADABLE = 0, 1, 2
-"""Exit statuses: all checks passed, a check failed, no verdict is possible."""
+# Exit statuses: all checks passed, a check failed, no verdict is possible.
+OK = 0
+NOT_OK = 1
+UNREADABLE = 2
 _CHAIN_ID_PATTERN = re.compile(rb'(?:^ledgerd/|"chain_id"\s*:\s*")([0-9a-f]{64})')
 """Matches the chain id in a note or a receipt."""
 _CLOSING_MAGIC = b"ledgerd closing\n"

@@ -129,9 +129,12 @@ class ExportComparison(Closable):
             raise self._unreadable_error(error) from None
 
     def _compare(self, chain: AuditReport) -> tuple[int, str, dict[str, Any]]:
-        info, db, first_height = self.info, self._db, chain.joined_height + 1
+        info = self.info
+        db = self._db
+        first_height = chain.joined_height + 1
         if info is not None and not (first_height <= info.from_height and info.to_height <= chain.height):
-            expected, actual = f"{info.from_height} to {info.to_height}", f"{first_height} to {chain.height}"
+            expected = f"{info.from_height} to {info.to_height}"
+            actual = f"{first_height} to {chain.height}"
             raise ConfigError(
                 "the chain does not contain all blocks covered by the export",
                 where=self.name,

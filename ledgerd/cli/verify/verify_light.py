@@ -20,7 +20,9 @@ if TYPE_CHECKING:
     from ledgerd.audit.light.follow import ConflictingHistories, Follower
     from ledgerd.audit.light.seen_states import SeenState
 
-OK, NOT_OK, NOTHING = 0, 1, 2
+OK = 0
+NOT_OK = 1
+NOTHING = 2
 
 CheckResult = tuple[int, str, dict[str, Any]]
 """Exit status, the verdict as text, and the report as JSON."""

@@ -27,7 +27,8 @@ class ConcatenatedStream:
     """A read-only stream that reads two streams one after the other."""
 
     def __init__(self, first: BinaryIO, second: BinaryIO) -> None:
-        self._first, self._second = first, second
+        self._first = first
+        self._second = second
 
     def read(self, size: int) -> bytes:
         """Return up to ``size`` bytes, none at the end."""

@@ -54,13 +54,15 @@ def statement(
     authorities = read_certificates(timestamp_ca) if timestamp_ca else []
     with ExitStack() as stack:
         archives = {name: stack.enter_context(_open_archive(name)) for name in [*(earlier or ()), file]}
-        verified, current = [], file
+        verified = []
+        current = file
         try:
             for current in earlier or ():
                 verified.append(verify_statement(archives[current], trusted))  # noqa: PERF401 - errors name the file
             current = file
             latest = verify_statement(archives[file], trusted, authorities)
-            series, is_signed = check_series(latest, verified), latest.facts.statement is not None
+            series = check_series(latest, verified)
+            is_signed = latest.facts.statement is not None
             if signed_only and not is_signed:
                 raise InvalidProof("the statement is not signed")
         except LedgerError as error:

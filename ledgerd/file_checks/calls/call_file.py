@@ -70,7 +70,10 @@ class CallFile:
 
     def __init__(self, db: DuckDBPyConnection, name: str, files: Files, folder: Path, choices: Choices) -> None:
         """Open the file and find its columns. Raises ConfigError if it has no calls or lacks a necessary column."""
-        self._db, self.name, self.choices, self.own = db, name, choices, choices.for_side(name)
+        self._db = db
+        self.name = name
+        self.choices = choices
+        self.own = choices.for_side(name)
         opened = open_source(as_file_list(files), self.own, choices.where, folder)
         self.sheet, self._platform, self.switch, self.offered_switch = opened
         self.own = self._platform.choices if self._platform else self.own
@@ -102,7 +105,8 @@ class CallFile:
         if self.switch and (talk := self.talk_sources[0]).column is not None:
             self.switch.check_durations(self.sheet.name, talk.column.name, spans, talk.durations_ms)
         self.numbering = Numbering(DialPlan())
-        self.callers_plan, self.callers_country = DialPlan(), ""
+        self.callers_plan = DialPlan()
+        self.callers_country = ""
 
     @property
     def is_from_platform(self) -> bool:
@@ -238,7 +242,8 @@ class CallFile:
         """Return the SQL of a source's milliseconds. is_whole_file: for any row, not only those like the first."""
         if source.column is None or source.format is None:
             return f"({self.time_sql('end')}) - ({self.time_sql(source.begun)})"
-        text, form = f"trim({source.column.sql})", source.format
+        text = f"trim({source.column.sql})"
+        form = source.format
         if is_whole_file and form.spelled and not self.sample.is_whole:
             form = form.for_cells(self.sample.distinct(text))
         return form.sql(text)
@@ -306,7 +311,8 @@ class CallFile:
         yield Guess(DATE_ORDER, reading, alternatives, evidence, {"dates": order})
 
     def _called_guesses(self) -> Iterator[Guess]:
-        called, is_unnamed = self.columns["called"], "called" in self.roles.by_content
+        called = self.columns["called"]
+        is_unnamed = "called" in self.roles.by_content
         rivals = [
             column
             for column in self.roles.candidates["called"]
@@ -331,7 +337,8 @@ class CallFile:
         """The undeclared columns that have the called numbers in full, and contradict how they are read."""
         if self.switch is not None or "called" in self.own.columns:
             return []
-        called, read = self.columns["called"], self.numbering.plan.read
+        called = self.columns["called"]
+        read = self.numbering.plan.read
         return [
             column
             for column in self.roles.free()
@@ -341,7 +348,8 @@ class CallFile:
 
     def _talk_column_guesses(self) -> Iterator[Guess]:
         is_unnamed = "talk" in self.roles.by_content
-        column, rivals = self.talk_sources[0].column, list(other_columns(self.talk_sources, is_unnamed=is_unnamed))
+        column = self.talk_sources[0].column
+        rivals = list(other_columns(self.talk_sources, is_unnamed=is_unnamed))
         if column is None or not rivals:
             return
         evidence = self.evidence.get("talk", "")

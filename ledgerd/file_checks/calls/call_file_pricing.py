@@ -99,7 +99,8 @@ class PricedFiles(Closable):
         """
         import duckdb
 
-        self.choices, self._has_details = choices.checked(), has_details
+        self.choices = choices.checked()
+        self._has_details = has_details
         self._invoiced_countries = countries
         self._guesses: list[Guess] = []
         self._has_period = False
@@ -205,7 +206,8 @@ class PricedFiles(Closable):
             remove_duplicates(self.db, name)
 
     def _price(self) -> None:
-        deck, is_by_lrn = self.price_list, self._choose_rated_number()
+        deck = self.price_list
+        is_by_lrn = self._choose_rated_number()
         self.conditions = self._agreed_conditions or deck.price_conditions(self.choices.holiday, self.choices.timezone)
         condition = condition_name_sql(self.db, self.conditions, rules=deck.caller_rules)
         # A number without its country code would be rated as one of another country.
@@ -224,14 +226,16 @@ class PricedFiles(Closable):
     def _choose_rated_number(self) -> bool:
         """Return whether calls are rated by their location routing number. Raises ConfigError if no file has it."""
         having = [name for name, side in self.sides.items() if "lrn" in side.file.columns]
-        choice, is_stated = self.choices.rate_by, self.price_list.rate_by == BY_LRN
+        choice = self.choices.rate_by
+        is_stated = self.price_list.rate_by == BY_LRN
         if choice == "lrn" and not having:
             raise ConfigError(
                 "no call file has an LRN column", where=Setting("rate_by"), hint=column_hint("lrn"), reason="conflict"
             )
         if not choice and is_stated and not having:
             reading = "the rate deck uses LRNs, but no call file has an LRN column, so ported numbers may be misrated"
-            column, confirm = Setting("columns", key="lrn"), Setting("rate_by", "number")
+            column = Setting("columns", key="lrn")
+            confirm = Setting("rate_by", "number")
             advice = Text("specify the column with ", column, ", or confirm with ", confirm)
             self._guesses.append(Guess(RATING_BY_LRN, reading, advice=advice))
         elif not choice and is_stated:
@@ -343,7 +347,8 @@ class PricedFiles(Closable):
         first, last = self.first_row(f"SELECT min({begun}), max({begun}) FROM ours")
         if first is None:
             return names
-        first_day, last_day = format_utc(first)[:10], format_utc(last)[:10]
+        first_day = format_utc(first)[:10]
+        last_day = format_utc(last)[:10]
         days = f"on {first_day}" if first_day == last_day else f"from {first_day} to {last_day}"
         return f"{names}: calls {days}"
 

@@ -137,7 +137,8 @@ def _rows_with(side: str, column: str, values: Sequence[str]) -> str:
 
 def select_own_calls(db: DuckDBPyConnection, side: CallTable, direction: str, where: Sequence[str]) -> list[Guess]:
     """Leave out the inbound calls of a file that is read alone; return the guesses about direction and trunk."""
-    name, guesses = side.file.name, list(unknown_direction_guesses(db, side))
+    name = side.file.name
+    guesses = list(unknown_direction_guesses(db, side))
     if (column := side.file.columns.get("direction")) and direction != "all":
         query = f"SELECT DISTINCT direction FROM {name} JOIN {name}_text texts ON texts.rowid = row"
         if not direction and db.execute(query).fetchall() == [(INBOUND,)]:
@@ -182,7 +183,8 @@ def unknown_direction_guesses(db: DuckDBPyConnection, side: CallTable, *, is_mat
 
 def inbound_guesses(db: DuckDBPyConnection, side: CallTable, where: Sequence[str]) -> Iterator[Guess]:
     """Yield doubts about calls that look inbound in a file that has no column for the direction."""
-    file, confirm = side.file, {"direction": OUTBOUND}
+    file = side.file
+    confirm = {"direction": OUTBOUND}
     for column, name in _open_groups(side, where).items():
         groups = _count_groups(db, file.name, column, is_matched=False)
         inbound = [group for group in groups if INBOUND_CONTEXT.fullmatch(group.value)]

@@ -96,8 +96,10 @@ def load_call_table(
     extras: SQL of further columns of ``ours_text``, by name; ``is_selected`` is the user's ``--where``.
     has_callers: with the callers' whole numbers.
     """
-    name, groups = file.name, tuple(file.roles.group_columns())
-    parts, direction = find_part_columns(file), apply_stated_directions(file)
+    name = file.name
+    groups = tuple(file.roles.group_columns())
+    parts = find_part_columns(file)
+    direction = apply_stated_directions(file)
     kinds = find_direction_columns(file)
     kept = {
         "call_id": file.columns["call_id"].sql if "call_id" in file.columns else "NULL::VARCHAR",
@@ -139,7 +141,9 @@ def _find_empty_answers(db: DuckDBPyConnection, name: str) -> EmptyAnswers | Non
 
 def _read_rows(db: DuckDBPyConnection, file: CallFile, kept: Mapping[str, str], *, has_callers: bool) -> list[str]:
     """Read the file into the table ``ours_text``; return the names of the columns other than ``kept``."""
-    columns, null, has_lrn = file.columns, "CAST(NULL AS VARCHAR)", "lrn" in file.columns
+    columns = file.columns
+    null = "CAST(NULL AS VARCHAR)"
+    has_lrn = "lrn" in file.columns
     # Even beside the times of answer and end, a duration shows when summer time began or ended during a call.
     talk = next((source for source in file.talk_sources if source.column is not None), None)
     read = {
@@ -153,7 +157,8 @@ def _read_rows(db: DuckDBPyConnection, file: CallFile, kept: Mapping[str, str], 
         },
     }
     causes = (f"regexp_matches({column.sql}, '{TIMED_OUT}', 'i')" for column in file.roles.named_columns("cause"))
-    caller, call_id = columns.get("caller"), kept["call_id"]
+    caller = columns.get("caller")
+    call_id = kept["call_id"]
     values = {
         **{name: name for name in ("start_read", "answer_read", "end_read", "talk_read")},
         "number": file.numbering.plan.sql("called_digits"),
@@ -217,7 +222,8 @@ def _is_talk_invalid_sql(file: CallFile) -> str:
 
 
 def _create_call_table(db: DuckDBPyConnection, file: CallFile, optional: list[str]) -> None:
-    has_answer, source = "answer" in file.columns, file.talk_sources[0]
+    has_answer = "answer" in file.columns
+    source = file.talk_sources[0]
     # A file with neither answer times nor durations only has the time from start to end.
     is_whole = not has_answer and source.column is None
     is_answered = "FALSE" if has_answer else "end_ms > start_read" if is_whole else "talk_read > 0 OR says_answered"
@@ -274,7 +280,8 @@ def _talk_sql(*, is_by_column: bool) -> str:
 
 def _exclude_rows(db: DuckDBPyConnection, file: CallFile, *, has_selection: bool) -> None:
     """Move rows that are unreadable, not selected or internal to ``ours_excluded``. Raises InputError."""
-    name, has_no_number = file.name, f"coalesce(number, 0) < {10**EXTENSION_DIGITS_MAX}"
+    name = file.name
+    has_no_number = f"coalesce(number, 0) < {10**EXTENSION_DIGITS_MAX}"
     # A short last line without a time may be a total.
     is_last_call = f"rowid = (SELECT max(rowid) FROM {name}_text) AND coalesce(start_read, answer_read, end_read) > 0"
     why = f"""CASE WHEN {is_last_call if file.sheet.ends_within_row() else "FALSE"} THEN 'at which the file is cut off'

@@ -29,7 +29,8 @@ def is_capture_file(path: Path) -> bool:
 
 def export_capture_calls(read: Callable[[int], bytes], path: Path) -> ExportedCalls:
     """Write the calls of the capture that ``read`` returns to ``path``. Raises EncodingError, also if it is damaged."""
-    adapter, notes = make_hep({}), list[str]()
+    adapter = make_hep({})
+    notes = list[str]()
     with path.open("w", encoding="utf-8", newline="") as file:
         writer = csv.writer(file)
         writer.writerow(COLUMN_NAMES)

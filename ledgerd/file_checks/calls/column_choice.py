@@ -55,12 +55,14 @@ def _choose_date_orders(ours: CallFile, theirs: CallFile) -> None:
     )
 
     def distance(orders: tuple[str, str]) -> timedelta:
-        (a, b), (c, d) = mine[orders[0]], yours[orders[1]]
+        a, b = mine[orders[0]]
+        c, d = yours[orders[1]]
         return abs(a - c) + abs(b - d)
 
     pairs = list(product(mine, yours))
     fitting = [pair for pair in pairs if distance(pair) <= min(map(distance, pairs)) + 2 * DAYS_TOLERANCE]
-    (a, b), (c, d) = mine[fitting[0][0]], yours[fitting[0][1]]
+    a, b = mine[fitting[0][0]]
+    c, d = yours[fitting[0][1]]
     if a > d + DAYS_TOLERANCE or c > b + DAYS_TOLERANCE:
         return
     for file, orders in zip((ours, theirs), zip(*fitting, strict=True), strict=True):
@@ -179,7 +181,8 @@ def _is_match_conclusive(file: CallFile, place: int, other: TalkSource) -> bool:
 
     Equal durations prove nothing if both files may be read in the same wrong unit, or both with ringing time.
     """
-    first, source = file.talk_sources[0], file.talk_sources[place]
+    first = file.talk_sources[0]
+    source = file.talk_sources[place]
     if first.is_certain:
         return place == 0
     # Of columns without known names, the shortest may have something else, but longer ones may include ringing.

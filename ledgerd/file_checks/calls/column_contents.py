@@ -54,7 +54,9 @@ class Sample:
 
     def __init__(self, db: DuckDBPyConnection, sheet: TableFile, head: str) -> None:
         """Read the first rows."""
-        self.db, self.sheet, self.head = db, sheet, head
+        self.db = db
+        self.sheet = sheet
+        self.head = head
         db.execute(f"CREATE OR REPLACE TEMP TABLE {head} AS FROM {sheet.rows_sql()} LIMIT {HEAD_ROWS}")
         rows = db.execute(f"FROM {head} LIMIT {SAMPLE_ROWS}").fetchall()
         self.is_whole = len(rows) < SAMPLE_ROWS
@@ -85,7 +87,10 @@ class Column:
 
     def __init__(self, sample: Sample, name: str, sql: str, cells: Sequence[str]) -> None:
         """Describe a column."""
-        self.sample, self.name, self.sql, self.cells = sample, name, sql, cells
+        self.sample = sample
+        self.name = name
+        self.sql = sql
+        self.cells = cells
         self.filled = [cell for cell in cells if not is_no_value(cell)]
         self.is_joined = False
 

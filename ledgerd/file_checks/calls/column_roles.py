@@ -58,7 +58,8 @@ class ColumnRoles:
         named: by field, those whose names suggest it. given: the fields that the user named. may_guess: also assign
         columns by their contents alone.
         """
-        self._columns, self._given = columns, set(given)
+        self._columns = columns
+        self._given = set(given)
         self._named = {field: [columns[place] for place in places] for field, places in named.items()}
         self._taken = {self._named[field][0] for field in self._given}
         self.chosen: dict[str, Column] = {}
@@ -91,7 +92,8 @@ class ColumnRoles:
 
     def _assign(self, field: str, candidates: Iterable[Column], *, is_by_content: bool = False) -> None:
         if fitting := list(dict.fromkeys(candidates)):
-            self.chosen[field], self.candidates[field] = fitting[0], fitting
+            self.chosen[field] = fitting[0]
+            self.candidates[field] = fitting
             self._taken.add(fitting[0])
             if is_by_content:
                 self.by_content.add(field)
@@ -217,7 +219,8 @@ class ColumnRoles:
         # usually written first.
         numbers.sort(key=lambda column: (not _is_row_number(column), _variety(column), self._columns.index(column)))
         numbers.reverse()
-        called, caller = self.chosen.get("called"), self.chosen.get("caller")
+        called = self.chosen.get("called")
+        caller = self.chosen.get("caller")
         if called is not None and caller is not None:
             # A PBX writes the caller's number twice, the second time with a name.
             numbers = [column for column in numbers if not have_same_numbers(column, caller)]

@@ -181,7 +181,8 @@ class Comparison(PricedFiles):
         unknown = [side.file for side in self.sides.values() if not has_known_zone(side.file, self.choices)]
         if self._zone_offset_ms and len(unknown) == 1:
             self._guesses.append(move_to_other_zone(self.db, unknown[0], self.clocks))
-            self.clocks, self._zone_offset_ms = self._measure_clocks(), 0
+            self.clocks = self._measure_clocks()
+            self._zone_offset_ms = 0
 
     def _measure_clocks(self) -> ClockOffset:
         clocks = measure_clock_offset(self.db, "ours", "theirs", round(self.choices.time_tolerance * 1000))
@@ -270,7 +271,8 @@ class Comparison(PricedFiles):
 
     def totals(self) -> Totals:
         """Return the amounts of both files, and what the supplier charges."""
-        totals, charge = super().totals(), self.amount_charged
+        totals = super().totals()
+        charge = self.amount_charged
         return (
             totals._replace(amounts={**totals.amounts, "the amount charged": charge})
             if charge and self.price_list.lengths

@@ -97,7 +97,8 @@ def is_class(value: str) -> bool:
 
 def apply_stated_directions(file: CallFile) -> str:
     """Return the SQL of a row's direction, and take a column with inbound values for it. Raises ConfigError."""
-    stated, cases = _stated_columns(file), list[str]()
+    stated = _stated_columns(file)
+    cases = list[str]()
     # An inbound value in one column overrides an outbound one in another.
     for direction in (INBOUND, OUTBOUND):
         for column, conditions in stated.items():

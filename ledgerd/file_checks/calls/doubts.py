@@ -58,7 +58,8 @@ def find_doubts(files: RatedCalls) -> Iterator[Guess]:
             yield from _unrated_calls(files, side)
             yield from _impossible_numbers(files, side)
             yield from _empty_answers(files, side)
-        file, source = side.file, side.file.talk_sources[0]
+        file = side.file
+        source = side.file.talk_sources[0]
         if file.name == "ours" and file.choices.ringing:
             continue
         if side.has_ringing and source.column is not None:
@@ -143,7 +144,8 @@ def _unrated_calls(files: RatedCalls, side: CallTable) -> Iterator[Guess]:
 
 
 def _impossible_numbers(files: RatedCalls, side: CallTable) -> Iterator[Guess]:
-    name, numbering = side.file.name, side.file.numbering
+    name = side.file.name
+    numbering = side.file.numbering
     if not numbering.has_unmarked_numbers or numbering.plan.is_literal:
         return
     groups = files.db.execute(f"""SELECT left(number::VARCHAR, 3)::INT, strlen(number::VARCHAR), count(*), sum(price),

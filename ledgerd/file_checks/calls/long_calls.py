@@ -21,11 +21,13 @@ if TYPE_CHECKING:
 
 def join_long_calls(db: DuckDBPyConnection, side: CallTable) -> list[Guess]:
     """Give one row of each long call its whole duration, and exclude the others; return the guesses and doubts."""
-    records, name = PartialRecords(db, side), side.file.name
+    records = PartialRecords(db, side)
+    name = side.file.name
     if not records.calls or (not records.is_marked and records.durations == CUMULATIVE):
         # Unmarked rows of which the longest counts are repeats.
         return records.guesses
-    members, doubtful = list[tuple[int, int, int, bool]](), 0
+    members = list[tuple[int, int, int, bool]]()
+    doubtful = 0
     for call in records.calls:
         reading = records.read(call)
         doubtful += bool(reading.fault)

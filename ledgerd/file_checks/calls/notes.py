@@ -84,7 +84,8 @@ def _notes_on_unanswered_calls(comparison: Comparison) -> list[str]:
 
 def _notes_on_time_ranges(comparison: Comparison) -> list[str]:
     """Return a note for each file that begins later or ends earlier than the other one."""
-    begun, notes = "coalesce(start_ms, answer_ms)", list[str]()
+    begun = "coalesce(start_ms, answer_ms)"
+    notes = list[str]()
     times = {"ours": begun, "theirs": comparison.clocks.to_our_clock_sql(begun)}
     for name, other in (("ours", "theirs"), ("theirs", "ours")):
         first, last = comparison.first_row(f"SELECT min({times[name]}), max({times[name]}) FROM {name}")

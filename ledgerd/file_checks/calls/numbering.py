@@ -148,7 +148,9 @@ class NumberEvidence:
         calling codes that the invoice, the deck and the currency suggest.
         """
         self._expected = expected
-        self._file, self._callers, self._other = file, callers, other
+        self._file = file
+        self._callers = callers
+        self._other = other
         self._unmarked = [digits for digits in called if digits[0] != "+" and len(digits) > EXTENSION_DIGITS_MAX]
         self._marked = [digits for digits in called if digits[0] == "+"]
 
@@ -221,7 +223,8 @@ class NumberEvidence:
 
     def _has_plain_00(self, country: str, numbers: Sequence[str]) -> bool:
         """Return whether numbers fit better with 00 as the international prefix than with the country's own ones."""
-        own, plain = DialPlan(country), DialPlan(country, has_plain_00=True)
+        own = DialPlan(country)
+        plain = DialPlan(country, has_plain_00=True)
         abroad = (digits for digits in numbers if digits.startswith("00"))
         differing = list(
             islice((digits for digits in abroad if own.read(digits) != plain.read(digits)), SCORED_NUMBERS)
@@ -350,7 +353,8 @@ class NumberEvidence:
                 for country in dict.fromkeys((*countries, *more)):
                     other = self._with_bare_lengths(DialPlan(country, prefixes=(*plan.prefixes, prefix)), group)
                     other = _without_arbitrary_lengths(other)
-                    before, after = self._fit(plan, group), self._fit(other, group)
+                    before = self._fit(plan, group)
+                    after = self._fit(other, group)
                     gains.append(_Gain(prefix, other, group, before, after))
             whole = [
                 gain

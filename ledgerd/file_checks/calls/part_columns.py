@@ -109,7 +109,8 @@ def _flag_sql(column: Column, name: str, *, is_given: bool) -> str:
         return f"CASE WHEN {is_no} THEN '{NOT_LAST}' ELSE '{STOP}' END" if is_last else ""
     words = {re.sub("[^a-z]", "", cell.lower()) for cell in column.values}
     is_named = bool(_FLAG_NAME.search(name) or _MORE_NAME.fullmatch(name))
-    are_flags, shows_parts = all(map(_ANY_FLAG.fullmatch, words)), any(map(_SHOWS_PARTS.fullmatch, words))
+    are_flags = all(map(_ANY_FLAG.fullmatch, words))
+    shows_parts = any(map(_SHOWS_PARTS.fullmatch, words))
     has_more = any(re.fullmatch(f"(?:{_FLAG_WORDS[MORE]}){_SUFFIX}", word) for word in words)
     is_named = is_named or (name in {"type", "position"} and are_flags and bool(words))
     if not (is_given or (is_named and (are_flags or shows_parts or has_more)) or (are_flags and shows_parts)):

@@ -63,7 +63,10 @@ class PartialRecords:
 
     def __init__(self, db: DuckDBPyConnection, side: CallTable, *, has_equal_parts: bool = False) -> None:
         """Find the records. has_equal_parts: look for them too, because equal rows would be dropped, not listed."""
-        self._db, self._file, self._columns, self._has_equal_parts = db, side.file, side.parts, has_equal_parts
+        self._db = db
+        self._file = side.file
+        self._columns = side.parts
+        self._has_equal_parts = has_equal_parts
         self._view = f"{side.file.name}_marked"
         self._tolerance_ms = MINUTE_MS if side.file.is_by_minute else TOLERANCE_MS
         self._create_view(side.file.name, has_number=side.parts.has_number)
@@ -73,7 +76,8 @@ class PartialRecords:
         self.is_marked = self._has_number or self._has_flag
         self.open_rows_sql = f"SELECT row, place FROM {self._view} WHERE FALSE"
         self.calls = list(self._marked_calls() if self.is_marked else self._unmarked_calls())
-        self.durations, self.guesses = side.file.own.part_durations, list[Guess]()
+        self.durations = side.file.own.part_durations
+        self.guesses = list[Guess]()
         if self.calls and not self.durations:
             self._choose_durations()
 
@@ -164,7 +168,8 @@ class PartialRecords:
 
     def _unmarked_calls(self) -> Iterator[LongCall]:
         """Yield the rows that have one Call-ID and answer time, unless they merely repeat each other."""
-        name, same = self._file.name, "call_key, number, caller, trunks, start_ms, answer_ms"
+        name = self._file.name
+        same = "call_key, number, caller, trunks, start_ms, answer_ms"
         if "call_id" not in self._file.columns:
             return
         # Nearly every row has its own Call-ID, so that few rows have to be compared in full.
@@ -204,7 +209,8 @@ class PartialRecords:
         evidence = "other calls in the file can be read in no other way"
         has_spans = self._file.talk_sources[0].begun == "answer" and all(map(_has_one_time, self.calls))
         if not shown and has_spans and AMBIGUOUS_DURATIONS in faults:
-            shown, evidence = {CUMULATIVE}, "the file contains answer and end times"
+            shown = {CUMULATIVE}
+            evidence = "the file contains answer and end times"
         if len(shown) == 1 and (AMBIGUOUS_REPEAT not in faults or shown == {CUMULATIVE}):
             self.durations = shown.pop()
             self.guesses = [self._guess(evidence)] if AMBIGUOUS_DURATIONS in faults else []

@@ -80,10 +80,12 @@ def _convert(files: Sequence[Path], choices: CallFileChoices, folder: Path) -> P
     platform, *others = {_platform_of(file) for file in files}
     if others or not platform:
         return None
-    adapter, counts = _adapter(platform, choices.timezone), Counter[str]()
+    adapter = _adapter(platform, choices.timezone)
+    counts = Counter[str]()
     clocks = adapter.mapping.clocks.values() if isinstance(adapter, MappedAdapter) else ()
     is_zone_open = not choices.timezone and any("%" in clock.form for clock in clocks)
-    spooled, names = folder / "calls.jsonl", dict.fromkeys(COLUMNS.values())
+    spooled = folder / "calls.jsonl"
+    names = dict.fromkeys(COLUMNS.values())
     with spooled.open("wb") as spool:
         for call in merge_groups(_read_calls(adapter, files, counts)):
             row = _own_fields(call) | _standard_fields(call, "" if is_zone_open else "Z")

@@ -117,7 +117,8 @@ class ComparisonReport:
     def verdict(self) -> str:
         """Return the result in a sentence or two."""
         comparison = self.comparison
-        summary, (ours, theirs, *_) = comparison.summary, comparison.totals().amounts.values()
+        summary = comparison.summary
+        ours, theirs, *_ = comparison.totals().amounts.values()
         odd = summary.differs + summary.only_ours + summary.only_theirs
         noun = "call"
         compared = summary.matched + odd
@@ -147,7 +148,8 @@ class ComparisonReport:
 
     def _compared(self, amount: int, other: int) -> str:
         """Return ``12.00 EUR, 2.00 more than``."""
-        text, gap = format_total(amount), Decimal(format_total(amount)) - Decimal(format_total(other))
+        text = format_total(amount)
+        gap = Decimal(format_total(amount)) - Decimal(format_total(other))
         relation = f"{abs(gap)} {'more' if gap > 0 else 'less'} than" if gap else "the same as"
         return f"{f'{text} {self.comparison.price_list.currency}'.strip()}, {relation}"
 
@@ -167,7 +169,8 @@ class ComparisonReport:
 
     def to_json(self) -> dict[str, Any]:
         """Return the figures for ``--json``."""
-        comparison, charge = self.comparison, self.comparison.amount_charged
+        comparison = self.comparison
+        charge = self.comparison.amount_charged
         reconciliations = zip(comparison.sides, comparison.reconciliations(), strict=True)
         return comparison.summary._asdict() | {
             "amount_charged": None if charge is None else format_total(charge),
@@ -215,10 +218,8 @@ def _their_days(comparison: Comparison) -> tuple[date, date]:
 def report_tables(comparison: Comparison, rows: int = SHOWN_ROWS) -> list[Table]:
     """Return the tables of totals, outcomes, destinations, calls and charges; lists have at most ``rows`` rows."""
     currency = comparison.price_list.currency
-    outcomes, calls = (
-        _outcomes_table(comparison.outcomes(), currency),
-        calls_table(comparison.differences(rows), currency),
-    )
+    outcomes = _outcomes_table(comparison.outcomes(), currency)
+    calls = calls_table(comparison.differences(rows), currency)
     if not comparison.price_list.lengths:
         # The amounts, in the last three columns, would all be zero.
         return [
@@ -259,7 +260,8 @@ def _charge_tables(comparison: Comparison, rows: int) -> list[Table]:
     )
 
     def cells(billed: ChargeTotals | WrongCharge, format_amount: Callable[[int], str]) -> tuple[str, ...]:
-        charge, price = billed.charge or 0, billed.price or 0
+        charge = billed.charge or 0
+        price = billed.price or 0
         amounts = format_amount(charge), format_amount(price), with_plus_sign(format_amount(charge - price))
         return *_format_counts(billed.billed_s or 0, billed.deck_s or 0), *amounts
 
@@ -291,7 +293,8 @@ def calls_table(calls: Iterable[CallDifference], currency: str) -> Table:
 
 
 def _totals_table(comparison: Comparison) -> Table:
-    summary, outcomes = comparison.summary, comparison.outcomes()
+    summary = comparison.summary
+    outcomes = comparison.outcomes()
     both = outcomes[0].calls + outcomes[1].calls
     calls = both + summary.only_ours, both + summary.only_theirs
     price = sum(outcome.price_ours for outcome in outcomes), sum(outcome.price_theirs for outcome in outcomes)
@@ -389,11 +392,14 @@ def write_comparison_workbook(result: ComparisonReport, path: Path) -> None:
     """Write an Excel workbook with the summary, the reconciliation, all destinations, and the calls that differ."""
     import xlsxwriter
 
-    comparison, report = result.comparison, result.to_report(1)
+    comparison = result.comparison
+    report = result.to_report(1)
     with xlsxwriter.Workbook(str(path), {**TEXT_STAYS_TEXT, "constant_memory": True}) as book:
-        sheet, money = add_sheet(book, "Summary"), book.add_format({"num_format": MONEY})
+        sheet = add_sheet(book, "Summary")
+        money = book.add_format({"num_format": MONEY})
         sheet.set_column(0, 0, 24)
-        figures, charge = comparison.summary._asdict(), comparison.amount_charged
+        figures = comparison.summary._asdict()
+        charge = comparison.amount_charged
         figures |= {} if charge is None else {"amount_charged": format_total(charge)}
         for row, (name, value) in enumerate(figures.items()):
             is_amount = name.startswith("amount")

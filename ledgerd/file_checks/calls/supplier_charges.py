@@ -72,11 +72,14 @@ class SupplierCharges:
 
     def __init__(self, db: DuckDBPyConnection, file: CallFile) -> None:
         """Find the columns, and add them to those of the file."""
-        self._db, self._file = db, file
+        self._db = db
+        self._file = file
         self._candidates = _find_charge_columns(file)
-        self.has_charges, self.currency = bool(self._candidates), ""
+        self.has_charges = bool(self._candidates)
+        self.currency = ""
         self.columns = {"charge": "CAST(NULL AS BIGINT)", "billed_ms": "CAST(NULL AS BIGINT)"}
-        self._places, self._scale = 0, 1
+        self._places = 0
+        self._scale = 1
         self._total: ChargeTotals | None = None
         if self._candidates:
             self._use_charges(self._candidates[0])
@@ -90,7 +93,8 @@ class SupplierCharges:
             self.columns = {}
 
     def _use_charges(self, column: Column) -> None:
-        self._file.columns["charge"], self._file.roles.candidates["charge"] = column, self._candidates
+        self._file.columns["charge"] = column
+        self._file.roles.candidates["charge"] = self._candidates
         separator = detect_decimal_separator(column.filled)
         amounts = [amount for amount in read_amounts(column.filled, separator) if amount is not None]
         self._places = max(-int(amount.as_tuple().exponent) for amount in amounts)
@@ -158,7 +162,9 @@ class SupplierCharges:
         """Return the guesses about the charges. currency: that of the rate deck."""
         if not self._candidates:
             return []
-        (column, *others), file, guesses = self._candidates, self._file, []
+        column, *others = self._candidates
+        file = self._file
+        guesses = []
         reading = f"the charges in {file.file} are taken from {column.name}"
         if rivals := [other for other in others if other.cells != column.cells][:3]:
             alternatives = tuple(Alternative(f"they are in {c.name}", file.column_option(CHARGE, c)) for c in rivals)

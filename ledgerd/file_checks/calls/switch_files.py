@@ -161,14 +161,16 @@ def _has_header(switch: Switch, sheet: TableFile) -> bool:
 
 
 def _open_with(switch: Switch, files: Sequence[Path], folder: Path) -> OpenTable:
-    layout, name = switch.layout, str(files[0])
+    layout = switch.layout
+    name = str(files[0])
     if layout.required:
         sheet = open_table(files, CALL_COLUMNS, folder, [n for each in layout.required for n in each.split("|")])
         if missing := _missing_columns(layout, sheet.names):
             raise switch.misfit(f"its header lacks {', '.join(missing)}", name)
         return OpenTable(sheet, switch=switch)
     parts = [path for file in files for _, path in extract_tables(file, Path(tempfile.mkdtemp(dir=folder)))]
-    table, called = folder / "records.csv", switch.profile.columns.get("called", "")
+    table = folder / "records.csv"
+    called = switch.profile.columns.get("called", "")
     try:
         counts = RecordConverter(layout).convert(name, parts, table, called_column=called)
     except InputError as error:

@@ -36,7 +36,8 @@ class _RecordReader:
     """Recognises and converts the rows of one record type."""
 
     def __init__(self, layout: Layout, record: RecordType) -> None:
-        self._widths, cells = record.widths, layout.cells | record.cells
+        self._widths = record.widths
+        cells = layout.cells | record.cells
         self._tests = [(int(position) - 1, text, _compile([text])) for position, text in record.matches.items()]
         self._templates = [parse_template(cells.get(name, "")) for name in layout.column_names()]
 
@@ -85,7 +86,8 @@ class RecordConverter:
 
     def __init__(self, layout: Layout) -> None:
         """layout: has ``records``."""
-        self._layout, self._ignored = layout, _compile(layout.ignored)
+        self._layout = layout
+        self._ignored = _compile(layout.ignored)
         self._readers = [_RecordReader(layout, record) for record in layout.records]
         self._names = layout.column_names()
         self._minutes_west = parse_template(layout.minutes_west)
@@ -107,7 +109,10 @@ class RecordConverter:
 
         name: of the user's file. called_column: a line that fits no type gets a number there, but no time.
         """
-        calls, ignored, unfit, first_misfit = 0, 0, 0, (0, "")
+        calls = 0
+        ignored = 0
+        unfit = 0
+        first_misfit = (0, "")
         unread = [_PLACEHOLDER_NUMBER if column == called_column else "" for column in self._names]
         first_west = None
         with table.open("w", encoding="utf-8", newline="") as out:

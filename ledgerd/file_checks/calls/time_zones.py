@@ -41,7 +41,8 @@ def has_known_zone(file: CallFile, choices: Choices) -> bool:
 
 def move_to_other_zone(db: DuckDBPyConnection, file: CallFile, clocks: ClockOffset) -> Guess:
     """Move the times of a file without a time zone by the hours that it differs from the other, matched file."""
-    name, other = file.name, "theirs" if file.name == "ours" else "ours"
+    name = file.name
+    other = "theirs" if file.name == "ours" else "ours"
     begun = "coalesce({0}.start_ms, {0}.answer_ms)"
     # A call that only this file has takes the offset of the nearest matched call, which follows summer time.
     db.execute(f"""

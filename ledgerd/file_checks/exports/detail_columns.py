@@ -86,7 +86,9 @@ class DetailColumns:
 
     def __init__(self, file: CallFile) -> None:
         """Take the columns that are declared, and find the others by their names and contents."""
-        self._file, self._readers, self.notes = file, list[_Reader](), list[str]()
+        self._file = file
+        self._readers = list[_Reader]()
+        self.notes = list[str]()
         self.columns: dict[str, Column] = {}
         self._declared = {field: file.roles.named(field)[0] for field in file.own.columns}
         # A switch's profile declares all that can be read.
@@ -125,7 +127,8 @@ class DetailColumns:
     def _add(self, field: str, detail: str, column: Column | None, parse: Callable[[str], Any] | None) -> None:
         """field: as in a profile. detail: as in ``RowDetails``."""
         if column is not None and parse is not None:
-            place, self.columns[field] = self._file.sample.columns.index(column), column
+            place = self._file.sample.columns.index(column)
+            self.columns[field] = column
             self._readers.append(_Reader(detail, place, lru_cache(CELLS_REMEMBERED)(parse)))
 
     def _add_both_sides(

@@ -151,7 +151,8 @@ class ExportFile(PricedFiles):
 
     def guesses(self) -> list[Guess]:
         """Return the choices between plausible readings. Which trunk is whose is decided when calls are routed."""
-        guesses, column = [*self.file.guesses(), *self.parts.guesses], self.file.columns.get("direction")
+        guesses = [*self.file.guesses(), *self.parts.guesses]
+        column = self.file.columns.get("direction")
         if self.file.switch is not None:
             return guesses
         durations_ms = self.file.sample_durations_ms()
@@ -184,7 +185,8 @@ class ExportFile(PricedFiles):
     @cached_property
     def unused_labels(self) -> list[LabelColumn]:
         """The columns with few values that have no effect, unless a profile or an adapter describes the file."""
-        file, side = self.file, self.sides["ours"]
+        file = self.file
+        side = self.sides["ours"]
         if file.switch is not None or file.is_from_platform:
             return []
         declared = (column for field in file.own.columns for column in file.roles.named(field)[:1])
@@ -216,7 +218,8 @@ class ExportFile(PricedFiles):
 
     def _unnamed_duration_guesses(self, guesses: Sequence[Guess]) -> Iterator[Guess]:
         """Yield a doubt if only its values suggest that a column has the durations. It may have charges or delays."""
-        file, column = self.file, self.file.talk_sources[0].column
+        file = self.file
+        column = self.file.talk_sources[0].column
         if column is None or "talk" not in file.roles.by_content:
             return
         confirm = file.column_option("talk", column)
@@ -313,13 +316,16 @@ class ExportFile(PricedFiles):
 
     def rows(self, source: str) -> Iterator[ExportRow]:
         """Yield the calls and the unreadable rows. source: the trunk of a row that names none."""
-        fields, names = ", ".join(f"call.{field}" for field in _Call._fields), self.file.sheet.names
+        fields = ", ".join(f"call.{field}" for field in _Call._fields)
+        names = self.file.sheet.names
         trunk_fields = [name for name in names if _TRUNK_NAME.search(name) and not NUMBER_FIELD.search(name)]
         named_trunks = [] if self.file.switch else self.file.roles.named_columns("trunk")
-        trunk_column, guessed = next((column.name for column in named_trunks), ""), self.guessed_prefixes
+        trunk_column = next((column.name for column in named_trunks), "")
+        guessed = self.guessed_prefixes
         two_way = {name for name in ("trunk", trunk_column, *trunk_fields) if not _ONE_SIDE.search(name)}
         needs_trunk = source != IMPORTED or not self.side_columns
-        step_ms, notes = time_step_ms(self.db, self.file), tuple(self.details.notes)
+        step_ms = time_step_ms(self.db, self.file)
+        notes = tuple(self.details.notes)
         attempts = [(row,) for row in failed_attempt_rows(self.db, self.details)]
         insert_integers(self.db, "export_attempt", ("row",), attempts)
         self._create_part_table()
@@ -356,9 +362,11 @@ class ExportFile(PricedFiles):
                 if guessed:
                     details.has_guessed_prefix = document["called_as_written"].lstrip("+").startswith(guessed)
                 if part is None:
-                    details.is_attempt, details.is_repeat = is_attempt, is_repeat
+                    details.is_attempt = is_attempt
+                    details.is_repeat = is_repeat
                 else:
-                    details.may_be_part, details.part_durations = True, self.parts.durations
+                    details.may_be_part = True
+                    details.part_durations = self.parts.durations
                     details.part_number, details.has_more_parts, details.has_earlier_parts = (
                         part[0],
                         *map(bool, part[1:]),
@@ -384,7 +392,8 @@ class ExportFile(PricedFiles):
     def _readable_row(
         self, number: int, document: dict[str, Any], reading: RowReading, details: RowDetails
     ) -> ExportRow:
-        document[EXPORT_ID_FIELD], document[DETAILS_FIELD] = self.export_id, details
+        document[EXPORT_ID_FIELD] = self.export_id
+        document[DETAILS_FIELD] = details
         raw = _encode(document)
         try:
             call = make_export_call(reading, details, document.get("src_ip", ""), "")

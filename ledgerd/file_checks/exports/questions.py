@@ -52,8 +52,10 @@ def _with_effect(other: Alternative, reading: _Reading, own: _Reading) -> Altern
 
 def settled_choices(path: Path, export: ExportFile) -> Choices:
     """Return the choices with all that this file shows, which a later file with few calls may not."""
-    file, given = export.file, export.choices
-    talk, plan = file.talk_sources[0], file.numbering.plan
+    file = export.file
+    given = export.choices
+    talk = file.talk_sources[0]
+    plan = file.numbering.plan
     used = {field: column for field, column in file.columns.items() if field in _KEPT_COLUMNS}
     columns = {field: column.name for field, column in used.items() if not column.is_joined}
     if talk.column is not None:

@@ -28,7 +28,8 @@ _SETUP_NAME: Final = re.compile(r"setup|invite|seiz|initiat|attempt|originat")
 
 def explain_ringing(table: CallTable) -> str:
     """Return why a file's durations seem to include ringing; empty if they do not."""
-    file, source = table.file, table.file.talk_sources[0]
+    file = table.file
+    source = table.file.talk_sources[0]
     if source.column is None:
         return f"{file.file} contains only start and end times" if source.begun == "start" else ""
     if table.has_ringing or _has_unanswered_durations(file):
@@ -62,7 +63,8 @@ def _may_be_whole_call(file: CallFile) -> bool:
 
 def _begins_at_setup(file: CallFile) -> bool:
     """Return whether most durations are the time until the end, from a start that is named as a setup."""
-    start, end = file.columns.get("start"), file.columns.get("end")
+    start = file.columns.get("start")
+    end = file.columns.get("end")
     if start is None or end is None or file.is_by_minute or not _SETUP_NAME.search(normalize_column_name(start.name)):
         return False
     rows = zip(start.times_ms(), end.times_ms(), file.sample_durations_ms(), strict=True)

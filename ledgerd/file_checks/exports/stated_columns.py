@@ -100,7 +100,9 @@ class StatedSampler:
 
     def __init__(self, names: dict[str, str], step: int, columns: Mapping[str, Column]) -> None:
         """names: of each field's column. columns: of an export; a platform's amounts are plain decimal numbers."""
-        self.sample, self._columns, self._answered = StatedSample(names, step), columns, 0
+        self.sample = StatedSample(names, step)
+        self._columns = columns
+        self._answered = 0
         samples = {field: columns[field].filled if columns else [] for field in names if field.endswith("charge")}
         self._amount_readers = {
             field: partial(
@@ -121,7 +123,8 @@ class StatedSampler:
         self._answered += 1
         if self._answered % self.sample.step:
             return
-        row, cells = StatedRow(call, {}, {}), parse_cdr(call.raw)
+        row = StatedRow(call, {}, {})
+        cells = parse_cdr(call.raw)
         for field, name in self.sample.columns.items():
             if not isinstance(cell := cells.get(name), str):
                 continue

@@ -70,9 +70,11 @@ def read_export(profile: Path, source: str, read: Read) -> Iterator[DocumentChun
 
 def to_documents(rows: Sequence[ExportRow]) -> list[FoundDocument]:
     """Return rows as the agent stores them."""
-    adapter, documents = export_adapter(), []
+    adapter = export_adapter()
+    documents = []
     for row in rows:
-        raw, call = bytes(row.document), row.call
+        raw = bytes(row.document)
+        call = row.call
         if call is not None:
             call.raw = raw.decode()
         fault = FieldError(row.fault, where=f"row {row.number}") if row.fault else None
@@ -99,7 +101,8 @@ def _replies(job: _Job) -> Iterator[_Reply]:
                 return
             summary = FileSummary(export=export.number, skipped=export.count_skipped(), doubts=export.doubts())
             summary.is_talk_time_assumed = bool(export.assumed_talk_time)
-            summary.calls, summary.numbers = export.sides["ours"].rows, export.record_numbers()
+            summary.calls = export.sides["ours"].rows
+            summary.numbers = export.record_numbers()
             sampler = sampler_for(export.file, export.sides["ours"].rows, CHECKED_ROWS_MAX)
             rows = export.rows(job.source)
             while batch := list(islice(rows, PIECE_DOCUMENTS)):

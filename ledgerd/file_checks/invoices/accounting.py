@@ -82,7 +82,9 @@ def account_for(blocks: Sequence[Block], choices: Choices) -> Accounts:
     for labels, is_counted in ((choices.exclude_lines, False), (choices.include_lines, True)):
         for entry in ledger.entries:
             if not entry.is_fixed and entry.label and entry.label in map(str.lower, labels):
-                entry.is_counted, entry.is_proven, entry.is_fixed = is_counted, True, True
+                entry.is_counted = is_counted
+                entry.is_proven = True
+                entry.is_fixed = True
     grand_totals = _find_grand_totals(blocks)
     is_reached = bool(grand_totals) and _reach(grand_totals, ledger.entries)
     return Accounts(
@@ -126,7 +128,8 @@ class _Ledger:
             self._enter_table(table)
 
     def _entry(self, blocks: Sequence[Block], *, is_counted: bool = True) -> Entry:
-        first, lines = blocks[0], [line for block in blocks for line in _charges(block.lines)]
+        first = blocks[0]
+        lines = [line for block in blocks for line in _charges(block.lines)]
         label = self._labels.get(id(first), "")
         return Entry(lines, label, first.title, is_counted=is_counted, is_optional=first.is_optional)
 
@@ -158,7 +161,8 @@ class _Ledger:
         return any(is_equal(_sum(lines), total, len(lines) + len(self._counted)) for total in self._call_sums | usage)
 
     def _repeats_line(self, lines: Sequence[InvoiceLine]) -> bool:
-        amount, is_for_calls = _sum(lines), any(map(_may_be_calls, lines))
+        amount = _sum(lines)
+        is_for_calls = any(map(_may_be_calls, lines))
         return any(
             is_equal(amount, line.amount, len(lines))
             and (_may_be_calls(line) and self._has_room(lines) if is_for_calls else line.kind != CALLS)
@@ -215,7 +219,8 @@ class _Ledger:
             is_separate = is_separate and {line.name for line in usage}.isdisjoint(line.name for line in counted)
             is_near = abs(_sum(usage) - _sum(counted)) <= NEAR_SHARE * _sum(counted)
             entry.is_part = self._has_room(usage)
-            entry.is_counted, entry.is_proven = is_separate or not (entry.is_part or is_near), is_separate
+            entry.is_counted = is_separate or not (entry.is_part or is_near)
+            entry.is_proven = is_separate
         rest = [] if usage is entry.lines else [line for line in entry.lines if not _may_be_calls(line)]
         entry.lines = usage
         self._enter(entry)
@@ -279,7 +284,8 @@ def _is_tax_restated(tax: Block, blocks: Sequence[Block]) -> bool:
 
 def _find_grand_totals(blocks: Sequence[Block]) -> list[InvoiceLine]:
     """Return the totals named as final; else the largest one, unless it is only the sum of its own table."""
-    named, others = list[InvoiceLine](), list[InvoiceLine]()
+    named = list[InvoiceLine]()
+    others = list[InvoiceLine]()
     for block in blocks:
         charges = _charges(block.lines)
         is_summary = not _has_usage(charges) and len(charges) > 1 and any(map(names_calls, charges))
@@ -322,7 +328,8 @@ def _reach(grand_totals: Sequence[InvoiceLine], entries: Sequence[Entry]) -> boo
             lines = count + sum(len(entry.lines) for entry in revised)
             if any(is_equal(total.amount, whole, lines) for total in grand_totals for whole in _whole_sums(sums)):
                 for entry in revised:
-                    entry.is_counted, entry.is_proven = not entry.is_counted, False
+                    entry.is_counted = not entry.is_counted
+                    entry.is_proven = False
                 for entry in entries:
                     # The total proves that an amount is charged. One that it leaves out must be part of another.
                     is_balance = all(line.kind == BALANCE for line in entry.lines)

@@ -157,7 +157,8 @@ def find_dates(text: str) -> tuple[WrittenDate, ...]:
     text = re.sub(r"([-/.]20[0-9]{2}|20[0-9]{2}-[0-9]{2}-[0-9]{2})[-\u2013](?=[0-9]+[-/.])", r"\1 - ", text)
     for pattern, whole in _SHORT_RANGES:
         text = re.sub(rf"(?<![\w./:-]){pattern}", whole, text)
-    dates, end = [], 0
+    dates = []
+    end = 0
     for match in _DATE.finditer(text):
         if readings := _read_date(match):
             clock = [*map(int, (match["time"] or "0:0").split(":")), 0]
@@ -198,7 +199,8 @@ def _read_date(match: re.Match[str]) -> dict[str, Period]:
 def find_periods(lines: Iterable[str], order: str = "") -> list[StatedPeriod]:
     """Return every period that lines of text may state. order: of ambiguous dates, if the user named it."""
     dates = [written for line in lines for written in _labelled_dates(line)]
-    periods, paired = list[StatedPeriod](), set[int]()
+    periods = list[StatedPeriod]()
+    paired = set[int]()
     for index, (first, last) in enumerate(pairwise(dates)):
         between = re.sub(
             r"\(?(?:utc|gmt|ces?t|[ecmp][sd]t|z)\b[-+0-9:]*\)?|^ ?[-+][0-9]{2}:?[0-9]{2}", "", last.label
@@ -244,7 +246,8 @@ def _spans(first: WrittenDate, last: WrittenDate, given_order: str, rank: int) -
     """Yield the periods that two dates may mean."""
     orders = [order for order in first.readings if order in last.readings]
     for order in [given_order] if given_order in orders else orders:
-        start, final = first.readings[order].start + (first.time or timedelta()), last.readings[order]
+        start = first.readings[order].start + (first.time or timedelta())
+        final = last.readings[order]
         # "1 November to 1 December" is one month, and so is a period that ends at 00:00 on 1 December.
         is_round = not last.is_month and final.start.day == start.day and final.start.month != start.month
         is_midnight = excludes_last_day(start.date(), final.start.date(), last.time)
@@ -270,7 +273,8 @@ def find_zone(lines: Sequence[str]) -> tzinfo | None:
         ):
             continue
         if offset := match["offset"] or match["iso"]:
-            hours, minutes = int(offset[1:]), int(match["minutes"] or match["iso_minutes"] or 0)
+            hours = int(offset[1:])
+            minutes = int(match["minutes"] or match["iso_minutes"] or 0)
             if hours <= 14:
                 return timezone(timedelta(hours=hours, minutes=minutes) * (1 if offset[0] == "+" else -1))
             continue

@@ -55,10 +55,13 @@ def split_blocks(
     lines: Sequence[InvoiceLine], places: Sequence[RowPlace], sections: Sequence[Section], table: int
 ) -> list[Block]:
     """Return the blocks of a table. places: of each line. sections: all of the invoice."""
-    starts, titles = {0}, {sections[place.section].title for place in places[:1]}
+    starts = {0}
+    titles = {sections[place.section].title for place in places[:1]}
     breaks = set[int]()
     for index in range(1, len(lines)):
-        above, section, section_above = lines[index - 1], places[index].section, places[index - 1].section
+        above = lines[index - 1]
+        section = places[index].section
+        section_above = places[index - 1].section
         follows_total = above.kind == TOTAL and not line_kinds.is_carried_over(above.name)
         follows_text = places[index].position > places[index - 1].position + 1
         is_new_page = "page" in above.part and above.part != lines[index].part
@@ -90,7 +93,8 @@ def _find_copies(lines: Sequence[InvoiceLine], breaks: set[int]) -> Iterator[tup
     original = Counter[tuple[object, ...]]()
     calls = start = 0
     while start < len(lines):
-        end, repeated = start, Counter[tuple[object, ...]]()
+        end = start
+        repeated = Counter[tuple[object, ...]]()
         while end < len(lines) and original:
             if _is_charged(lines[end]):
                 if repeated[key := _line_key(lines[end])] == original[key]:
@@ -129,14 +133,17 @@ def read_loose_amounts(row: Row) -> Iterator[InvoiceLine]:
     before = ""
     for cell in row.text.split("  "):
         match = _LABELLED_AMOUNT.fullmatch(cell) if len(cell) < 120 else None
-        label, before = (match["label"].strip() or before if match else ""), cell
+        label = match["label"].strip() or before if match else ""
+        before = cell
         if match is None or find_dates(match["amount"]):
             continue
         figure = match["amount"]
         if figure[:3].isalpha() and not find_currency(figure[:3]):
             # These letters are the end of the label, as in "Total VAT 1.10".
-            label, figure = f"{match['label']}{figure[:3]}", figure[3:].strip()
-        amount, currency = read_amount(figure, detect_decimal_separator([figure])), find_currency(cell)
+            label = f"{match['label']}{figure[:3]}"
+            figure = figure[3:].strip()
+        amount = read_amount(figure, detect_decimal_separator([figure]))
+        currency = find_currency(cell)
         if amount is None or not re.search(r"[^\W\d]{3}", label) or len(label.split()) > LABEL_WORDS_MAX:
             continue
         kind = TOTAL if line_kinds.is_total(label) else line_kinds.kind_by_words(label) or OTHER

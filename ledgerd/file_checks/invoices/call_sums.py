@@ -135,7 +135,8 @@ def _create_invoiced_view(
     A call belongs to the line of the code that priced it. If there is none, or the invoice has a longer prefix that the
     deck lacks, it belongs to the longest prefix on the invoice. party: SQL. day_zone: None if the lines have no days.
     """
-    time, outcomes = "answer_ms", "(SELECT NULL::BIGINT AS row, '' AS outcome)"
+    time = "answer_ms"
+    outcomes = "(SELECT NULL::BIGINT AS row, '' AS outcome)"
     if isinstance(files, Comparison):
         time = files.clocks.to_our_clock_sql(time) if side == "theirs" else time
         outcomes = f"(SELECT row_{side} AS row, coalesce(why, outcome) AS outcome FROM difference)"
@@ -167,12 +168,14 @@ def _create_invoiced_view(
 
 def _sum_groups(files: PricedFiles, side: str) -> Iterator[CallGroup]:
     """Create the table ``SIDE_group`` with the totals of the calls that have the same _KEYS, and yield its rows."""
-    keys, sums = ", ".join(_KEYS), ", ".join(f"{sql} AS total_{name}" for name, sql in _SUMS.items())
+    keys = ", ".join(_KEYS)
+    sums = ", ".join(f"{sql} AS total_{name}" for name, sql in _SUMS.items())
     files.db.execute(f"""CREATE OR REPLACE TEMP TABLE {side}_group AS
         SELECT {keys}, {sums} FROM {side}_invoiced GROUP BY ALL ORDER BY ALL""")
     for key, *values in files.db.execute(f"SELECT rowid, * FROM {side}_group").fetchall():
         row = dict(zip((*_KEYS, *_SUMS), values, strict=True))
-        row["rounded"], row["in_cents"] = tuple(row["rounded"]), tuple(row["in_cents"])
+        row["rounded"] = tuple(row["rounded"])
+        row["in_cents"] = tuple(row["in_cents"])
         totals = CallSums(**{name: row[name] for name in _SUMS})
         yield CallGroup(side=side, key=key, sums=totals, **{name: row[name] for name in _KEYS})
 

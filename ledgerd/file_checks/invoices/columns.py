@@ -88,7 +88,9 @@ class InvoiceColumns:
         self, names: Sequence[str], rows: Sequence[Sequence[str]], given: Mapping[str, str], where: str
     ) -> None:
         """Choose the columns. given: those that the user named. Raises ConfigError if there are no amounts."""
-        self.names, self._rows, self._given = names, rows, given
+        self.names = names
+        self._rows = rows
+        self._given = given
         named = {field: name for field, name in given.items() if name.lower() != NO_COLUMN}
         terms = _split_sum(named.get("amount", ""), names)
         named |= {"amount": terms[0][0]} if terms else {}
@@ -104,7 +106,8 @@ class InvoiceColumns:
         self._sample = (items or list(range(len(rows))))[:: len(items) // SAMPLE_ROWS + 1]
         self.chosen = {field: self._named[field][0] for field in named if field != "talk"}
         self.numbers = cache(self._read_numbers)
-        self.rate_factor, self.rival_amounts = Decimal(1), list[int]()
+        self.rate_factor = Decimal(1)
+        self.rival_amounts = list[int]()
         self.is_product = False
         self._minutes_if_no_calls: list[MinutesReading] = []
         self._choose_texts()
@@ -314,7 +317,8 @@ class InvoiceColumns:
         """Deal with the amounts to the right of minutes times rate: connection fees, or the amount after a discount."""
         later = [c for c in numeric if c > self.chosen["amount"] and c != minutes.column and self._is_rival_amount(c)]
         fees = [column for column in later if _FEES.search(self.names[column]) and self._grows_with_calls(column)]
-        self.added_amounts, self.is_product = fees[:1], True
+        self.added_amounts = fees[:1]
+        self.is_product = True
         self.rival_amounts = [
             column
             for column in self._candidates("amount", later)[:2]
@@ -420,7 +424,8 @@ class InvoiceColumns:
             or not self._is_numeric(reading.column)
         ):
             return False
-        rates, minutes = self._values(rate), self._values(reading.column)
+        rates = self._values(rate)
+        minutes = self._values(reading.column)
         return (-_decimals(rates), median(rates)) > (-_decimals(minutes), median(minutes))
 
     def amount_divisor(self, column: int) -> int:
@@ -428,7 +433,8 @@ class InvoiceColumns:
         return 100 if detect_rate_unit(self.names[column], self._cells(column)).is_in_cents else 1
 
     def _read_minutes(self, column: int) -> Iterator[MinutesReading]:
-        cells, name = [row[column] for row in self._rows], split_column_name(self.names[column])
+        cells = [row[column] for row in self._rows]
+        name = split_column_name(self.names[column])
         if self._share(column, _clock_seconds) > 1 / 2 and not self._share(
             column, re.compile(r"[0-9][.,][0-9]+ ?[^\W\d]").search
         ):
@@ -522,7 +528,8 @@ class InvoiceColumns:
         """Return a reading whose durations are never shorter than ``actual``, and at most a share longer in total."""
         for other in readings:
             rows = [(a, b) for at in self._sample if (a := actual.seconds[at]) and (b := other.seconds[at])]
-            excess, total = float(sum(b - a for a, b in rows)), float(sum(a for a, _ in rows))
+            excess = float(sum(b - a for a, b in rows))
+            total = float(sum(a for a, _ in rows))
             if other.unit == actual.unit and all(abs(b) >= abs(a) for a, b in rows) and 0 < excess <= share * total:
                 return other
         return None

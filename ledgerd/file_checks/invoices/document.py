@@ -78,7 +78,9 @@ class Document(NamedTuple):
 
 def read_document(files: Files) -> Document:
     """Read the files of an invoice. Raises InputError."""
-    paths, sections, has_pdf = as_file_list(files), list[Section](), False
+    paths = as_file_list(files)
+    sections = list[Section]()
+    has_pdf = False
     with tempfile.TemporaryDirectory(prefix="ledger-settle-") as folder:
         for file in paths:
             name = file.name if len(paths) > 1 else ""
@@ -133,7 +135,8 @@ def _count_numbers(lines: Sequence[str], delimiter: str) -> tuple[int, int]:
 
 def _split(rows: Sequence[Row]) -> list[Section]:
     """Split the rows of a sheet at its headers."""
-    sections, words = [Section()], list[Row]()
+    sections = [Section()]
+    words = list[Row]()
     for row in rows:
         if not row.numbers:
             words.append(row)

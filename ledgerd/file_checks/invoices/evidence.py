@@ -108,7 +108,8 @@ def _usage_gap(pairs: Pairs) -> float | None:
         # The supplier may round calls up by another increment, or print the actual minutes.
         ours = [[sums.billed, *sums.rounded] for _, sums in pairs]
     elif any(billed.calls for billed, _ in pairs):
-        invoiced, ours = [billed.calls or 0 for billed, _ in pairs], [[sums.calls] for _, sums in pairs]
+        invoiced = [billed.calls or 0 for billed, _ in pairs]
+        ours = [[sums.calls] for _, sums in pairs]
     else:
         return None
     gaps: list[float] = [

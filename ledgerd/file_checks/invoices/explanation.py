@@ -103,7 +103,8 @@ def is_consistent(line: InvoiceLine, style: InvoiceStyle) -> bool:
     """Return whether a line's minutes times its rate give its amount, as far as it states them."""
     if not (line.seconds and line.rate):
         return True
-    rate, billed = Fraction(line.rate), LineSums.from_lines([line])
+    rate = Fraction(line.rate)
+    billed = LineSums.from_lines([line])
     cost = abs(cost_of(rate, Fraction(line.seconds)))
     return abs(abs(line.amount) - cost) <= style.precision(billed, abs(rate)) + cost * PRICE_TOLERANCE
 
@@ -166,7 +167,8 @@ def billed_seconds(billed: LineSums, our_calls: CallSums, style: InvoiceStyle) -
 
 def price_deviation(billed: LineSums, our_calls: CallSums, style: InvoiceStyle) -> tuple[Fraction, Fraction]:
     """Return by how much lines exceed what their own minutes cost at our calls' rates, and how precise that is."""
-    rate, seconds = Fraction(our_calls.worth, our_calls.billed), billed_seconds(billed, our_calls, style)
+    rate = Fraction(our_calls.worth, our_calls.billed)
+    seconds = billed_seconds(billed, our_calls, style)
     fees = average_fee(our_calls, rate) * (billed.calls or our_calls.calls)
     cost = our_calls.price if seconds is None else fees + cost_of(rate, seconds)
     # The price of each call is rounded too.
@@ -203,7 +205,8 @@ def explain_lines(
     if billed.seconds is None or not our_calls.billed:
         return [*reasons, Reason("unexplained", difference, "the invoice lists no minutes for this line")]
     rest, precision = price_deviation(billed, our_calls, style)
-    printed, billed = billed, billed._replace(seconds=billed_seconds(billed, our_calls, style))
+    printed = billed
+    billed = billed._replace(seconds=billed_seconds(billed, our_calls, style))
     rate = Fraction(our_calls.worth, our_calls.billed)
     parts = _explain_minutes(billed, our_calls, listed, style)
     # If other calls are billed than ours, and their rates vary, the average rate says nothing about the prices.
@@ -284,7 +287,9 @@ def _explain_minutes(
 ) -> list[_ExactReason]:
     """Return why the invoiced minutes and numbers of calls differ from ours, with amounts by the rate deck."""
     assert billed.seconds is not None
-    rate, parts, seconds = Fraction(our_calls.worth, our_calls.billed), list[_ExactReason](), our_calls.billed
+    rate = Fraction(our_calls.worth, our_calls.billed)
+    parts = list[_ExactReason]()
+    seconds = our_calls.billed
     fitting = [
         one
         for one in _fitting_increments(billed, our_calls, style.step_s, MULTI_LINE_FIT_FACTOR)
@@ -299,7 +304,8 @@ def _explain_minutes(
         own = " or ".join(sorted({f"{price.minimum_s}/{price.increment_s}" for price in listed}))
         text = f"calls are billed in {' or '.join(same)} increments instead of {own}"
         parts.append(("rounding rule", cost_of(rate, seconds - our_calls.billed), text))
-    more_s, more = billed.seconds - seconds, 0 if billed.calls is None else billed.calls - our_calls.calls
+    more_s = billed.seconds - seconds
+    more = 0 if billed.calls is None else billed.calls - our_calls.calls
     minutes = f"{abs(float(more_s)) / 60:,.1f} {'more' if more_s > 0 else 'fewer'} minutes"
     if more:
         text = f"{format_count(abs(more), 'more call' if more > 0 else 'fewer call')} and {minutes}"

@@ -181,7 +181,8 @@ class _Trials:
         """Return a trial for each alternative of an open guess with which the files can be read."""
         if guess.evidence:
             return []
-        trials, amounts = [], check.totals().amounts
+        trials = []
+        amounts = check.totals().amounts
         for alternative in guess.alternatives:
             try:
                 outcome = self.run(add_options(check.choices, alternative.options))
@@ -224,7 +225,8 @@ def check_invoice(
     except ConfigError:
         _refuse_swapped_files(invoice, inputs, choices)
         raise
-    trials, adopted = _Trials(inputs), list[Guess]()
+    trials = _Trials(inputs)
+    adopted = list[Guess]()
     try:
         while len(adopted) < ADOPTIONS_MAX and (better := _find_better_reading(check, trials)):
             check.files.close()
@@ -272,7 +274,8 @@ def _open_guesses(check: LineCheck) -> list[Guess]:
 
 def _find_better_reading(check: LineCheck, trials: _Trials) -> _BetterReading | None:
     """Return the alternative that the invoice shows most clearly to be right, if there is one."""
-    current_fit, readings = measure_fit(check.pairs, check.style), []
+    current_fit = measure_fit(check.pairs, check.style)
+    readings = []
     for guess in _open_guesses(check):
         for trial in trials.of_guess(guess, check):
             evidence = trial.fit.outweighs(current_fit)

@@ -68,7 +68,8 @@ class InvoiceFile:
 
     def __init__(self, document: Document, choices: Choices, calls: Period) -> None:
         """Find the tables. calls: the time of our calls. Raises ConfigError if none has amounts for calls."""
-        self._document, self.name = document, Path(document.name).name
+        self._document = document
+        self.name = Path(document.name).name
         by_header: defaultdict[tuple[str, ...] | int, list[Section]] = defaultdict(list)
         for index, section in enumerate(document.sections):
             by_header[tuple(name.lower() for name in section.names) or index].append(section)
@@ -76,7 +77,8 @@ class InvoiceFile:
             raise InputError("too many different tables", document.name, f"at most {TABLES_MAX}", len(by_header))
         self._tables: list[InvoiceTable] = []
         self._unread: list[Section] = []
-        eligible, errors = list[InvoiceTable](), list[tuple[int, ConfigError]]()
+        eligible = list[InvoiceTable]()
+        errors = list[tuple[int, ConfigError]]()
         for sections in by_header.values():
             # The columns that the user named are those of the main table.
             for attempt in (choices, replace(choices, invoice_columns={}))[: 1 + bool(choices.invoice_columns)]:
@@ -96,7 +98,8 @@ class InvoiceFile:
                 else InputError("the invoice contains no lines", document.name)
             )
         self.table = max(eligible, key=_rank) if len(eligible) > 1 else eligible[0]
-        self._choices, self._accounts = choices, Accounts([], [], None)
+        self._choices = choices
+        self._accounts = Accounts([], [], None)
 
     def read_lines(self) -> list[InvoiceLine]:
         """Return all lines, in the order of the tables. Raises ConfigError if none is for calls."""
@@ -181,7 +184,8 @@ class InvoiceFile:
         """Return the doubt about amounts that are neither shown to repeat others, nor to be part of the total."""
         title = f' ("{entry.title}")' if entry.title else ""
         what = f"{self.name}: {entry.label}{title}, for {format_total(entry.amount)},"
-        include, exclude = Setting("include_lines", entry.label), Setting("exclude_lines", entry.label)
+        include = Setting("include_lines", entry.label)
+        exclude = Setting("exclude_lines", entry.label)
         if entry.is_counted:
             reading = f"{what} is counted, but no grand total shows that it is charged in addition"
             advice = Text("if it repeats other lines, use ", exclude, ", or confirm with ", include)
@@ -205,8 +209,10 @@ class InvoiceFile:
             yield Guess(PRINTED_TOTAL, reading, advice=_WRONG_TOTAL_ADVICE)
 
     def _column_guesses(self, lines: Sequence[InvoiceLine]) -> Iterator[Guess]:
-        columns, names = self.table.columns, self.table.names
-        amount, terms = names[columns.chosen["amount"]], columns.amount_terms()
+        columns = self.table.columns
+        names = self.table.names
+        amount = names[columns.chosen["amount"]]
+        terms = columns.amount_terms()
         rivals = [
             names[at] for at in columns.rival_amounts if not self.table.minutes or at != self.table.minutes.column
         ]

@@ -92,7 +92,9 @@ class InvoiceTable:
 
     def __init__(self, sections: Sequence[Section], choices: Choices, where: str, calls: Period) -> None:
         """Choose the columns. calls: the time of our calls, by which ambiguous dates are read. Raises InputError."""
-        self._choices, self._where, self._calls = choices, where, calls
+        self._choices = choices
+        self._where = where
+        self._calls = calls
         self._rows = [row for section in sections for row in section.rows]
         self._titles = {id(section.rows[0]): section.title for section in sections}
         width = max(len(sections[0].names), *(len(row.cells) for row in self._rows))
@@ -127,7 +129,8 @@ class InvoiceTable:
 
     def _align_totals(self) -> None:
         """Move the amount of a total or a tax to the column of amounts if it stands under one without figures."""
-        amount, has_figures = self.columns.chosen["amount"], cache(self.columns.has_figures)
+        amount = self.columns.chosen["amount"]
+        has_figures = cache(self.columns.has_figures)
         for row, cells in zip(self._rows, self._cells, strict=True):
             filled = [at for at, cell in enumerate(cells) if cell]
             if len(filled) != 2 or filled[1] <= amount or filled[1] not in row.numbers or has_figures(filled[1]):
@@ -136,7 +139,8 @@ class InvoiceTable:
             is_sum = line_kinds.is_total(label) or line_kinds.kind_by_words(label) == line_kinds.TAX
             if is_sum and "%" not in figure and amount:
                 cells[:] = [""] * len(cells)
-                cells[self.columns.chosen.get("destination", 0)], cells[amount] = label, figure
+                cells[self.columns.chosen.get("destination", 0)] = label
+                cells[amount] = figure
         self.columns.numbers.cache_clear()
 
     def _numbers(self, field: str) -> Sequence[Decimal | None]:
@@ -168,7 +172,8 @@ class InvoiceTable:
         for name, figures in self._tax_columns():
             taxed = [at for at in items if figures[at]]
             if taxed:
-                row, tax = self._rows[taxed[-1]], sum((figures[at] or Decimal(0) for at in taxed), Decimal(0))
+                row = self._rows[taxed[-1]]
+                tax = sum((figures[at] or Decimal(0) for at in taxed), Decimal(0))
                 return InvoiceLine(
                     number=row.number,
                     kind=line_kinds.TAX,
@@ -227,7 +232,8 @@ class InvoiceTable:
         ]
         if self.minutes:
             others = {self.names[other.column] for other in self.columns.minutes} - {self.names[self.minutes.column]}
-            name, unit = self.names[self.minutes.column], f"in {self.minutes.unit}"
+            name = self.names[self.minutes.column]
+            unit = f"in {self.minutes.unit}"
             readings.append(ColumnReading("talk", "duration", name, unit, tuple(sorted(others))))
         return tuple(readings)
 
@@ -235,7 +241,9 @@ class InvoiceTable:
 
     def read_lines(self) -> list[InvoiceLine]:
         """Return the lines that have an amount, or should have one."""
-        lines, country, section = list[InvoiceLine](), "", ""
+        lines = list[InvoiceLine]()
+        country = ""
+        section = ""
         parsed = list(self._parse_rows())
         for index, (row, line) in enumerate(parsed):
             if id(row) in self._titles:
@@ -250,7 +258,8 @@ class InvoiceTable:
                 elif len(row.text.split()) <= HEADING_WORDS_MAX and (
                     self._heading_kind(row.text) or line_kinds.mentions_calls(row.text)
                 ):
-                    country, section = "", self._heading_kind(row.text)
+                    country = ""
+                    section = self._heading_kind(row.text)
                 continue
             if _is_country(line.name) and _is_heading_with_total(
                 line, [below for _, below in parsed[index + 1 : index + 30]]
@@ -278,14 +287,15 @@ class InvoiceTable:
         """Yield each row with its line, whose kind is still empty unless it is unreadable; None for text."""
         amounts, rates, calls = (self._numbers(field) for field in ("amount", "rate", "calls"))
         seconds = self.minutes.seconds if self.minutes else [None] * len(self._rows)
-        heading, days, divisor = (
-            find_currency(self.names[self.columns.chosen["amount"]]),
-            self._read_days(),
-            self._divisor,
-        )
+        heading = find_currency(self.names[self.columns.chosen["amount"]])
+        days = self._read_days()
+        divisor = self._divisor
         country = ""
         for index, row in enumerate(self._rows):
-            amount, rate, count, cell = amounts[index], rates[index], calls[index], self._cell(index, "amount")
+            amount = amounts[index]
+            rate = rates[index]
+            count = calls[index]
+            cell = self._cell(index, "amount")
             name, country = self._line_name(index, country)
             # Figures without an amount show a line that could not be read, unless they are free or a total.
             has_figures = bool(re.search("[0-9]|^#", cell)) or (
@@ -311,7 +321,8 @@ class InvoiceTable:
 
     def _line_name(self, index: int, country_above: str) -> tuple[str, str]:
         """Return the name of a line with its country and network, which may be in other columns, and this country."""
-        name, cells = self._cell(index, "destination"), self._cells[index]
+        name = self._cell(index, "destination")
+        cells = self._cells[index]
         name = (re.fullmatch("[A-Z]{2}", name) and country_of_code(name)) or name
         labels = [(self.names[column], cells[column]) for column in self.columns.labels]
         if not name:
@@ -452,7 +463,8 @@ class InvoiceTable:
                     else None
                 )
                 continue
-            first, last = row[0].readings[order].days[0], row[-1].readings[order].days[1]
+            first = row[0].readings[order].days[0]
+            last = row[-1].readings[order].days[1]
             is_whole_months = last > first and last.day == first.day == 1 and not row[-1].is_month
             is_exclusive = is_whole_months or excludes_last_day(first, last, row[-1].time)
             days.append((first, date.fromordinal(last.toordinal() - is_exclusive)) if first <= last else None)

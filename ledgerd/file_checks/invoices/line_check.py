@@ -133,7 +133,8 @@ class LineCheck:
             raise
 
     def _pair_lines(self, document: Document | ElectronicDocuments) -> None:
-        files, our_file = self.files, self.files.sides["ours"].sheet.name
+        files = self.files
+        our_file = self.files.sides["ours"].sheet.name
         rows = files.db.execute(f"""SELECT answer_ms // {HOUR_MS} * {HOUR_MS}, count(*), sum(coalesce(billed, seconds)),
             coalesce(sum(price), 0) FROM ours_price JOIN ours USING (row) GROUP BY 1 ORDER BY 1""").fetchall()
         if not rows:
@@ -158,7 +159,8 @@ class LineCheck:
         if self.days[0] is None:
             hint = OTHER_PERIOD_HINT
             raise InputError("no calls in the invoice period", our_file, period, span_of(hours), hint)
-        calls, self._listed = sum_calls(files, lines, self.zone, document.name), self._read_listed_prices()
+        calls = sum_calls(files, lines, self.zone, document.name)
+        self._listed = self._read_listed_prices()
         destinations = list(filter(None, self._listed))
         self._groups, self._fee_groups = group_usage_and_fees(lines, calls, destinations)
         if self._table and self._drop_unlikely_counts(self._table) | self._choose_minutes(self._table, calls):
@@ -172,7 +174,8 @@ class LineCheck:
 
     def _read_lines(self, where: str) -> list[InvoiceLine]:
         """Read all lines, choose the currency, and return the lines that are compared. Raises InputError."""
-        lines, wanted = self.invoice.read_lines(), self.files.price_list.currency
+        lines = self.invoice.read_lines()
+        wanted = self.files.price_list.currency
         if wanted in _DOLLARS and self._table and not any("US" in name for name in self._table.names):
             lines = [line._replace(currency=wanted) if line.currency == "USD" else line for line in lines]
         named = sorted({line.currency for line in lines if line.kind == CALLS and line.currency})
@@ -200,7 +203,8 @@ class LineCheck:
 
     def _choose_minutes(self, table: InvoiceTable, calls: Sequence[CallGroup]) -> bool:
         """Choose the reading of the invoice's durations that agrees with the calls; return whether it changed."""
-        readings, first = table.columns.minutes, table.minutes
+        readings = table.columns.minutes
+        first = table.minutes
         if first is None or (len(readings) == 1 and first.is_certain):
             return False
         paired = [(group, group.sums(self._base)) for group in self._groups if group.lines and group.calls]
@@ -324,8 +328,10 @@ class LineCheck:
         return checked
 
     def _explain_group(self, group: LineGroup, listed: Mapping[str, list[ListedPrice]]) -> CheckedLines:
-        lines, places = group.lines, self.style.decimals
-        ours, known = group.sums("ours"), group.sums(self._base)
+        lines = group.lines
+        places = self.style.decimals
+        ours = group.sums("ours")
+        known = group.sums(self._base)
         destinations = shorten_list(sorted({call.destination for call in group.calls}), ", ")
         labels = dict.fromkeys(
             f"{line.label}: {destinations}" if line.prefixes and not line.name and destinations else line.label
@@ -411,7 +417,8 @@ def _explain_calls(group: LineGroup) -> list[Reason]:
     """Return the reasons that are found by comparing the supplier's record of each call with ours."""
     reasons = []
     for outcome in dict.fromkeys(call.outcome for call in group.calls):
-        ours, theirs = group.sums("ours", outcome), group.sums("theirs", outcome)
+        ours = group.sums("ours", outcome)
+        theirs = group.sums("theirs", outcome)
         if theirs.price != ours.price:
             kind, text = CALL_REASONS.get(outcome, ("unexplained", "{} recorded differently in the two files"))
             reasons.append(

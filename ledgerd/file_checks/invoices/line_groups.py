@@ -99,7 +99,8 @@ def _line_key(line: InvoiceLine) -> tuple[str, str]:
 
 def _share_leftovers(groups: Sequence[LineGroup]) -> list[LineGroup]:
     """Give the calls that no line names to the line for their country, or to the lines that name no destination."""
-    kept, pool = list[LineGroup](), LineGroup()
+    kept = list[LineGroup]()
+    pool = LineGroup()
     by_code: defaultdict[str, list[LineGroup]] = defaultdict(list)
     leftovers: defaultdict[str, list[LineGroup]] = defaultdict(list)
     for group in groups:
@@ -134,7 +135,8 @@ def _has_room(group: LineGroup, calls: Sequence[CallGroup]) -> bool:
     """Return whether the lines for a whole country agree better with our calls if these calls are added."""
     if any(line.prefixes or parse_destination_name(line.name).words for line in group.lines):
         return False
-    own, more = group.sums("ours"), LineGroup(calls=list(calls)).sums("ours")
+    own = group.sums("ours")
+    more = LineGroup(calls=list(calls)).sums("ours")
     seconds = sum(line.seconds or 0 for line in group.lines)
     return (
         seconds > own.billed + more.billed // 2
@@ -161,7 +163,8 @@ def _split_by_period(group: LineGroup) -> list[LineGroup]:
     has_overlap = any(later[0] <= earlier[1] for earlier, later in pairwise(periods))
     if len(periods) < 2 or has_overlap or not all(line.days for line in group.lines):
         return [group]
-    parts, outside = {period: LineGroup(is_listed=group.is_listed) for period in periods}, LineGroup()
+    parts = {period: LineGroup(is_listed=group.is_listed) for period in periods}
+    outside = LineGroup()
     for line in group.lines:
         parts[line.days or periods[0]].lines.append(line)
     starts = [first for first, _ in periods]

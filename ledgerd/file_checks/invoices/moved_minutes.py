@@ -32,9 +32,11 @@ class MovedMinutes(NamedTuple):
 
 def move_minutes(invoiced: Sequence[LineSums], our_calls: Sequence[CallSums]) -> MovedMinutes:
     """Move our minutes from rates at which the invoice has fewer to rates at which it has more."""
-    reasons, calls = list[Reason](), list(our_calls)
+    reasons = list[Reason]()
+    calls = list(our_calls)
     for old, new in permutations(range(len(calls)), 2):
-        fewer, more = invoiced[old], invoiced[new]
+        fewer = invoiced[old]
+        more = invoiced[new]
         if fewer.seconds is None or more.seconds is None or more.rate is None or calls[old].unpriced:
             continue
         seconds = round(min(calls[old].billed - fewer.seconds, more.seconds - calls[new].billed))
@@ -47,7 +49,8 @@ def move_minutes(invoiced: Sequence[LineSums], our_calls: Sequence[CallSums]) ->
             continue
         rate = Fraction(calls[old].worth, calls[old].billed)
         fee = average_fee(calls[old], rate)
-        removed, added = _make_calls(-count, -seconds, rate, fee), _make_calls(count, seconds, more.rate, fee)
+        removed = _make_calls(-count, -seconds, rate, fee)
+        added = _make_calls(count, seconds, more.rate, fee)
         calls[old], calls[new] = calls[old].add(removed), calls[new].add(added)
         minutes = f"{seconds / 60:,.1f} minutes" + (f" in {format_count(count, 'call')}" if more.calls else "")
         text = f"{minutes} are billed at {describe_rate(more.rate)}; the deck rate for them is {describe_rate(rate)}"

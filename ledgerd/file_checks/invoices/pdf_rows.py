@@ -164,8 +164,10 @@ def _page_lines(page: Page) -> Iterator[_Line]:
             rows.append([word])
     for row in rows:
         ordered = sorted(row, key=lambda word: word["x0"])
-        first, size = ordered[0], ordered[0]["height"]
-        middle, font = (first["top"] + first["bottom"]) / 2, first["chars"][0]["fontname"]
+        first = ordered[0]
+        size = ordered[0]["height"]
+        middle = (first["top"] + first["bottom"]) / 2
+        font = first["chars"][0]["fontname"]
         ends = [max(spaces.get((round(w["x1"]) + off, round(w["top"])), 0) for off in (-1, 0, 1)) for w in ordered]
         line = [Word(word["text"], word["x0"], word["x1"]) for word in ordered]
         phrases = _join_words(line, ends if len(spaces) > len(rows) / 4 else None, size)
@@ -179,7 +181,8 @@ def _join_words(words: Sequence[Word], space_ends: Sequence[float] | None, size:
     """
     phrases = [words[0]]
     for index, (before, word) in enumerate(pairwise(words)):
-        gap, last = (word.left - before.right) / size, phrases[-1]
+        gap = (word.left - before.right) / size
+        last = phrases[-1]
         is_joined = gap < SPACE_MAX if space_ends is None else word.left - space_ends[index] < 0.15 * size
         # "01 Nov" looks like a number with its unit, and is followed by its year.
         if last.is_number and word.is_number and not find_dates(f"{last.text} {word.text}"):
@@ -245,7 +248,8 @@ def _table_rows(lines: Sequence[_Line], *, has_header: bool) -> Iterator[tuple[i
     size = 1 if has_header else 0
     while has_header and size < len(lines) and _continues_header(lines[size], lines[size - 1]):
         size += 1
-    header, body = lines[:size], lines[size:]
+    header = lines[:size]
+    body = lines[size:]
     data = [line for line in body if line.is_data]
     if not data:
         yield from ((line.page, [phrase.text for phrase in line.phrases]) for line in lines)
@@ -311,7 +315,8 @@ def _join_wrapped(body: Sequence[_Line], columns: Sequence[Word]) -> list[_Line]
     padded = 0.87 * median(steps) if steps else 0
     in_band = Counter((line.page, line.band) for line in body if line.is_data)
     is_ruled = len(in_band) > sum(in_band.values()) * 2 / 3 and len(in_band) > 2
-    rows, loose = list[_Line](), list[_Line]()
+    rows = list[_Line]()
+    loose = list[_Line]()
     for line in [*body, None]:
         if line is not None and not line.is_data:
             loose.append(line)

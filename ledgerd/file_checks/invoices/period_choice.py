@@ -151,7 +151,8 @@ def _guess_zone(period: Period, lines: Sequence[InvoiceLine], hours: Sequence[Ho
     times = [hour.hour_ms for hour in hours]
     running = [[0, *accumulate(hour[field] for hour in hours)] for field in (1, 2, 3)]
     invoiced = _sum_by_days(period, lines)
-    has_calls, field = any(line.calls for line in lines), 1 if any(line.seconds for line in lines) else 2
+    has_calls = any(line.calls for line in lines)
+    field = 1 if any(line.seconds for line in lines) else 2
 
     def sums(days: Period, offset_h: int) -> list[int]:
         first, last = (bisect_left(times, bound - offset_h * HOUR_MS) for bound in days.bounds_ms(UTC))

@@ -120,7 +120,8 @@ def invoice_report(check: InvoiceCheck, rows: int = SHOWN_ROWS) -> Report:
 
 def _invoice_table(check: InvoiceCheck) -> Table:
     """Return the lines of the invoice by kind, adding up to its total."""
-    invoice, rows = check.invoice, list[tuple[str, ...]]()
+    invoice = check.invoice
+    rows = list[tuple[str, ...]]()
     charged = [part for part in invoice.parts if part.kind in CHARGE_KINDS and part.kind != OTHER_CURRENCY]
     for part in charged:
         rows.append((f"{'+ ' * bool(rows)}{part.kind}", f"{part.lines:,}", format_total(part.amount)))

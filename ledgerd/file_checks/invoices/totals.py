@@ -74,7 +74,9 @@ def _find_wrong_totals(lines: Sequence[InvoiceLine]) -> list[tuple[InvoiceLine, 
     amounts = Counter[str]()
     for line in lines:
         amounts[line.kind] += line.amount
-    whole, exact, wrong = sums_of_kinds(amounts), set(running), []
+    whole = sums_of_kinds(amounts)
+    exact = set(running)
+    wrong = []
     # A list of charges may have further lines of other kinds above it.
     first_call = next((index for index, line in enumerate(lines) if line.kind == CALLS), 0)
     for order, index in enumerate(positions):
@@ -99,7 +101,9 @@ def _find_wrong_totals(lines: Sequence[InvoiceLine]) -> list[tuple[InvoiceLine, 
 
 def mark_unnamed_totals(lines: Sequence[InvoiceLine]) -> list[InvoiceLine]:
     """Mark the lines as totals that add up the lines above them, although they have no name or that of a region."""
-    marked, sums, starts = list[InvoiceLine](), [(0, 0, 0)], {0: 0}
+    marked = list[InvoiceLine]()
+    sums = [(0, 0, 0)]
+    starts = {0: 0}
     for line in lines:
         amount, seconds, calls = sums[-1]
         own_seconds = round(line.seconds or 0)

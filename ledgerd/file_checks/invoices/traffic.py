@@ -55,8 +55,10 @@ def measure_counterparts(groups: Sequence[LineGroup], confirmed: Sequence[str]) 
         billed = sum(_size(line, measure) for line in group.lines)
         least, most = _size_range(group.sums("ours"), measure)
         named = sum(_size(line, measure) for line in group.lines if _is_confirmed(line, confirmed))
-        invoiced, invoiced_matched = invoiced + billed, invoiced_matched + min(billed, most + named)
-        ours, ours_matched = ours + least, ours_matched + min(billed, least)
+        invoiced = invoiced + billed
+        invoiced_matched = invoiced_matched + min(billed, most + named)
+        ours = ours + least
+        ours_matched = ours_matched + min(billed, least)
     return Counterparts(invoiced_matched / invoiced if invoiced else 1, ours_matched / ours if ours else 1)
 
 
@@ -81,7 +83,8 @@ def traffic_guesses(
 ) -> Iterator[Guess]:
     """Yield a doubt, with its likely cause, if little of either side has a counterpart. days: those of our calls."""
     shares = measure_counterparts(groups, confirmed)
-    (first, last), (start, end) = days, period or days
+    first, last = days
+    start, end = period or days
     spans_period = (last - first).days + 1 >= SHARE_MIN * ((end - start).days + 1)
     least = ADDED_SHARE_MIN if spans_period and shares.ours >= COMPLETE_SHARE else SHARE_MIN
     if shares.ours >= SHARE_MIN and shares.invoice >= least:

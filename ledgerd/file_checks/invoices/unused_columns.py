@@ -45,7 +45,9 @@ class UnusedColumns:
 
         minutes: the durations that are used. rows: the indexes of the lines for calls. tax: the sum of the tax lines.
         """
-        self._columns, self._amount, self._tax = columns, columns.chosen["amount"], tax
+        self._columns = columns
+        self._amount = columns.chosen["amount"]
+        self._tax = tax
         amounts = columns.amounts()
         self._amounts = [float(amounts[at] or 0) for at in rows]
         self._minutes = [float(minutes.seconds[at] or 0) / 60 if minutes else 0.0 for at in rows]
@@ -62,7 +64,8 @@ class UnusedColumns:
         left = [at for at in self._figures if not (self._is_named_otherwise(at) or self._is_derived(at))]
         results = set()
         for first, second in combinations(self._figures, 2):
-            one, other = self._figures[first], self._figures[second]
+            one = self._figures[first]
+            other = self._figures[second]
             if not _are_sum(self._amounts, one, other):
                 continue
             is_tax = self._is_gross(second, first) and not _FEE.search(self._columns.names[first].lower())
@@ -79,7 +82,8 @@ class UnusedColumns:
         """Yield a reading for each column that may replace the amounts, and one in which all others are counted."""
         terms = []
         for column in columns:
-            name, share = self._columns.names[column], sum(self._figures[column]) / (sum(self._amounts) or 1)
+            name = self._columns.names[column]
+            share = sum(self._figures[column]) / (sum(self._amounts) or 1)
             is_deducted = share > 0 and (line_kinds.mentions_credit(name) or _DEDUCTED.search(name.lower()))
             if column in results or (share > 1 / 2 and not is_deducted):
                 yield name, Alternative(f"the amounts are in {name}", {"invoice_columns": {"amount": name}})
@@ -92,7 +96,8 @@ class UnusedColumns:
 
     def _is_named_otherwise(self, column: int) -> bool:
         """Return whether a column's name says that it has tax, a statistic, or amounts in another currency."""
-        name, amount = self._columns.names[column], self._columns.names[self._amount]
+        name = self._columns.names[column]
+        amount = self._columns.names[self._amount]
         words = split_column_name(name)
         return (
             bool(_NO_CHARGE.search(_WITH_SURCHARGE.sub("", words)))
@@ -102,7 +107,9 @@ class UnusedColumns:
 
     def _is_derived(self, column: int) -> bool:
         """Return whether a column has the amounts again, their running total or shares, durations or averages."""
-        figures, amounts, total = self._figures[column], self._amounts, sum(self._amounts)
+        figures = self._figures[column]
+        amounts = self._amounts
+        total = sum(self._amounts)
         steps = [abs(b - a) for a, b in pairwise(figures)]
         if _are_equal(figures, amounts) or (steps and _mostly(map(_is_equal, steps, amounts[1:]))):
             return True
@@ -125,7 +132,8 @@ class UnusedColumns:
 
         The same percentage on each amount may be a surcharge as well, so a name or a tax line must show that it is tax.
         """
-        factor, (low, high) = sum(self._figures[column]) / (sum(self._amounts) or 1), TAX_FACTORS
+        factor = sum(self._figures[column]) / (sum(self._amounts) or 1)
+        low, high = TAX_FACTORS
         if not (low < factor < high and _are_equal(self._figures[column], [factor * net for net in self._amounts])):
             return False
         names = [split_column_name(name) for name in self._columns.names]

@@ -51,7 +51,8 @@ class Assumption(NamedTuple):
 
     def sentence(self, *, has_options: bool = True) -> Text:
         """Return the assumption for a report. has_options: name the settings that decide it; a page has buttons."""
-        guess, other = self.guess, self.alternative
+        guess = self.guess
+        other = self.alternative
         if guess.evidence:
             return Text(guess.statement(), f", because {guess.evidence}")
         if other is None:

@@ -99,7 +99,8 @@ def parse_profile(data: bytes, name: str) -> Profile:
         table = tomllib.loads(data.decode("utf-16" if data[:2] in {b"\xff\xfe", b"\xfe\xff"} else "utf-8-sig"))
     except (ValueError, RecursionError) as error:
         raise ConfigError("invalid supplier profile", where=name, expected="TOML in UTF-8", actual=error) from None
-    letter, decks = table.pop(_LETTER, {}), table.pop(_DECKS, {})
+    letter = table.pop(_LETTER, {})
+    decks = table.pop(_DECKS, {})
     known = [field for field in Choices.__struct_fields__ if field not in NOT_SAVED]
     for key in table:
         if key in NOT_SAVED:

@@ -46,7 +46,8 @@ def _decimal_sql(column: str, places: int) -> str:
 
 def _columns(checked: CheckedFiles) -> tuple[dict[str, str], dict[str, str]]:
     """Return the SQL of the text columns and of the numeric ones, by heading."""
-    has_theirs, has_rates = "theirs" in checked.files.sides, checked.has_rates
+    has_theirs = "theirs" in checked.files.sides
+    has_rates = checked.has_rates
     findings = " ".join(f"WHEN '{outcome}' THEN '{text}'" for outcome, text in _FINDINGS.items())
     finding = f"concat_ws('; ', CASE outcome {findings} END, CASE WHEN is_mischarged THEN 'Charge differs' END)"
     texts = {
@@ -91,7 +92,8 @@ def write_calls_csv(checked: CheckedFiles, lines: Sequence[int], file: IO[str]) 
     """Write all calls of the lines with these indexes, and return their number."""
     texts, numbers = _columns(checked)
     csv.writer(file).writerow(["Line", *texts, *numbers])
-    db, count = checked.files.db, 0
+    db = checked.files.db
+    count = 0
     destinations = [
         name for (name,) in db.execute("SELECT DISTINCT coalesce(destination, '') FROM page_call").fetchall()
     ]

@@ -139,7 +139,9 @@ def check_files(
 
     has_their_period: as in ``ComparisonReport``.
     """
-    ours, theirs, decks = files["ours"], files.get("theirs"), files.get("price")
+    ours = files["ours"]
+    theirs = files.get("theirs")
+    decks = files.get("price")
     if "invoice" in files:
         with check_invoice(files["invoice"], ours, files["price"], choices, theirs=theirs) as check:
             yield _from_invoice(check)
@@ -185,7 +187,8 @@ def _from_invoice(check: InvoiceCheck) -> CheckedFiles:
 
 def _from_comparison(result: ComparisonReport) -> CheckedFiles:
     files = result.comparison
-    zone, (ours, theirs, *_) = ZoneInfo(files.choices.timezone or "UTC"), files.totals().amounts.values()
+    zone = ZoneInfo(files.choices.timezone or "UTC")
+    ours, theirs, *_ = files.totals().amounts.values()
     theirs = files.amount_charged or 0 if has_charges(files) else theirs
     ours, theirs = (round_amount(units, TOTAL_PLACES) if files.price_list.lengths else 0 for units in (ours, theirs))
     _group_by_destination(files)

@@ -44,7 +44,8 @@ def write_package(checked: CheckedFiles, details: WritePackage, path: Path) -> N
 
 
 def _render_workbook(checked: CheckedFiles, subject: str) -> bytes:
-    width, output = 3 if checked.has_rates else 2, io.BytesIO()
+    width = 3 if checked.has_rates else 2
+    output = io.BytesIO()
 
     def names(whose: str) -> list[str]:
         return [f"{whose} {name}" for name in _USAGE_NAMES[:width]]

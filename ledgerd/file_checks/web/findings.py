@@ -71,7 +71,8 @@ def totals_by_day(checked: CheckedFiles) -> list[DayTotals]:
 
 def describe_findings(checked: CheckedFiles) -> Findings:
     """Return what the page shows."""
-    report, provisional = checked.report, [each for each in checked.assumptions if each.is_provisional]
+    report = checked.report
+    provisional = [each for each in checked.assumptions if each.is_provisional]
     shown = {each.sentence() for each in provisional} | {reading.sentence() for reading in checked.readings}
     tables = [table for table in report.tables if table.rows]
     reconciliations = 2 if checked.has_invoice else 1
@@ -126,7 +127,8 @@ def _figures(checked: CheckedFiles) -> list[Figure]:
             Figure("Difference", format_minutes(theirs - ours, has_sign=True), "minutes"),
             lines,
         ]
-    unit, rated = checked.currency, f"{checked.currency} at rate deck prices".strip()
+    unit = checked.currency
+    rated = f"{checked.currency} at rate deck prices".strip()
     label, note = {
         "Invoiced": ("Invoiced for calls", unit),
         "Charged": ("Charged by the supplier", unit),
@@ -156,11 +158,13 @@ def _their_series(checked: CheckedFiles) -> str:
 
 
 def _day_chart(checked: CheckedFiles) -> Chart:
-    days, series = totals_by_day(checked), {"ours": "Your calls"}
+    days = totals_by_day(checked)
+    series = {"ours": "Your calls"}
     if "theirs" in checked.files.sides:
         series["theirs"] = _their_series(checked)
     values = [[_chart_value(checked, getattr(day, side)) for side in series] for day in days]
-    labels, note = [day.day.isoformat() for day in days], f"Days are in {checked.zone}."
+    labels = [day.day.isoformat() for day in days]
+    note = f"Days are in {checked.zone}."
     return Chart("By day", _chart_unit(checked), list(series.values()), labels, values, note)
 
 
@@ -193,7 +197,8 @@ def _line_names(checked: CheckedFiles) -> list[str]:
 
 
 def _page_line(checked: CheckedFiles, line: Line) -> PageLine:
-    sides, decimals = (line.theirs, line.ours), checked.decimals
+    sides = (line.theirs, line.ours)
+    decimals = checked.decimals
     cells = ["" if side.calls is None else f"{side.calls:,}" for side in sides]
     cells += [format_minutes(side.seconds) for side in sides]
     if checked.has_rates:

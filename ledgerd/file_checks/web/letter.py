@@ -98,7 +98,8 @@ def _compare(checked: CheckedFiles) -> str:
     if not checked.has_rates:
         theirs, ours = map(format_minutes, total_seconds(checked))
         return f"Your records show {theirs} minutes, and ours show {ours}."
-    theirs, ours = _money(checked, checked.amount_theirs), _money(checked, checked.amount_ours)
+    theirs = _money(checked, checked.amount_theirs)
+    ours = _money(checked, checked.amount_ours)
     source = {
         "Invoiced": f"The invoice charges {theirs} for calls",
         "Charged": f"Your records show charges of {theirs}",

@@ -50,10 +50,13 @@ class OpenCheck:
 
     def __init__(self, bytes_max: int) -> None:
         """Create the directory and start the process. Raises OSError."""
-        self.step, self.outcome, self.used_s = "", msgspec.Raw(b"null"), time.monotonic()
+        self.step = ""
+        self.outcome = msgspec.Raw(b"null")
+        self.used_s = time.monotonic()
         self.directory = Path(tempfile.mkdtemp(prefix="ledger-settle-web-"))
         self._files: dict[str, list[str]] = {}
-        self._bytes_max, self._bytes = bytes_max, 0
+        self._bytes_max = bytes_max
+        self._bytes = 0
         self._turn = asyncio.Lock()
         self._run: asyncio.Task[None] | None = None
         try:
@@ -149,7 +152,8 @@ class OpenChecks:
 
     def __init__(self, bytes_max: int) -> None:
         """bytes_max: the limit for all files of one check."""
-        self.bytes_max, self.running = bytes_max, asyncio.Semaphore(RUNNING_MAX)
+        self.bytes_max = bytes_max
+        self.running = asyncio.Semaphore(RUNNING_MAX)
         self._checks: dict[str, OpenCheck] = {}
 
     def open(self) -> str:

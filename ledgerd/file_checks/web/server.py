@@ -57,7 +57,9 @@ def create_app(*, token: str, bytes_max: int, memory_mib: int) -> web.Applicatio
     """
     access = _token_middleware(token) if token else host_check_middleware(())
     app = web.Application(middlewares=[problem_middleware, _same_site_middleware, access])
-    app[CHECKS], app[BODY_MEMORY], app[_MEMORY_MIB] = OpenChecks(bytes_max), BodyMemory(), memory_mib
+    app[CHECKS] = OpenChecks(bytes_max)
+    app[BODY_MEMORY] = BodyMemory()
+    app[_MEMORY_MIB] = memory_mib
     app.cleanup_ctx.append(_expire_checks)
     app.on_shutdown.append(_close_checks)
     app.add_routes(
@@ -184,7 +186,8 @@ async def _upload_file(request: web.Request) -> web.Response:
     # The size is checked before anything is stored, so it has to be known, and must not grow by decompression.
     if request.content_length is None or "Content-Encoding" in request.headers:
         raise ApiError("An upload must have a Content-Length header and no Content-Encoding header")
-    role, name = request.match_info["role"], request.query.get("name", "")
+    role = request.match_info["role"]
+    name = request.query.get("name", "")
     await _find_check(request).add_file(role, name, request.content_length, body_chunks(request))
     return json_response({}, status=201)
 

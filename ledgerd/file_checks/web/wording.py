@@ -35,7 +35,8 @@ def page_verdict(verdict: str) -> str:
 def page_error(error: LedgerError) -> str:
     """Return an error as sentences for the page."""
     where = _label(error.setting) if error.setting else error.where
-    problem, hint = f"{where}: {error.summary()}" if where else error.summary(), page_text(error.hint_text)
+    problem = f"{where}: {error.summary()}" if where else error.summary()
+    hint = page_text(error.hint_text)
     return f"{as_sentence(problem)} {hint}".rstrip()
 
 
@@ -72,7 +73,8 @@ def _describe(setting: Setting) -> str:
 
 
 def _describe_column_list(setting: Setting, role: str) -> str:
-    label, section = FIELDS[role].get(setting.key), f"under “{ROLE_NAMES[role]}”"
+    label = FIELDS[role].get(setting.key)
+    section = f"under “{ROLE_NAMES[role]}”"
     if label is None:
         return f"the columns {section}"
     if not setting.value:

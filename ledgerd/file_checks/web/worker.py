@@ -31,7 +31,8 @@ class Worker:
 
     def __init__(self, package: Path) -> None:
         """package: where to write the dispute package."""
-        self._package, self._open = package, ExitStack()
+        self._package = package
+        self._open = ExitStack()
         self._checked: CheckedFiles | None = None
 
     def answer(self, request: Request) -> object:

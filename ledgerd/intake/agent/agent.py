@@ -153,7 +153,8 @@ class Agent(SpoolService, ChainAgent):
                 self._delivery.notify(made)
 
     def _build_urgent(self) -> list[bytes]:
-        documents, clock = self._urgent.take(), self._clock
+        documents = self._urgent.take()
+        clock = self._clock
         return self._recorder.build_emergency_calls(documents, clock.now_ms()) if clock.is_confirmed else []
 
     async def _stop_idle_workers(self) -> bool:

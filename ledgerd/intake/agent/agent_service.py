@@ -73,12 +73,15 @@ class AgentService(ABC):
 
         Raises StoreLocked or another StoreError, ConfigError for a wrong secret.
         """
-        self.directory, self.adapters, self._reserve_bytes = directory, adapters, reserve_bytes
+        self.directory = directory
+        self.adapters = adapters
+        self._reserve_bytes = reserve_bytes
         self.failure: BaseException | None = None
         self.vault_damaged: Callable[[], int] = int
         self.ended = asyncio.Event()
         self.intake_counters = IntakeCounters()
-        self.build_counters, self.delivery_counters = BuildCounters(), DeliveryCounters()
+        self.build_counters = BuildCounters()
+        self.delivery_counters = DeliveryCounters()
         self._log = structlog.get_logger().bind(part="agent")
         self._tasks: list[asyncio.Task[None]] = []
         self._is_stopping = False
@@ -94,7 +97,8 @@ class AgentService(ABC):
                 vault = Vault(vault.directory, vault.secret, self._log.warning)
                 stack.callback(vault.close)
             self.vault = vault
-            self._outbox, self._waiting = Outbox(vault), PendingDocuments(vault)
+            self._outbox = Outbox(vault)
+            self._waiting = PendingDocuments(vault)
             with disk_errors(directory):
                 self._compare_with_vault()
                 self._end_gap()

@@ -95,7 +95,8 @@ class ChainAgent(AgentService):
 
     def _connect(self, settings: AgentSettings, price_records: PriceRecords | None = None) -> None:
         """Create the objects that build and deliver records, and those that check the rules and the signing key."""
-        self._settings, genesis = settings, settings.genesis
+        self._settings = settings
+        genesis = settings.genesis
         self._node_client = settings.connection or NodeClient(settings.token, settings.why_not_trusted)
         # Random numbers only spread retries over time; no secret depends on them.
         self._node_selector = NodeSelector(settings.nodes, random.random)
@@ -150,16 +151,19 @@ class ChainAgent(AgentService):
             version=lambda: self._rules_monitor.in_force.terms.version,
             steady_ms=steady_ms,
         )
-        self.build_counters, self.delivery_counters = self._recorder.counters, self._delivery.counters
+        self.build_counters = self._recorder.counters
+        self.delivery_counters = self._delivery.counters
 
     def _make_profile(self, in_force: RulesInForce) -> CarrierProfile:
         """Return the carrier's settings with the energy figures that the rules in force allow."""
-        profile, energy_on = self._settings.profile, self._settings.energy_on
+        profile = self._settings.profile
+        energy_on = self._settings.energy_on
         return replace(profile, energy=energy_on(in_force.terms)) if energy_on else profile
 
     async def _use_rules(self, in_force: RulesInForce) -> None:
         """Switch to the rules now in force. Raises ConfigError if this release does not support them."""
-        chain, profile = compile_chain_rules(in_force), self._make_profile(in_force)
+        chain = compile_chain_rules(in_force)
+        profile = self._make_profile(in_force)
         self._signer.set_parameters(in_force.parameters)
         await self._in_thread(
             partial(self._recorder.use_rules, chain, profile, lambda maker: WorkerPool(maker, in_force))
@@ -224,7 +228,8 @@ class ChainAgent(AgentService):
 
     def _check_free_space(self) -> None:
         # Half of the reserve is kept free for dead letters and the cursor, however many documents the spool has.
-        free, least = shutil.disk_usage(self._settings.spool).free, self._settings.reserve_bytes // 2
+        free = shutil.disk_usage(self._settings.spool).free
+        least = self._settings.reserve_bytes // 2
         if free < least:
             raise StoreFull("the disk is full", where=str(self._settings.spool), actual=free, hint=DISK_FULL_HINT)
 

@@ -187,15 +187,19 @@ class DeadLetterHandler:
 
     async def _retry(self, retries: Sequence[Retry]) -> None:
         """Submit dead letters again, and store those again that still cannot be read."""
-        good, bad, done = list[tuple[int, bytes]](), list[QueueEvent](), list[Retry]()
+        good = list[tuple[int, bytes]]()
+        bad = list[QueueEvent]()
+        done = list[Retry]()
         for retry in map(self._with_corrected_times, retries):
             adapter = self._adapters.get(retry.kind)
-            document, fault = retry.document, None
+            document = retry.document
+            fault = None
             if adapter is not None and not is_reduced(document):
                 one = remove_sensitive_parties(
                     self.sensitive, adapter, validate_document(adapter, FoundDocument(document))
                 )
-                document, fault = one.document, one.fault
+                document = one.document
+                fault = one.fault
             if adapter is not None and fault is None:
                 good.append(attach_slip(retry.kind, document, retry.slip))
                 done.append(retry)
@@ -216,12 +220,14 @@ class DeadLetterHandler:
 
 
 def _in_batches(retries: Sequence[Retry]) -> Iterator[list[Retry]]:
-    batch, size = list[Retry](), 0
+    batch = list[Retry]()
+    size = 0
     for retry in retries:
         batch.append(retry)
         size += len(retry.document)
         if len(batch) == RETRY_BATCH_SIZE or size >= RETRY_BATCH_BYTES:
             yield batch
-            batch, size = [], 0
+            batch = []
+            size = 0
     if batch:
         yield batch

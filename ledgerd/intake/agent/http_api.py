@@ -266,7 +266,8 @@ class Metrics:
 
     def collect(self) -> Iterator[Metric]:
         """Return the current metrics."""
-        agent, counters = self._agent, self._agent.counters
+        agent = self._agent
+        counters = self._agent.counters
         yield InfoMetricFamily(
             "ledger_agent_build",
             "Always 1; the labels identify the running program.",

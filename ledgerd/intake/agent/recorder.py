@@ -265,7 +265,8 @@ class Recorder:
         outgoing = self._signer.pack(batch.items, now_ms=batch.now_ms)
         if batch.dead:
             self._add_dead_letters(batch.dead)
-        linking, save_legs = self.builder.settings.profile.linking, None
+        linking = self.builder.settings.profile.linking
+        save_legs = None
         if self._price_records is not None and linking is not None and outgoing:
             save_legs = self._price_records(linking, batch.records, outgoing)
 
@@ -342,8 +343,10 @@ class Recorder:
         rebuilt: list[CandidateRecord] = []
         attempts = AttemptConflicts(self.builder, self._vault)
         for candidate in candidates:
-            made, documents = candidate.made, candidate.documents
-            entry, first = made.entry, documents[0]
+            made = candidate.made
+            documents = candidate.documents
+            entry = made.entry
+            first = documents[0]
             known = contents.get(entry.record_key)
             is_same = known is not None and known in {entry.content, b""}
             if known is not None and not is_same:
@@ -356,7 +359,8 @@ class Recorder:
                 batch.reject(documents, made.refusal)
                 continue
             if known is None:
-                contents[entry.record_key], added[entry.record_key] = entry.content, documents
+                contents[entry.record_key] = entry.content
+                added[entry.record_key] = documents
                 batch.add_record(made, first)
                 if made.warning:
                     batch.warnings.append(made.warning)

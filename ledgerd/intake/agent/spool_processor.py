@@ -125,7 +125,8 @@ class SpoolProcessor:
             # seems empty in between.
             self._recorder.commit(batch, save, (self._spool_id, end))
             # After a crash before this line, the next start finds the position in the commit.
-            self._position, self.oldest_ms = end, None
+            self._position = end
+            self.oldest_ms = None
             self._advance_spool()
 
     def _advance_spool(self) -> None:
@@ -134,7 +135,8 @@ class SpoolProcessor:
         During a backlog this is not done for every batch, because it takes two syncs, and the commit also has the
         position.
         """
-        cursor, position = self._spool.cursor, self._position
+        cursor = self._spool.cursor
+        position = self._position
         is_behind = position.sequence < self._spool.end.sequence
         if (
             is_behind

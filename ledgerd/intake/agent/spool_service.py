@@ -82,7 +82,8 @@ class SpoolService(AgentService):
 
     async def wait_until_purged(self) -> None:
         """Wait, at most ``PURGE_S``, until the CDRs that have arrived are processed and deleted from the spool."""
-        loop, end = asyncio.get_running_loop(), self._spool.end.sequence
+        loop = asyncio.get_running_loop()
+        end = self._spool.end.sequence
 
         def clean() -> None:
             # As long as this blocks the builder's thread, the cursor cannot move.

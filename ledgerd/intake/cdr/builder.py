@@ -209,7 +209,10 @@ def _order_times(call: SourceCall, warnings: list[str]) -> SourceCall:
     Some platforms write the setup in milliseconds but the answer in whole seconds or minutes, so the answer may seem to
     precede the setup. Larger errors are left unchanged, and the chain's rules refuse the record.
     """
-    step_ms, setup_ms, answer_ms, end_ms = call.time_step_ms, call.setup_ms, call.answer_ms, call.end_ms
+    step_ms = call.time_step_ms
+    setup_ms = call.setup_ms
+    answer_ms = call.answer_ms
+    end_ms = call.end_ms
     if answer_ms and setup_ms - step_ms < answer_ms < setup_ms:
         answer_ms = setup_ms
     begun_ms = answer_ms or setup_ms
@@ -303,7 +306,8 @@ def choose_codec(call: SourceCall, leg: Leg, warnings: list[str]) -> int:
         name = call.codec if _CODEC_NAME.fullmatch(call.codec) else mask_text(call.codec)
         warnings.append(f"codec {name} is not in the registry: recorded as unknown")
         return 0
-    caller_packets, callee_packets = call.caller_packets or 0, call.callee_packets or 0
+    caller_packets = call.caller_packets or 0
+    callee_packets = call.callee_packets or 0
     # The mean payload octets of a packet from each side, rounded; -1, which no codec has, if there were no packets.
     from_caller = ((call.caller_octets or 0) + caller_packets // 2) // caller_packets if caller_packets else -1
     from_callee = ((call.callee_octets or 0) + callee_packets // 2) // callee_packets if callee_packets else -1

@@ -166,7 +166,8 @@ def decide_routes(
 
     partners: the one at its other end, or those at both ends. matched: its trunks, if they are already known.
     """
-    matched, routes = matched or linking.match(sides), []
+    matched = matched or linking.match(sides)
+    routes = []
     for partner, side in zip(partners, (INCOMING, OUTGOING), strict=False):
         if (trunk := matched.of_partner(partner, side)) is not None:
             routes.append(route_over(trunk, linking))

@@ -15,7 +15,8 @@ def key_of_day(link: ReferenceSecret, day: int) -> bytes:
     """Return ``link.key_of(day)``."""
     if day < link.day:
         return link.key_of(day)
-    secret, (leaps, days) = link.secret, divmod(day - link.day, _LEAP_DAYS)
+    secret = link.secret
+    leaps, days = divmod(day - link.day, _LEAP_DAYS)
     for _ in range(leaps):
         secret = _leap(secret)
     return day_key(later_secret(secret, days))

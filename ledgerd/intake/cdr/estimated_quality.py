@@ -41,7 +41,8 @@ _NO_INPUTS: Final = BrokenRule(
 
 def estimate_simplified(found: SourceQuality, record: CallRecord) -> SourceQuality | BrokenRule:
     """Return the quality by the simplified formula, which ignores the codec, or why it cannot be computed."""
-    jitter_us, loss_ppm = found.average.jitter_us, _loss_ppm(found)
+    jitter_us = found.average.jitter_us
+    loss_ppm = _loss_ppm(found)
     latency_us = found.average.rtt_us if found.one_way_us is None else found.one_way_us
     if not latency_us or jitter_us is None or loss_ppm is None:
         return BrokenRule("no MOS was reported, and the simplified formula needs latency, jitter and loss")
@@ -60,7 +61,9 @@ def estimate_by_counters(found: SourceQuality, record: CallRecord) -> SourceQual
     if model is None:
         name = CODECS[record.codec].name if record.codec in CODECS else str(record.codec)
         return BrokenRule(f"no MOS was reported, and codec {name} has no confirmed parameters for computing one")
-    lost, expected, one_way_us = found.packets_lost, found.packets_expected, found.one_way_us
+    lost = found.packets_lost
+    expected = found.packets_expected
+    one_way_us = found.one_way_us
     talked_ms = talk_ms(record)
     if one_way_us is not None and (0 < expected < RATABLE_PACKETS or talked_ms < RATABLE_MS):
         return BrokenRule(
@@ -91,7 +94,9 @@ def estimate_quality(found: SourceQuality, record: CallRecord) -> SourceQuality 
     """
     if (values := values_beyond_registry(record.codec)) is not None:
         return _estimate_beyond_registry(found, record, values)
-    rtt_us, jitter_us, loss_ppm = found.average.rtt_us, found.average.jitter_us, _loss_ppm(found)
+    rtt_us = found.average.rtt_us
+    jitter_us = found.average.jitter_us
+    loss_ppm = _loss_ppm(found)
     if not rtt_us or jitter_us is None or loss_ppm is None or min(rtt_us, jitter_us, loss_ppm) < 0:
         return None
     impairment = _G107.impairments.get(record.codec)
@@ -142,7 +147,9 @@ def _estimate_beyond_registry(
     found: SourceQuality, record: CallRecord, values: CodecValues
 ) -> SourceQuality | BrokenRule | None:
     """Return the quality by the E-model of the codec's band, with the method ``measured``; None without the inputs."""
-    rtt_us, jitter_us, loss_ppm = found.average.rtt_us, found.average.jitter_us, _loss_ppm(found)
+    rtt_us = found.average.rtt_us
+    jitter_us = found.average.jitter_us
+    loss_ppm = _loss_ppm(found)
     one_way_us = found.one_way_us
     if one_way_us is None and rtt_us and jitter_us is not None and min(rtt_us, jitter_us) >= 0:
         network = Network(rtt_us, min(jitter_us, ONE_WAY_US_MAX), 0)
@@ -161,7 +168,8 @@ def _estimate_beyond_registry(
 
 def _loss_ppm(found: SourceQuality) -> int | None:
     """Return the packet loss in ppm, as reported or by the packets lost and expected; None if unknown."""
-    lost, expected = found.packets_lost, found.packets_expected
+    lost = found.packets_lost
+    expected = found.packets_expected
     if found.average.loss_ppm is None and 0 <= lost <= expected and expected:
         return divide_half_up(PPM * lost, expected)
     return found.average.loss_ppm

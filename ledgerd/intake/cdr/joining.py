@@ -101,7 +101,8 @@ def merge_call(begin: SourcePart, end: SourcePart) -> SourceCall:
         raise FieldError(
             "the start or end document contains no call data", where="call", expected="data in both", actual="none"
         )
-    first, last = begin.call, _align_parties(begin.call, end.call)
+    first = begin.call
+    last = _align_parties(begin.call, end.call)
     merged: dict[str, object] = {
         name: _merge_field(name, getattr(first, name), getattr(last, name))
         for name in SourceCall.__struct_fields__
@@ -172,7 +173,8 @@ def merge_call_documents(rows: Sequence[SourceCall]) -> list[SourceCall | None]:
     kept = [at for at in order if rows[at].answer_ms]
     kept = kept or [max(order, key=lambda at: rows[at].end_ms - rows[at].setup_ms)]
     calls: list[SourceCall | None] = [row if at in kept else None for at, row in enumerate(rows)]
-    call, last = rows[kept[-1]], rows[order[-1]]
+    call = rows[kept[-1]]
+    last = rows[order[-1]]
     found = {name: getattr(call, name) or getattr(last, name) for name in _AT_THE_END}
     if not call.answer_ms and last.sip_code:
         found |= {name: getattr(last, name) for name in _ENDING}
@@ -199,7 +201,8 @@ def merge_groups(calls: Iterable[SourceCall]) -> Iterator[SourceCall]:
 def _merge_successive_connections(rows: Sequence[SourceCall]) -> SourceCall:
     """Return the one call of a caller who was connected to several telephones, menus or queues in turn."""
     answered = [row for row in rows if row.answer_ms]
-    first, last = rows[0], rows[-1]
+    first = rows[0]
+    last = rows[-1]
     ending = answered[-1] if answered else last if last.sip_code else first
     facts = {name: getattr(last, name) or getattr(ending, name) for name in _AT_THE_END}
     return replace(

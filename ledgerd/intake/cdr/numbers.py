@@ -144,10 +144,12 @@ def find_callee(to: str, request_uri: str, region: str = "") -> str:
         return to
     if asked is None:
         return request_uri
-    sent_number, asked_number = _SPACING.sub("", sent[1]), _SPACING.sub("", asked[1])
+    sent_number = _SPACING.sub("", sent[1])
+    asked_number = _SPACING.sub("", asked[1])
     if sent_number == asked_number:
         return to
-    digits, others = sent_number.lstrip("+0"), asked_number.lstrip("+0")
+    digits = sent_number.lstrip("+0")
+    others = asked_number.lstrip("+0")
     if sent_number[0] == "+":
         is_prefixed = asked_number[0] == "+" and digits.endswith(others) and not _is_complete(sent_number, region)
         return to if is_prefixed else request_uri
@@ -257,7 +259,8 @@ def _normalize_tel(address: str, rest: str, region: str) -> str:
         # A phone-context that is a domain means a private numbering plan.
         is_private = ";phone-context=" in rest.lower() and not subscriber.startswith("+")
         return (not is_private and _parse_number(subscriber, region)) or address
-    prefix, subscriber = _SPACING.sub("", context[1]), _SPACING.sub("", subscriber)
+    prefix = _SPACING.sub("", context[1])
+    subscriber = _SPACING.sub("", subscriber)
     return _parse_number(subscriber, _region_of_country_code(prefix)) or f"tel:{subscriber};phone-context={prefix}"
 
 

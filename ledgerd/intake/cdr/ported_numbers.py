@@ -46,7 +46,8 @@ def find_lrn(call: SourceCall, called: str) -> str | None:
     stated, looked_up = _stated_lrn(call)
     if not _SIGNIFICANT.search(stated):
         return None
-    digits, own = dial_string(stated), called[-NATIONAL_DIGITS:]
+    digits = dial_string(stated)
+    own = called[-NATIONAL_DIGITS:]
     lrn = _LRN.fullmatch(digits)
     # If the call was translated or forwarded, the LRN belongs to the number at one side only.
     owner = _ENDING.search(dial_string(looked_up))

@@ -47,7 +47,8 @@ def _pattern_for_start(digits: str) -> re.Pattern[str] | None:
 def _country_pattern(code: int) -> str:
     from phonenumbers import COUNTRY_CODE_TO_REGION_CODE, PhoneMetadata
 
-    lengths, keeps_zero = set(_FORMER_LENGTHS.get(code, ())), False
+    lengths = set(_FORMER_LENGTHS.get(code, ()))
+    keeps_zero = False
     for region in COUNTRY_CODE_TO_REGION_CODE[code]:
         plan = PhoneMetadata.metadata_for_region_or_calling_code(code, region)
         if plan is not None and plan.general_desc is not None:

@@ -104,7 +104,8 @@ def _add_first_usable(
     record: CallRecord, order: Sequence[SourceQuality], known: Sequence[SourceQuality], warnings: list[str]
 ) -> CallRecord:
     """Return ``record`` with the first of some qualities that has a MOS, or can be given one. known: all qualities."""
-    reasons, without_mos = [], []
+    reasons = []
+    without_mos = []
     duration_ms = record.end_ms - record.setup_ms
     for given in order:
         found = given

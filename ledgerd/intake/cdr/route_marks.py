@@ -11,7 +11,8 @@ from functools import lru_cache
 from hashlib import sha256
 from typing import Final, NamedTuple
 
-_ROUTE_BYTES, _LRN_BYTES = 3, 2
+_ROUTE_BYTES = 3
+_LRN_BYTES = 2
 _ENDING: Final = b"RTD"
 """Tells a mark from a hash. Its last bit is 0, because readers drop that of each hash."""
 _LRN_POSITIONS: Final = 256**_LRN_BYTES - 1

@@ -96,7 +96,8 @@ class SensitiveCallDetector:
         if self.parties or self.prefixes:
             parties.add(CallSides.of_call(call).received_uri)
         if self.linking is not None and (self.parties or self.prefixes):
-            sides, reader = CallSides.of_call(call), NumberReader(self.region)
+            sides = CallSides.of_call(call)
+            reader = NumberReader(self.region)
             matched = self.linking.match(sides)
             parties.update(reader.read_callers(call, matched).values())
             for called in reader.read_called(sides, matched, call.caller).values():
@@ -220,7 +221,8 @@ def parse_sensitive(
     for name in table:
         if name != "numbers":
             raise ConfigError("unknown option", where=f"sensitive.{name}", expected="numbers")
-    numbers, place = table.get("numbers", []), "sensitive.numbers"
+    numbers = table.get("numbers", [])
+    place = "sensitive.numbers"
     if not isinstance(numbers, list) or not all(isinstance(one, str) for one in numbers):
         raise ConfigError("must be a list of strings", where=place, expected='e.g. ["+442079460101", "+44800*"]')
     if numbers and not region:
@@ -231,7 +233,8 @@ def parse_sensitive(
             expected="a country code, e.g. GB",
             hint=hint,
         )
-    parties, prefixes = set[str](), list[str]()
+    parties = set[str]()
+    prefixes = list[str]()
     for text in numbers:
         begin = re.sub(r"[ ()./-]", "", text.removesuffix("*"))
         party = _without_extension(normalize_party(text, region))
@@ -279,7 +282,9 @@ def round_times(call: SourceCall) -> SourceCall:
     get into the previous quarter of an hour, in which another price may apply. The talk time is rounded up to whole
     seconds, as it is billed.
     """
-    setup_ms, answer_ms, end_ms = call.setup_ms, call.answer_ms, call.end_ms
+    setup_ms = call.setup_ms
+    answer_ms = call.answer_ms
+    end_ms = call.end_ms
     back_ms = setup_ms % MINUTE_MS
     if answer_ms:
         back_ms = min(back_ms, answer_ms % PRICE_STEP_MS)

@@ -104,7 +104,8 @@ def drop_contradictory(figures: Stream, watched_ms: int, warnings: list[str]) ->
 
     watched_ms: time from the first picture to the end.
     """
-    stalls, dropped = figures.stalls, figures.frames_dropped
+    stalls = figures.stalls
+    dropped = figures.frames_dropped
     if stalls and (stalls.total_ms > watched_ms or (stalls.total_ms and not stalls.count)):
         warnings.append(f"stalls left out: expected at most {watched_ms} ms, the duration of the session")
         stalls = None

@@ -83,7 +83,9 @@ def parse_energy_profile(
     given = convert_table(table, EnergyTable, where="energy")
     device_class = _parse_name(DeviceClass, given.device_class, where="energy.device_class")
     default = DEVICES[device_class]
-    device_mw, method, boundary = default.power_mw, default.network_method, default.boundary
+    device_mw = default.power_mw
+    method = default.network_method
+    boundary = default.boundary
     if given.device_features is not None:
         where = "energy.device_features"
         if given.device_mw is not None:
@@ -93,7 +95,8 @@ def parse_energy_profile(
         method = _parse_name(EnergyMethod, given.network_method, where="energy.network_method")
     if given.boundary is not None:
         boundary = _parse_name(EnergyBoundary, given.boundary, where="energy.boundary")
-    zone, intensity_table = given.grid_zone, given.intensity_table
+    zone = given.grid_zone
+    intensity_table = given.intensity_table
     if intensity_table is None:
         pinned = None if rules is None else [pin.table_id for pin in rules.tables]
         zone = zone_or_country(zone, carbon_basis, pinned)

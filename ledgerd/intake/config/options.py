@@ -73,7 +73,8 @@ def parse_address(value: Any, *, where: str) -> Address:
     text = parse_text(value, where=where)
     try:
         parts = urlsplit(f"//{text}")
-        host, port = parts.hostname, parts.port
+        host = parts.hostname
+        port = parts.port
     except ValueError:
         host = port = None
     if not host or port is None or text != text.strip() or "/" in text:

@@ -89,7 +89,8 @@ def make_consumer(
     address: TopicAddress, client_file: Path | None, group: str | None, *, sees_uncommitted: bool = False
 ) -> Consumer:
     """Return a consumer in the consumer group ``group``, or in none, without automatic commits. Raises ConfigError."""
-    aiokafka, client = import_aiokafka(), read_client_properties(client_file)
+    aiokafka = import_aiokafka()
+    client = read_client_properties(client_file)
     consumer: Consumer = aiokafka.AIOKafkaConsumer(
         bootstrap_servers=list(address.brokers),
         group_id=group,
@@ -107,7 +108,8 @@ def make_consumer(
         partition_assignment_strategy=(_sticky_assignor(),),
         **client.arguments(),
     )
-    consumer.start, stop = explain_failed_start(consumer.start, address, client), consumer.stop
+    consumer.start = explain_failed_start(consumer.start, address, client)
+    stop = consumer.stop
     consumer.stop = lambda: stop_client(stop, lambda: _close_connections(consumer))
     return consumer
 
@@ -339,7 +341,8 @@ async def read_newest_messages(address: TopicAddress, client_file: Path | None, 
 
 
 async def _read_partitions(consumer: Any, partitions: Sequence[Any], count: int) -> list[bytes]:
-    first, last = await consumer.beginning_offsets(partitions), await consumer.end_offsets(partitions)
+    first = await consumer.beginning_offsets(partitions)
+    last = await consumer.end_offsets(partitions)
     for partition in partitions:
         consumer.seek(partition, max(first[partition], last[partition] - count))
     found: list[bytes] = []
@@ -353,7 +356,8 @@ async def _read_partitions(consumer: Any, partitions: Sequence[Any], count: int)
 async def read_partition_states(address: TopicAddress, client_file: Path | None, timeout_s: float) -> TopicState:
     """Return the offsets of each partition. Raises LedgerError."""
     async with _whole_topic(address, client_file, timeout_s, sees_uncommitted=True) as (consumer, partitions):
-        starts, ends = await consumer.beginning_offsets(partitions), await consumer.end_offsets(partitions)
+        starts = await consumer.beginning_offsets(partitions)
+        ends = await consumer.end_offsets(partitions)
         oldest = await consumer.offsets_for_times(dict.fromkeys(partitions, 0))
         newer = await consumer.offsets_for_times(dict.fromkeys(partitions, time_ms := now_ms()))
     # Last, so that messages which arrive in between are not taken for those of an open transaction.

@@ -53,7 +53,8 @@ class Producer:
         """
         try:
             producer = self._producer or await self._open()
-            count, waiting = 0, set[asyncio.Future[Any]]()
+            count = 0
+            waiting = set[asyncio.Future[Any]]()
             for message in messages:
                 # An idempotent producer keeps the messages of a partition in order, so there is no need to wait here.
                 waiting.add(await producer.send(self._address.topic, message.value, message.key))
@@ -73,12 +74,14 @@ class Producer:
 
     async def close(self) -> None:
         """Disconnect from the brokers. The next message connects again."""
-        producer, self._producer = self._producer, None
+        producer = self._producer
+        self._producer = None
         if producer is not None:
             await _stop(producer)
 
     async def _open(self) -> Any:
-        aiokafka, client = import_aiokafka(), read_client_properties(self._client_file)
+        aiokafka = import_aiokafka()
+        client = read_client_properties(self._client_file)
         producer = aiokafka.AIOKafkaProducer(
             bootstrap_servers=list(self._address.brokers),
             client_id=client.client or CLIENT_NAME,

@@ -65,7 +65,8 @@ def parse_topic_address(value: object, *, where: str) -> TopicAddress:
 def _parse_broker(text: str, where: str) -> str:
     try:
         parts = urlsplit(f"//{text}")
-        host, port = parts.hostname, parts.port
+        host = parts.hostname
+        port = parts.port
     except ValueError:
         host = port = None
     if not host or port == 0 or parts.netloc != text or " " in text:

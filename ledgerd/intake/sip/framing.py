@@ -72,7 +72,8 @@ class Framer(Generic[Context]):
     def feed(self, stream: Hashable, segment: bytes, context: Context, now_ms: int) -> list[tuple[bytes, Context]]:
         """Add the next bytes of a stream; return the messages that are now complete."""
         messages: list[tuple[bytes, Context]] = []
-        data, pending = segment, self._streams.get(stream)
+        data = segment
+        pending = self._streams.get(stream)
         if pending is not None:
             if len(segment) > 32 and hash(segment) == pending.last_segment:
                 return messages

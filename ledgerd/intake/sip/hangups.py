@@ -133,20 +133,26 @@ def _read_bye(leg: Leg, hops: list[Transaction], side: Side, path: Sequence[Tran
     first = min(
         requests or responded, key=lambda hop: (caller not in {hop.client.address, hop.server.address}, hop.time_ms)
     )
-    wait_ms, doubt = timers.LINGER_MS, None
+    wait_ms = timers.LINGER_MS
+    doubt = None
     if not requests and not any(hop.to_server for hop in responded):
         # Either party could invent a response to a BYE that nobody sent.
-        wait_ms, doubt, is_accepted = timers.UNCONFIRMED_MS, Doubt.UNCONFIRMED_BYE, False
+        wait_ms = timers.UNCONFIRMED_MS
+        doubt = Doubt.UNCONFIRMED_BYE
+        is_accepted = False
     elif codes and not is_accepted:
         # If a proxy rejects the caller's BYE, the callee is still in the call, and will send its own.
         is_rejected = side is Side.CALLER and len(path) > 1 and not any(hop.from_server for hop in requests)
         is_probable = not codes.isdisjoint(UNREACHABLE) or (codes.isdisjoint(CHALLENGES) and not is_rejected)
-        wait_ms, doubt = timers.UNCONFIRMED_MS if is_probable else timers.GUESS_MS, Doubt.UNCONFIRMED_BYE
+        wait_ms = timers.UNCONFIRMED_MS if is_probable else timers.GUESS_MS
+        doubt = Doubt.UNCONFIRMED_BYE
     is_from_party = any(_is_party(hop.client, path) for hop in responded)
     return Hangup(first.time_ms, side, wait_ms, doubt, first.reason, is_accepted, is_from_party)
 
 
 def _is_party(endpoint: Endpoint, path: Sequence[Transaction]) -> bool:
     """Return whether an endpoint is the caller or the callee, and not a server between them."""
-    caller, server, callee = path[0].client, path[0].server, path[-1].server
+    caller = path[0].client
+    server = path[0].server
+    callee = path[-1].server
     return endpoint in {caller, callee} or server.address != endpoint.address in {caller.address, callee.address}

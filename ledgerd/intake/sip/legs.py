@@ -218,7 +218,8 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
         parties = Parties(message.address(b"from"), message.address(b"to"))
         headers = message.headers
         if not message.code:
-            invite.uri, invite.offer = decode_text(message.uri), read_audio(message.body)
+            invite.uri = decode_text(message.uri)
+            invite.offer = read_audio(message.body)
             invite.is_paused |= pauses_audio(message.body)
             invite.is_recording = message.is_for_recording()
             if not headers.keys().isdisjoint(_IDENTITY_HEADERS):
@@ -274,7 +275,8 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
         self.numbers = tuple(dict.fromkeys([*self.numbers, *pairs]))[:LINKS_MAX]
 
     def _add_to_dialog(self, message: Message, envelope: Envelope) -> None:
-        method, time_ms = message.method, envelope.time_ms
+        method = message.method
+        time_ms = envelope.time_ms
         is_from_caller = message.from_tag == self.tag or (
             # A server changed the caller's tag.
             message.to_tag != self.tag and any(invite.answer_with(message.to_tag) for invite in self.invites)
@@ -298,7 +300,8 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
             dialog.gone_ms = time_ms
         elif method == "ACK":
             if not dialog.ack_ms or time_ms < dialog.ack_ms:
-                dialog.ack_ms, dialog.ack_branch = time_ms, message.via[:BRANCH_BYTES]
+                dialog.ack_ms = time_ms
+                dialog.ack_branch = message.via[:BRANCH_BYTES]
             dialog.is_ack_from_server |= envelope.from_server
         elif method == "INVITE" and is_from_caller and not message.code:
             dialog.reinvite_cseq = min(message.cseq, dialog.reinvite_cseq or message.cseq)
@@ -319,7 +322,8 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
                 dialog.late_codec = dialog.late_codec or audio.codec
         elif audio is not None:
             dialog.callee_audio = tuple(dict.fromkeys([*dialog.callee_audio, audio]))[-AUDIO_MAX:]
-        offered, changes = dialog.offered or MediaChange(0, is_paused=False, is_moved=False), dialog.media_changes
+        offered = dialog.offered or MediaChange(0, is_paused=False, is_moved=False)
+        changes = dialog.media_changes
         if not message.code and message.method != "ACK":
             # Each hop has a copy of the request.
             change.is_moved |= offered.is_moved and time_ms - offered.time_ms < SIMULTANEOUS_MS
@@ -382,4 +386,5 @@ def _note_success(dialog: Dialog, message: Message, time_ms: int) -> None:
     if message.method not in _OUTLIVE_THE_CALL:
         dialog.alive_ms = max(dialog.alive_ms, time_ms)
     if message.method in _REFRESHES and time_ms >= dialog.refreshed_ms:
-        dialog.refreshed_ms, dialog.session_s = time_ms, session_interval_s(message)
+        dialog.refreshed_ms = time_ms
+        dialog.session_s = session_interval_s(message)

@@ -172,10 +172,12 @@ class _HeaderLines(dict[bytes, _Header | None]):
 
     def __missing__(self, line: bytes) -> _Header | None:
         spelling, _, value = line.partition(b":")
-        name, header = spelling.strip().lower(), None
+        name = spelling.strip().lower()
+        header = None
         name = _COMPACT_NAMES.get(name, name)
         if name in self._names:
-            value, parse = value.strip(), _PARSERS.get(name)
+            value = value.strip()
+            parse = _PARSERS.get(name)
             header = name, value, parse(value) if parse else None
         if len(line) <= _LINE_BYTES_MAX:
             if len(self) >= _LINES_MAX:
@@ -203,26 +205,33 @@ class MessageParser:
         parsed: dict[bytes, Any] = {}
         for name, value, result in filter(None, map(self._header_of, lines[1:HEADERS_MAX])):
             if name not in headers:
-                headers[name], parsed[name] = value, result
+                headers[name] = value
+                parsed[name] = result
             else:
                 headers[name] += b" , " + value
                 if name == b"via":
                     parsed[name] += result
-        call_id, sequence = parsed.get(b"call-id"), parsed.get(b"cseq")
+        call_id = parsed.get(b"call-id")
+        sequence = parsed.get(b"cseq")
         if not call_id or sequence is None:
             return None
         first, _, rest = lines[0].partition(b" ")
         second, _, third = rest.partition(b" ")
         if first == VERSION:
-            method, code, uri = sequence[1], _CODES.get(second), third
+            method = sequence[1]
+            code = _CODES.get(second)
+            uri = third
         else:
             # A server acts on the request line, whatever CSeq says.
-            method, code, uri = first[:16].decode("ascii", "replace"), 0 if third.strip() == VERSION else None, second
+            method = first[:16].decode("ascii", "replace")
+            code = 0 if third.strip() == VERSION else None
+            uri = second
         if code is None:
             return None
         # Programs older than RFC 3261 send no branch.
         via = parsed.get(b"via", b"")[: VIAS_MAX * BRANCH_BYTES] or bytes(BRANCH_BYTES)
-        from_tag, to_tag = parsed.get(b"from", ""), parsed.get(b"to", "")
+        from_tag = parsed.get(b"from", "")
+        to_tag = parsed.get(b"to", "")
         return Message(method, code, uri, call_id, from_tag, to_tag, sequence[0], via, headers, body)
 
 

@@ -196,7 +196,8 @@ class OpenLegs:
             entry.neighbours += (other.number,)
 
     def _stop_ringing(self, entry: OpenLeg) -> None:
-        address, entry.ringing_from = entry.ringing_from, None
+        address = entry.ringing_from
+        entry.ringing_from = None
         if address is not None:
             self.ringing[address] -= 1
             if not self.ringing[address]:
@@ -205,7 +206,8 @@ class OpenLegs:
 
 def _may_be_one_call(first: OpenLeg, second: OpenLeg) -> bool:
     """Return whether two legs are worth comparing when they end. This is a cheap test of their first INVITEs."""
-    one, other = first.leg.invites[0], second.leg.invites[0]
+    one = first.leg.invites[0]
+    other = second.leg.invites[0]
     if not (one.from_server or other.from_server) or one.client == other.client:
         return False
     link = find_link(first.leg, second.leg)
@@ -216,12 +218,14 @@ def _may_be_one_call(first: OpenLeg, second: OpenLeg) -> bool:
 
 def _fit(inbound: OpenLeg, outbound: OpenLeg) -> tuple[Link, int] | None:
     """Return what two legs share, and how far their times are apart; None if they are not one call."""
-    first, second = inbound.joinable_call, outbound.joinable_call
+    first = inbound.joinable_call
+    second = outbound.joinable_call
     if first is None or second is None:
         return None
     if not first.is_received:
         # If both could be the inbound leg, the addresses decide, or else the order.
-        is_forward, is_backward = is_one_host(first, second), is_one_host(second, first)
+        is_forward = is_one_host(first, second)
+        is_backward = is_one_host(second, first)
         is_later = (first.setup_ms, inbound.number) > (second.setup_ms, outbound.number)
         if is_later if is_forward == is_backward else is_backward:
             return None

@@ -198,7 +198,8 @@ def _infer_answer(leg: Leg, routes: Routes) -> Iterator[_Answer]:
     heads = routes.heads()
     if not heads or heads[-1].failure is not None:
         return
-    head, branches = heads[-1], {hop.branch for hop in routes.hops}
+    head = heads[-1]
+    branches = {hop.branch for hop in routes.hops}
     open_hops = [hop for hop in routes.below(head) if hop.failure is None]
     path = routes.path_to(open_hops[-1] if open_hops else head)
     proven = []
@@ -278,7 +279,10 @@ def _without_surplus_forks(leg: Leg, ended: list[tuple[_Answer, Hangup]]) -> lis
 
 
 def _answered_call(leg: Leg, answer: _Answer, hangup: Hangup) -> Call:
-    response, path, dialogs, reports = answer.response, answer.path, _dialogs(leg, answer), leg.reports
+    response = answer.response
+    path = answer.path
+    dialogs = _dialogs(leg, answer)
+    reports = leg.reports
     call = _call_on(leg, path, response)
     caller_audio = _distinct([*(hop.offer for hop in path), *(each for d in dialogs for each in d.caller_audio)])
     answered = [each.audio for hop in reversed(path) for each in hop.answers if each.tag in answer.tags]
@@ -452,7 +456,8 @@ def _cancel_of(leg: Leg, invite: Transaction) -> Transaction | None:
 
 def _call_on(leg: Leg, path: list[Transaction], response: Response) -> Call:
     """Return the call that took this path, as if it ended with the response."""
-    head, tail = path[0], path[-1]
+    head = path[0]
+    tail = path[-1]
     described = [hop.parties or _NOBODY for hop in [hop for hop in path if hop.has_request] or [head]]
     caller = ""
     headers: dict[str, str] = {}

@@ -24,7 +24,8 @@ class Generations(Generic[Key, Value]):
     """A mapping whose entries expire after one to two periods, or sooner if there are too many."""
 
     def __init__(self, period_ms: int, size_max: int) -> None:
-        self._period_ms, self._size_max = period_ms, size_max
+        self._period_ms = period_ms
+        self._size_max = size_max
         self._young: dict[Key, Value] = {}
         self._old: dict[Key, Value] = {}
         self._since_ms = 0
@@ -37,7 +38,8 @@ class Generations(Generic[Key, Value]):
     def put(self, key: Key, value: Value) -> None:
         """Set the value of a key."""
         if len(self._young) >= self._size_max:
-            self._old, self._young = self._young, {}
+            self._old = self._young
+            self._young = {}
         self._young[key] = value
 
     def values(self) -> Iterator[Value]:
@@ -48,7 +50,9 @@ class Generations(Generic[Key, Value]):
     def expire(self, now_ms: int) -> None:
         """Drop the older entries if a period has passed."""
         if now_ms - self._since_ms >= self._period_ms:
-            self._old, self._young, self._since_ms = self._young, {}, now_ms
+            self._old = self._young
+            self._young = {}
+            self._since_ms = now_ms
 
 
 class RecentRecords:
@@ -96,7 +100,9 @@ class RecentRecords:
         if not call.answer_ms or not call.has_end or call.is_brief:
             return False
         numbers = party_key(call.caller), party_key(call.request_uri or call.callee)
-        source, destination, second = call.source.address, call.destination.address, call.answer_ms // TWIN_MS
+        source = call.source.address
+        destination = call.destination.address
+        second = call.answer_ms // TWIN_MS
         is_twin = False
         for role, number in enumerate(numbers):
             if not number:

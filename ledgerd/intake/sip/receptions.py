@@ -144,7 +144,9 @@ class Listener(msgspec.Struct, array_like=True, gc=False):
             since_ms = self.sent_ms or self.first_ms
             if self.last_ms - since_ms >= REPORT_INTERVAL_MS:
                 _add_span(self.silences, (since_ms, self.last_ms))
-            self.sent, self.sent_ms, self.timestamp = packets, time_ms, timestamp
+            self.sent = packets
+            self.sent_ms = time_ms
+            self.timestamp = timestamp
 
     def _add_received(self, source: int, loss: int, highest: int, time_ms: int) -> None:
         """Add a block that shows new packets. loss: the word with the fraction and the cumulative number lost."""
@@ -157,7 +159,10 @@ class Listener(msgspec.Struct, array_like=True, gc=False):
             self._add_new_source(loss, time_ms)
         else:
             self._add_progress(highest - self.highest, cumulative_lost - self.cumulative_lost, time_ms)
-        self.source, self.highest, self.cumulative_lost, self.heard_ms = source, highest, cumulative_lost, time_ms
+        self.source = source
+        self.highest = highest
+        self.cumulative_lost = cumulative_lost
+        self.heard_ms = time_ms
 
     def _add_new_source(self, loss: int, time_ms: int) -> None:
         self.ended = [*self.ended[1 - SPANS_MAX :], (self.source, self.highest)]
@@ -233,7 +238,8 @@ def _received_by(own: list[Listener], others: list[Listener], talk: Talk) -> tup
         # A single report may have been sent before the first packet arrived.
         is_proven = last_ms - max(talk.answer_ms, own[0].first_ms) >= DEAD_AIR_MS
         return 0, 0, talk.dead_air(talk.answer_ms, until_ms) if is_proven else []
-    expected, lost = sum(each.expected for each in hearing), sum(each.lost for each in hearing)
+    expected = sum(each.expected for each in hearing)
+    lost = sum(each.lost for each in hearing)
     first = hearing[0]
     before = (first.first_heard_ms - talk.answer_ms) // PACKET_MS
     if expected and first.first_lost < before and first.first_ms == first.first_heard_ms:

@@ -47,7 +47,8 @@ class Talk(NamedTuple):
 
     def due(self, begin_ms: int, end_ms: int) -> Iterator[Span]:
         """Yield the parts of a period in which audio was expected."""
-        begin_ms, end_ms = max(begin_ms, self.answer_ms), min(end_ms, self.end_ms)
+        begin_ms = max(begin_ms, self.answer_ms)
+        end_ms = min(end_ms, self.end_ms)
         for paused_ms, resumed_ms in sorted(self.pauses):
             if begin_ms < min(paused_ms, end_ms):
                 yield begin_ms, min(paused_ms, end_ms)
@@ -85,7 +86,8 @@ def pauses_audio(sdp: bytes) -> bool:
 
 def find_pauses(changes: Iterable[MediaChange], *, begins_paused: bool) -> tuple[Span, ...]:
     """Return the periods in which no audio was expected."""
-    pauses, since_ms = [], 0 if begins_paused else None
+    pauses = []
+    since_ms = 0 if begins_paused else None
     for change in sorted(changes, key=lambda change: change.time_ms):
         if change.is_paused and since_ms is None:
             since_ms = change.time_ms

@@ -96,7 +96,8 @@ class CallTracker:
                 keeps a list of changes, which ``pop_changes`` must collect.
         """
         self.counts = MessageCounts()
-        self._is_server, self._legs = is_server, legs
+        self._is_server = is_server
+        self._legs = legs
         self._link_headers = [name.lower().encode() for name in correlation_headers]
         self._parse = MessageParser(self._link_headers).parse
         self._framer: Framer[Envelope] = Framer()
@@ -167,7 +168,8 @@ class CallTracker:
             leg = entry.leg
             leg.reports = leg.reports or Reports()
             leg.reports.add(packet, source, destination, time_ms)
-            leg.heard_ms, entry.cached = now_ms, None
+            leg.heard_ms = now_ms
+            entry.cached = None
 
     def _add_framed(self, messages: list[tuple[bytes, Envelope]], now_ms: int) -> None:
         self.counts.invalid += self._framer.invalid
@@ -293,7 +295,8 @@ class CallTracker:
                 self._check(entry, now_ms)
         if len(self._checks) > 4 * len(self) + 1_000:
             self._checks = sorted((entry.check_ms, number) for number, entry in self._open.by_number.items())
-        ended, self._ended = self._ended, []
+        ended = self._ended
+        self._ended = []
         return ended
 
     def finish(self) -> list[Call]:
@@ -303,7 +306,8 @@ class CallTracker:
         for entry in list(self._open.by_number.values()):
             while entry.number in self._open.by_number:
                 self._end_call(self._open.first_leg(entry), _FOREVER_MS)
-        ended, self._ended = self._ended, []
+        ended = self._ended
+        self._ended = []
         return ended
 
     def pending_messages(self) -> int:
@@ -318,7 +322,8 @@ class CallTracker:
         """Return the legs that were answered, and the traces of those that ended, since the last call."""
         if not self._changes:
             return []
-        changes, self._changes = self._changes, {}
+        changes = self._changes
+        self._changes = {}
         return list(changes.values())
 
     def _note_change(self, entry: OpenLeg, change: Leg | Trace) -> None:
@@ -402,7 +407,9 @@ class CallTracker:
 
     def _remove(self, entry: OpenLeg) -> list[Call]:
         """Remove a leg and count its messages; return those of its calls that have no record yet."""
-        leg, outcome, counts = entry.leg, entry.outcome, self.counts
+        leg = entry.leg
+        outcome = entry.outcome
+        counts = self.counts
         self._open.remove(entry)
         stray = min(outcome.stray_responses, entry.messages)
         if outcome.calls or outcome.attempts:

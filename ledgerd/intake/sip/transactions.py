@@ -103,8 +103,12 @@ class Transaction(msgspec.Struct, array_like=True, gc=False):
         """Add a copy of the request; return whether it is the one that describes the transaction."""
         if self.has_request and envelope.time_ms >= self.time_ms:
             return False
-        self.has_request, self.time_ms, self.via = True, envelope.time_ms, message.via
-        self.client, self.server, self.from_server = envelope.source, envelope.destination, envelope.from_server
+        self.has_request = True
+        self.time_ms = envelope.time_ms
+        self.via = message.via
+        self.client = envelope.source
+        self.server = envelope.destination
+        self.from_server = envelope.from_server
         self.reason = message.text(b"reason")
         return True
 
@@ -137,8 +141,10 @@ class Transaction(msgspec.Struct, array_like=True, gc=False):
 
 def find_or_add(transactions: list[Transaction], message: Message, envelope: Envelope, limit: int) -> Transaction:
     """Return the transaction of a message. If a new one exceeds ``limit``, the least significant one is removed."""
-    client, server = envelope.source, envelope.destination
-    from_server, to_server = envelope.from_server, envelope.to_server
+    client = envelope.source
+    server = envelope.destination
+    from_server = envelope.from_server
+    to_server = envelope.to_server
     if message.code:
         client, server, from_server, to_server = server, client, to_server, from_server
     branch = message.via[:BRANCH_BYTES]

@@ -169,7 +169,8 @@ def find_all_parties(vault: Vault, body: bytes) -> list[CallParties | None]:
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise FieldError(f"invalid request: {error}", where="body") from None
     keys = list(map(bytes.fromhex, query.record_keys))
-    (stored, _), calls = vault.routes_and_callees(keys), []
+    stored, _ = vault.routes_and_callees(keys)
+    calls = []
     for key in keys:
         parties = read_parties(vault, key)
         if parties is not None and parties.callee:
@@ -210,7 +211,8 @@ def find_destinations(
 
     known: records as the vault has them now, which need not be read again.
     """
-    partner, key_of = query.member_id, _day_keys(linking, query)
+    partner = query.member_id
+    key_of = _day_keys(linking, query)
     keys = [bytes.fromhex(record_key) for record_key, _ in query.calls]
     records = vault.routed_records(keys) if known is None else _complete(known, vault, keys)
     decided = dict[bytes, str]()
@@ -218,7 +220,8 @@ def find_destinations(
     stored, callees, _ = records
     routes, numbers = _read_numbers(records, keys, linking, query)
     for index, (key, (_, setup_ms)) in enumerate(zip(keys, query.calls, strict=True)):
-        called, route = numbers[index], routes[index]
+        called = numbers[index]
+        route = routes[index]
         if route is None and key not in callees:
             found.append(None)
             continue
@@ -387,7 +390,8 @@ def _hash_numbers(
     """Return the destination of each call of a query, without its route. numbers: the callee of each."""
     groups = defaultdict[tuple[int, int, int, bool], list[int]](list)
     for index, (number, (_, setup_ms)) in enumerate(zip(numbers, query.calls, strict=True)):
-        first, last = max(0, setup_ms + query.from_ms) // MINUTE_MS, max(0, setup_ms + query.until_ms) // MINUTE_MS
+        first = max(0, setup_ms + query.from_ms) // MINUTE_MS
+        last = max(0, setup_ms + query.until_ms) // MINUTE_MS
         groups[first, last, setup_ms // DAY_MS, number.startswith(b"+")].append(index)
     found: dict[int, CallDestination] = {}
     for (first, last, day, is_international), indexes in groups.items():

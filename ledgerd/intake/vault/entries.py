@@ -86,10 +86,12 @@ class EncodedEntry(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
 def encode_entry(entry: VaultEntry) -> EncodedEntry:
     """Encode a record whose salts were chosen elsewhere."""
-    key, content = entry.record_key, entry.content
+    key = entry.record_key
+    content = entry.content
     if entry.private is None:
         return EncodedEntry(key, entry.setup_ms, content, routes=entry.routes, remains=Remains(content))
-    values, salts = [field.value for field in entry.private.fields], [field.salt for field in entry.private.fields]
+    values = [field.value for field in entry.private.fields]
+    salts = [field.salt for field in entry.private.fields]
     fields = StoredFields(values, content, salts=b"".join(salts))
     return EncodedEntry(key, entry.setup_ms, content, fields, routes=entry.routes)
 

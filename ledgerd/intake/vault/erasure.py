@@ -160,7 +160,8 @@ class VaultEraser:
             retention = self.retention
             if retention is None:
                 return []
-            reason, rule = f"retention: kept {retention.describe('its')}", retention.rule
+            reason = f"retention: kept {retention.describe('its')}"
+            rule = retention.rule
             return [
                 self.erase_month(period, reason=reason, now_ms=now_ms, rule=rule)
                 for period in self.expired_months(now_ms)

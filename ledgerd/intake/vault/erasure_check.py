@@ -138,7 +138,8 @@ class ErasureCheck:
 
     def _search(self, finder: MentionFinder, search: MentionSearch, numbers: list[int]) -> None:
         """Add those of some records to a search that contain the party."""
-        db, among = self._files.db, "number IN (SELECT value FROM json_each(?))"
+        db = self._files.db
+        among = "number IN (SELECT value FROM json_each(?))"
         with self._files.lock, self._files.converted_errors():
             query = f"SELECT number, number IN (SELECT number FROM kept_back) FROM record WHERE {among}"  # noqa: S608 - names only
             old = dict(db.execute(query, (str(numbers),)))

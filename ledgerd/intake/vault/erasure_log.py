@@ -78,6 +78,7 @@ def unreported_erasures(db: sqlite3.Connection) -> list[tuple[ErasureNote, list[
     parts = []
     for (day_ms, rule, _), group in groupby(rows, key=lambda row: (*row[:2], "" if row[1] == REQUEST else row[2])):
         same = list(group)
-        months, records = [row[2] for row in same], sum(row[3] for row in same)
+        months = [row[2] for row in same]
+        records = sum(row[3] for row in same)
         parts.append((make_erasure_note(rule, (months[0], months[-1]), records, day_ms), [row[4] for row in same]))
     return parts

@@ -134,7 +134,8 @@ class HashIndex:
         with self._converted_errors():
             if self.last - self._covered >= TAIL_POSITIONS_MAX:
                 self._write_tail()
-            budget, self._merge_budget = self._merge_budget, 0
+            budget = self._merge_budget
+            self._merge_budget = 0
             try:
                 self._merge(budget)
             except DamagedRun as damage:
@@ -257,7 +258,10 @@ class HashIndex:
 
     def _unload(self) -> None:
         self._abandon_merges()
-        self._is_loaded, self._runs, self._tail, self._merge_budget = False, [], {}, 0
+        self._is_loaded = False
+        self._runs = []
+        self._tail = {}
+        self._merge_budget = 0
 
     def _discard(self, damage: DamagedRun) -> None:
         self._notify(f"vault index is damaged: rebuilding {damage.path.name}")

@@ -87,14 +87,16 @@ class Run:
                 for at in hits:
                     matches += [(position, marks[at]) for position in _positions_in(pages[at], marks[at])]
                 continued = [at for at in hits if pages[at][0] & _CONTINUED]
-                marks, homes = [marks[at] for at in continued], [homes[at] + 1 for at in continued]
+                marks = [marks[at] for at in continued]
+                homes = [homes[at] + 1 for at in continued]
         finally:
             os.close(handle)
         return matches
 
     def chunks(self) -> Iterator[list[bytes]]:
         """Yield all entries in order, in lists that are not empty."""
-        remaining, number = self.entries, 0
+        remaining = self.entries
+        number = 0
         with os.fdopen(_open(self.path), "rb", buffering=CHUNK_PAGES * PAGE_BYTES) as file:
             while remaining > 0:
                 entries: list[bytes] = []
@@ -152,12 +154,15 @@ def write_run(run: Run, chunks: Iterable[list[bytes]]) -> Generator[int, None, N
 
 def merge_chunks(older: Iterator[list[bytes]], newer: Iterator[list[bytes]]) -> Iterator[list[bytes]]:
     """Yield the entries of two runs in order, from their ``Run.chunks``."""
-    left, right = next(older, []), next(newer, [])
+    left = next(older, [])
+    right = next(newer, [])
     while left and right:
         bound = min(left[-1], right[-1])
-        left_end, right_end = bisect_right(left, bound), bisect_right(right, bound)
+        left_end = bisect_right(left, bound)
+        right_end = bisect_right(right, bound)
         yield sorted(left[:left_end] + right[:right_end])
-        left, right = left[left_end:] or next(older, []), right[right_end:] or next(newer, [])
+        left = left[left_end:] or next(older, [])
+        right = right[right_end:] or next(newer, [])
     yield from chain([left + right], older, newer)
 
 
@@ -171,7 +176,9 @@ class _PagePacker:
 
     def pack(self, entries: list[bytes], *, is_last: bool) -> bytes:
         """Add the next entries, and return the pages that are now complete."""
-        pending, start, pages = self._pending + entries, 0, []
+        pending = self._pending + entries
+        start = 0
+        pages = []
         while start < len(pending) or (is_last and self.pages < self._home_pages):
             end = len(pending)
             if self.pages + 1 < self._home_pages:

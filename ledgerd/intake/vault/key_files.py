@@ -135,7 +135,8 @@ class KeyFile:
 
     def _scan(self, wanted: set[bytes], digits: int) -> list[bytes]:
         """Return the names of the keys whose subjects begin with one of ``wanted``, each of that many hex digits."""
-        names, first = [], 0
+        names = []
+        first = 0
         layout = self._lines.layout
         try:
             with self.path.open("rb") as file:
@@ -177,7 +178,8 @@ class KeyFile:
         """Create keys for subjects without one, and write them to disk."""
         _check_length(self.path)
         self._index.prepare_to_add()
-        layout, first = self._lines.layout, self._index.last
+        layout = self._lines.layout
+        first = self._index.last
         new = layout.create_keys(self._wrapping, self._bound, subjects)
         self._append(new.data, first * layout.size)
         self._index.add(subjects, first + len(subjects))
@@ -274,7 +276,8 @@ class KeyFile:
         matches = sorted(self._index.find(subjects)) if subjects else []
         if not matches:
             return []
-        numbers, keys = [position - 1 for position, _ in matches], []
+        numbers = [position - 1 for position, _ in matches]
+        keys = []
         lines = self._lines.read(numbers)
         layout = self._lines.layout
         for (_, subject), number, line in zip(matches, numbers, lines, strict=True):
@@ -331,7 +334,8 @@ class _KeyLines:
 
     def with_names(self, names: Iterable[bytes]) -> dict[bytes, bytes]:
         """Return the line of each of these keys that still exists. Raises as ``read`` does."""
-        distinct, has_name = list(dict.fromkeys(names)), self.layout.has_name
+        distinct = list(dict.fromkeys(names))
+        has_name = self.layout.has_name
         lines = self.read(list(map(line_number_in, distinct)))
         return {name: line for name, line in zip(distinct, lines, strict=True) if line and has_name(name, line)}
 
@@ -387,7 +391,9 @@ def check_key_file_lines(key_file: Path) -> None:
 
 def _check_length(key_file: Path) -> None:
     """Raise StoreDamaged if a key file is shorter than it has been."""
-    note, expected, actual = _length_path(key_file), 0, 0
+    note = _length_path(key_file)
+    expected = 0
+    actual = 0
     with suppress(OSError, ValueError):
         expected = int(note.read_bytes())
         actual = key_file.stat().st_size
@@ -443,7 +449,8 @@ def end_of_month_ms(period: str) -> int:
     found = _PERIOD.fullmatch(period)
     if not found:
         raise ConfigError("invalid month", where="period", expected="YYYY-MM, e.g. 2026-11", actual=period)
-    year, month = int(found[1]), int(found[2])
+    year = int(found[1])
+    month = int(found[2])
     first_after = datetime(year + month // 12, month % 12 + 1, 1, tzinfo=UTC)
     return int(first_after.timestamp()) * 1000
 

@@ -66,7 +66,8 @@ class LineLayout(ABC):
     """
 
     def __init__(self, erased: bytes, subject_start: int, prefix_start: int) -> None:
-        self.erased, self.size = erased, len(erased)
+        self.erased = erased
+        self.size = len(erased)
         self.subject = slice(subject_start, subject_start + 2 * SUBJECT_BYTES)
         self._prefix = slice(prefix_start, prefix_start + 2 * NAME_PREFIX_BYTES)
         self._fixed = [(at, byte) for at, byte in enumerate(erased) if byte != ord("0")]

@@ -112,7 +112,8 @@ def migrate(path: Path, keys: Callable[[str], KeyFile], notify: Notify) -> None:
     keys: returns the key file of a month. Raises StoreFull if there is no space for both databases, StoreDamaged,
     sqlite3.Error.
     """
-    size, free = path.stat().st_size, shutil.disk_usage(path.parent).free
+    size = path.stat().st_size
+    free = shutil.disk_usage(path.parent).free
     if free < size:
         hint = "Free some disk space, or return to the previous release. The vault has not been changed"
         what = "not enough disk space to convert the vault"
@@ -149,7 +150,8 @@ class _KeyNames:
     """Finds the names of a party's keys from the party's keyed hash, which old records have in place of the names."""
 
     def __init__(self, keys: Callable[[str], KeyFile], periods: list[str]) -> None:
-        self._keys, self._periods = keys, periods
+        self._keys = keys
+        self._periods = periods
         self._forgotten: dict[bytes, set[str]] = {}
         """Erased subjects, and the months in which records need their keys."""
         self._loaded: dict[str, dict[bytes, bytes]] = {}

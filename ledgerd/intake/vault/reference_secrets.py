@@ -59,7 +59,8 @@ def read_links_file(path: Path) -> bytes:
 
 def decrypt_reference_secrets(data: bytes, path: Path, member_secret: bytes) -> list[ReferenceSecret]:
     """Return the secrets in the contents of a file. Raises as ``read_reference_secrets`` does."""
-    cipher, found = AESGCM(derive_key(member_secret, "links")), []
+    cipher = AESGCM(derive_key(member_secret, "links"))
+    found = []
     for number, text in enumerate(data.splitlines(), 1):
         try:
             line = msgspec.json.decode(text, type=_Line)
@@ -82,7 +83,8 @@ _OWN_FILE_HINT: Final = "Use the file that ledger-settle wrote with the same mem
 
 def write_reference_secrets(path: Path, member_secret: bytes, links: Iterable[ReferenceSecret]) -> None:
     """Replace the file with one that has these secrets, durably. Only its owner can read it. Raises StoreError."""
-    cipher, lines = AESGCM(derive_key(member_secret, "links")), []
+    cipher = AESGCM(derive_key(member_secret, "links"))
+    lines = []
     for link in links:
         assert len(link.secret) == SECRET_BYTES
         line = _Line(link.member_id, link.number, link.day, link.last_day, "")

@@ -60,7 +60,8 @@ class Retention:
         """
         count, unit = (self.months, "month") if self.months else (self.days, "day")
         if count and unit == "month" and count % 12 == 0:
-            count, unit = count // 12, "year"
+            count = count // 12
+            unit = "year"
         parts = [f"{before}{count} {unit}{'' if count == 1 else 's'} after {whose} month"] if count else []
         if self.until_bill:
             parts.append(f"until the bill of {whose} month is final")
@@ -81,7 +82,8 @@ def parse_retention(text: str, where: str = "--keep") -> Retention | None:
         raise ConfigError("invalid retention policy", where=where, expected=EXPECTED_FORMAT, actual=text)
     if found is None:
         return Retention(until_bill=True)
-    count, unit = int(found[1]), found[2]
+    count = int(found[1])
+    unit = found[2]
     if count * _DAYS[unit] > YEARS_MAX * _DAYS["year"]:
         raise ConfigError(
             f"the retention period exceeds {YEARS_MAX} years",

@@ -38,7 +38,8 @@ def stored_spellings(vault: Vault, party: str, region: str, *, is_exact: bool = 
 
 def calls_of_party(vault: Vault, party: str, region: str, months: MonthRange) -> list[NumberedRecord]:
     """Return the records of a party in these months, under all its spellings and either reading; the latest first."""
-    spellings, finder = _possible_spellings(vault, party, region), MentionFinder(party, region)
+    spellings = _possible_spellings(vault, party, region)
+    finder = MentionFinder(party, region)
     by_party = vault.calls_of_each([*spellings, *filter(None, [finder.other_reading])], months)
     calls = {record.number: record for spelling in spellings for record in by_party[spelling]}
     for record in by_party[finder.other_reading] if finder.other_reading else ():

@@ -135,7 +135,9 @@ class Vault:
         """
         self.directory = directory
         self._files = VaultFiles(directory, secret, notify, page_bytes)
-        self._db, self._lock, self._translated = self._files.db, self._files.lock, self._files.converted_errors
+        self._db = self._files.db
+        self._lock = self._files.lock
+        self._translated = self._files.converted_errors
         self.content_hash = self._files.names.content_hash
         self._sealing = AESGCM(derive_key(secret, "sealed"))
         self._segments = SegmentReader(self._files)
@@ -192,7 +194,9 @@ class Vault:
             new = [one if isinstance(one, EncodedEntry) else encode_entry(one) for one in latest.values()]
             new_positions = [at.pop(key, _NO_POSITION) for key in latest]
             numbers = self._files.numbers
-            replaced, placed, last = numbers.find([*latest, *discarded]), numbers.find(at), 0
+            replaced = numbers.find([*latest, *discarded])
+            placed = numbers.find(at)
+            last = 0
             if entries:
                 numbers.prepare_to_add()
                 self._files.choose_journal_mode(len(entries))
@@ -347,7 +351,8 @@ class Vault:
 
     def calls_of_each(self, parties: Sequence[str], months: MonthRange) -> dict[str, list[NumberedRecord]]:
         """Return the result of ``calls_of`` for each party, with one pass over the segments."""
-        by_subject, numbers = {self.erasure.party_hash(party): party for party in parties}, dict[str, list[int]]()
+        by_subject = {self.erasure.party_hash(party): party for party in parties}
+        numbers = dict[str, list[int]]()
         with self._lock, self._translated():
             for subject, party in by_subject.items():
                 self._files.fill_chosen_table(self._files.key_names_of(subject, months))
@@ -376,7 +381,8 @@ class Vault:
 
     def records_before(self, number: int | None, limit: int) -> list[NumberedRecord]:
         """Return the ``limit`` newest records, newest first; with ``number``, only those before that record."""
-        number, query = number or NUMBER_MAX, f"{_OLD_ROWS} WHERE number < ? ORDER BY number DESC LIMIT ?"
+        number = number or NUMBER_MAX
+        query = f"{_OLD_ROWS} WHERE number < ? ORDER BY number DESC LIMIT ?"
         with self._lock, self._translated():
             old = self._db.execute(query, (number, limit)).fetchall()
             return self._merged(old, rows_before(self._db, number, limit))[::-1][:limit]

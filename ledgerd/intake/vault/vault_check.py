@@ -39,7 +39,8 @@ def check_vault(vault: Vault, start: bytes = b"") -> Iterator[VerifiedPortion]:
 
     start: the position at which an earlier check stopped, ``VerifiedPortion.place``.
     """
-    number, damaged_pieces = int.from_bytes(start), set[int]()
+    number = int.from_bytes(start)
+    damaged_pieces = set[int]()
     while True:
         try:
             with vault.read_connection() as db:
@@ -49,7 +50,8 @@ def check_vault(vault: Vault, start: bytes = b"") -> Iterator[VerifiedPortion]:
             return
         if not rows:
             return
-        size, complete = 0, set[bytes]()
+        size = 0
+        complete = set[bytes]()
         # Only the other records are read one by one, which takes several times as long.
         with suppress(StoreDamaged):
             complete = vault.find_complete([(number, record_key) for number, record_key, _, _ in rows])

@@ -150,7 +150,8 @@ class _NodeCollector(Collector):
             "Bytes that this node's member has added to the chain since midnight UTC, by `part`.",
             labels=["part"],
         )
-        member_id, state = self._node.member_id, self._node.engine.head.chain.state
+        member_id = self._node.member_id
+        state = self._node.engine.head.chain.state
         for part, use in allowance_uses(state, member_id, now_ms()).items() if member_id is not None else ():
             limit.add_metric([part], use.limit_bytes)
             used.add_metric([part], use.used_bytes)
@@ -273,7 +274,8 @@ class _NodeCollector(Collector):
 
     def _producer_metrics(self) -> Iterator[Metric]:
         """Yield votes and slots by producer."""
-        engine, counters = self._node.engine, self._node.counters
+        engine = self._node.engine
+        counters = self._node.counters
         votes = CounterMetricFamily(
             "ledgerd_votes_seen",
             (
@@ -313,7 +315,8 @@ class _NodeCollector(Collector):
 
     def _peer_metrics(self) -> Iterator[Metric]:
         """Yield connections and heights by producer, and the totals of all peers."""
-        engine, peers = self._node.engine, self._node.peers()
+        engine = self._node.engine
+        peers = self._node.peers()
         yield _gauge("ledgerd_peers", "Number of connected peers.", len(peers))
         is_open = sum(peer.is_open_plaintext for peer in peers)
         yield _gauge("ledgerd_peers_plaintext", "Number of remote peers connected without TLS.", is_open)

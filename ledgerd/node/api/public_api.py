@@ -45,7 +45,8 @@ def make_public_app(api: web.Application, clients: ClientLimits) -> web.Applicat
     )
     app[CONTEXT] = replace(context, tokens=Tokens((), context.parts.now_ms))
     app[BODY_MEMORY] = BodyMemory()
-    app[transparency_log.NOTES], app[transparency_log.TILES] = api[transparency_log.NOTES], api[transparency_log.TILES]
+    app[transparency_log.NOTES] = api[transparency_log.NOTES]
+    app[transparency_log.TILES] = api[transparency_log.TILES]
     app[streamed_responses.OPEN_STREAMS] = set()
     app.on_shutdown.append(streamed_responses.end_streams)
     user_endpoints.set_up(app)

@@ -179,7 +179,8 @@ class VaultWriter:
             if count and size > COMMIT_RECORDS_MAX:
                 break
             count += 1
-        group, self._pending = self._pending[:count], self._pending[count:]
+        group = self._pending[:count]
+        self._pending = self._pending[count:]
         return group
 
 

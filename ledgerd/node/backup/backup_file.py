@@ -85,7 +85,9 @@ class BackupWriter:
     def copy(self, name: str, file: Readable, size: int) -> None:
         """Add the first ``size`` bytes of a file. Raises StoreDamaged if it is shorter."""
         member = tarfile.TarInfo(name)
-        member.size, member.mode, member.mtime = size, 0o600, self._about.made_ms // 1000
+        member.size = size
+        member.mode = 0o600
+        member.mtime = self._about.made_ms // 1000
         digested = _HashingFile(file, name)
         self._tar.addfile(member, cast("IO[bytes]", digested))
         self._digests[name] = digested.digest.hexdigest()
@@ -94,7 +96,8 @@ class BackupWriter:
         """Write the checksums of all files, which end the backup."""
         end = msgspec.json.encode(self._digests)
         member = tarfile.TarInfo(CHECKSUMS_NAME)
-        member.size, member.mode = len(end), 0o600
+        member.size = len(end)
+        member.mode = 0o600
         self._tar.addfile(member, io.BytesIO(end))
         self._tar.close()
 

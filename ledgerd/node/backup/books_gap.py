@@ -78,6 +78,7 @@ def open_books_gap(home: Path, from_ms: int, until_ms: int, *, is_of_trunks: boo
     """Record a gap, or extend the present one. Raises OSError."""
     earlier = read_books_gap(home)
     if earlier is not None:
-        from_ms, is_of_trunks = min(from_ms, earlier.from_ms), is_of_trunks and earlier.is_of_trunks
+        from_ms = min(from_ms, earlier.from_ms)
+        is_of_trunks = is_of_trunks and earlier.is_of_trunks
     gap = BooksGap(from_ms, until_ms, is_of_trunks)
     replace_file(home / BOOKS_GAP_FILE, msgspec.json.encode(gap))

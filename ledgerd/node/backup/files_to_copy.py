@@ -99,9 +99,11 @@ def _do_nothing() -> None:
 @contextmanager
 def freeze_parts(parts: BackupParts, *, with_chain: bool, is_running: bool = True) -> Iterator[FrozenParts]:
     """Yield the files and rows to copy, and keep them unchanged while the process continues. Raises StoreError."""
-    short_lived, long_lived = [], []
+    short_lived = []
+    long_lived = []
     with ExitStack() as stack:
-        opened, positions = _do_nothing, None
+        opened = _do_nothing
+        positions = None
         if parts.spool is not None and is_running:
             # Before anything else: a source's position must not be ahead of the CDRs in the backup.
             positions = stack.enter_context(_copy_of_positions(parts.spool))
@@ -200,12 +202,14 @@ def list_files(directory: Path, into: str, pattern: str) -> list[FileToCopy]:
 
 def encode_rows(rows: Iterable[Row]) -> Iterator[bytes]:
     """Yield groups of database rows, encoded as a backup contains them."""
-    portion, size = [], 0
+    portion = []
+    size = 0
     for row in rows:
         portion.append(row)
         size += len(row[0]) + len(row[1])
         if size >= ROW_GROUP_BYTES:
             yield encode(portion)
-            portion, size = [], 0
+            portion = []
+            size = 0
     if portion:
         yield encode(portion)

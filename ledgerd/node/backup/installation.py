@@ -62,7 +62,10 @@ class Installation:
     def __init__(self, directories: Sequence[Path]) -> None:
         """Search the directories. Raises ConfigError, OSError."""
         self.roots = list[Path]()
-        self.nodes, self.agents, self.settlements, self.files = list[Path](), list[Path](), list[Path](), list[Path]()
+        self.nodes = list[Path]()
+        self.agents = list[Path]()
+        self.settlements = list[Path]()
+        self.files = list[Path]()
         self.contents = dict[Path, bytes]()
         self._names = dict[Path, PurePosixPath]()
         """The name in the backup of each directory, by its real path."""
@@ -87,7 +90,8 @@ class Installation:
                 "this directory is reachable through more than one path", where=str(directory), actual=real, hint=hint
             )
         self._names[real] = name
-        kind, skipped = kind_of(directory), ["lost+found", TRAFFIC_FILES, ROUTER_COPIES]
+        kind = kind_of(directory)
+        skipped = ["lost+found", TRAFFIC_FILES, ROUTER_COPIES]
         if kind == "agent":
             self.agents.append(directory)
             return

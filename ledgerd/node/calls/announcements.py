@@ -129,14 +129,16 @@ class _Bucket:
 
     def move_to(self, other: _Bucket, announcement_id: bytes) -> None:
         """Move a repeated announcement to another bucket, which expires later."""
-        entry, arrived = self.by_id.pop(announcement_id), self.arrived.pop(announcement_id, b"")
+        entry = self.by_id.pop(announcement_id)
+        arrived = self.arrived.pop(announcement_id, b"")
         other.by_id[announcement_id] = entry
         if arrived:
             other.arrived[announcement_id] = arrived
         if announcement_id in self.answered:
             self.answered.discard(announcement_id)
             other.answered.add(announcement_id)
-        pair, call_ids = entry[_PAIR_AT:], {entry[_CALL_ID_AT:_PAIR_AT], *split_ids(arrived)} - {NO_CALL_ID}
+        pair = entry[_PAIR_AT:]
+        call_ids = {entry[_CALL_ID_AT:_PAIR_AT], *split_ids(arrived)} - {NO_CALL_ID}
         indexes = [(self.by_pair, other.by_pair, pair)]
         indexes += [(self.by_call_id, other.by_call_id, call_id) for call_id in call_ids]
         for ours, theirs, key in indexes:
@@ -155,7 +157,8 @@ class Announcements:
     """The advance notices of calls (announcements) from other members. All times are those of a monotonic clock."""
 
     def __init__(self, *, member_max: int = MEMBER_MAX, total_max: int = TOTAL_MAX) -> None:
-        self._member_max, self._total_max = member_max, total_max
+        self._member_max = member_max
+        self._total_max = total_max
         self._buckets: list[_Bucket] = []
         """The newest first."""
         self._expiry_ms = 0
@@ -187,7 +190,8 @@ class Announcements:
         own = self._counts.get(number, 0)
         if own >= self._member_max or (self._total >= self._total_max <= own * len(self._counts)):
             return False
-        bucket, pair = self._newest_bucket(now_ms), f"{message.caller}>{message.callee}".encode("ascii")
+        bucket = self._newest_bucket(now_ms)
+        pair = f"{message.caller}>{message.callee}".encode("ascii")
         bucket.by_id[message.announcement_id] = number.to_bytes(_CALL_ID_AT) + message.sip_call + pair
         bucket.add_to_index(bucket.by_pair, pair, message.announcement_id)
         if message.sip_call != NO_CALL_ID:
@@ -301,7 +305,8 @@ class Announcements:
 
     def _find_by_ids(self, call: IncomingCall) -> list[tuple[_Bucket, bytes]]:
         """Return the announcement whose id the call carries, followed by those with the same Call-ID."""
-        found, call_id_hash = [], call.call_id_hash
+        found = []
+        call_id_hash = call.call_id_hash
         if call.announcement_id:
             bucket = self._bucket_of(call.announcement_id)
             if bucket is not None and bucket.is_still_possible(call.announcement_id, call_id_hash):

@@ -72,7 +72,8 @@ class ArrivedCalls:
         self._calls.put(announcement_id, ArrivedCall(member_id, is_altered=is_altered), now_ms + RINGING_MS)
         if caller:
             key = caller.encode()
-            ids, before = announcement_id, self._by_caller.get(key)
+            ids = announcement_id
+            before = self._by_caller.get(key)
             if before:
                 present = [one for one in split_ids(before) if one in self and one != announcement_id]
                 ids = b"".join([announcement_id, *present])[: SAME_CALLER_MAX * ID_BYTES]
@@ -85,7 +86,8 @@ class ArrivedCalls:
         if call is None:
             return False
         if not call.answer_ms:
-            call.answer_ms, call.answered_ms = wall_ms, now_ms
+            call.answer_ms = wall_ms
+            call.answered_ms = now_ms
         self._calls.set_expiry(announcement_id, now_ms + ANSWERED_CALL_TTL_MS)
         return True
 
@@ -103,7 +105,8 @@ class ArrivedCalls:
         self._calls.pop(announcement_id)
         if not call.answer_ms and FIRST_SUCCESS <= sip_code < FIRST_FAILURE:
             # A proxy reports from several processes, so the end of a very short call can overtake its answer.
-            call.answer_ms, call.answered_ms = wall_ms, now_ms
+            call.answer_ms = wall_ms
+            call.answered_ms = now_ms
         end_ms = call.answer_ms + now_ms - call.answered_ms if call.answer_ms else wall_ms
         return call.member_id, CallEnd(announcement_id, call.answer_ms, end_ms, sip_code)
 
@@ -129,7 +132,8 @@ class ReportQueue:
 
     def drain(self) -> list[tuple[str, Reports]]:
         """Empty the queue; return its reports in as few messages as possible, each with the member to send it to."""
-        reports, self._reports = self._reports, {}
+        reports = self._reports
+        self._reports = {}
         return [
             (member_id, Reports(arrived[at : at + REPORTS_MAX], ended[at : at + REPORTS_MAX]))
             for member_id, (arrived, ended) in reports.items()

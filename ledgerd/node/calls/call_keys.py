@@ -72,7 +72,8 @@ class CallKeys:
         after_ms: the time of an earlier certificate that other nodes may have. The new certificate gets a later time,
         because nodes keep only the latest one.
         """
-        private, latest = self._new_key(), self.card
+        private = self._new_key()
+        latest = self.card
         if latest is not None and not _is_ahead(latest, now_ms):
             after_ms = max(after_ms, latest.from_ms)
         from_ms = max(now_ms, after_ms + 1)
@@ -140,7 +141,8 @@ class CallKeys:
         pair = own.pairs.get((other.key_id, other_id))
         if pair is None:
             shared = own.private.exchange(other.call_key)
-            nodes, keys = (own.card.key_id, other.key_id), (own.private.public_key, other.call_key)
+            nodes = (own.card.key_id, other.key_id)
+            keys = (own.private.public_key, other.call_key)
             there = derive_key(shared, self._chain_id, nodes, keys)
             back = derive_key(shared, self._chain_id, nodes[::-1], keys[::-1])
             pair = own.pairs[other.key_id, other_id] = _CipherPair(MessageEncryptor(there), MessageDecryptor(back))

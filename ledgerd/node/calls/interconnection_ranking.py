@@ -69,7 +69,8 @@ def rank_points(
     mean_milli = sum(each.mos_milli * each.records for each in known) // records if records else BEST_MOS_MILLI
     ranked = []
     for point in points:
-        ug, of_place = co2_ug.get(point.grid_zone), quality.get(point.grid_zone)
+        ug = co2_ug.get(point.grid_zone)
+        of_place = quality.get(point.grid_zone)
         # An unknown grid zone is taken to be as bad as the worst.
         carbon = 1_000 * (most_ug if ug is None else ug) // most_ug if most_ug else 0
         cost = carbon_percent * carbon + (100 - carbon_percent) * _quality_cost(of_place, mean_milli)

@@ -80,7 +80,8 @@ class MessageEncryptor:
         """Encrypt at most ``CONTENT_BYTES_MAX`` bytes; return the message's number and the ciphertext."""
         if len(content) > CONTENT_BYTES_MAX:
             raise ValueError(f"the content is too large for an encrypted message ({len(content)} bytes)")
-        number, self._number = self._number, self._number + 1
+        number = self._number
+        self._number = self._number + 1
         padded = now_ms.to_bytes(8) + len(content).to_bytes(2) + content
         padded += bytes(-len(padded) % UNIT_BYTES)
         return number, self._cipher.encrypt(number.to_bytes(NONCE_BYTES), padded, None)

@@ -40,7 +40,8 @@ StatusLookup = Callable[[str], NumberStatus | None]
 
 def parse_status(status: str, member: str, *, where: str) -> NumberStatus:
     """Parse a status as files, databases and HTTP services write it. Raises ConfigError."""
-    word, name = status.strip().lower(), member.strip().lower()
+    word = status.strip().lower()
+    name = member.strip().lower()
     if word not in STATUSES:
         raise ConfigError("invalid status", where=where, expected=", ".join(STATUSES), actual=status)
     if not _MEMBER.fullmatch(name) or (name and word == EXCLUSIVE):

@@ -93,7 +93,8 @@ class Numbering:
 
     def holder_of(self, digits: str) -> HeldRange | None:
         """Return the range that a number is in, the one with the longest prefix if there are several, or None."""
-        prefix, known = digits[:PREFIX_DIGITS_MAX], self._holders
+        prefix = digits[:PREFIX_DIGITS_MAX]
+        known = self._holders
         if prefix in known:
             return known[prefix]
         if len(known) >= CACHED_MAX:

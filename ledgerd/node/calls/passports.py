@@ -168,7 +168,9 @@ class IdentitySigner:
 
     def __init__(self, key: ec.EllipticCurvePrivateKey, certificate_url: str, origin: str) -> None:
         """origin: a UUID that says from which node a call comes, but not from whom."""
-        self._key, self._url, self._origin = key, certificate_url, origin
+        self._key = key
+        self._url = certificate_url
+        self._origin = origin
 
     def sign(self, caller: str, callee: str, *, is_own: bool, now_s: int) -> str:
         """Return the header ``Identity`` for a call; ``is_own``: this carrier serves the caller's number."""

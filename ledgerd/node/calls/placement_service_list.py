@@ -62,7 +62,8 @@ def _prefixes_of(name: str, where: str) -> Iterator[str]:
     is_read = len(rest) <= REST_MAX and rest.isascii() and start.isdecimal() and start[0] != "0"
     if not (is_written_right and is_read):
         raise ConfigError("invalid number or range", where=where, expected=_EXPECTED)
-    first, end = int(start), int(start) + int(count or 1)
+    first = int(start)
+    end = int(start) + int(count or 1)
     while first < end:
         size = 1
         while first % (10 * size) == 0 and first + 10 * size <= end:

@@ -254,7 +254,8 @@ class Registrations:
         """Add a registration that was checked; return False if it has expired, or a later one is known."""
         self._kept.expire(now_ms)
         name = kept.registration.number + kept.carrier.encode()
-        known, from_ms = self._kept.get(name), min(kept.from_ms, now_ms)
+        known = self._kept.get(name)
+        from_ms = min(kept.from_ms, now_ms)
         if known is not None and known.registration == kept.registration:
             return True
         # This node's clock may have been ahead when the known one was received.
@@ -272,7 +273,8 @@ class Registrations:
         if kept is None:
             return None
         one = kept.registration
-        nonce, encrypted = one.place[:NONCE_BYTES], one.place[NONCE_BYTES:]
+        nonce = one.place[:NONCE_BYTES]
+        encrypted = one.place[NONCE_BYTES:]
         try:
             address = AESGCM(_address_key(self.chain_id, digits)).decrypt(nonce, encrypted, None).decode("latin-1")
         except InvalidTag:

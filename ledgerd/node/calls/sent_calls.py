@@ -232,7 +232,8 @@ class SentCalls:
         if call is None or not call.may_arrive_at(member_id):
             return None
         if message.verdict is Verdict.ALTERED:
-            is_new, call.is_altered = not call.is_altered, True
+            is_new = not call.is_altered
+            call.is_altered = True
             return CallMismatch(ALTERED, message.announcement_id, call) if is_new else None
         call.arrived_ms = call.arrived_ms or now_ms
         call.came_ms = max(call.came_ms, message.arrived_ms)

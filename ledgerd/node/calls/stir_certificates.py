@@ -110,7 +110,8 @@ class TrustedAuthorities:
         problem = _find_problem(certificates[0], now)
         if problem:
             raise UntrustedCertificate(problem)
-        unused, paths = [*self._certificates, *certificates[1:CHAIN_MAX]], deque([[certificates[0]]])
+        unused = [*self._certificates, *certificates[1:CHAIN_MAX]]
+        paths = deque([[certificates[0]]])
         # Breadth first: each issuer is tried once, on the shortest path, where its length limit is easiest to meet.
         while paths:
             path = paths.popleft()
@@ -169,8 +170,10 @@ def _find_problem(certificate: x509.Certificate, now: datetime) -> str:
 
 def _find_issuer_problem(issuer: x509.Certificate, path: Sequence[x509.Certificate]) -> str:
     """Return why ``issuer`` may not issue the last certificate of ``path``; empty if it may."""
-    name, values = issuer.subject.rfc4514_string(), {each.oid: each.value for each in issuer.extensions}
-    constraints, usage = values.get(ExtensionOID.BASIC_CONSTRAINTS), values.get(ExtensionOID.KEY_USAGE)
+    name = issuer.subject.rfc4514_string()
+    values = {each.oid: each.value for each in issuer.extensions}
+    constraints = values.get(ExtensionOID.BASIC_CONSTRAINTS)
+    usage = values.get(ExtensionOID.KEY_USAGE)
     if not (isinstance(constraints, x509.BasicConstraints) and constraints.ca):
         return f"{name} is not a certificate authority"
     if isinstance(usage, x509.KeyUsage) and not usage.key_cert_sign:
@@ -212,7 +215,8 @@ def signer_certificate_url(revocations: x509.CertificateRevocationList) -> str:
 
 def revoked_certificates(revocations: x509.CertificateRevocationList) -> Revoked:
     """Return issuer and serial number of each certificate in a revocation list. Raises ``FAULTS``."""
-    issuer, found = revocations.issuer, set()
+    issuer = revocations.issuer
+    found = set()
     for entry in revocations:
         try:
             names = entry.extensions.get_extension_for_class(x509.CertificateIssuer).value

@@ -54,7 +54,8 @@ class Challenges:
 
     def check(self, challenge: bytes, *, now_ms: int) -> None:
         """Raise FieldError unless a challenge was made here, is fresh and was not used."""
-        begin, mac = challenge[: _TIME_BYTES + RANDOM_BYTES], challenge[_TIME_BYTES + RANDOM_BYTES :]
+        begin = challenge[: _TIME_BYTES + RANDOM_BYTES]
+        mac = challenge[_TIME_BYTES + RANDOM_BYTES :]
         is_ours = len(challenge) == CHALLENGE_BYTES and hmac.compare_digest(mac, self._mac(begin))
         is_fresh = is_ours and now_ms < int.from_bytes(begin[:_TIME_BYTES]) + CHALLENGE_MS
         if not is_fresh or self._used.get(challenge) is not None:

@@ -86,11 +86,9 @@ def is_signed_by(document: x509.Certificate | x509.CertificateRevocationList, is
 def _verifies(
     document: x509.Certificate | x509.CertificateRevocationList, signed: bytes, issuer: x509.Certificate
 ) -> bool:
-    key, digest, scheme = (
-        issuer.public_key(),
-        document.signature_hash_algorithm,
-        document.signature_algorithm_parameters,
-    )
+    key = issuer.public_key()
+    digest = document.signature_hash_algorithm
+    scheme = document.signature_algorithm_parameters
     if not isinstance(digest, _HASHES):
         return False
     with suppress(InvalidSignature):
@@ -155,7 +153,8 @@ def _sequence_members(der: bytes) -> Iterator[bytes]:
 
 def _content_range(der: bytes, at: int) -> tuple[int, int]:
     """Return where the content of the element at ``at`` starts and ends. Raises ValueError."""
-    start, length = at + 2, int.from_bytes(der[at + 1 : at + 2])
+    start = at + 2
+    length = int.from_bytes(der[at + 1 : at + 2])
     if length >= _LONG_LENGTH:
         start += length - _LONG_LENGTH
         length = int.from_bytes(der[at + 2 : start])

@@ -103,7 +103,8 @@ class AllowanceCheck:
 
     def check(self, tx: CheckedTransaction, *, now_ms: int) -> None:
         """Raise AllowanceExceeded if a transaction exceeds the allowance of its member."""
-        pool, state = self._engine.pool, self._engine.tree.root.chain.state
+        pool = self._engine.pool
+        state = self._engine.tree.root.chain.state
         if state.protocol.version < SINCE_VERSION:
             return
         day = now_ms // DAY_MS
@@ -112,8 +113,11 @@ class AllowanceCheck:
             pool.stop_counting_dropped()
             self._state = None
         if state is not self._state:
-            self._state, self._spare_bytes = state, {}
-        member_id, kind, is_records = tx.envelope.member_id, tx.envelope.kind, tx.payload is None
+            self._state = state
+            self._spare_bytes = {}
+        member_id = tx.envelope.member_id
+        kind = tx.envelope.kind
+        is_records = tx.payload is None
         spare = self._spare_bytes.get((member_id, kind))
         if spare is None:
             final = usage_of(state, member_id, now_ms)
@@ -123,7 +127,8 @@ class AllowanceCheck:
         pending = pool.bytes_of(member_id, is_records=is_records)
         # [IGNORE] It fits into the allowance, together with today's transactions of the member
         if pending + tx.size > spare:
-            limit, until_ms = daily_byte_limit(allowance_of(state, member_id), kind), (day + 1) * DAY_MS
+            limit = daily_byte_limit(allowance_of(state, member_id), kind)
+            until_ms = (day + 1) * DAY_MS
             raise AllowanceExceeded(
                 f"{member_id} has used up its daily allowance"
                 + ("" if is_records else " for transactions other than records"),
@@ -233,7 +238,9 @@ class AdmissionQueue:
 
     def take_checked(self) -> list[ValidTransaction]:
         """Remove and return the valid transactions, to write them."""
-        checked, self.checked, self._checked_bytes = self.checked, [], 0
+        checked = self.checked
+        self.checked = []
+        self._checked_bytes = 0
         return checked
 
     async def fill_next_write(self) -> None:
@@ -418,7 +425,8 @@ class AdmissionQueue:
     def _check_usable(self, tx: CheckedTransaction) -> None:
         """Raise UnusableTransaction if no block can contain a transaction now, or the pool is full."""
         # [IGNORE] Its key has not ended
-        envelope, state = tx.envelope, self._engine.head.chain.state
+        envelope = tx.envelope
+        state = self._engine.head.chain.state
         if self._signers[0] is not state:
             self._signers = state, set()
         if tx.payload is not None or envelope.key_id not in self._signers[1]:
@@ -436,7 +444,8 @@ class AdmissionQueue:
 
     def _check_governance_payload(self, tx: CheckedTransaction) -> None:
         """Raise UnusableTransaction if a governance transaction is not valid in the next block."""
-        head, time_ms = self._engine.head, self._time_ms
+        head = self._engine.head
+        time_ms = self._time_ms
         chain = head.chain
         if isinstance(tx.payload, SignedDecision):
             # It may take effect in the first block of a new epoch.
@@ -451,7 +460,8 @@ class AdmissionQueue:
 
     def _may_follow_other_rules(self, raw: bytes, sender: PeerId) -> bool:
         """Return whether a refused transaction may be valid under the older or newer rules that the peer uses."""
-        engine, peer = self._engine, self._sync.peer_status(sender)
+        engine = self._engine
+        peer = self._sync.peer_status(sender)
         protocol = engine.head.chain.state.protocol
         is_behind = protocol.decisions > 0 and (peer is None or peer.head_height < protocol.height + LAG_BLOCKS)
         if not is_behind and not engine.pool.decision_transactions and self._sync.status().state != "syncing":

@@ -68,10 +68,8 @@ class ArchiveRepair:
         In an object store, which has its own checksums, only their existence is checked. Raises StoreError if the
         archive is unavailable.
         """
-        first, count = (
-            first_complete_file(self._store, self._heights),
-            read_dropped_blocks(self._store).floor // self._heights,
-        )
+        first = first_complete_file(self._store, self._heights)
+        count = read_dropped_blocks(self._store).floor // self._heights
         if count > first:
             check_storage_has_files(
                 self._storage, archive_name(span_of_file(self._chain_id, count - 1, heights=self._heights))

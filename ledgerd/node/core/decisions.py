@@ -196,7 +196,8 @@ class DecisionStore:
 
     def take_rows(self) -> list[tuple[bytes, bytes | None]]:
         """Return the database rows that changed since the last call, so that the caller writes them."""
-        rows, self._rows = self._rows, []
+        rows = self._rows
+        self._rows = []
         return rows
 
     @staticmethod

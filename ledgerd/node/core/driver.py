@@ -145,7 +145,8 @@ class Driver:
                 "invalid stored block discarded", height=height, id=block_id.hex(), error=error.sentence()
             )
         engine.pending.new_spread_check = lambda: gossip.seal_filter(now_ms=steady_ms()).admits
-        latest, producers = engine.signing.latest, engine.head.chain.state.voting.producers
+        latest = engine.signing.latest
+        producers = engine.head.chain.state.voting.producers
         gossip.votes_restored(vote for producer in producers if (vote := latest.vote_of(producer.key_id)) is not None)
         self.signing_monitor = SigningMonitor(engine, lambda: seen.skews_ms, self._log)
 
@@ -248,7 +249,8 @@ class Driver:
         if self._admission_queue:
             return 0
         timers = [core.next_timer_ms() for core in (self.gossip, self.sync, self.seen, self.decisions)]
-        engine_ms, self._idle_until_ms = self._engine_wait_ms(), None
+        engine_ms = self._engine_wait_ms()
+        self._idle_until_ms = None
         if engine_ms > 0 and self.engine.head is self._timer_head and self.signing_monitor.is_quiet:
             self._idle_until_ms = self.engine.idle_until_ms(self.seen.is_delivered)
         if self._idle_until_ms is not None:
@@ -498,7 +500,8 @@ class Driver:
                 c.submission.succeed(is_new=is_new)
         for is_own, group in zip((True, False), groups, strict=True):
             if group:
-                ids, raws = [c.tx.tx_id for c in group], [c.raw for c in group]
+                ids = [c.tx.tx_id for c in group]
+                raws = [c.raw for c in group]
                 self.gossip.transactions_stored(ids, own=is_own, now_ms=time_ms, raws=raws)
                 self.sync.transactions_stored(ids, now_ms=time_ms)
 

@@ -84,7 +84,8 @@ class Inbox:
             yield message, peer_id
             # Each call takes half a microsecond or more: where one message ends, the next begins.
             now_ns = time.thread_time_ns()
-            spent_us, began_ns = (now_ns - began_ns) // 1_000 + octets // BYTES_PER_US, now_ns
+            spent_us = (now_ns - began_ns) // 1_000 + octets // BYTES_PER_US
+            began_ns = now_ns
             if isinstance(message, Request):
                 self._add_wasted(peer_id, (spent_us + REQUEST_US) // limits.ANSWERS_DIVISOR)
             elif self.verdict is Verdict.IGNORE:
@@ -102,7 +103,8 @@ class Inbox:
 
         It counts against the peer as wasted, unless the caller sets ``is_useful`` on the returned ``MeasuredWork``.
         """
-        work, began_ns = MeasuredWork(), time.thread_time_ns()
+        work = MeasuredWork()
+        began_ns = time.thread_time_ns()
         before_us = 0 if block is None else self._blocks_us.pop(block_id_of(block.sealed.header), 0)
         try:
             yield work

@@ -65,7 +65,8 @@ class PeerFetcher:
 
         save: called with the transactions of each answer, by id.
         """
-        wanted, missing = list(tx_ids), list[bytes]()
+        wanted = list(tx_ids)
+        missing = list[bytes]()
         for start in range(0, len(wanted), GET_TRANSACTIONS_MAX):
             missing += await self._fetch_group(set(wanted[start : start + GET_TRANSACTIONS_MAX]), save)
         return missing
@@ -76,7 +77,8 @@ class PeerFetcher:
         for peer_id in list(self._peers()):
             while missing:
                 async with self._lock:
-                    self._asked, self._found = missing, {}
+                    self._asked = missing
+                    self._found = {}
                     await self._request(peer_id, GetTransactions(sorted(missing)))
                     found = self._found
                 if not found:
@@ -94,7 +96,9 @@ class PeerFetcher:
         for peer_id in list(self._peers()):
             while missing := [block_id for block_id in tx_roots if block_id not in found]:
                 async with self._lock:
-                    self._asked, self._tx_roots, self._bodies = missing[:BODIES_MAX], tx_roots, {}
+                    self._asked = missing[:BODIES_MAX]
+                    self._tx_roots = tx_roots
+                    self._bodies = {}
                     await self._request(peer_id, GetBodies(missing[:BODIES_MAX]))
                     self._tx_roots = {}
                     some = self._bodies
@@ -151,7 +155,8 @@ class PeerFetcher:
             transaction = decode(raw, Transaction)
         except EncodingError:
             return b""
-        envelope, items = transaction.envelope, transaction.items
+        envelope = transaction.envelope
+        items = transaction.items
         tx_id = tx_id_of(envelope)
         if tx_id not in requested_ids:
             # Another transaction, which the driver processes.

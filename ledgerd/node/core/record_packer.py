@@ -161,11 +161,13 @@ class RecordPacker:
             self._next_flush.cancel()
             self._next_flush = None
         self._flush_urgent()
-        batch, self._batch = self._batch, _Batch()
+        batch = self._batch
+        self._batch = _Batch()
         self._sign_and_submit(batch)
 
     def _flush_urgent(self) -> None:
-        batch, self._urgent = self._urgent, _Batch()
+        batch = self._urgent
+        self._urgent = _Batch()
         self._sign_and_submit(batch)
 
     def _sign_and_submit(self, batch: _Batch) -> None:

@@ -125,8 +125,11 @@ class Scrubber:
         self._is_logged = False
         self._rechecked_s = self._saved_s = time.monotonic()
         row = _read_progress(progress)
-        self._part, self._place, self._read = row.part, row.place, row.read
-        self._begun_ms, self._finished_ms = row.begun_ms, row.finished_ms
+        self._part = row.part
+        self._place = row.place
+        self._read = row.read
+        self._begun_ms = row.begun_ms
+        self._finished_ms = row.finished_ms
         self._found: dict[DamagedPlace, StoreDamaged | None] = dict.fromkeys(row.found)
         """Damaged places with their errors; None until they are checked again after a restart."""
 
@@ -163,11 +166,15 @@ class Scrubber:
         """Read and verify all data once, or the rest of an interrupted round."""
         names = [*self._parts]
         if self._part not in names:
-            self._part, self._place, self._read, self._begun_ms = names[0], b"", 0, self._clock()
+            self._part = names[0]
+            self._place = b""
+            self._read = 0
+            self._begun_ms = self._clock()
         is_whole = True
         for name in names[names.index(self._part) :]:
             if name != self._part:
-                self._part, self._place = name, b""
+                self._part = name
+                self._place = b""
             try:
                 await self._read_part()
             except LedgerError as error:
@@ -194,10 +201,12 @@ class Scrubber:
         """Pause between two steps, longer if the process is busy and there is time."""
         spent_s = (self._clock() - self._begun_ms) / 1000
         left_s = self._period_ms / 1000 - spent_s
-        left_bytes, scrubbers = self._size() - self._read, max(1, len(self._running))
+        left_bytes = self._size() - self._read
+        scrubbers = max(1, len(self._running))
         delay_s = pause_after(took_s, size, left_bytes=left_bytes, left_s=left_s, scrubbers=scrubbers)
         while True:
-            cpu_s, began_s = time.process_time(), time.monotonic()
+            cpu_s = time.process_time()
+            began_s = time.monotonic()
             await asyncio.sleep(delay_s)
             is_busy = time.process_time() - cpu_s > BUSY_CPU_SHARE * (time.monotonic() - began_s)
             if not is_busy or not self._is_on_schedule():
@@ -273,7 +282,8 @@ class _Step(NamedTuple):
 
 def _read_portions(portions: Iterator[VerifiedPortion]) -> _Step | None:
     """Read portions for ``STEP_S``, or up to the next damage; return None if there are no more."""
-    began_s, taken = time.perf_counter(), []
+    began_s = time.perf_counter()
+    taken = []
     for portion in portions:
         taken.append(portion)
         took_s = time.perf_counter() - began_s

@@ -91,7 +91,8 @@ class SegmentRepair:
         The intact ones are in groups that fit into one write.
         """
         groups: list[list[bytes]] = [[]]
-        lost, size = [], 0
+        lost = []
+        size = 0
         for tx_id in self._store.body_ids_in(number):
             try:
                 size += len(self._store.body(tx_id) or b"")

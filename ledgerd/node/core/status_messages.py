@@ -49,7 +49,8 @@ class LocalChainView:
 
     def status(self) -> Status:
         """Return this node's status message."""
-        head, final = self._engine.head, self._engine.final
+        head = self._engine.head
+        final = self._engine.final
         return Status(
             head.height,
             head.block_id,

@@ -65,10 +65,8 @@ class AgentHttpApiWithQueries(AgentHttpApi):
     ) -> None:
         """trunks: None if users cannot assign this agent's trunks."""
         super().__init__(agent, tokens, watches)
-        self._reading_check, self._assigning_check = (
-            TokenCheck(tokens, READING_ROLE),
-            TokenCheck(tokens, ASSIGNING_ROLE),
-        )
+        self._reading_check = TokenCheck(tokens, READING_ROLE)
+        self._assigning_check = TokenCheck(tokens, ASSIGNING_ROLE)
         self._routes: dict[bytes, Callable[[bytes], Coroutine[None, None, bytes]]] = {
             path: partial(_run_query, agent, query) for path, query in QUERIES.items()
         }

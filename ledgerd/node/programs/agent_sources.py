@@ -168,7 +168,8 @@ class ConfiguredSources:
         share_topic: ShareTopic | None,
         observer: FileObserver | None,
     ) -> Watch:
-        keep, positions = partial(agent.intake.keep, sender=f"the watch {source.name}"), agent.directory / "watch"
+        keep = partial(agent.intake.keep, sender=f"the watch {source.name}")
+        positions = agent.directory / "watch"
         if isinstance(source, DatabaseSettings):
             chosen = {name: adapter for name, adapter in self._by_name.items() if name == source.source}
             return DatabaseWatch(source, {**self._built_in, **chosen}, keep, directory=positions)

@@ -41,14 +41,18 @@ class TrunkAssignments:
         self, agent: Agent, member_id: str, configured: Mapping[str, Mapping[str, Any]], links: Path | None
     ) -> None:
         """configured: the tables ``[partners.NAME]``. links: the file of partner-reference keys. Raises StoreError."""
-        self._agent, self._member_id, self._links = agent, member_id, links
+        self._agent = agent
+        self._member_id = member_id
+        self._links = links
         self._configured = {partner: trunks_in(table) for partner, table in configured.items()}
         self._stored = read_assigned_trunks(agent.vault)
         self._lock = asyncio.Lock()
 
     def list_trunks(self) -> TrunkList:
         """Return the assigned trunks and those of recent calls, without their times. Blocks; raises StoreError."""
-        vault, assigned, calls = self._agent.vault, self._with_configured(self._stored), Counter[Trunk]()
+        vault = self._agent.vault
+        assigned = self._with_configured(self._stored)
+        calls = Counter[Trunk]()
         for record in vault.records_before(None, SAMPLE_CALLS):
             if (view := vault.private_view(record.record_key, record.number)) is not None:
                 texts = {name: field.value.decode("utf-8", "replace") for name, field in view.fields.items()}

@@ -165,12 +165,14 @@ def run_node(
     KEYS.use_file(config.passphrase_file)
     ask_for_pins(secret_paths(config))
     unlock_for_service(secret_paths(config))
-    token, asked = "", config
+    token = ""
+    asked = config
     if config.dev:
         from ledgerd.setup.development import make_development_chain
 
         made = make_development_chain(config, now_ms())
-        config, token = made.config, made.token
+        config = made.config
+        token = made.token
     return run_main(_serve(config, token, ConfigReloader(asked, reread), extensions))
 
 
@@ -367,7 +369,8 @@ async def _start_agent(
     if config.agent_spool is None:
         return None, None
     if start_agent is not None and vault is not None:
-        agent, listen = await stack.enter_async_context(start_agent(node, vault)), None
+        agent = await stack.enter_async_context(start_agent(node, vault))
+        listen = None
     else:
         from ledgerd.node.programs.agent_in_node import agent_in_node
 
@@ -536,7 +539,8 @@ def read_peer_certificate(config: NodeConfig) -> ServerCertificate | None:
 
     The certificate may be self-signed or expired: peers verify the node key, which signs its fingerprint.
     """
-    file, key_file = config.tls_certificate, config.tls_key
+    file = config.tls_certificate
+    key_file = config.tls_key
     if file is None and key_file is None:
         return None
     if file is None or key_file is None:
@@ -559,7 +563,8 @@ async def _serve_calls(
         assert node.call_service is not None
         await node.call_service.set_up(stack, CallOptions.from_config(config))
         return apply_config, None
-    node.call_service, supervisor = None, CallSupervisor(node.calls, node.chain_id, config)
+    node.call_service = None
+    supervisor = CallSupervisor(node.calls, node.chain_id, config)
     stack.push_async_callback(supervisor.close)
     await supervisor.start()
     _run_in_background(stack, supervisor.run())

@@ -91,7 +91,8 @@ class CallProcess:
 
         port: the port that an earlier process used for proxies; 0 if this is the first.
         """
-        service, options = self._service, self._options
+        service = self._service
+        options = self._options
         assert service is not None
         assert options is not None
         assert options.calls_api is not None
@@ -109,7 +110,8 @@ class CallProcess:
             self._stack.callback(
                 run_in_background(watch_file(tokens, "tokens of proxies", endpoints.set_tokens)).cancel
             )
-        server, listen = CallServer(endpoints), Address(options.calls_api.host, port or options.calls_api.port)
+        server = CallServer(endpoints)
+        listen = Address(options.calls_api.host, port or options.calls_api.port)
         with listen_errors(f"--calls-api {listen}"):
             port = await server.start(listen.host, listen.port)
         self._stack.push_async_callback(server.close, STOP_S)

@@ -119,7 +119,8 @@ class CallSupervisor:
         await self._stop()
 
     async def _stop(self) -> None:
-        process, self._process = self._process, None
+        process = self._process
+        self._process = None
         if self._remote is not None:
             self._remote.close()
         if process is None:

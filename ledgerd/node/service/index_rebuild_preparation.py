@@ -80,7 +80,9 @@ def read_preserved_rows(rows: StoreView, key_ids: Iterable[bytes], other_row_key
 
     other_row_keys: keys of further rows to preserve.
     """
-    guards, others, height = dict[bytes, Sequence[Row]](), list[Row](), 0
+    guards = dict[bytes, Sequence[Row]]()
+    others = list[Row]()
+    height = 0
     for key_id in key_ids:
         # Each read by its key: these rows are recent, and probably in an intact file.
         with suppress(StoreDamaged):
@@ -184,7 +186,8 @@ class NodeStopCondition:
     """
 
     def __init__(self, heartbeat_slots: int, slot_ms: int = 1_000) -> None:
-        self._heartbeat, self._slot_ms = heartbeat_slots, slot_ms
+        self._heartbeat = heartbeat_slots
+        self._slot_ms = slot_ms
         self._first_height: int | None = None
 
     def reason_to_wait(self, others: VotingSetView, is_quorum: Callable[[AbstractSet[bytes]], bool]) -> str:
@@ -243,7 +246,8 @@ async def watch_index_damage(
     The program then stops the node. A node may stop if the other producers are a quorum without it, and if its disk has
     space for a second index. Returns at once, without watching, if peers could not restore the index.
     """
-    log, condition = get_log("store"), None
+    log = get_log("store")
+    condition = None
     if not will_allow_snapshots(node.genesis) and not has_all_blocks(store.get):
         # Peers cannot restore its state, neither by blocks nor by a snapshot: the operator has to decide.
         return

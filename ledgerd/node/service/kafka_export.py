@@ -196,7 +196,9 @@ class KafkaExport:
         view = self._reader.final_block()
         if view is None or view.header.height <= self._height:
             return None
-        batch, records, height = Batch([]), 0, self._height
+        batch = Batch([])
+        records = 0
+        height = self._height
         while height < min(view.header.height, self._height + BATCH_BLOCKS) and records < BATCH_RECORDS:
             height += 1
             records += self._add_block(batch, view, height, member_id)
@@ -225,7 +227,8 @@ class KafkaExport:
         self._problem = problem
 
     def _end_worker(self) -> None:
-        worker, self._worker = self._worker, None
+        worker = self._worker
+        self._worker = None
         if worker is not None:
             worker.close()
 
@@ -257,7 +260,8 @@ def private_fields_reader(vault: Vault, names: Sequence[str]) -> PrivateFields:
 
 def make_kafka_export(config: NodeConfig, node: Node, vault: Vault | None) -> KafkaExport | None:
     """Return the configured export, None if there is none. Raises ConfigError for private fields without a vault."""
-    address, shown = config.publish_to, None
+    address = config.publish_to
+    shown = None
     if address is None:
         return None
     if config.publish_fields:

@@ -435,7 +435,8 @@ class Node:
 
     def status(self) -> NodeStatus:
         """Return the status of the node."""
-        engine, time_ms = self.engine, self._clock()
+        engine = self.engine
+        time_ms = self._clock()
         transport = self.driver.transport
         return NodeStatus(
             version=program_version(),
@@ -525,7 +526,8 @@ class Node:
         return block_time_ms(self.genesis, head.slot) - time_ms
 
     def _sync_state(self, time_ms: int) -> SyncState:
-        engine, sync = self.engine, self.sync.status()
+        engine = self.engine
+        sync = self.sync.status()
         reachable = self.identity.voting_keys_of_members(
             [*(peer.key_id for peer in self._connected_peers()), *engine.ids_of_own_keys]
         )
@@ -570,7 +572,8 @@ class Node:
 
     def last_vote_height(self, key_id: bytes) -> int | None:
         """Return the height of the highest block for which a key has voted, None if this node has seen no vote."""
-        vote, counted = self.engine.signing.latest.vote_of(key_id), self.counters.votes.get(key_id)
+        vote = self.engine.signing.latest.vote_of(key_id)
+        counted = self.counters.votes.get(key_id)
         heights = [vote.t_height] if vote is not None else []
         return max([*heights, counted.height] if counted is not None else heights, default=None)
 

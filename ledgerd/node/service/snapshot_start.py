@@ -99,7 +99,8 @@ async def join_by_snapshot(
         get_log("ledgerd").info("joining by a snapshot", api=f"http://{api}", chain=genesis.name)
         stack.push_async_callback(transport.stop)
         await transport.start()
-        work, stopped = asyncio.create_task(joining.run(transport)), asyncio.create_task(stop.wait())
+        work = asyncio.create_task(joining.run(transport))
+        stopped = asyncio.create_task(stop.wait())
         await asyncio.wait({work, stopped}, return_when=asyncio.FIRST_COMPLETED)
         stopped.cancel()
         if work.done():

@@ -215,11 +215,13 @@ async def _catch_up(config: NodeConfig, node: Node, final_height: int, stop: asy
     """Sync a node at least to ``final_height``, without signing. Raises StoreError if blocks stop arriving."""
     async with _running_driver(config, node) as driver:
         stopped = asyncio.create_task(stop.wait())
-        height, received_s = -1, time.monotonic()
+        height = -1
+        received_s = time.monotonic()
         try:
             while not is_caught_up(node, final_height):
                 if node.engine.final.height != height:
-                    height, received_s = node.engine.final.height, time.monotonic()
+                    height = node.engine.final.height
+                    received_s = time.monotonic()
                 if time.monotonic() > received_s + TIMEOUT_S:
                     raise StoreError(f"no peer has a complete copy of block {height + 1}", where="--peers")
                 await asyncio.wait({driver, stopped}, timeout=CHECK_S, return_when=asyncio.FIRST_COMPLETED)

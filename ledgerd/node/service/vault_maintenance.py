@@ -46,7 +46,8 @@ async def report_erasures(vault: Vault, node: Node) -> None:
     """Report each erasure in ``vault`` on the chain, until cancelled."""
     reported = ""
     while True:
-        is_waiting, why = False, ""
+        is_waiting = False
+        why = ""
         try:
             is_waiting = await report_pending_erasures(vault, node)
         except LedgerError as error:
@@ -59,7 +60,9 @@ async def report_erasures(vault: Vault, node: Node) -> None:
 
 async def report_pending_erasures(vault: Vault, node: Node) -> bool:
     """Submit reports of new erasures, and check submitted ones; return whether any is pending. Raises LedgerError."""
-    key, member_id, state = node.submit_key, node.member_id, node.engine.final.chain.state
+    key = node.submit_key
+    member_id = node.member_id
+    state = node.engine.final.chain.state
     if key is None or member_id is None or not is_in_use(Kind.ERASURE, state.protocol.version):
         return False
 

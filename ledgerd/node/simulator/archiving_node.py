@@ -112,11 +112,13 @@ class SnapshotJoin:
 
     async def run(self) -> None:
         """Download the snapshot, and write it to the node's disk. Raises Violation if an honest peer is rejected."""
-        core, node = self._client, self.node
+        core = self._client
+        node = self.node
         while not core.is_complete:
             await asyncio.sleep(JOIN_TURN_S)
             self._connect_to_peers()
-            inbox, self._inbox = self._inbox, []
+            inbox = self._inbox
+            self._inbox = []
             for sender, message in inbox:
                 core.receive(message, sender, now_ms=node.now_ms)
             core.handle_timer(now_ms=node.now_ms)
@@ -141,7 +143,8 @@ class SnapshotJoin:
     def _connect_to_peers(self) -> None:
         """Connect to peers that became reachable, and disconnect from the others."""
         for peer in self.node.archiving_peers():
-            key_id, is_there = peer.key.key_id, peer.engine is not None and self._reaches(peer.number)
+            key_id = peer.key.key_id
+            is_there = peer.engine is not None and self._reaches(peer.number)
             if is_there and key_id not in self._connections:
                 self._connections[key_id] = SnapshotConnection(self, peer, self._network, self._clock)
                 self._client.peer_up(key_id, SNAPSHOTS_SINCE, now_ms=self.node.now_ms)
@@ -235,7 +238,8 @@ class ArchivingNode(PeeringNode):
     def replace_disk(self) -> None:
         """Restart with an empty disk, and download a snapshot of the chain's state instead of all blocks."""
         self.stop()
-        self.store, self.joins_by_snapshot = SegmentedStore(), True
+        self.store = SegmentedStore()
+        self.joins_by_snapshot = True
         self.start()
 
     def _join(self) -> None:

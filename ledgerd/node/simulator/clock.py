@@ -42,7 +42,8 @@ class SimClock:
 
     def run_until(self, until_ms: int) -> None:
         """Run all actions before ``until_ms``, including newly scheduled ones. Raises TooManySteps."""
-        plans, pop = self._queue, heapq.heappop
+        plans = self._queue
+        pop = heapq.heappop
         while plans and plans[0][0] < until_ms:
             self.now_ms, _, action, arguments = pop(plans)
             self.steps += 1

@@ -166,11 +166,9 @@ class Simulation:
                 node.lies = frozenset(plan.lies)
                 node.governance = self.governance
             if isinstance(node, ArchivingNode):
-                node.loop, node.archive_state, node.keeps_all_blocks = (
-                    self.loop,
-                    archive_states[node.number],
-                    node.number not in plan.keepers,
-                )
+                node.loop = self.loop
+                node.archive_state = archive_states[node.number]
+                node.keeps_all_blocks = node.number not in plan.keepers
                 node.next_key = None
         self.honest = [node for node in self.nodes if node.is_honest]
 
@@ -353,7 +351,8 @@ class Simulation:
         self.network.end_faults()
         for node in self.nodes:
             if isinstance(node, ArchivingNode):
-                node.archive_state.trouble, node.archive_crash_after = ArchiveFault.NONE, None
+                node.archive_state.trouble = ArchiveFault.NONE
+                node.archive_crash_after = None
         for node, skew_ms in zip(self.nodes, self.plan.skews_ms, strict=True):
             node.crash_after = None
             if node.clock.offset_ms != skew_ms or node.clock.rate:
@@ -365,7 +364,8 @@ class Simulation:
 
     def run(self) -> Report:
         """Run the plan, end all faults, and wait until the cluster has recovered. A violation is in the report."""
-        violation, settle_slots = None, 0
+        violation = None
+        settle_slots = 0
         for event in self.plan.events:
             self.clock.call_at(GENESIS_MS + event.at_ms, self.apply, event)
         try:

@@ -52,7 +52,8 @@ class VotingChecker:
 
     def _check_certificate(self, height: int, certificate: Certificate) -> None:
         """Check that a quorum of every required voting set has signed a certificate. Raises Violation."""
-        target, source = certificate.t_height, certificate.s_height
+        target = certificate.t_height
+        source = certificate.s_height
         if self._ids.get(target) != certificate.t_id or self._ids.get(source) != certificate.s_id:
             raise Violation(f"height {height} carries a certificate for blocks of a different chain")
         voting = self._voting[target - 1]
@@ -122,7 +123,8 @@ class VotingChecker:
 
     def _count_change(self, old: list[Producer], new: list[Producer]) -> None:
         self.seen["set change scheduled"] += 1
-        before, after = {p.member_id: p.key_id for p in old}, {p.member_id: p.key_id for p in new}
+        before = {p.member_id: p.key_id for p in old}
+        after = {p.member_id: p.key_id for p in new}
         if len(after) > len(before):
             self.seen["voting set grows"] += 1
         elif len(after) < len(before):
@@ -148,7 +150,8 @@ class RuleChangeChecker:
         state: the state after this block. payloads: the payloads of its governance transactions. codecs: all codecs in
         its records.
         """
-        before, self._state = self._state, state
+        before = self._state
+        self._state = state
         height = block.sealed.header.height
         if before.rule_set == STRICT_RULES_ID and 0 in codecs:
             raise Violation(f"height {height} contains a record that violates the rules")

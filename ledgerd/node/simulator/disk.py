@@ -48,7 +48,8 @@ class SimStore(MemoryStore):
 
     def write(self, batch: WriteBatch) -> None:
         """Write a batch of rows and transactions. Raises Crashed if the node crashes during it."""
-        strike, self.crash_outcome = self.crash_outcome, None
+        strike = self.crash_outcome
+        self.crash_outcome = None
         if strike is WriteOutcome.TORN:
             self.torn = batch.puts[: len(batch.puts) // 2]
         elif strike is not WriteOutcome.LOST:
@@ -200,7 +201,8 @@ class SegmentedStore(SimStore):
 
     def _change_or_crash(self, change: Callable[[], object]) -> None:
         """Make a change completely or not at all; raise Crashed if the node crashes during it."""
-        strike, self.crash_outcome = self.crash_outcome, None
+        strike = self.crash_outcome
+        self.crash_outcome = None
         if strike in {None, WriteOutcome.KEPT}:
             change()
         if strike is not None:

@@ -35,7 +35,8 @@ class SimLoop(asyncio.AbstractEventLoop):
     @contextmanager
     def running(self) -> Iterator[None]:
         """Make this the running event loop, and redirect logging to the transcript."""
-        before, config = events._get_running_loop(), structlog.get_config()  # noqa: SLF001 - for whoever writes a loop
+        before = events._get_running_loop()  # noqa: SLF001 - for whoever writes a loop
+        config = structlog.get_config()
         events._set_running_loop(self)  # noqa: SLF001
         structlog.configure(processors=[merge_contextvars, self._log_to_transcript])
         try:

@@ -95,7 +95,8 @@ def draw_governance_events(random: Random, members: MemberCounts, slots: int) ->
     for _ in range(random.randrange(3)):
         events += _draw_landslide(random, members, random.randrange(max(1, slots * SLOT_MS * 2 // 3)))
     for liar in members.liars:
-        accuser, at_ms = random.randrange(members.founders), random.randrange(slots * SLOT_MS + 1)
+        accuser = random.randrange(members.founders)
+        at_ms = random.randrange(slots * SLOT_MS + 1)
         events.append(SubmitEvidence(at_ms, accuser, liar))
     if members.founders < members.nodes:
         events += _draw_new_member(random, members, slots)
@@ -107,7 +108,8 @@ def draw_allowance_changes(random: Random, members: MemberCounts, slots: int) ->
     events: list[GovernanceEvent] = []
     for _ in range(random.randint(2, 4)):
         megabytes = ALLOWANCE_MB_MIN * random.choice([1, 1, 1, 2, 10])
-        subject, at_ms = random.randrange(members.nodes), random.randrange(slots * SLOT_MS // 2 + 1)
+        subject = random.randrange(members.nodes)
+        at_ms = random.randrange(slots * SLOT_MS // 2 + 1)
         events += _propose_with_approvals(random, members, ProposalKind.ALLOWANCE, subject, megabytes, at_ms)
     return events
 

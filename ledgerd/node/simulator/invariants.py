@@ -83,7 +83,8 @@ class Invariants:
     def on_start(self, node: SimNode) -> None:
         """Check that a node that starts has not lost any final block by a crash."""
         assert node.engine is not None
-        head, final = node.engine.head, node.engine.final
+        head = node.engine.head
+        final = node.engine.final
         self._log(node, "starts at height {}, final {}", head.height, final.height)
         if not node.is_honest:
             return
@@ -200,7 +201,8 @@ class Invariants:
 
     def _count_reorganisation(self, node: SimNode, event: HeadChanged) -> None:
         """Count how often nodes left their branch of the chain for a better one, by the number of abandoned blocks."""
-        old, self._heads[node.number] = self._heads[node.number], event.head
+        old = self._heads[node.number]
+        self._heads[node.number] = event.head
         if not event.is_reorg:
             return
         kept = {here.block_id for here in event.head.branch()}
@@ -240,7 +242,8 @@ class Invariants:
         last = self._last_vote.get(number)
         if last == link:
             return  # sent again
-        height, source = link.target.height, link.source.height
+        height = link.target.height
+        source = link.source.height
         if last is not None and height <= last.target.height:
             raise Violation(f"V1: n{number} votes for height {height} after {last.target.height}")
         if source < self._max_source.get(number, 0):
@@ -263,7 +266,8 @@ class Invariants:
             raise Violation(f"n{node.number} has evidence that honest n{culprit and culprit.number} {deed}")
 
     def _check_final(self, node: SimNode, event: BlockFinal) -> None:
-        height, block_id = event.node.height, event.node.block_id
+        height = event.node.height
+        block_id = event.node.block_id
         if self.final.setdefault(height, block_id) != block_id:
             raise Violation(f"conflicting final blocks at height {height}: n{node.number} has a different block")
         header = event.block.sealed.header
@@ -280,7 +284,8 @@ class Invariants:
 
     def _check_next_final(self, node: SimNode, event: BlockFinal) -> None:
         """Check the final block of the next height. Each height is checked once, in order."""
-        height, header = event.node.height, event.block.sealed.header
+        height = event.node.height
+        header = event.block.sealed.header
         if self.final[height - 1] != header.parent_id:
             raise Violation(f"the final block at height {height} is not a child of the previous final block")
         self.voting_checker.on_final(height, event.node.block_id, event.block, event.node.chain.state)
@@ -396,7 +401,8 @@ class Invariants:
         """Return whether the key that signed a transaction may still submit it."""
         if node.engine is None:
             return True
-        tx, state = self._chain.by_id[tx_id], node.engine.final.chain.state
+        tx = self._chain.by_id[tx_id]
+        state = node.engine.final.chain.state
         return state.key_with_role(tx.envelope.key_id, Role.SUBMIT) is not None and fits_allowance(tx, state)
 
     def _find_record_keys(self, nodes: list[SimNode], tx_id: bytes) -> list[bytes]:

@@ -61,7 +61,9 @@ class SimNetwork:
     def end_faults(self) -> None:
         """End all faults; messages under way keep their delay."""
         self.faults = NetworkFaults()
-        self.groups, self.cut, self.slow = {}, set(), set()
+        self.groups = {}
+        self.cut = set()
+        self.slow = set()
         for node in list(self.uplinks):
             self.limit(node, kbit_per_s=0, queue_ms=0)
 
@@ -74,7 +76,8 @@ class SimNetwork:
     def send(self, source: int, target: int, deliver: Callable[..., Any], *arguments: Any) -> None:
         """Send a message: call ``deliver(*arguments)`` after a delay; with faults perhaps twice, or never."""
         self.sent += 1
-        faults, draw = self.faults, self._draw
+        faults = self.faults
+        draw = self._draw
         if not self.reaches(source, target) or (faults.loss_milli and draw() * 1000 < faults.loss_milli):
             self.lost += 1
             return

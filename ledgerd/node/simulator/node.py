@@ -161,7 +161,9 @@ class SimNode:
         self.starts += 1
         self.crash_after = None
         self.store.recover()
-        self._holders, self._accepted, self._waiting = {}, set(), OrderedDict()
+        self._holders = {}
+        self._accepted = set()
+        self._waiting = OrderedDict()
         try:
             self.engine = self._make_engine()
         except ProgramTooOld as error:

@@ -282,7 +282,8 @@ class PeeringNode(SimNode):
 
     def _check_transactions(self, engine: Engine) -> list[tuple[CheckedTransaction, bytes, bool]]:
         waiting = [(raw, self.key.key_id, b"") for raw in self._own] + self._received
-        self._own, self._received = [], []
+        self._own = []
+        self._received = []
         checked: dict[bytes, tuple[CheckedTransaction, bytes, bool]] = {}
         for raw, sender, tx_id in waiting:
             is_own = sender == self.key.key_id

@@ -300,7 +300,8 @@ def _draw_archive_faults(
     """
     events: list[AnyEvent] = []
     for _ in range(random.randrange(2 * nodes)):
-        at_ms, node = random.randrange(slots * SLOT_MS), random.randrange(nodes)
+        at_ms = random.randrange(slots * SLOT_MS)
+        node = random.randrange(nodes)
         until_ms = at_ms + random.randrange(slots * SLOT_MS // 3)
         trouble = random.choice([ArchiveFault.AWAY, ArchiveFault.FULL, ArchiveFault.ALTERS])
         events += [SetArchiveFault(at_ms, node, trouble), SetArchiveFault(until_ms, node, ArchiveFault.NONE)]
@@ -308,7 +309,8 @@ def _draw_archive_faults(
         at_ms = random.randrange(slots * SLOT_MS // 4)
         events.append(Crash(at_ms, random.randrange(nodes), 0, WriteOutcome.LOST, slots * SLOT_MS // 2))
         for node in keepers:
-            at_ms, points = random.randrange(slots * SLOT_MS // 2), random.randrange(ARCHIVE_POINTS_MAX)
+            at_ms = random.randrange(slots * SLOT_MS // 2)
+            points = random.randrange(ARCHIVE_POINTS_MAX)
             away_ms = random.randint(SLOT_MS, 3 * SLOT_MS)
             events.append(Crash(at_ms, node, points, random.choice(list(WriteOutcome)), away_ms, is_beside=True))
     return events
@@ -318,7 +320,8 @@ def _draw_damage(random: Random, node: int, slots: int, is_one_archive: bool) ->
     """Return random damage to the data of one node. The other nodes have undamaged copies."""
     events: list[AnyEvent] = []
     for _ in range(random.randint(1, DAMAGES_MAX)):
-        at_ms, place = random.randrange(slots * SLOT_MS // 3, slots * SLOT_MS), random.randrange(1_000)
+        at_ms = random.randrange(slots * SLOT_MS // 3, slots * SLOT_MS)
+        place = random.randrange(1_000)
         events.append(DamageData(at_ms, node, place, is_in_archive=not is_one_archive and random.randrange(2) > 0))
     return events
 

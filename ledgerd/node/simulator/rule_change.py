@@ -18,7 +18,8 @@ from ledgerd.node.simulator.sim_chain import STRICT_RULES, govern_key
 
 ADDED_CODEC: Final = 1
 """The codec that is added to records when the rules require one."""
-OLD_VERSION, NEW_VERSION = 1, VERSION_NEWEST
+OLD_VERSION = 1
+NEW_VERSION = VERSION_NEWEST
 LAST_EPOCH: Final = 10**6
 
 

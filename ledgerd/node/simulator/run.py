@@ -81,7 +81,9 @@ class ProgressDisplay:
 
 def print_report(report: Report, name: str) -> None:
     """Print the transcript and the result of a run. name: names the plan in the output, as ``seed 5``."""
-    out, plan, seen = sys.stdout, report.plan, report.seen
+    out = sys.stdout
+    plan = report.plan
+    seen = report.seen
     out.write("slot.ms   who  what\n")
     if plan.liars:
         liars = ", ".join(f"n{number}" for number in plan.liars)
@@ -213,7 +215,8 @@ def _read_plan(path: Path) -> Plan:
 def _run_one(report: Report, name: str, options: argparse.Namespace) -> int:
     """Print the report of one run, and save its plan. A failed plan is reduced first."""
     if report.violation and not options.no_shrink:
-        report, name = _shrink(report, name), f"{name}, shrunk"
+        report = _shrink(report, name)
+        name = f"{name}, shrunk"
     print_report(report, name)
     if options.save:
         options.save.write_bytes(msgspec.json.format(msgspec.json.encode(report.plan)) + b"\n")
@@ -225,7 +228,8 @@ def _shrink(report: Report, name: str) -> Report:
     sys.stderr.write(f"{name}: {report.violation}; shrinking the schedule\n")
     shrinker = Shrinker(report)
     best = shrinker.run()
-    before, after = len(report.plan.events), len(best.plan.events)
+    before = len(report.plan.events)
+    after = len(best.plan.events)
     sys.stderr.write(f"shrunk from {before} events to {after} in {shrinker.runs} runs\n")
     return best
 
@@ -234,7 +238,8 @@ def _run_all(choice: ScheduleSelection, options: argparse.Namespace) -> int:
     """Run many schedules, and print their results."""
     seeds = range(options.seed, options.seed + options.schedules)
     jobs = options.jobs or len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
-    total, is_interrupted = RunResult(), False
+    total = RunResult()
+    is_interrupted = False
     with ProgressDisplay(len(seeds)) as ticker:
         ticker.print_line(f"of {SHARES} schedules: {_describe_shares(choice)}; {jobs} processes")
         try:
@@ -260,7 +265,8 @@ def _describe_shares(choice: ScheduleSelection) -> str:
 
 def _print_summary(choice: ScheduleSelection, total: RunResult, seconds: float, options: argparse.Namespace) -> None:
     """Print the coverage and statistics of many schedules, and the reduced plans of failing seeds."""
-    coverage, failures = total.coverage, sorted(total.failures)
+    coverage = total.coverage
+    failures = sorted(total.failures)
     print_coverage(coverage)
     out = sys.stdout
     out.write(f"{coverage.total} schedules in {seconds:.1f} s ({coverage.total / max(seconds, 0.001):.1f}/s), ")

@@ -42,7 +42,10 @@ class CodeForms:
     """Corrects the codes of one file in the table ``deck_row``."""
 
     def __init__(self, db: DuckDBPyConnection, part: int, file: str, choices: DeckChoices) -> None:
-        self._db, self._part, self._file, self._choices = db, part, file, choices
+        self._db = db
+        self._part = part
+        self._file = file
+        self._choices = choices
 
     def convert(self) -> list[Guess]:
         """Convert the codes; return what was done or is in doubt. Raises InputError if the user must choose."""
@@ -105,7 +108,8 @@ class CodeForms:
             yield Guess(DECK_CODES, reading, (other,), confirm={"deck_prefix": NONE})
 
     def _convert_zeros(self) -> Iterator[Guess]:
-        codes, country = self._sample("0"), parse_country(self._choices.country)
+        codes = self._sample("0")
+        country = parse_country(self._choices.country)
         if not codes:
             return
         for exit_code in EXIT_CODES:

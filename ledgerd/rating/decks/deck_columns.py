@@ -85,7 +85,9 @@ class DeckColumns:
         self, names: Sequence[str], rows: Sequence[Sequence[str]], user_columns: Mapping[str, str], where: str
     ) -> None:
         """Choose the columns by a sample of rows. Raises InputError if there are no prefixes or no rates."""
-        self._names, self._rows, self._given = names, rows, set(user_columns)
+        self._names = names
+        self._rows = rows
+        self._given = set(user_columns)
         self._cells = [[row[column] for row in rows if row[column]] for column in range(len(names))]
         named = {field: name for field, name in user_columns.items() if name.lower() != NO_COLUMN}
         self.candidates = find_columns(names, DECK_COLUMNS, named, where, Text("Check ", Setting("price_columns")))
@@ -217,7 +219,8 @@ class DeckColumns:
         ]
         if not areas or not self._given.isdisjoint({"prefix", "country"}):
             return
-        area, prefixes = areas[0], self.candidates["prefix"]
+        area = areas[0]
+        prefixes = self.candidates["prefix"]
         if area == prefixes[0] and "country" in self.candidates:
             return
         named = [column for column in self._unclaimed(_PREFIXES.fullmatch) if is_code_name(self._names[column])]

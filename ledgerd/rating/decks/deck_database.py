@@ -43,9 +43,11 @@ def deck_database(folder: Path) -> Iterator[DuckDBPyConnection]:
 
 def prepare_table(sheet: TableFile, folder: Path) -> TableFile:
     """Return a deck's table with a row for each line, and with its footnotes. Raises InputError for too many rows."""
-    lines, parts = -sheet.head_lines, list[TableFile]()
+    lines = -sheet.head_lines
+    parts = list[TableFile]()
     for part in (sheet, *sheet.others):
-        has_empty_lines, tail = False, b""
+        has_empty_lines = False
+        tail = b""
         with part.path.open("rb") as stream:
             for chunk in read_chunks(stream):
                 lines += chunk.count(b"\n")

@@ -105,7 +105,8 @@ def column_guesses(reader: PriceListReader, doubts: Sequence[ColumnDoubt], given
 def origin_guesses(reader: PriceListReader) -> Iterator[Guess]:
     """Yield a question if rows name origins that the deck does not define, as an amendment to a workbook may."""
     if names := reader.unknown_origins():
-        file, listed = Path(reader.sheet.name).name, ", ".join(name[:40] for name in names)
+        file = Path(reader.sheet.name).name
+        listed = ", ".join(name[:40] for name in names)
         reading = f"{file} does not define the origins that it names ({listed}), so their rates apply to all callers"
         yield note_question(reading, f"origins {listed}", DECK_COLUMN)
 
@@ -113,7 +114,8 @@ def origin_guesses(reader: PriceListReader) -> Iterator[Guess]:
 def rounding_guesses(reader: PriceListReader, decimals: Sequence[int]) -> Iterator[Guess]:
     """Yield a guess if a column says that calls are rounded, which it can do for each row and in either direction."""
     if coarser := [places for places in decimals if places < CALL_PLACES]:
-        places, file = coarser[0], Path(reader.sheet.name).name
+        places = coarser[0]
+        file = Path(reader.sheet.name).name
         yield Guess(
             CALL_ROUNDING,
             f"{file}: {reader.column_name('decimals')} is not applied, so calls are rounded to {CALL_PLACES} decimals",
@@ -200,7 +202,8 @@ def _may_be_per_increment(reader: PriceListReader) -> bool:
 
 def _stated_unit_guess(reader: PriceListReader, note: str, median: float) -> Guess:
     """Return the guess for a unit from free text. It is settled only if the figures make no sense without it."""
-    unit, (low, high) = reader.unit, USUAL_RATES
+    unit = reader.unit
+    low, high = USUAL_RATES
     reader.stated.record(note, f"rates are read {unit}")
     reading = f'the rates in {Path(reader.sheet.name).name} are read {unit}, following the note "{note[:160]}"'
     median_as_written = median * (100 if unit.is_in_cents else 1) * (unit.seconds or 60) / 60
@@ -212,7 +215,9 @@ def _stated_unit_guess(reader: PriceListReader, note: str, median: float) -> Gue
 
 def time_guesses(reader: PriceListReader) -> Iterator[Guess]:
     """Yield the guesses about when rates apply: the zone, the peak hours, and dates and statuses that are not used."""
-    stated, validity, file = reader.stated, reader.validity, Path(reader.sheet.name).name
+    stated = reader.stated
+    validity = reader.validity
+    file = Path(reader.sheet.name).name
     has_bands = not set(HOURS).isdisjoint(reader.conditions)
     unapplied = list[str]()
     if has_bands or validity.effective_ms or reader.column_name("valid_from") or reader.column_name("valid_to"):

@@ -92,8 +92,10 @@ def load_sheet(
         further_columns=reader.describe_further_columns(),
     )
     decimals = [] if choices.call_rounding else reader.rounding_decimals()
-    times, unit_note = list(time_guesses(reader)), reader.unit_note()
-    origins, idle = list(origin_guesses(reader)), find_idle_columns(reader, choices)
+    times = list(time_guesses(reader))
+    unit_note = reader.unit_note()
+    origins = list(origin_guesses(reader))
+    idle = find_idle_columns(reader, choices)
     db.execute("DROP TABLE price_list_text")
     # The figures in a note below the table are not codes.
     db.execute("DELETE FROM deck_row WHERE action = 'rate' AND coalesce(rate_text, '') = ''")

@@ -90,7 +90,8 @@ def parse_destination_name(text: str) -> DestinationWords:
         from phonenumbers import COUNTRY_CODE_TO_REGION_CODE as KNOWN
 
         return DestinationWords(frozenset(KNOWN.get(int(text[1:] or 0), ())), frozenset())
-    words, known = _split_words(text), _countries_by_words()
+    words = _split_words(text)
+    known = _countries_by_words()
     spans = [
         (first, last)
         for first in range(len(words))
@@ -160,7 +161,8 @@ def match_destination_names(invoiced: Sequence[str], listed: Collection[str]) ->
     the price list.
     """
     matches: dict[str, set[str]] = {name: set() for name in invoiced}
-    lines, destinations = _index_names(matches), _index_names(listed)
+    lines = _index_names(matches)
+    destinations = _index_names(listed)
     for (country, words), texts in destinations.items():
         for line in lines.get((country, words)) or _broader_names(country, words, lines, keeps_mobile=True):
             matches[line].update(texts)

@@ -33,8 +33,12 @@ class FurtherRates:
         self, db: DuckDBPyConnection, reader: PriceListReader, columns: DeckColumns, given: Mapping[str, str]
     ) -> None:
         """given: the columns that the user has named, by field."""
-        self._db, self._reader, self._columns, self._given = db, reader, columns, given
-        self._names, self._file = reader.sheet.names, Path(reader.sheet.name).name
+        self._db = db
+        self._reader = reader
+        self._columns = columns
+        self._given = given
+        self._names = reader.sheet.names
+        self._file = Path(reader.sheet.name).name
         self._applied = {reader.column_name(field): field for field in reader.rate_fields()}
 
     def guesses(self, used: Collection[int]) -> Iterator[tuple[int, Guess]]:
@@ -91,7 +95,8 @@ class FurtherRates:
         applied = {columns[0] for columns in self._columns.candidates.values()}
         for field in ("minimum", "increment"):
             for column in self._columns.candidates.get(field, [])[1:]:
-                name, first = self._names[column], self._reader.column_name(field)
+                name = self._names[column]
+                first = self._reader.column_name(field)
                 if column in applied or not _BAND.search(split_column_name(name)):
                     continue
                 if cell := self._differing_cell(column, [first], counts_zero=False):

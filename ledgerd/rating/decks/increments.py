@@ -148,7 +148,8 @@ def read_increment(minimum: str, step: str) -> Increment | None:
 
     Either cell may have both numbers. Raises ValueError with the cell that cannot be read.
     """
-    first, following = parse_durations(minimum), parse_durations(step)
+    first = parse_durations(minimum)
+    following = parse_durations(step)
     if first is None or following is None:
         raise ValueError(minimum if first is None else step)
     numbers = following if len(following) > 1 else first if len(first) > 1 else [*first, *following]

@@ -52,7 +52,8 @@ def apply_noted_increments(db: DuckDBPyConnection, stated: StatedTerms, part: in
     by_words = {_words(mention.name): mention for mention in sorted(mentions, key=lambda one: bool(one.increment))}
     rows = f"part = {part} AND NOT has_own_increment"
     query = f"SELECT DISTINCT destination FROM deck_row WHERE {rows} ORDER BY 1 LIMIT {DESTINATIONS_MAX}"
-    destinations, known_names = defaultdict[tuple[str, Increment], list[str]](list), set[tuple[str, ...]]()
+    destinations = defaultdict[tuple[str, Increment], list[str]](list)
+    known_names = set[tuple[str, ...]]()
     for (destination,) in db.execute(query).fetchall():
         words = _words(destination)
         names = [words[:length] for length in range(len(words), 0, -1) if words[:length] in by_words]
@@ -69,7 +70,8 @@ def apply_noted_increments(db: DuckDBPyConnection, stated: StatedTerms, part: in
             effect += f" (not found in the deck: {', '.join(unknown)})"
         stated.record(sentence, effect)
         stated.applied_increments.add(sentence)
-        key, reading = note_key(sentence), f'{file}: following the note "{sentence[:80]}", {effect}'
+        key = note_key(sentence)
+        reading = f'{file}: following the note "{sentence[:80]}", {effect}'
         advice = Text(
             "correct it with ", Setting("prefix_increment"), ", and confirm with ", Setting("confirm_note", key)
         )

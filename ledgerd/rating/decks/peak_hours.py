@@ -71,10 +71,12 @@ def parse_peak_hours_option(text: str) -> PeakHours:
 
 
 def _read_period(text: str, *, is_off_peak: bool) -> PeakHours | None:
-    periods, days = _HOURS.findall(text), _read_days(text)
+    periods = _HOURS.findall(text)
+    days = _read_days(text)
     if len(periods) != 1 or not days:
         return None
-    start, end = _minute_of(*periods[0][:3]), _minute_of(*periods[0][3:])
+    start = _minute_of(*periods[0][:3])
+    end = _minute_of(*periods[0][3:])
     # 18:59 is the last minute of a period that ends at 19:00.
     end += end % 30 == 29
     if is_off_peak:

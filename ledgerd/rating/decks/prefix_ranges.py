@@ -18,7 +18,8 @@ def expand_range(first: str, last: str) -> list[str]:
     digits = len(first)
     if digits != len(last) or digits > RANGE_DIGITS_MAX or first > last:
         raise ValueError(f"{first}-{last}")
-    low, end = int(first), int(last) + 1
+    low = int(first)
+    end = int(last) + 1
     if end - low <= LISTED_PREFIXES_MAX:
         return [f"{number:0{digits}}" for number in range(low, end)]
     prefixes = []

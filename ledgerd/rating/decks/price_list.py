@@ -186,7 +186,8 @@ def read_deck(
     default_zone: of dates for which neither the deck nor the user states one; empty: UTC.
     caller_digits: the number of digits of callers' numbers that are known.
     """
-    terms, files_read = choices.deck_terms(), list[WorkbookReading]()
+    terms = choices.deck_terms()
+    files_read = list[WorkbookReading]()
     dates = DateOptions(choices.dates, terms.zone, time_range, default_zone)
     for number, file in enumerate(as_file_list(files)):
         read = read_workbook(db, file, folder, number, choices=choices, dates=dates, caller_digits=caller_digits)
@@ -352,7 +353,8 @@ def _choose_currency(db: DuckDBPyConnection, readers: Sequence[PriceListReader],
 
     Raises ConfigError if the user has to choose, or has named a currency that the list does not have.
     """
-    currencies, in_text = set[str](), dict[int, str]()
+    currencies = set[str]()
+    in_text = dict[int, str]()
     for number, reader in enumerate(readers):
         query = f"SELECT DISTINCT currency FROM deck_row WHERE part = {number} AND currency <> ''"
         in_rows = [currency for (currency,) in db.execute(query).fetchall()]
@@ -365,7 +367,8 @@ def _choose_currency(db: DuckDBPyConnection, readers: Sequence[PriceListReader],
                     reader.stated.record(text, f"rates are in {stated}")
         else:
             currencies.update(in_rows)
-    known, where = sorted({*currencies, *in_text.values()}), readers[0].sheet.name
+    known = sorted({*currencies, *in_text.values()})
+    where = readers[0].sheet.name
     if len(known) > 1 and not wanted:
         hint = Text("Choose one: ", Setting("currency", known[0]), otherwise="Keep only one currency in the file")
         raise InputError("the rate deck contains several currencies", where=where, actual=", ".join(known), hint=hint)

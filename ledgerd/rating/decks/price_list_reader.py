@@ -319,7 +319,8 @@ class PriceListReader:
             try:
                 rows.append(" ".join([first, last, *expand_range(first, last)]))
             except ValueError as error:
-                where, expected = describe_lines(self._db, self.sheet, line), "e.g. 4470-4479"
+                where = describe_lines(self._db, self.sheet, line)
+                expected = "e.g. 4470-4479"
                 raise InputError("invalid prefix range", where=where, expected=expected, actual=error) from None
         self._db.execute(
             """CREATE OR REPLACE TEMP TABLE prefix_range AS SELECT cells[1] AS first, cells[2] AS last,
@@ -330,9 +331,11 @@ class PriceListReader:
     def _rows_sql(self, price: PriceColumns, number: int) -> str:
         has_surcharge = self.has_surcharge and price.condition
         surcharge = f" + coalesce({self._amount_sql('surcharge')}, 0)" if has_surcharge else ""
-        rate, first_rate = self._amount_sql(price.rate) + surcharge, "CAST(NULL AS BIGINT)"
+        rate = self._amount_sql(price.rate) + surcharge
+        first_rate = "CAST(NULL AS BIGINT)"
         if follow := self.follow_field(price.rate):
-            first_rate, rate = rate, self._amount_sql(follow) + surcharge
+            first_rate = rate
+            rate = self._amount_sql(follow) + surcharge
             first_rate = f"nullif({first_rate}, {rate})" if self.unit.seconds else first_rate
         action, from_ms, until_ms = self._validity_sql(price, number)
         cells = f"""coalesce(trim({self._column_sql("destination")}), '') AS destination,
@@ -672,8 +675,10 @@ class PriceListReader:
 
         A price that does not apply ends at 0.
         """
-        validity, has_two_rates = self.validity, self._prices[-1].is_next
-        is_closed, is_blocked = validity.is_closed_sql(), validity.is_blocked_sql()
+        validity = self.validity
+        has_two_rates = self._prices[-1].is_next
+        is_closed = validity.is_closed_sql()
+        is_blocked = validity.is_blocked_sql()
         # The date in a title matters once there is an earlier rate, in this file or in another.
         stated_ms = validity.effective_ms
         start = f"coalesce({validity.start_sql}, {stated_ms if number or has_two_rates else 0})"

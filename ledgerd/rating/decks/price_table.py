@@ -63,6 +63,7 @@ def _combine(db: DuckDBPyConnection, closing_ms: Mapping[int, int]) -> Iterator[
         layers: dict[int, Layer[_Row]] = {part: Layer(ms, is_complete=True, rows=()) for part, ms in closing_ms.items()}
         for part, of_file in groupby(of_code, lambda row: row.part):
             listed = list(of_file)
-            rows, prior_rows = [row for row in listed if not row.is_prior], [row for row in listed if row.is_prior]
+            rows = [row for row in listed if not row.is_prior]
+            prior_rows = [row for row in listed if row.is_prior]
             layers[part] = Layer(0, is_complete=False, rows=rows, prior_rows=prior_rows)
         yield from visible_spans(layers[part] for part in sorted(layers, reverse=True))

@@ -72,7 +72,8 @@ class RateTable(PosixPath):
             coalesce(list(DISTINCT length ORDER BY length DESC), []), bool_or(first_rate <> rate OR least > 0),
             bool_or(grace_s > 0), bool_or(included_s > 0) FROM price_list""").fetchall()[0]
         query = "SELECT DISTINCT places, is_up FROM price_list ORDER BY ALL"
-        terms, roundings = self.terms(), tuple(map(CallRounding._make, db.execute(query).fetchall()))
+        terms = self.terms()
+        roundings = tuple(map(CallRounding._make, db.execute(query).fetchall()))
         return PriceList(
             currency=terms.currency,
             lengths=tuple(lengths),

@@ -40,7 +40,8 @@ def names_reverse_charging(text: str) -> bool:
 
 def check_reverse_charging(db: DuckDBPyConnection, reader: PriceListReader, part: int) -> list[Guess]:
     """Raise InputError if a file in ``deck_row`` has reverse-charged rates; return a question if it may have."""
-    name, hint = reader.sheet.name, "Remove these rates from the deck, and settle those calls outside ledgerd"
+    name = reader.sheet.name
+    hint = "Remove these rates from the deck, and settle those calls outside ledgerd"
     is_toll_free = f"(regexp_matches(destination, '{_TOLL_FREE}', 'i') OR regexp_matches(prefix, '{_TOLL_FREE_CODE}'))"
     priced = f"deck_row WHERE part = {part} AND action = 'rate' AND until_ms > 0 AND (rate <> 0 OR fee <> 0)"
     marked = db.execute(f"""SELECT line, concat_ws(' ', prefix, destination, rate_text) FROM {priced}

@@ -21,7 +21,8 @@ def count_rows_by_sheet(db: DuckDBPyConnection, table: TableFile) -> list[tuple[
 
 def find_lines(db: DuckDBPyConnection, table: TableFile, lines: Iterable[int]) -> dict[TableFile, list[int]]:
     """Return the sheets that have some lines of a table, each with its own numbers for them."""
-    sheets, places = count_rows_by_sheet(db, table), dict["TableFile", list[int]]()
+    sheets = count_rows_by_sheet(db, table)
+    places = dict["TableFile", list[int]]()
     for line in lines:
         row = line - table.head_lines
         for sheet, count in sheets:

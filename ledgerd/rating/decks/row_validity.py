@@ -90,7 +90,11 @@ class RowValidity:
         stated: StatedTerms,
         options: DateOptions,
     ) -> None:
-        self._db, self._sheet, self._columns, self._stated, self._options = db, sheet, columns, stated, options
+        self._db = db
+        self._sheet = sheet
+        self._columns = columns
+        self._stated = stated
+        self._options = options
         names = (sheet.names[columns[field][0]] for field in ("valid_from", "from_time", "day") if field in columns)
         in_names = next(filter(None, (find_zone(name.replace("_", " ")) for name in names)), "")
         self.zone = in_names or options.zone or next(iter(stated.zones), "")
@@ -202,7 +206,8 @@ class RowValidity:
         try:
             order = self._choose_order([date], self._sheet.name)
         except AmbiguousDateError:
-            order, self.ambiguous_note = DAY_FIRST, sentence
+            order = DAY_FIRST
+            self.ambiguous_note = sentence
         moment = read_time(date, order)
         if moment is None:
             return 0
@@ -276,7 +281,8 @@ class RowValidity:
         if len(orders) <= 1:
             return next(iter(orders), DAY_FIRST)
         example = next((date for date in dates if len(find_date_orders([date])) > 1), dates[0])
-        error, time_range = AmbiguousDateError(where, example, orders), self._options.time_range
+        error = AmbiguousDateError(where, example, orders)
+        time_range = self._options.time_range
         if "intrastate" in self._columns or (time_range and error.is_outside_period(*time_range())):
             return MONTH_FIRST if MONTH_FIRST in orders else next(iter(orders))
         if len(shared := orders.keys() & find_date_orders(self._dates_of_all_columns()).keys()) == 1:

@@ -88,7 +88,9 @@ def _add_prices(
 
     calls: SQL that begins with FROM and selects them. table: name of the table with the prices.
     """
-    lengths, has_more_terms, rounding = price_list.lengths, price_list.has_more_terms, price_list.rounding
+    lengths = price_list.lengths
+    has_more_terms = price_list.has_more_terms
+    rounding = price_list.rounding
     db.execute(f"""CREATE OR REPLACE TEMP TABLE open_call AS SELECT row, CAST(number AS VARCHAR) AS digits, answer_ms,
         CAST((talk_ms + 999) // 1000 AS BIGINT) AS seconds {calls} WHERE answer_ms IS NOT NULL""")
     # One join for each length of prefixes; of the prices found, that of the longest prefix counts.

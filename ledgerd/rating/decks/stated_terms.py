@@ -131,7 +131,8 @@ class StatedTerms:
     def _add_dates(self, text: str) -> None:
         clause_start = 0
         for match in _EFFECTIVE.finditer(text):
-            clause, clause_start = text[clause_start : match.end()].lower(), match.end()
+            clause = text[clause_start : match.end()].lower()
+            clause_start = match.end()
             if _OF_EARLIER_DECK.search(text[: match.start()]):
                 continue
             clause = clause.rpartition("immediate")[2]

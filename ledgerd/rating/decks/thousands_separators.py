@@ -22,7 +22,8 @@ def single_prefix_pattern(db: DuckDBPyConnection, column: str, where: str, *, is
     column: a column of the table ``price_list_text``. is_international: prefixes include the country code. Raises
     InputError if a cell may also be a list of prefixes.
     """
-    pattern, text = thousands_pattern(","), f"trim({column})"
+    pattern = thousands_pattern(",")
+    text = f"trim({column})"
     cells = db.execute(f"""SELECT DISTINCT {text} FROM price_list_text
         WHERE contains({text}, ',') AND regexp_full_match({text}, '{pattern}')""")
     if not (grouped := [cell for (cell,) in cells.fetchall()]):

@@ -115,14 +115,18 @@ class UnusedTerms:
 
     def __init__(self, reader: PriceListReader, choices: DeckChoices, amounts: Mapping[str, Collection[str]]) -> None:
         """amounts: those that the rows have as ``fee`` and as ``minimum_charge``."""
-        self._reader, self._file, self._amounts = reader, Path(reader.sheet.name).name, amounts
-        self._given, self._confirmed = choices.price_columns, choices.confirm_note
+        self._reader = reader
+        self._file = Path(reader.sheet.name).name
+        self._amounts = amounts
+        self._given = choices.price_columns
+        self._confirmed = choices.confirm_note
 
     def read_comments(
         self, db: DuckDBPyConnection, rows: Sequence[Sequence[str]], used: Collection[int]
     ) -> Iterator[Note]:
         """Yield the different texts in the other columns, from all rows. used: the columns that have no comments."""
-        sheet, columns = self._reader.sheet, []
+        sheet = self._reader.sheet
+        columns = []
         for column, name in enumerate(sheet.names):
             cells = [row[column] for row in rows if row[column]]
             is_numeric = cells and all(map(_FIGURE.fullmatch, cells))
@@ -143,7 +147,8 @@ class UnusedTerms:
 
     def note_guesses(self, seconds: Collection[int], comments: Iterable[Note]) -> list[Guess]:
         """Return doubts about the deck's texts. seconds: the minimums, increments and grace periods of the rows."""
-        stated, doubts = self._reader.stated, dict[str, Guess]()
+        stated = self._reader.stated
+        doubts = dict[str, Guess]()
         notes = [Note(text, where) for text, where in stated.sentences]
         notes += [note._replace(text=text) for note in comments for text in split_sentences(note.text)]
         for text, where, own_seconds in notes:
@@ -225,7 +230,8 @@ class UnusedTerms:
 
         Without a name, amounts and seconds are guesses of their own, and other whole numbers are flags or keys.
         """
-        name, cells = self._reader.sheet.names[column], [row[column] for row in rows]
+        name = self._reader.sheet.names[column]
+        cells = [row[column] for row in rows]
         words = split_column_name(name)
         is_known = _is_other_figure(name) or _OTHER_PERCENTAGE.search(words) or _IDENTIFIER_NAME.search(words)
         is_copy = any(cells == [row[other] for row in rows] for other in self._reader.used_columns())
@@ -244,7 +250,8 @@ class UnusedTerms:
 
     def _may_have_seconds(self, rows: Sequence[Sequence[str]], column: int) -> bool:
         """Return whether an unused column may have minimums or increments other than those that are applied."""
-        name, applied = self._reader.sheet.names[column], self._columns_of_seconds()
+        name = self._reader.sheet.names[column]
+        applied = self._columns_of_seconds()
         # The increment of a deck that has none is a guess of its own.
         if not applied or "minimum" in self._given or "increment" in self._given or _is_other_figure(name):
             return False

@@ -38,7 +38,9 @@ def find_zone(text: str) -> str:
         if name in _known_zones():
             return str(name)
     if offset := _OFFSET.search(text.upper()):
-        is_east, hours, minutes = offset[1] == "+", int(offset[2]), int(offset[3] or 0)
+        is_east = offset[1] == "+"
+        hours = int(offset[2])
+        minutes = int(offset[3] or 0)
         if minutes:
             return _PART_HOUR_ZONES.get(f"{offset[1]}{hours}:{minutes}", "")
         # These names have the opposite sign.

@@ -75,7 +75,8 @@ def classify(old: Charging | None, new: Charging | None) -> Literal["new", "incr
 def compare_rates(before: TariffRates, after: TariffRates, from_ms: int) -> Iterator[Change]:
     """Yield the differences between two versions of a tariff from an instant on, by prefix. Raises StoreError."""
     for batch in in_batches(prefix for prefix, _ in groupby(merge(before.prefixes(), after.prefixes()))):
-        old_rates, new_rates = before.read(batch, from_ms), after.read(batch, from_ms)
+        old_rates = before.read(batch, from_ms)
+        new_rates = after.read(batch, from_ms)
         for prefix in batch:
             yield from _changes_of(prefix, old_rates.get(prefix, ()), new_rates.get(prefix, ()))
 
@@ -86,9 +87,12 @@ def _changes_of(prefix: str, old_rates: Sequence[Rate], new_rates: Sequence[Rate
     for condition in sorted({rate.condition for rate in rates}):
         previous = None
         for time_ms in times:
-            old, new = _rate_at(old_rates, condition, time_ms), _rate_at(new_rates, condition, time_ms)
-            old_charging, new_charging = charging_of(old), charging_of(new)
-            old_state, new_state = (old is None, old_charging), (new is None, new_charging)
+            old = _rate_at(old_rates, condition, time_ms)
+            new = _rate_at(new_rates, condition, time_ms)
+            old_charging = charging_of(old)
+            new_charging = charging_of(new)
+            old_state = (old is None, old_charging)
+            new_state = (new is None, new_charging)
             if old_state != new_state and (old_state, new_state) != previous:
                 is_blocked = new is not None and new.rate is None
                 kind: ChangeKind = "blocked" if is_blocked else classify(old_charging, new_charging)

@@ -76,7 +76,8 @@ class KeptConnection:
     """
 
     def __init__(self, path: Path) -> None:
-        self._path, self._lock = path, threading.Lock()
+        self._path = path
+        self._lock = threading.Lock()
         self._db: sqlite3.Connection | None = None
         self._file_state: tuple[int, ...] = ()
         self._close: Callable[[], object] = lambda: None
@@ -88,11 +89,13 @@ class KeptConnection:
             file_state = _state_of(self._path)
             if self._db is None or file_state != self._file_state:
                 self._close()
-                self._db, db = None, _connect(self._path)
+                db = _connect(self._path)
+                self._db = None
                 self._close = weakref.finalize(self, db.close)
                 _check_format(db, self._path)
                 db.execute(f"PRAGMA cache_size = -{KEPT_CACHE_KIB}")
-                self._db, self._file_state = db, file_state
+                self._db = db
+                self._file_state = file_state
             yield self._db
 
 

@@ -75,7 +75,10 @@ def write_deck_file(path: Path, rows: Iterable[Sequence[Any]], from_ms: int) -> 
     """
     create_database(path)
     by_prefix = ((prefix, list(group)) for prefix, group in groupby(rows, itemgetter(0)))
-    lengths, prefixes, rates, last_change_ms = set[int](), 0, 0, 0
+    lengths = set[int]()
+    prefixes = 0
+    rates = 0
+    last_change_ms = 0
     with open_database(path) as db:
         db.executescript("PRAGMA synchronous = OFF; BEGIN")
         while page := list(islice(by_prefix, BATCH_PREFIXES)):

@@ -33,7 +33,9 @@ def choose_mode(before: TariffRates, deck: StagedDeck, file_name: str) -> ModeCh
     """Follow what the file states. Otherwise it replaces the rates, unless it looks like an amendment."""
     if deck.price_list.scope:
         return ModeChoice("amend" if deck.price_list.scope == AMENDMENT else "replace")
-    omitted, example, start_ms = 0, "", deck.file.from_ms
+    omitted = 0
+    example = ""
+    start_ms = deck.file.from_ms
     for batch in in_batches(_unlisted(before, deck)):
         in_force = before.read(batch, start_ms, start_ms + 1)
         omitted += len(in_force)
@@ -42,7 +44,8 @@ def choose_mode(before: TariffRates, deck: StagedDeck, file_name: str) -> ModeCh
     # A complete deck that marks its closed codes would have marked the omitted ones too.
     has_other_signs = deck.has_closings or _AMENDMENT_NAME.search(file_name) is not None
     if omits_many or (omitted and has_other_signs):
-        listed, closed = format_count(deck.file.prefixes, "code"), format_count(omitted, "other")
+        listed = format_count(deck.file.prefixes, "code")
+        closed = format_count(omitted, "other")
         reason = f"it lists {listed}, and as a full deck it would close {closed}, e.g. {example}"
         return ModeChoice("replace", f"{file_name} looks like an amendment: {reason}")
     return ModeChoice("replace")

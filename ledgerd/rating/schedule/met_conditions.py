@@ -71,7 +71,8 @@ def condition_test(conditions: PriceListConditions) -> MetConditions:
 
 
 def _hour_test(conditions: PriceListConditions) -> MetConditions:
-    zone, holidays = ZoneInfo(conditions.zone) if is_known_zone(conditions.zone) else None, set(conditions.holidays)
+    zone = ZoneInfo(conditions.zone) if is_known_zone(conditions.zone) else None
+    holidays = set(conditions.holidays)
 
     def by_hour(_digits: str, _origin: int, answer_ms: int) -> Sequence[str]:
         if zone is None:

@@ -51,7 +51,9 @@ class Pricer:
         self, rates_of: Callable[[str], Sequence[Rate] | None], lengths: Iterable[int], terms: Mapping[int, RateTerms]
     ) -> None:
         """rates_of: returns the rates of a prefix. lengths: of all prefixes. terms: by upload."""
-        self._rates_of, self._lengths, self._terms = rates_of, sorted(lengths, reverse=True), terms
+        self._rates_of = rates_of
+        self._lengths = sorted(lengths, reverse=True)
+        self._terms = terms
         self._tests: dict[int, MetConditions] = {}
 
     def price(
@@ -82,7 +84,10 @@ class Pricer:
         for length in self._lengths:
             if not (rates := self._rates_of(digits[:length])):
                 continue
-            best, best_rank, met, met_upload = None, _INT64_MAX, cast("Sequence[str]", ()), -1
+            best = None
+            best_rank = _INT64_MAX
+            met = cast("Sequence[str]", ())
+            met_upload = -1
             for rate in rates:
                 if not rate.from_ms <= answer_ms < rate.until_ms:
                     continue
@@ -90,9 +95,11 @@ class Pricer:
                     best = best or rate
                     continue
                 if rate.upload != met_upload:
-                    met, met_upload = self._test_of(rate.upload)(dialled or digits, origin, answer_ms), rate.upload
+                    met = self._test_of(rate.upload)(dialled or digits, origin, answer_ms)
+                    met_upload = rate.upload
                 if rate.condition in met and (rank := met.index(rate.condition)) < best_rank:
-                    best, best_rank = rate, rank
+                    best = rate
+                    best_rank = rank
             if best is not None:
                 return best
         return None

@@ -40,7 +40,8 @@ def write_rate_table(
     if len(regions) > 1:
         hint = "Upload each product's full deck again, with the same effective day"
         raise ConfigError("the products' rate decks define the callers' region differently", hint=hint)
-    history, common = next(iter(regions), ()), _common_terms(terms)
+    history = next(iter(regions), ())
+    common = _common_terms(terms)
     conditions = (
         common.conditions._replace(region=region_with_codes(history[-1][1]), codes=history[-1][1])
         if history

@@ -90,7 +90,8 @@ class ScheduleStore:
 
     def __init__(self, path: Path, seal_key: bytes = b"") -> None:
         """seal_key: shows which steps were stored through this class."""
-        self.path, self._seal_key = path, seal_key
+        self.path = path
+        self._seal_key = seal_key
 
     def create(self) -> None:
         """Create an empty schedule."""

@@ -83,7 +83,8 @@ def _undated_rates(
     if not sources:
         return {}
     *later, (deck, listed) = sources
-    validity, upload = (max(from_ms, deck.upload.from_ms), until_ms), deck.upload.number
+    validity = (max(from_ms, deck.upload.from_ms), until_ms)
+    upload = deck.upload.number
     if validity[0] >= until_ms or any(other.upload.mode == "replace" for other, _ in later):
         return {}
     rates = {}

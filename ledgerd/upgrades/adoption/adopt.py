@@ -135,7 +135,8 @@ def _build(old: OldInstallation, home: Path, govern_key: Path | None) -> tuple[s
     copy_data(old, copies)
     state = asyncio.run(_read_state(old, copies.data))
     member = _member_of(old, state)
-    name, translator = _chain_name(old, state, member), SettingsTranslator(old, member)
+    name = _chain_name(old, state, member)
+    translator = SettingsTranslator(old, member)
     carrier = create_carrier(home / STAGING / "carrier", translator.carrier_settings(name), lock=_lock_of(old))
     settings = translator.chain_settings(is_shared=name != member, next_key=home / "chains" / name / NEXT_KEY)
     chain = carrier.add_chain(name, old.genesis, old.keys, settings)
@@ -191,7 +192,8 @@ def _lock_of(old: OldInstallation) -> Lock | None:
 
 
 def _write_keys(old: OldInstallation, chain: Chain) -> None:
-    carrier, node = chain.carrier, old.node
+    carrier = chain.carrier
+    node = old.node
     replace_file(carrier.secret, chain.member_secret.read_bytes())
     if node.next_key is not None:
         write_key(chain.path / NEXT_KEY, read_key(node.next_key, is_dev=False))

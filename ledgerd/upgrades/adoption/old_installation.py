@@ -85,7 +85,8 @@ def read_installation(
         if agent_file is None and node.agent_spool is None and kind_of(Path(_AGENT_UNIT["LEDGER_AGENT_SPOOL"])):
             agent_file = PACKAGE_AGENT
         settle_env = settle_env or (PACKAGE_SETTLE_ENV if PACKAGE_SETTLE_ENV.exists() else None)
-    genesis, agent = read_genesis(node), _read_agent(node, agent_file, environment)
+    genesis = read_genesis(node)
+    agent = _read_agent(node, agent_file, environment)
     spool = agent.spool if agent_file is not None or node.agent_spool is not None else None
     vault = (agent.vault or agent.spool / "vault") if agent_file is not None else None
     if agent.genesis is not None and chain_id_of(read_genesis(NodeConfig(agent.genesis))) != chain_id_of(genesis):

@@ -41,7 +41,8 @@ class SettingsTranslator:
     """
 
     def __init__(self, old: OldInstallation, member: str) -> None:
-        self._old, self._member = old, member
+        self._old = old
+        self._member = member
         self.outside_paths = set[Path]()
 
     def carrier_settings(self, chain: str) -> CarrierSettings:
@@ -53,7 +54,8 @@ class SettingsTranslator:
             endpoint = "" if node.listen.host in _WILDCARDS or not node.listen.port else f"wss://{node.listen}"
         # The service has one certificate for both addresses.
         secured = node if node.api_tls_certificate else self._old.agent
-        certificate, key = secured.api_tls_certificate, secured.api_tls_key
+        certificate = secured.api_tls_certificate
+        key = secured.api_tls_key
         return CarrierSettings(
             name=self._member,
             endpoint=endpoint,
@@ -70,7 +72,8 @@ class SettingsTranslator:
 
     def chain_settings(self, *, is_shared: bool, next_key: Path) -> ChainSettings:
         """Return ``chain.toml``. next_key: where the node's next key will be, if it has one."""
-        node, options = self._old.node, dict[str, Any]()
+        node = self._old.node
+        options = dict[str, Any]()
         for name, written in self._old.node_options.items():
             value = getattr(node, name)
             if name == "next_key":
@@ -84,7 +87,9 @@ class SettingsTranslator:
 
     def agent_settings(self) -> dict[str, Any]:
         """Return ``agent.toml``, with all sources as ``[watch.NAME]`` tables under their present names."""
-        agent, defaults, options = self._old.agent, AgentConfig(), dict[str, Any]()
+        agent = self._old.agent
+        defaults = AgentConfig()
+        options = dict[str, Any]()
         for name in (each.name for each in fields(agent)):
             value = getattr(agent, name)
             is_kept = name not in {*OWN_AGENT_OPTIONS, *_TRANSLATED_AGENT_OPTIONS, *LOG_OPTIONS}
@@ -113,7 +118,8 @@ class SettingsTranslator:
     def _settlement_options(self) -> dict[str, Any]:
         options = dict[str, Any]()
         for written, value in self._old.settle_options.items():
-            name, where = "tolerance" if written == "let_go" else written, SETTLE_PREFIX + written.upper()
+            name = "tolerance" if written == "let_go" else written
+            where = SETTLE_PREFIX + written.upper()
             if name == "agent" and len(value.split()) > 1:
                 hint = "Keep the services separate; each agent has the phone numbers of its own calls"
                 raise ConfigError("only one agent can be adopted", where=where, hint=hint)

@@ -61,7 +61,8 @@ def _copy_logs(old: sqlite3.Connection, new: sqlite3.Connection) -> int:
 
 
 def _copy_records(target: Vault, source: Vault, records: Sequence[NumberedRecord], offset: int) -> None:
-    rows, routes = source.find_by_number(records), source.routes_of([record.record_key for record in records])
+    rows = source.find_by_number(records)
+    routes = source.routes_of([record.record_key for record in records])
     entries = list[AnyEntry]()
     for number, key, period in records:
         view = source.private_view(key, number)

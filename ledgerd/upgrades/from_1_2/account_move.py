@@ -61,8 +61,11 @@ def adopt_retention(former: Vault, own: Vault, own_chain: Chain) -> None:
 
 def move_account(chain: Chain, settlement: AccountLog, tables: DatabaseReader, vault: Vault) -> None:
     """Move the account of a running chain that has recorded all its calls, and receives no more. Raises LedgerError."""
-    carrier, partner = chain.carrier, read_own_partner(chain.settlement)
-    own, staging, former = carrier.own_chain, carrier.chains_path / _STAGING, settlement.journal_of(partner)
+    carrier = chain.carrier
+    partner = read_own_partner(chain.settlement)
+    own = carrier.own_chain
+    staging = carrier.chains_path / _STAGING
+    former = settlement.journal_of(partner)
     assert former is not None
     try:
         shutil.rmtree(staging, ignore_errors=True)
@@ -105,8 +108,10 @@ def _copy_journal(former: OwnJournal, journal: OwnJournal) -> None:
 
 def _keep_identity(chain: Chain, journal: OwnJournal) -> None:
     """Let the keys of the carrier's chain sign for a partner that has pinned the former chain's genesis."""
-    carrier, genesis = chain.carrier, chain.read_genesis()
-    former, own = ChainKeys.read(chain.path), ChainKeys.read(carrier.own_chain.path)
+    carrier = chain.carrier
+    genesis = chain.read_genesis()
+    former = ChainKeys.read(chain.path)
+    own = ChainKeys.read(carrier.own_chain.path)
     signers = [former.submit, former.node]
     # It may be offline.
     with suppress(LedgerError):
@@ -151,7 +156,8 @@ def finish_move(chain: Chain) -> None:
     """Move the invoice checks and dead letters of a former chain that has stopped. Raises LedgerError."""
     own = chain.carrier.own_chain
     _mark_moved(chain)
-    former_secret, secret = read_secret(chain.member_secret), read_secret(own.member_secret)
+    former_secret = read_secret(chain.member_secret)
+    secret = read_secret(own.member_secret)
     StoredChecks(own.settlement).take_from(StoredChecks(chain.settlement), former_secret=former_secret, secret=secret)
     if letters_file(chain.spool).exists():
         _move_dead_letters(chain.spool, own.spool, read_own_partner(chain.settlement))

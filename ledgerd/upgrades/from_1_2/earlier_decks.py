@@ -45,11 +45,13 @@ def copy_decks_to_schedule(journal: OwnJournal, store: ScheduleStore, own: str, 
     store.create()
     staged = store.path.with_name(f".{store.path.name}.deck")
     for side, charged_by in enumerate(pair_of(own, partner)):
-        tariff, previous = Tariff(partner, INCOMING if charged_by == own else OUTGOING), None
+        tariff = Tariff(partner, INCOMING if charged_by == own else OUTGOING)
+        previous = None
         for agreement in in_force:
             if (pin := agreement.stored.decks[side]) is None or pin == previous:
                 continue
-            source, previous = introduced_by[pin.digest], pin
+            source = introduced_by[pin.digest]
+            previous = pin
             rows, conditions = _read_deck(journal, source.entry, pin.digest)
             file = write_deck_file(staged, _stated_rows(rows, agreement.start_ms), agreement.start_ms)
             account_terms = agreement.stored.version.terms

@@ -32,7 +32,8 @@ def store_erased_digits(chain: Chain, vault: Vault) -> None:
         return
     if not (earlier := list(filter(_is_of_earlier_release, accounts.read().values()))):
         return
-    places, partners = list(_find_erased_callees(vault)), {account.partner for account in earlier}
+    places = list(_find_erased_callees(vault))
+    partners = {account.partner for account in earlier}
     with open_read_only(path) as tables:
         keep_numbers(accounts, tables, as_callee=places, as_caller=(), partners=partners)
     for account in earlier:
@@ -50,7 +51,8 @@ def _find_erased_callees(vault: Vault) -> Iterator[str]:
     """Yield the places of the records whose called number was erased on request, rather than with its month."""
     number = 0
     while records := vault.records_after(number, STEP_RECORDS):
-        number, (_, callees) = records[-1].number, vault.routes_and_callees([each.record_key for each in records])
+        number = records[-1].number
+        _, callees = vault.routes_and_callees([each.record_key for each in records])
         erased = []
         for record in (each for each in records if each.record_key not in callees):
             view = vault.private_view(record.record_key, record.number)

@@ -94,7 +94,8 @@ async def get_accounts(request: web.Request) -> web.Response:
 
 async def get_statements(request: web.Request) -> web.Response:
     """Return the statements whose digest begins with ``?digest=``."""
-    request_page, digest = _authorized_query(request), request.query.get("digest", "").lower()
+    request_page = _authorized_query(request)
+    digest = request.query.get("digest", "").lower()
     if not _DIGEST.fullmatch(digest):
         raise FieldError("invalid digest", where="digest", expected="4 to 64 hexadecimal digits", actual=digest)
     return await _service_response(request_page, WebPageRequest("statements", subject=digest))
@@ -130,8 +131,10 @@ async def get_statement_proof(request: web.Request) -> web.Response:
 
 async def get_statement_cdrs(request: web.Request) -> web.Response:
     """Return the calls of a statement in one direction as CSV, with their numbers. The token needs both roles."""
-    request_page, bearer = _authorized_query(request), request.app[CONTEXT].tokens.require(request, PRIVATE_ROLE)
-    direction, statement = _read_direction(request) or "incoming", _read_statement_request(request, "file", "cdrs")
+    request_page = _authorized_query(request)
+    bearer = request.app[CONTEXT].tokens.require(request, PRIVATE_ROLE)
+    direction = _read_direction(request) or "incoming"
+    statement = _read_statement_request(request, "file", "cdrs")
     reply = await _ask_service(request_page, msgspec.structs.replace(statement, calls=CallQuery(direction=direction)))
     period = request.match_info["period"]
     get_log("api").info(
@@ -165,9 +168,11 @@ def _read_statement_request(
     view: Literal["review", "file"],
     file: Literal["", "balance", "statement", "calls", "cdrs", "proof"] = "",
 ) -> WebPageRequest:
-    partner, days = _path_partner(request), _read_period(request.match_info["period"])
+    partner = _path_partner(request)
+    days = _read_period(request.match_info["period"])
     names = request.query.get("ours", ""), request.query.get("theirs", "")
-    is_draft, is_in_order = _read_flag(request, "draft"), _read_flag(request, "in_order")
+    is_draft = _read_flag(request, "draft")
+    is_in_order = _read_flag(request, "in_order")
     return WebPageRequest(view, partner, days, file=file, names=names, is_draft=is_draft, is_in_order=is_in_order)
 
 
@@ -185,7 +190,8 @@ async def get_unpriced(request: web.Request) -> web.Response:
 
 async def get_transit(request: web.Request) -> web.Response:
     """Return revenue, cost and margin of the calls that went from one partner to another."""
-    request_page, period = _authorized_query(request), request.query.get("period", "")
+    request_page = _authorized_query(request)
+    period = request.query.get("period", "")
     return await _service_response(
         request_page, WebPageRequest("transit", days=_read_period(period) if period else NO_DAYS)
     )
@@ -218,13 +224,17 @@ async def get_agreements(request: web.Request) -> web.Response:
 
 async def get_offer(request: web.Request) -> web.Response:
     """Return the terms and the rate decks of an offer."""
-    request_page, partner, subject = _authorized_query(request), _path_partner(request), _read_id(request, "offer_id")
+    request_page = _authorized_query(request)
+    partner = _path_partner(request)
+    subject = _read_id(request, "offer_id")
     return await _service_response(request_page, WebPageRequest("offer", partner, subject=subject))
 
 
 async def get_offer_deck(request: web.Request) -> web.Response:
     """Return what one carrier charges in an offer, as CSV."""
-    request_page, partner, subject = _authorized_query(request), _path_partner(request), _read_id(request, "offer_id")
+    request_page = _authorized_query(request)
+    partner = _path_partner(request)
+    subject = _read_id(request, "offer_id")
     names = request.match_info["member_id"], request.query.get("product", "")
     deck = WebPageRequest("file", partner, subject=subject, file="deck", names=names)
     return await _service_response(request_page, deck, "text/csv")
@@ -240,7 +250,9 @@ async def post_offer(request: web.Request) -> web.Response:
 
 async def post_offer_step(request: web.Request) -> web.Response:
     """Accept or decline an offer, or end an agreement; return the offer once the step is final."""
-    request_page, partner, subject = _authorized_signing(request), _path_partner(request), _read_id(request, "offer_id")
+    request_page = _authorized_signing(request)
+    partner = _path_partner(request)
+    subject = _read_id(request, "offer_id")
     step = await _read_body(request, OfferStepRequest)
     return await _service_response(
         request_page, WebPageRequest("offer-step", partner, subject=subject, offer_step=step)
@@ -249,13 +261,15 @@ async def post_offer_step(request: web.Request) -> web.Response:
 
 async def post_mailbox(request: web.Request) -> web.Response:
     """Publish the key with which partners encrypt their offers."""
-    request_page, mailbox = _authorized_signing(request), await _read_body(request, MailboxRequest)
+    request_page = _authorized_signing(request)
+    mailbox = await _read_body(request, MailboxRequest)
     return await _service_response(request_page, WebPageRequest("mailbox", mailbox=mailbox))
 
 
 async def post_signature(request: web.Request) -> web.Response:
     """Take a signature from a client that holds the governance key; return the next message to sign."""
-    request_page, signature = _authorized_query(request, DISPUTING_ROLE), await _read_body(request, SignatureRequest)
+    request_page = _authorized_query(request, DISPUTING_ROLE)
+    signature = await _read_body(request, SignatureRequest)
     return await _service_response(request_page, WebPageRequest("signature", signature=signature))
 
 
@@ -266,7 +280,8 @@ async def get_trunks(request: web.Request) -> web.Response:
 
 async def put_trunks(request: web.Request) -> web.Response:
     """Replace the trunks of a partner at this member's agents."""
-    request_page, partner = _authorized_signing(request), _path_partner(request)
+    request_page = _authorized_signing(request)
+    partner = _path_partner(request)
     assignment = Assignment((await _read_body(request, PartnerTrunks)).trunks, partner)
     return await _service_response(request_page, WebPageRequest("assign", assignment=assignment))
 
@@ -289,7 +304,8 @@ async def post_corrections(request: web.Request) -> web.Response:
 
 async def post_rerouting(request: web.Request) -> web.Response:
     """Apply the current trunks to the calls of a period, or count the calls that this would change."""
-    request_page, reroute = _authorized_signing(request), await _read_body(request, RerouteRequest)
+    request_page = _authorized_signing(request)
+    reroute = await _read_body(request, RerouteRequest)
     _check_partner(reroute.partner)
     days = _read_period(reroute.period)
     return await _service_response(request_page, WebPageRequest("reroute", days=days, reroute=reroute))
@@ -297,24 +313,25 @@ async def post_rerouting(request: web.Request) -> web.Response:
 
 async def get_correction_calls(request: web.Request) -> web.Response:
     """Return the calls of a correction, as they are now."""
-    request_page, partner, subject = (
-        _authorized_query(request),
-        _path_partner(request),
-        _read_id(request, "correction_id"),
-    )
+    request_page = _authorized_query(request)
+    partner = _path_partner(request)
+    subject = _read_id(request, "correction_id")
     return await _service_response(request_page, WebPageRequest("correction-calls", partner, subject=subject))
 
 
 async def post_note(request: web.Request) -> web.Response:
     """Propose a credit or debit note; return it once it is final."""
-    request_page, note = _authorized_signing(request), await _read_body(request, NoteRequest)
+    request_page = _authorized_signing(request)
+    note = await _read_body(request, NoteRequest)
     _check_partner(note.partner)
     return await _service_response(request_page, WebPageRequest("note", days=_read_period(note.period), note=note))
 
 
 async def post_note_step(request: web.Request) -> web.Response:
     """Accept, reject or withdraw a note; return it once the step is final."""
-    request_page, partner, subject = _authorized_signing(request), _path_partner(request), _read_id(request, "note_id")
+    request_page = _authorized_signing(request)
+    partner = _path_partner(request)
+    subject = _read_id(request, "note_id")
     step = await _read_body(request, NoteStepRequest)
     return await _service_response(request_page, WebPageRequest("note-step", partner, subject=subject, note_step=step))
 
@@ -333,9 +350,12 @@ def _read_page_request(request: web.Request, view: Literal["overview", "differen
     """Convert the query parameters to a request to the settlement service. Raises FieldError."""
     query = request.query
     today = datetime.fromtimestamp(request.app[CONTEXT].parts.now_ms() / 1000, UTC).strftime("%Y-%m-%d")
-    period, partner, after = query.get("period") or today, _read_partner(request), query.get("after", "")
+    period = query.get("period") or today
+    partner = _read_partner(request)
+    after = query.get("after", "")
     days = NO_DAYS if (period, view) == (LATEST, "overview") else _read_period(period)
-    order, direction = query.get("order", LATEST), _read_direction(request)
+    order = query.get("order", LATEST)
+    direction = _read_direction(request)
     if order.removeprefix("-") not in ORDERS:
         raise FieldError("invalid sort order", where="order", expected=", ".join(ORDERS), actual=order)
     if after and not _PLACE.fullmatch(after):
@@ -390,7 +410,8 @@ def _read_place(request: web.Request) -> str:
 
 async def get_dispute_calls(request: web.Request) -> web.Response:
     """Return the calls of a dispute, compared with our own data."""
-    request_page, dispute_id = _authorized_query(request), _read_id(request, "dispute_id")
+    request_page = _authorized_query(request)
+    dispute_id = _read_id(request, "dispute_id")
     return await _service_response(request_page, WebPageRequest("dispute-calls", dispute_id=dispute_id))
 
 
@@ -406,7 +427,8 @@ async def get_balances(request: web.Request) -> web.Response:
 
 async def post_balance_step(request: web.Request) -> web.Response:
     """Send a statement of what is owed, or agree to the partner's; return the balance once this is final."""
-    request_page, balance = _authorized_signing(request), await _read_body(request, BalanceRequest)
+    request_page = _authorized_signing(request)
+    balance = await _read_body(request, BalanceRequest)
     _check_partner(balance.partner)
     _read_period(balance.period)
     return await _service_response(request_page, WebPageRequest("state", balance=balance))
@@ -414,7 +436,8 @@ async def post_balance_step(request: web.Request) -> web.Response:
 
 async def get_dispute_preview(request: web.Request) -> web.Response:
     """Return the calls that a dispute with these properties would include if it were opened now."""
-    request_page, query = _authorized_query(request), request.query
+    request_page = _authorized_query(request)
+    query = request.query
     names = ("partner", "period", "reason", "outcome", "destination", "direction")
     claim = msgspec.convert({name: query.get(name, "") for name in names}, ClaimRequest)
     _check_partner(claim.partner)
@@ -429,12 +452,11 @@ async def get_balance_pdf(request: web.Request) -> web.Response:
 
 async def get_workbook(request: web.Request) -> web.Response:
     """Return the statement and the differences of a period as an Excel workbook."""
-    request_page, days = _authorized_query(request), _read_period(request.query.get("period", ""))
-    partner, is_draft, is_in_order = (
-        _read_partner(request),
-        _read_flag(request, "draft"),
-        _read_flag(request, "in_order"),
-    )
+    request_page = _authorized_query(request)
+    days = _read_period(request.query.get("period", ""))
+    partner = _read_partner(request)
+    is_draft = _read_flag(request, "draft")
+    is_in_order = _read_flag(request, "in_order")
     return await _service_response(
         request_page,
         WebPageRequest("file", partner, days, file="workbook", is_draft=is_draft, is_in_order=is_in_order),
@@ -447,7 +469,8 @@ async def get_dispute_evidence(request: web.Request) -> web.Response:
 
     It contains keys to private data, so the token needs the role for disputes.
     """
-    request_page, dispute_id = _authorized_query(request, DISPUTING_ROLE), _read_id(request, "dispute_id")
+    request_page = _authorized_query(request, DISPUTING_ROLE)
+    dispute_id = _read_id(request, "dispute_id")
     return await _service_response(
         request_page, WebPageRequest("file", dispute_id=dispute_id, file="evidence"), "application/json"
     )
@@ -455,7 +478,8 @@ async def get_dispute_evidence(request: web.Request) -> web.Response:
 
 async def post_dispute(request: web.Request) -> web.Response:
     """Open a dispute; return it once it is final."""
-    request_page, claim = _authorized_signing(request), await _read_body(request, ClaimRequest)
+    request_page = _authorized_signing(request)
+    claim = await _read_body(request, ClaimRequest)
     _check_partner(claim.partner)
     _read_period(claim.period)
     return await _service_response(request_page, WebPageRequest("open", claim=claim))
@@ -463,7 +487,8 @@ async def post_dispute(request: web.Request) -> web.Response:
 
 async def post_dispute_step(request: web.Request) -> web.Response:
     """Answer or withdraw a dispute; return it once the step is final."""
-    request_page, dispute_id = _authorized_signing(request), _read_id(request, "dispute_id")
+    request_page = _authorized_signing(request)
+    dispute_id = _read_id(request, "dispute_id")
     step = await _read_body(request, DisputeStepRequest)
     return await _service_response(request_page, WebPageRequest("answer", dispute_id=dispute_id, step=step))
 

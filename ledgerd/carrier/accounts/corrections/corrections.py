@@ -133,7 +133,8 @@ def send_corrections(
         final_before_ms = account.final_before_day * DAY_MS
     changed: dict[str, ChangedRecord] = {}
     for change, record in zip(changes, records, strict=True):
-        seconds, where = 0 if kind == "withdraw" else change.seconds, change.record or change.call_id
+        seconds = 0 if kind == "withdraw" else change.seconds
+        where = change.record or change.call_id
         if seconds is None or not 0 <= seconds <= TALK_MS_MAX // 1000:
             raise ConfigError("invalid duration", where=where, expected=f"0 to {TALK_MS_MAX // 1000:,} seconds")
         if record.start_ms < final_before_ms:
@@ -240,7 +241,8 @@ def send_changes(
     log: AccountLog, partner: str, changes: Mapping[CorrectionKind, Sequence[ChangedRecord]], *, reason: str, actor: str
 ) -> list[CorrectionView]:
     """Add corrections of several kinds, which an own account gets in one step. Raises LedgerError."""
-    words, corrections = normalize_reason(reason), []
+    words = normalize_reason(reason)
+    corrections = []
     # A correction names the days of its records on the chain, from which shifted calls may have moved.
     margin = log.read_corrections(partner).margin_days
     days_max = CORRECTION_DAYS_MAX - 2 * margin

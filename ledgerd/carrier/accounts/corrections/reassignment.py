@@ -77,7 +77,8 @@ def find_reassignable(
             actual=previous,
             reason="conflict",
         )
-    links, wanted = log.key_store.read_reference_keys(), set(named)
+    links = log.key_store.read_reference_keys()
+    wanted = set(named)
     starts = log.read_terms(links).starts(links)
     candidates = (
         record
@@ -87,7 +88,8 @@ def find_reassignable(
         and (not wanted or record.place in wanted)
         and secret_at(links, starts, partner, record.start_ms) is not None
     )
-    records, seconds = list[ChangedRecord](), 0
+    records = list[ChangedRecord]()
+    seconds = 0
     while batch := [record._replace(key_number=0) for record in islice(candidates, CALLS_MAX)]:
         for record, number in zip(batch, look_up_numbers(PartnerTerms(partner, 0), batch), strict=True):
             if number.is_recognised or (wanted and number != UNKNOWN_NUMBER):
@@ -108,7 +110,8 @@ def find_reassignable(
 
 def read_own_records(log: AccountLog, days: Days, partner: str) -> Iterator[ChainRecord]:
     """Yield our records of the calls that began on some days in UTC."""
-    links, client = log.key_store.read_reference_keys(), log.signer.clients[0]
+    links = log.key_store.read_reference_keys()
+    client = log.signer.clients[0]
     agreed = log.read_terms(links)
     yield from (
         ChainRecord(record, names_partner=True, block_ms=0)
@@ -162,9 +165,13 @@ def send_reassignment(
 
 def reassign_records(log: AccountLog, decision: OpenRerouting) -> list[CorrectionView]:
     """Take the steps of a reassignment. Repeating them changes nothing. Raises LedgerError."""
-    partner, previous, records = decision.partner, decision.previous, decision.reassigned
-    reason, actor = decision.reason, decision.actor
-    sent, durations_ms = [], {}
+    partner = decision.partner
+    previous = decision.previous
+    records = decision.reassigned
+    reason = decision.reason
+    actor = decision.actor
+    sent = []
+    durations_ms = {}
     if previous:
         durations_ms = log.read_corrections(previous).corrected_durations()
         withdrawn = [record._replace(value=0) for record in records]

@@ -130,8 +130,10 @@ def find_rerouting(
     Raises LedgerError, also if there is nothing to correct, unless ``may_be_empty``.
     """
     log.check_member(partner)
-    calendar, links = read_calendar(tables, partner), log.key_store.read_reference_keys()
-    from_ms, until_ms = calendar.start_ms(days[0]), calendar.start_ms(days[1] + 1)
+    calendar = read_calendar(tables, partner)
+    links = log.key_store.read_reference_keys()
+    from_ms = calendar.start_ms(days[0])
+    until_ms = calendar.start_ms(days[1] + 1)
     starts = log.read_terms(links).starts(links)
     amendments = log.read_corrections(partner).amendments()
     directions = {place: amendment.direction for (is_ours, place), amendment in amendments.items() if is_ours}
@@ -143,8 +145,10 @@ def find_rerouting(
         and (record.partner == partner if names_partner else not record.partner)
         and secret_at(links, starts, partner, record.start_ms) is not None
     )
-    found, terms = Rerouting(partner, days), PartnerTerms(partner, 0)
-    as_routed, by_trunks = AgentQueries(agents), AgentQueries(agents, recognise=True)
+    found = Rerouting(partner, days)
+    terms = PartnerTerms(partner, 0)
+    as_routed = AgentQueries(agents)
+    by_trunks = AgentQueries(agents, recognise=True)
     while batch := list(islice(records, CALLS_MAX)):
         for is_named, group in groupby(batch, lambda pair: bool(pair[0].partner)):
             alike, blocks_ms = zip(*group, strict=True)
@@ -164,7 +168,8 @@ def find_rerouting(
 
 def _query_routes(log: AccountLog, query: RouteQuery) -> list[RouteState]:
     """Ask the carrier's service about the routes of calls. A standalone agent has no products or number formats."""
-    client, body = log.signer.clients[0], msgspec.json.encode(query)
+    client = log.signer.clients[0]
+    body = msgspec.json.encode(query)
     try:
         states: list[RouteState] = client.post("/v1/reconciliation/routes", body, content_type="application/json")[
             "states"
@@ -254,7 +259,8 @@ def _release(
     log: AccountLog, found: Rerouting, *, is_preview: bool = True, reason: str = "", actor: str = ""
 ) -> Counter[Fate]:
     """Ask the carrier's service to pass the withdrawn calls on; return their numbers by fate."""
-    fates, client = Counter[Fate](), log.signer.clients[0]
+    fates = Counter[Fate]()
+    client = log.signer.clients[0]
     calls = found.withdrawn + found.turned + found.earlier
     for first in range(0, len(calls), RELEASED_CALLS_MAX):
         batch = calls[first : first + RELEASED_CALLS_MAX]

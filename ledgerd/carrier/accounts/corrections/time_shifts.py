@@ -46,7 +46,8 @@ def send_shift(
     actor: str = "",
 ) -> list[CorrectionView]:
     """Shift the times of the records that we have made for a period so far. Raises LedgerError."""
-    minutes, words = _parse_shift(request.shift), normalize_reason(reason)
+    minutes = _parse_shift(request.shift)
+    words = normalize_reason(reason)
     with open_account(log, tables, partner) as account:
         raise_first(each for each in account.find_timing_obstacles(days) if each.code == "unread")
         period = account.calendar.start_ms(days[0]), account.calendar.start_ms(days[1] + 1)

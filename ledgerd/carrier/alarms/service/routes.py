@@ -77,7 +77,8 @@ class CreditAccounts(msgspec.Struct, frozen=True):
 
 async def get_alarms(request: web.Request) -> TrafficAlarms:
     """Return the alarms."""
-    service, watch = request.app[SERVICE], request.app[ALARMS]
+    service = request.app[SERVICE]
+    watch = request.app[ALARMS]
     service.tokens.require(request, "settle-read")
     return TrafficAlarms(
         alarms=[describe_alarm(alarm, service.carrier) for alarm in reversed(watch.alarms)],
@@ -88,8 +89,10 @@ async def get_alarms(request: web.Request) -> TrafficAlarms:
 
 async def post_dismissal(request: web.Request) -> TrafficAlarms:
     """Dismiss an alarm."""
-    bearer, alarm_id = request.app[SERVICE].tokens.require(request, "settle"), request.match_info["alarm_id"]
-    asked, watch = await read_json(request, DismissalRequest), request.app[ALARMS]
+    bearer = request.app[SERVICE].tokens.require(request, "settle")
+    alarm_id = request.match_info["alarm_id"]
+    asked = await read_json(request, DismissalRequest)
+    watch = request.app[ALARMS]
     if all(alarm.id != alarm_id for alarm in watch.alarms):
         raise NotFound("no such alarm", where="alarm_id", actual=alarm_id)
     await watch.dismiss(alarm_id, author_of(bearer.name, asked.person).actor)
@@ -118,12 +121,15 @@ async def get_credit_limits(request: web.Request) -> CreditAccounts:
 
 async def post_credit_limit(request: web.Request) -> CreditAccounts:
     """Set or remove a partner's credit limit."""
-    bearer, partner = request.app[SERVICE].tokens.require(request, "settle"), request.match_info["partner"]
-    asked, keeper = await read_json(request, CreditLimitRequest), request.app[MONEY]
+    bearer = request.app[SERVICE].tokens.require(request, "settle")
+    partner = request.match_info["partner"]
+    asked = await read_json(request, CreditLimitRequest)
+    keeper = request.app[MONEY]
     check_partner(request, partner)
     await keeper.refresh()
     with as_invalid_input():
-        currency, amount = choose_currency(asked.currency, keeper.currencies(partner)), None
+        currency = choose_currency(asked.currency, keeper.currencies(partner))
+        amount = None
         if asked.amount is not None:
             amount = 0 if re.fullmatch(r"0([.,]0+)?", asked.amount) else parse_money(asked.amount, currency)
     actor, time_ms = author_of(bearer.name, asked.person)

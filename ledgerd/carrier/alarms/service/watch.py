@@ -53,12 +53,16 @@ class AlarmWatch:
     """
 
     def __init__(self, service: CarrierService, money: MoneyKeeper) -> None:
-        self._service, self._money, self._log = service, money, get_log("service")
+        self._service = service
+        self._money = money
+        self._log = get_log("service")
         self.detectors = Detectors()
         self.alarms = self._saved = self._load()
         self.failures: dict[str, str] = {}
-        self._saving, self._caught_up_ms = asyncio.Lock(), steady_ms()
-        self._rates, self._has_lesson = ExchangeRates(), asyncio.Event()
+        self._saving = asyncio.Lock()
+        self._caught_up_ms = steady_ms()
+        self._rates = ExchangeRates()
+        self._has_lesson = asyncio.Event()
         self._changed_ms = now_ms()
         """When the calls or the exchange rates last changed."""
         self._credit_books: object = None
@@ -80,7 +84,9 @@ class AlarmWatch:
             await wait_for_event(updated, POLL_S)
             if updated.is_set():
                 updated.clear()
-                self.detectors.is_idle, self._credit_books, self._changed_ms = False, None, now_ms()
+                self.detectors.is_idle = False
+                self._credit_books = None
+                self._changed_ms = now_ms()
             for check in (self._check_calls, self._check_credit):
                 # Saving first keeps a crash from repeating an alarm. If the disk is full, it is still sent.
                 for step in (check, self._save, send):
@@ -101,7 +107,8 @@ class AlarmWatch:
             self._note_failure(step.__name__, error)
 
     async def _learn(self) -> None:
-        traffic, detectors = self._service.traffic, self.detectors
+        traffic = self._service.traffic
+        detectors = self.detectors
         self._has_lesson.clear()
         if (lesson := detectors.lesson) is None:
             return
@@ -118,7 +125,8 @@ class AlarmWatch:
         await self._save()
 
     async def _check_calls(self) -> None:
-        traffic, announced = self._service.traffic, list(self._new_call_alarms())
+        traffic = self._service.traffic
+        announced = list(self._new_call_alarms())
         if not traffic.missing_chains:
             self._caught_up_ms = steady_ms()
         elif steady_ms() < self._caught_up_ms + CATCH_UP_MS:
@@ -129,7 +137,8 @@ class AlarmWatch:
 
         def check(source: LegCalls, is_complete: bool) -> tuple[list[Finding], frozenset[str]]:
             if (rates := traffic.read_rates()).rates != self._rates.rates:
-                self._rates, self._changed_ms = rates, now_ms()
+                self._rates = rates
+                self._changed_ms = now_ms()
             calls = Calls(source, cache(rates.factor), now_ms())
             if is_complete:
                 findings, kinds = self.detectors.check_unchanged(calls, self._changed_ms)
@@ -155,7 +164,8 @@ class AlarmWatch:
         books = self._money.books.read()
         if books is self._credit_books:
             return
-        findings, is_complete = [], True
+        findings = []
+        is_complete = True
         if allowances := await asyncio.to_thread(read_allowances, books, now_ms() // DAY_MS):
             overview = await self._money.overview(MONEY_WAIT_S)
             findings = list(find_low_credit(allowances, sum_owed(overview.partners), now_ms()))
@@ -173,7 +183,8 @@ class AlarmWatch:
 
     def _send(self, sender: AlertSender) -> None:
         for alarm in self.alarms:
-            key, note = f"{format_day(alarm.sent_ms // DAY_MS)} alarm {alarm.id}", str(alarm.sent_ms)
+            key = f"{format_day(alarm.sent_ms // DAY_MS)} alarm {alarm.id}"
+            note = str(alarm.sent_ms)
             if alarm.needs_action and alarm.sent_ms > now_ms() - RESEND_MS and sender.sent.get(key) != note:
                 sender.send("traffic alarm", describe_alarm(alarm, self._service.carrier), key, note)
 

@@ -31,7 +31,8 @@ def not_running(request: web.Request) -> ServiceDown:
 
 async def forward_to_view(request: web.Request, runner: ChainRunner, partner: str) -> web.StreamResponse:
     """Answer a request to a chain, or to a partner's view of it."""
-    inner, path = _without_prefix(request, partner), request.match_info["rest"]
+    inner = _without_prefix(request, partner)
+    path = request.match_info["rest"]
     former = runner.former_chain(partner) if path == _FIND or _BY_TRANSACTION.fullmatch(path) else None
     if former is None:
         return await _forward(request, runner, inner)

@@ -46,10 +46,8 @@ def _rate_changes(carrier: Carrier) -> Iterator[Activity]:
             yield Activity(time_ms=answer.time_ms, actor=answer.actor, subject="rates", partner=partner, text=text)
         for upload in account.list_uploads().uploads:
             rates = " ".join(filter(None, [upload.direction, upload.product, "rates"]))
-            verb, source = (
-                "Amended" if upload.mode == "amend" else "Set",
-                f"upload {upload.number} {upload.file}".strip(),
-            )
+            verb = "Amended" if upload.mode == "amend" else "Set"
+            source = f"upload {upload.number} {upload.file}".strip()
             text = f"{verb} the {rates} from {upload.start} ({source})"
             yield Activity(time_ms=upload.time_ms, actor=upload.actor, subject="rates", partner=partner, text=text)
             if upload.undone_ms:
@@ -70,16 +68,20 @@ def _book_entries(books: CarrierBooks) -> Iterator[Activity]:
             amount = format_money(record.face_amount, record.currency)
             what = f"{kind} of {amount} {record.currency} ({record.shown_reference})"
             described[record.id] = record.partner, what
-            partner, text = record.partner, f"Recorded the {what}"
+            partner = record.partner
+            text = f"Recorded the {what}"
         elif isinstance(record, Reversal | FeeEnd):
             partner, what = described[record.entry_id if isinstance(record, Reversal) else record.fee_id]
             text = f"{'Reversed' if isinstance(record, Reversal) else 'Ended'} the {what}"
         elif isinstance(record, PaymentTerm):
-            partner, text = record.partner, f"Set the payment term to {record.days} days"
+            partner = record.partner
+            text = f"Set the payment term to {record.days} days"
         elif isinstance(record, CreditLimit):
-            partner, text = record.partner, f"Removed the credit limit in {record.currency}"
+            partner = record.partner
+            text = f"Removed the credit limit in {record.currency}"
             if record.amount is not None:
                 text = f"Set the credit limit to {format_money(record.amount, record.currency)} {record.currency}"
         else:
-            partner, text = record.partner, "Changed the journal's accounts"
+            partner = record.partner
+            text = "Changed the journal's accounts"
         yield Activity(time_ms=record.time_ms, actor=record.actor, subject="books", partner=partner, text=text)

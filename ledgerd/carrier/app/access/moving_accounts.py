@@ -31,12 +31,14 @@ _WITHOUT_ACCOUNTS: Final = ("/v1/chains", "/v1/session", "/v1/tokens", "/v1/uplo
 @web.middleware
 async def wait_for_moving_account(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Delay a request while an account that it concerns is between its former chain and the carrier's."""
-    former, deadline_s = request.app[SERVICE].former, time.monotonic() + WAIT_S
+    former = request.app[SERVICE].former
+    deadline_s = time.monotonic() + WAIT_S
     while time.monotonic() <= deadline_s:
         if await _must_wait(request):
             await asyncio.sleep(POLL_S)
             continue
-        move_count, response = former.move_count, await handler(request)
+        move_count = former.move_count
+        response = await handler(request)
         if request.method != hdrs.METH_GET or response.prepared or not _reads_all_accounts(request):
             return response
         # An account may have moved while the chains were read.
@@ -64,7 +66,8 @@ async def _must_wait(request: web.Request) -> bool:
 
 def find_with_earlier_calls(vault: Vault, former: Chain, region: str, body: bytes, partner: str) -> bytes:
     """Answer as ``find_calls`` does, and continue in the vault of the partner's former chain. Blocks."""
-    search, calls = parse_json(body), []
+    search = parse_json(body)
+    calls = []
     after = search.get("after") if isinstance(search, dict) else None
     is_in_former = isinstance(after, str) and after.startswith(_FORMER_CURSOR)
     if not is_in_former:

@@ -87,11 +87,13 @@ async def get_session(request: web.Request) -> SignedInUser:
 
 async def post_session(request: web.Request) -> web.Response:
     """Exchange a token for a session cookie. A session cannot renew itself."""
-    sign_in, user = request.app[SIGN_IN], request.app[SERVICE].tokens.bearer_of(request)
+    sign_in = request.app[SIGN_IN]
+    user = request.app[SERVICE].tokens.bearer_of(request)
     has_bearer = request.headers.get(hdrs.AUTHORIZATION, "").lower().startswith("bearer ")
     if user is None or not user.digest or not has_bearer:
         raise Unauthorized("a token is required", where="Authorization", expected="Bearer TOKEN")
-    response, cookie = json_response(await get_session(request)), sign_in.sessions.begin(user.digest, now_ms())
+    response = json_response(await get_session(request))
+    cookie = sign_in.sessions.begin(user.digest, now_ms())
     # TLS ends at a reverse proxy, so only the browser knows whether the page has it.
     is_secure = not request.headers.get(hdrs.ORIGIN, "").startswith("http://")
     response.set_cookie(
@@ -102,7 +104,8 @@ async def post_session(request: web.Request) -> web.Response:
 
 async def delete_session(request: web.Request) -> web.Response:
     """Sign out."""
-    sign_in, response = request.app[SIGN_IN], json_response(SignedInUser())
+    sign_in = request.app[SIGN_IN]
+    response = json_response(SignedInUser())
     sign_in.sessions.end(request.cookies.get(sign_in.cookie, ""), now_ms())
     response.del_cookie(sign_in.cookie)
     return response
@@ -126,7 +129,8 @@ async def get_tokens(request: web.Request) -> TokenList:
 async def post_token(request: web.Request) -> CreatedToken:
     """Create a token."""
     _require_admin(request)
-    service, body = request.app[SERVICE], await read_json(request, TokenRequest)
+    service = request.app[SERVICE]
+    body = await read_json(request, TokenRequest)
     with as_invalid_input():
         text = await asyncio.to_thread(_create_token, service.carrier, body)
         service.reload_tokens()
@@ -154,7 +158,8 @@ def _create_token(carrier: Carrier, wanted: TokenRequest) -> str:
 
 async def delete_token(request: web.Request) -> TokenList:
     """Revoke a token, which also ends its sessions."""
-    service, user = request.app[SERVICE], _require_admin(request)
+    service = request.app[SERVICE]
+    user = _require_admin(request)
     with as_invalid_input():
         await asyncio.to_thread(_revoke_token, service.carrier, request.match_info["name"], user)
         service.reload_tokens()

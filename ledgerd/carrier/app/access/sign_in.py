@@ -48,7 +48,8 @@ class SignIn:
 
     def __init__(self, service: CarrierService) -> None:
         """Raises ConfigError."""
-        self._service, carrier = service, service.carrier
+        self._service = service
+        carrier = service.carrier
         self._proxy = AuthProxy(carrier) if carrier.settings.auth_proxy else None
         self.sessions = Sessions(read_secret(carrier.secret))
         # Browsers send a cookie to all ports of its host, where other carriers' services may run.
@@ -99,7 +100,8 @@ class SignIn:
         return bool(_JSON_WEB_TOKEN.fullmatch(token)) and not self._service.tokens.is_listed(token_digest(token))
 
     async def _record(self, request: web.Request, visit: Visit) -> None:
-        carrier, path = self._service.carrier, request.path
+        carrier = self._service.carrier
+        path = request.path
         runner, partner = self._service.find_chain(chain[1] if (chain := _CHAIN.match(path)) else "")
         partner = partner or (runner.sole_partner if runner is not None else "")
         if visit.saw_numbers and not path.startswith("/v1/erasure"):

@@ -32,7 +32,9 @@ class VaultReader:
     def __init__(self, chain: ChainFiles, copy: Path, references: References, findings: Findings) -> None:
         """Raises LedgerError, OSError."""
         assert chain.secret is not None
-        self._name, self._copy, self._findings = f"chains/{chain.name}/data/vault", copy, findings
+        self._name = f"chains/{chain.name}/data/vault"
+        self._copy = copy
+        self._findings = findings
         self._references = references
         copy.mkdir()
         for file in chain.vault.iterdir():
@@ -55,7 +57,8 @@ class VaultReader:
                 stored_routes = routes_by_text[routes.get(key, "")]
                 route = next((each for each in stored_routes if each.partner == row.partner), None)
                 if route is not None:
-                    row.direction, row.product = route.direction(record.leg), route.product
+                    row.direction = route.direction(record.leg)
+                    row.product = route.product
                     row.has_other_lrn = row.lrn_mark not in {None, mark_lrn(route.lrn_at)} or None
                 view = views.get(key)
                 _add_number(row, record, view, route)

@@ -42,7 +42,8 @@ def rated_digits(tariff: Tariff, dialled: str, lrn: str | None, answer_ms: int) 
 
 def check_prices(work: Workspace, accounts: Mapping[str, Account], show: ShowProgress) -> None:
     """Report the legs whose price or destination does not follow from the rates. Raises StoreDamaged."""
-    total, done = work.value(f"SELECT count(*) FROM call WHERE {_IS_PRICED}"), 0
+    total = work.value(f"SELECT count(*) FROM call WHERE {_IS_PRICED}")
+    done = 0
 
     def count(batch: list[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
         nonlocal done
@@ -81,7 +82,8 @@ def check_frozen_prices(work: Workspace, accounts: Mapping[str, Account]) -> Non
                 continue
             tariff_of = cache(schedule.tariff)
             for _, is_incoming, product, key, number, answer_ms, seconds, units in legs:
-                direction, latest_first = INCOMING if is_incoming else OUTGOING, range(account.rate_steps(), 0, -1)
+                direction = INCOMING if is_incoming else OUTGOING
+                latest_first = range(account.rate_steps(), 0, -1)
                 quotes = (
                     tariff_of(steps, direction, product).quote(
                         number, dialled=number, origin=0, answer_ms=answer_ms, seconds=seconds

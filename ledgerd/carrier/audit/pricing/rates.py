@@ -157,7 +157,8 @@ def open_schedule(account: Account) -> Iterator[Schedule]:
 def verify_schedule(account: Account, schedule: Schedule) -> None:
     """Raise StoreDamaged unless the uploads are those that the journal names, and all rows have their checksums."""
     where = str(account.path / SCHEDULE_FILE)
-    hasher, hashes = sha256(), [""]
+    hasher = sha256()
+    hashes = [""]
     for number, text in enumerate(schedule.texts):
         hasher.update(("\n" * bool(number) + text).encode())
         hashes.append(hasher.hexdigest())
@@ -207,7 +208,10 @@ class Tariff:
         """Return the rate of one prefix and condition at an instant."""
         prior = None
         for position in range(bisect_right(self._starts, time_ms) - 1, -1, -1):
-            deck, begun, begun_prior, is_listed = self._decks[position], None, None, False
+            deck = self._decks[position]
+            begun = None
+            begun_prior = None
+            is_listed = False
             for series, first, last, rates in stated:
                 if first <= deck.number <= last and series == self._series[deck.mode]:
                     for rate in rates:
@@ -236,11 +240,13 @@ class Tariff:
 
     def quote(self, digits: str, *, dialled: str, origin: int, answer_ms: int, seconds: int) -> Quote:
         """Price a call by the longest prefix with a rate that applies. digits: of its rated number."""
-        digits, prefixes = digits.lstrip("0"), self._prefixes
+        digits = digits.lstrip("0")
+        prefixes = self._prefixes
         for length in self._lengths:
             if (prefix := digits[:length]) not in prefixes:
                 continue
-            best, best_rank = None, None
+            best = None
+            best_rank = None
             for condition, stated in self._code(prefix).items():
                 if (found := self._in_force(stated, answer_ms)) is None:
                     continue
@@ -249,7 +255,8 @@ class Tariff:
                     continue
                 met = met_conditions(found[1].terms.conditions, self._lists, dialled.lstrip("0"), origin, answer_ms)
                 if condition in met and (best_rank is None or met.index(condition) < best_rank):
-                    best, best_rank = found, met.index(condition)
+                    best = found
+                    best_rank = met.index(condition)
             if best is not None:
                 return _quote_by(best, answer_ms, seconds)
         return NO_RATE

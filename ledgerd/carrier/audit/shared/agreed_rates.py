@@ -19,7 +19,8 @@ from ledgerd.carrier.audit.shared.decks import Deck
 from ledgerd.carrier.audit.shared.letters import AcceptedOffer, Letter, Mail
 from ledgerd.carrier.audit.units import date_of
 
-_BILLING_TAG, _PRODUCTS_TAG = 2, 11
+_BILLING_TAG = 2
+_PRODUCTS_TAG = 11
 _RATE_PART_TAG: Final = 1
 _PRODUCTS_SALT_BYTES: Final = 27
 _Tariff = tuple[int, str]
@@ -54,12 +55,16 @@ def read_agreements(mail: Mail, own: str, partner: str) -> list[AgreedTerms]:
 
 
 def _read_agreement(mail: Mail, own: str, partner: str, accepted: AcceptedOffer) -> AgreedTerms:
-    letters, offer = mail.letters[partner], accepted.offer
+    letters = mail.letters[partner]
+    offer = accepted.offer
     offered = (letter.contents.offered[2] for letter in letters if letter.contents.offered)
     version, salt, currency, default_pins, tolerance_ms, _, places, *_ = next(
         terms for terms in offered if _digest("terms/1", terms) == offer.terms
     )
-    zone, currencies, rounding, notice_days = "UTC", [currency, currency], "half-up", None
+    zone = "UTC"
+    currencies = [currency, currency]
+    rounding = "half-up"
+    notice_days = None
     pins: dict[_Tariff, Any] = {(side, ""): pin for side, pin in enumerate(default_pins) if pin}
     if version > 1:
         sent = (part for _, part in mail.account_parts(partner, _BILLING_TAG))
@@ -69,7 +74,8 @@ def _read_agreement(mail: Mail, own: str, partner: str, accepted: AcceptedOffer)
         sent = (part for _, part in mail.account_parts(partner, _PRODUCTS_TAG))
         products = next(part for part in sent if _digest("products/1", part).endswith(salt[-_PRODUCTS_SALT_BYTES:]))
         pins |= {(side, product): pin for product, side, pin in products[2]}
-    decks, parties = {tariff: _read_deck(letters, pin[0]) for tariff, pin in pins.items()}, sorted((own, partner))
+    decks = {tariff: _read_deck(letters, pin[0]) for tariff, pin in pins.items()}
+    parties = sorted((own, partner))
     named = {(parties[side], product): deck for (side, product), deck in decks.items()}
     return AgreedTerms(
         height=accepted.height,
@@ -88,7 +94,8 @@ def _read_deck(letters: Sequence[Letter], digest: bytes) -> Deck:
     """Raises LookupError if its messages are incomplete."""
     messages = (letter.contents.prices or letter.contents.conditional for letter in letters)
     parts = {part[1]: part for part in messages if part and part[0] == digest}
-    rows, (*_, meaning, _) = [row for first in sorted(parts) for row in parts[first][-1]], parts[0]
+    rows = [row for first in sorted(parts) for row in parts[first][-1]]
+    *_, meaning, _ = parts[0]
     has_conditions = isinstance(meaning, list)
     if digest != (_digest("deck/2", [meaning, rows]) if has_conditions else _digest("deck/1", rows)):
         raise LookupError(digest)

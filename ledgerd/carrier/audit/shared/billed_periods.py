@@ -119,11 +119,13 @@ def check_billed_periods(work: Workspace, chain: str, accounts: Mapping[str, Sha
     cut_offs = {(name, each.cut_off) for name, account in accounts.items() for each in account.statements}
     work.load("cut_off", _CutOff, (_CutOff(*pair) for pair in cut_offs))
     work.db.execute(_DATED)
-    valuations, changed_days = _value_periods(work, accounts), set(work.rows(_CHANGED_DAYS))
+    valuations = _value_periods(work, accounts)
+    changed_days = set(work.rows(_CHANGED_DAYS))
     read_height = work.value("SELECT coalesce(min(height), 0) FROM book.about")
     for partner, account in accounts.items():
         for number, statement in enumerate(account.statements):
-            (first, last), valuation = statement.days, valuations[partner, number]
+            first, last = statement.days
+            valuation = valuations[partner, number]
             if not overlaps(statement.days, scope.period):
                 continue
             if statement.closing is None or first <= scope.checked[0] or last >= scope.checked[1]:
@@ -143,7 +145,8 @@ def check_billed_periods(work: Workspace, chain: str, accounts: Mapping[str, Sha
 
 def _list_periods(account: SharedAccount) -> Iterator[_Period]:
     for number, statement in enumerate(account.statements):
-        from_ms, until_ms = account.day_start_ms(statement.days[0]), account.day_start_ms(statement.days[1] + 1)
+        from_ms = account.day_start_ms(statement.days[0])
+        until_ms = account.day_start_ms(statement.days[1] + 1)
         last_height = max(each.cut_off for each in account.statements[number:])
         yield _Period(account.partner, number, from_ms, until_ms, last_height)
 
@@ -151,7 +154,8 @@ def _list_periods(account: SharedAccount) -> Iterator[_Period]:
 def _value_periods(work: Workspace, accounts: Mapping[str, SharedAccount]) -> dict[tuple[str, int], _Valuation]:
     valuations = defaultdict[tuple[str, int], _Valuation](_Valuation)
     for partner, number, height, is_incoming, currency, is_matched, ours, theirs, *doubts in work.rows(_GROUPS):
-        account, valuation = accounts[partner], valuations[partner, number]
+        account = accounts[partner]
+        valuation = valuations[partner, number]
         covering = (each for each in account.statements[number:] if height is not None and each.cut_off >= height)
         if (statement := next(covering, None)) is None:
             # A late record is still open, but may have changed how others are paired.
@@ -165,7 +169,8 @@ def _value_periods(work: Workspace, accounts: Mapping[str, SharedAccount]) -> di
 
 
 def _compare(work: Workspace, chain: str, account: SharedAccount, days: Days, valuation: _Valuation) -> None:
-    billed, unpriced = Counter[tuple[bool, str]](), 0
+    billed = Counter[tuple[bool, str]]()
+    unpriced = 0
     lines = (line for each in account.statements if each.closing for line in each.closing.details.lines)
     for line in (line for line in lines if days[0] <= line.first_day <= days[1]):
         if line.reference is None:
@@ -176,7 +181,8 @@ def _compare(work: Workspace, chain: str, account: SharedAccount, days: Days, va
             work.findings.skip(what, 1, {line.currency: abs(line.amount)})
     differing = [key for key in sorted({*billed, *valuation.charges}) if billed[key] != valuation.charges[key]]
     for is_incoming, currency in differing:
-        expected, actual = valuation.charges[is_incoming, currency], billed[is_incoming, currency]
+        expected = valuation.charges[is_incoming, currency]
+        actual = billed[is_incoming, currency]
         if valuation.is_certain and not unpriced:
             work.findings.fail(
                 "billing",

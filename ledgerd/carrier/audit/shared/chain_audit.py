@@ -72,16 +72,25 @@ class SharedChainAudit:
     """
 
     def __init__(self, context: AuditContext, files: ChainFiles, work: Workspace) -> None:
-        self._context, self._chain, self._work, self._findings = context, files, work, context.findings
-        self._own, self._scope, self._references = context.files.name, Scope.of(context.period), References(files)
-        self.mail, self._rows, self._first_days = Mail(files, self._own), list[RecordRow](), dict[str, int]()
+        self._context = context
+        self._chain = files
+        self._work = work
+        self._findings = context.findings
+        self._own = context.files.name
+        self._scope = Scope.of(context.period)
+        self._references = References(files)
+        self.mail = Mail(files, self._own)
+        self._rows = list[RecordRow]()
+        self._first_days = dict[str, int]()
         for (partner, _), day in self._references.days.items():
             self._first_days[partner] = min(day, self._first_days.get(partner, day))
         self._vault: VaultReader | None = None
 
     def run(self) -> None:
         """Verify the chain, and compare it with the database."""
-        context, files, work = self._context, self._chain, self._work
+        context = self._context
+        files = self._chain
+        work = self._work
         if context.uses_vault and files.has_vault:
             self._vault = VaultReader(files, work.folder / "vault", self._references, self._findings)
         with closing(self._vault) if self._vault else nullcontext():
@@ -110,7 +119,8 @@ class SharedChainAudit:
         context.report.records.append(sum_records(work, files.name, context.period, _VOID))
 
     def _add(self, transaction: FinalTransaction) -> None:
-        sender, read_ms = transaction.sender, self._scope.read_ms(shifts=2)
+        sender = transaction.sender
+        read_ms = self._scope.read_ms(shifts=2)
         if transaction.kind is not Kind.RECORDS or (sender != self._own and sender not in self._first_days):
             return
         pairs = [
@@ -122,8 +132,10 @@ class SharedChainAudit:
         for partner in self._first_days if sender == self._own else [sender]:
             for position, reference in self._references.open(sender, partner, [record for _, record in linked]):
                 row = linked[position][0]
-                row.partner, row.origin = partner, reference.origin
-                row.call_key, row.number_key = reference.call_key, reference.number_key
+                row.partner = partner
+                row.origin = reference.origin
+                row.call_key = reference.call_key
+                row.number_key = reference.number_key
         if self._vault is not None and sender == self._own:
             self._vault.describe(sender, [pair for pair in linked if pair[0].partner])
         for row, _ in pairs:
@@ -136,7 +148,10 @@ class SharedChainAudit:
 
     def _load_accounts(self) -> dict[str, SharedAccount]:
         """Fill the tables with what the messages say; return the accounts whose agreements can be read."""
-        work, mail, accounts, states = self._work, self.mail, dict[str, SharedAccount](), list[PartnerState]()
+        work = self._work
+        mail = self.mail
+        accounts = dict[str, SharedAccount]()
+        states = list[PartnerState]()
         readable = [partner for partner in self._first_days if partner not in mail.unreadable]
         for partner, key_day in self._first_days.items():
             agreements = read_agreements(mail, self._own, partner) if partner in readable else []
@@ -154,7 +169,8 @@ class SharedChainAudit:
             )
             states.append(state)
             if agreements:
-                side, statements = int(self._own > partner), mail.statements_with(partner)
+                side = int(self._own > partner)
+                statements = mail.statements_with(partner)
                 accounts[partner] = SharedAccount(partner, side, agreements, statements, keys_from_day)
         work.load("account", PartnerState, states)
         work.load("amendment", Amendment, (each for partner in readable for each in read_amendments(mail, partner)))
@@ -184,7 +200,8 @@ class SharedChainAudit:
         for partner, day, *group, seconds, units in self._work.rows(query):
             expected[partner, day].update({(*group, "seconds"): seconds or 0, (*group, "units"): units})
         for partner, day, groups in read_stored_sums(self._work, self._scope):
-            stored, own_side = Counter[tuple[object, ...]](), int(self._own > partner)
+            stored = Counter[tuple[object, ...]]()
+            own_side = int(self._own > partner)
             for each in groups:
                 for side, (_, seconds, units) in enumerate(each.by_side()):
                     group = [side == own_side, each.is_incoming, each.currency]

@@ -56,7 +56,8 @@ def _codes_of(digits: str, conditions: Sequence[str]) -> Iterator[_Code]:
 
 def _may_cost_more(old: Rate, new: Rate) -> bool:
     assert old.rate is not None and new.rate is not None  # noqa: PT018 - an agreed deck blocks no code
-    old_first, new_first = old.first_rate or 0, new.first_rate or 0
+    old_first = old.first_rate or 0
+    new_first = new.first_rate or 0
     shortened_s = old.minimum_s - new.minimum_s
     bills_longer = shortened_s < 0 or shortened_s % new.increment_s or old.increment_s % new.increment_s
     # The seconds by which the minimum is shortened are billed at the ordinary rate.
@@ -70,7 +71,9 @@ class Deck:
     def __init__(self, rows: Sequence[Sequence[Any]], conditions: Conditions) -> None:
         """rows: as they are in messages."""
         self._layers = [_Layer(0, is_complete=True, rates=_by_code(rows))]
-        self._conditions, self._lists, self._row_fields = conditions, lists_of_callers([conditions]), len(rows[0])
+        self._conditions = conditions
+        self._lists = lists_of_callers([conditions])
+        self._row_fields = len(rows[0])
 
     def find(self, digits: str, origin: int, answer_ms: int) -> Rate | None:
         """Return the rate of the longest prefix that has one for a call."""

@@ -31,7 +31,10 @@ from ledgerd.carrier.audit.steps import STATEMENT_DIGEST_TAG, Array, Closing, De
 from ledgerd.carrier.audit.units import Days
 from ledgerd.intake.vault.key_files import derive_key
 
-_NONCE_BYTES, _SALT_BYTES, _HEAD_BYTES, _LENGTH_BYTES = 12, 32, 64, 4
+_NONCE_BYTES = 12
+_SALT_BYTES = 32
+_HEAD_BYTES = 64
+_LENGTH_BYTES = 4
 _DETAILS_TAGS: Final = (1, 12)
 _SIGNED_STEP_TAG: Final = 6
 _CALLS_OF_CLAIM: Final = 6
@@ -122,17 +125,22 @@ class Mail:
 
     def __init__(self, chain: ChainFiles, own: str) -> None:
         """Raises StoreDamaged."""
-        self._own, self._chain_id, self._keys = own, chain_id_of(chain.genesis), _read_mailbox_keys(chain)
+        self._own = own
+        self._chain_id = chain_id_of(chain.genesis)
+        self._keys = _read_mailbox_keys(chain)
         self.letters = defaultdict[str, list[Letter]](list)
         self.accepted = defaultdict[str, list[AcceptedOffer]](list)
-        self.unreadable, self.reported = set[str](), list[ReportedPrice]()
+        self.unreadable = set[str]()
+        self.reported = list[ReportedPrice]()
         self._signed = dict[tuple[str, str, int, int], bytes]()
         """The latest statement, by who has signed it, its addressee and its days."""
         self._agreed_heights = dict[bytes, int]()
 
     def add(self, transaction: FinalTransaction) -> None:
         """Note a transaction if it is between the carrier and a partner."""
-        sender, item, block = transaction.sender, transaction.items[0], transaction.block
+        sender = transaction.sender
+        item = transaction.items[0]
+        block = transaction.block
         if transaction.kind is Kind.STATEMENT:
             signed = decode(item, StatementDigest)
             self._signed[sender, signed.member_id, signed.first_day, signed.last_day] = signed.digest
@@ -162,14 +170,16 @@ class Mail:
             listed = contents.calls[0] if contents.calls else contents.claim[_CALLS_OF_CLAIM]
             for call in msgspec.convert(listed, list[_ListedCall]):
                 if (side := call.sides[their_side]) is not None:
-                    place, is_incoming = f"{side.tx_id.hex()}/{side.position}", call.charged_by != their_side
+                    place = f"{side.tx_id.hex()}/{side.position}"
+                    is_incoming = call.charged_by != their_side
                     self.reported.append(ReportedPrice(partner, place, is_incoming, side.amount))
 
     def _partner_of(self, sender: str, addressee: str) -> str:
         return addressee if sender == self._own else sender if addressee == self._own else ""
 
     def _decrypt(self, sender: str, message: EncryptedMessage) -> Contents | None:
-        own, other = message.sender_key, message.addressee_key
+        own = message.sender_key
+        other = message.addressee_key
         if sender != self._own:
             own, other = other, own
         with suppress(KeyError, InvalidTag, ValueError):
@@ -199,7 +209,8 @@ class Mail:
         """Return the agreed statements whose messages can be read, in the order in which they were agreed."""
         details = [part for _, part in self.account_parts(partner, *_DETAILS_TAGS)]
         steps = (part for letter, part in self.account_parts(partner, _SIGNED_STEP_TAG) if letter.sender == self._own)
-        overridden, agreed = {subject for _, subject, _, _, _, overrides, *_ in steps if overrides}, {}
+        overridden = {subject for _, subject, _, _, _, overrides, *_ in steps if overrides}
+        agreed = {}
         for letter in self.letters[partner]:
             stated, secret, *_ = letter.contents.stated or (None, b"")
             if (digest := sha256(STATEMENT_DIGEST_TAG + encode(stated)).digest()) not in self._agreed_heights:
@@ -223,7 +234,8 @@ def _read_mailbox_keys(chain: ChainFiles) -> dict[bytes, PrivateKey]:
     path = chain.settlement / "keys"
     if chain.secret is None or not path.exists():
         return {}
-    data, cipher = path.read_bytes(), AESGCM(derive_key(chain.secret, "settlement"))
+    data = path.read_bytes()
+    cipher = AESGCM(derive_key(chain.secret, "settlement"))
     try:
         stored = msgspec.msgpack.decode(
             cipher.decrypt(data[:_NONCE_BYTES], data[_NONCE_BYTES:], None), type=_StoredKeys

@@ -123,7 +123,8 @@ def balance_document(statement: Statement, details: StatementDetails | None = No
 
     ``pays``, ``to`` and ``amount`` are the payment in the statement's first currency; ``payments`` has all of them.
     """
-    members, currency = statement.period.members, statement.period.currency
+    members = statement.period.members
+    currency = statement.period.currency
     lines = statement_lines(statement, details)
     credited = dict[str, Decimal]()
     for line in lines:

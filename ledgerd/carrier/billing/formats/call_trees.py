@@ -65,7 +65,8 @@ def build_call_trees(
     secrets: of each day. directory: for the temporary file. wanted: the records of calls to prove.
     known_roots: of the trees whose calls are not in the batches.
     """
-    keys, rows = [secret for secret in secrets for _ in range(2)], list[CallRow]()
+    keys = [secret for secret in secrets for _ in range(2)]
+    rows = list[CallRow]()
     try:
         with tempfile.TemporaryFile(prefix="statement-", dir=directory) as file:
             leaves = _LeafStore(file, len(keys))
@@ -78,7 +79,8 @@ def build_call_trees(
                 paths[row[0]] |= {pair[:NODE_BYTES]: [], pair[NODE_BYTES:]: []}
             roots = [_find_root(leaves.read_sorted(tree), paths[tree]) for tree in range(len(keys))]
     except OSError as error:
-        where, hint = str(directory or tempfile.gettempdir()), "A statement needs 112 bytes of free space per call"
+        where = str(directory or tempfile.gettempdir())
+        hint = "A statement needs 112 bytes of free space per call"
         raise StoreError(f"cannot write a temporary file: {error.strerror}", where=where, hint=hint) from None
     for tree, root in (known_roots or {}).items():
         roots[tree] = pack_node(root)
@@ -99,7 +101,9 @@ def build_call_trees(
 
 def _find_root(parts: Iterable[bytes], paths: dict[bytes, list[PathStep]]) -> bytes:
     """Return the root above sorted leaves, and fill in the paths of the leaves in ``paths``."""
-    roots, pending, chunk_of = bytearray(), sorted(paths, reverse=True), dict[bytes, int]()
+    roots = bytearray()
+    pending = sorted(paths, reverse=True)
+    chunk_of = dict[bytes, int]()
     for chunk in _chunks(parts):
         while pending and pending[-1] <= chunk[-NODE_BYTES:]:
             leaf = pending.pop()
@@ -118,13 +122,15 @@ def _node_at(nodes: bytes, index: int) -> bytes:
 
 
 def _chunks(parts: Iterable[bytes]) -> Iterator[bytes]:
-    size, rest = CHUNK_LEAVES * NODE_BYTES, b""
+    size = CHUNK_LEAVES * NODE_BYTES
+    rest = b""
     for part in parts:
         at = size - len(rest)
         rest += part[:at]
         while len(rest) == size:
             yield rest
-            rest, at = part[at : at + size], at + size
+            rest = part[at : at + size]
+            at = at + size
     if rest:
         yield rest
 

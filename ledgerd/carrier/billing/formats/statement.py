@@ -36,7 +36,8 @@ from ledgerd.carrier.billing.formats.sum_tree import (
 from ledgerd.rating.periods import DAYS_MAX, Days
 
 CREDITS_MAX: Final = 64
-_STATEMENT, _LINES = b"ledgerd/settlement/statement/1\0", b"ledgerd/settlement/lines/1\0"
+_STATEMENT = b"ledgerd/settlement/statement/1\0"
+_LINES = b"ledgerd/settlement/lines/1\0"
 
 
 class StatementLine(Wire, frozen=True):
@@ -200,7 +201,8 @@ def prove_calls(
 
     calls: all calls of the statement. Those of a carrier get no proofs if they result in another total.
     """
-    secrets, proofs = _day_secrets(statement.period, secret), {}
+    secrets = _day_secrets(statement.period, secret)
+    proofs = {}
     trees = build_call_trees(calls, secrets, directory, records)
     for (tree, record, destination, seconds, amount), paths in trees.proven:
         side: Literal[0, 1] = 1 if tree % 2 else 0

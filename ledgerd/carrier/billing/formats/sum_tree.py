@@ -21,7 +21,8 @@ from ledger.crypto import hmac_sha256
 from ledger.errors import InvalidProof
 
 STEPS_MAX: Final = 64
-_LEAF, _NODE = b"\x00", b"\x01"
+_LEAF = b"\x00"
+_NODE = b"\x01"
 _SUMS: Final = Struct(">QQQ")
 NODE_BYTES: Final = 32 + _SUMS.size
 SALT_BYTES: Final = 16
@@ -79,7 +80,8 @@ def make_leaves(content: Sequence[object], whole: tuple[int, int], first: tuple[
     content: salt, transaction id, index and destination. whole, first: seconds and amount of the call, and of its
     first leaf.
     """
-    encoded, shares = encode(content), [(1, *first), (0, whole[0] - first[0], whole[1] - first[1])]
+    encoded = encode(content)
+    shares = [(1, *first), (0, whole[0] - first[0], whole[1] - first[1])]
     return [SumNode(sha256(_LEAF + _SUMS.pack(*sums) + encoded).digest(), *sums) for sums in shares]
 
 
@@ -117,7 +119,9 @@ root_of: Callable[[bytes], bytes] = native_or("sum_root", root_in_python)
 
 def path_of(nodes: bytes, index: int) -> list[PathStep]:
     """Return the path from the node at ``index`` to ``root_of(nodes)``, for a proof that it is in the tree."""
-    path, width, at = [], NODE_BYTES, index * NODE_BYTES
+    path = []
+    width = NODE_BYTES
+    at = index * NODE_BYTES
     while width < len(nodes):
         sibling = (at // width ^ 1) * width
         if sibling < len(nodes):

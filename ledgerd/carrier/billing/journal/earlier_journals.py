@@ -126,8 +126,10 @@ def read_terms(messages: Sequence[bytes]) -> Iterator[EarlierTerms]:
     for position, message in enumerate(decoded):
         if message.offered is None:
             continue
-        offer, offered = message.offered.offer, message.offered.terms
-        billing, proposal = decoded[position - 1].account, decoded[position + 1].account
+        offer = message.offered.offer
+        offered = message.offered.terms
+        billing = decoded[position - 1].account
+        proposal = decoded[position + 1].account
         assert isinstance(billing, BillingTerms)
         assert isinstance(proposal, _OfferStep)
         terms = OwnTerms(
@@ -171,7 +173,8 @@ def find_closing(digest: bytes, steps: Iterable[tuple[int, Sequence[bytes]]]) ->
         for position, message in enumerate(decoded):
             if message.stated is None or statement_digest(message.stated.statement) != digest:
                 continue
-            details, signed = decoded[position - 1].account, decoded[position + 1].account
+            details = decoded[position - 1].account
+            signed = decoded[position + 1].account
             assert isinstance(details, StatementDetails)
             assert isinstance(signed, _SignedStep)
             return height, Closing(

@@ -63,7 +63,8 @@ def lost_step(partner: str, number: int, where: Path) -> StoreDamaged:
 
 def confirm_loss(home: Path, lost: Sequence[LogEntry]) -> None:
     """Record that an account continues without its last steps. Raises StoreError."""
-    steps, books = [entry.decode(LoggedStep) for entry in lost], BooksFile(home)
+    steps = [entry.decode(LoggedStep) for entry in lost]
+    books = BooksFile(home)
     # These periods will be closed again, and must not be booked twice.
     statements = {step.statement for step in steps}
     reopened = [period for period in books.read().periods if period.digest in statements]

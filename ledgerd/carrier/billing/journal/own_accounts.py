@@ -22,7 +22,8 @@ class OwnAccount:
     def __init__(self, folder: Path, member_secret: bytes, own: str, partner: str) -> None:
         self.journal = OwnJournal(folder, member_secret)
         self.schedule = OwnSchedule(self.journal, own, partner)
-        self.own, self.partner = own, partner
+        self.own = own
+        self.partner = partner
 
     def verify(self) -> None:
         """Raise StoreError unless the steps and the rates are those that were entered. This changes no file."""
@@ -44,7 +45,9 @@ class OwnAccounts:
     """Finds accounts, also those that another process has added. Any thread can use it."""
 
     def __init__(self, settlement: Path, member_secret: bytes, own: str) -> None:
-        self._settlement, self._secret, self._own = settlement, member_secret, own
+        self._settlement = settlement
+        self._secret = member_secret
+        self._own = own
         self._accounts: dict[str, OwnAccount] = {}
         self._lock = Lock()
 
@@ -65,7 +68,8 @@ class OwnAccounts:
     def of(self, partner: str) -> OwnAccount:
         """Return a partner's account. Raises ConfigError if it has none."""
         if (account := self.find(partner)) is None:
-            where, expected = Setting("partner", option="MEMBER"), suggest_name(partner, list(self._accounts))
+            where = Setting("partner", option="MEMBER")
+            expected = suggest_name(partner, list(self._accounts))
             raise ConfigError("no such partner", where=where, expected=expected, actual=partner)
         return account
 

@@ -141,12 +141,14 @@ class OwnJournal:
         """folder: the account's folder."""
         self.path = folder / JOURNAL_DIRECTORY
         self._cipher = AESGCM(derive_key(member_secret, "own-records"))
-        self._log, self._partner = log_of_account(folder), folder.name
+        self._log = log_of_account(folder)
+        self._partner = folder.name
         self.rates = ScheduleStore(self.path / SCHEDULE_FILE, derive_key(member_secret, "rate-steps"))
         self._steps: tuple[list[JournalEntry], list[str]] = [], []
         """The steps that have been read, and their hashes."""
         self._unreadable_file = ""
-        self._lock, self._is_locked = threading.RLock(), False
+        self._lock = threading.RLock()
+        self._is_locked = False
 
     def create(self, partner: str) -> None:
         """Create an empty journal."""
@@ -227,12 +229,14 @@ class OwnJournal:
         return {name: digest for entry in self.entries() for name, digest in (entry.digests or {}).items()}
 
     def _hash_new_uploads(self, entry: JournalEntry) -> dict[str, str]:
-        counted, hashes = self.rate_steps, dict[int, str]()
+        counted = self.rate_steps
+        hashes = dict[int, str]()
         if self._has_digests and entry.rate_steps:
             sealed = self.rates.read_sealed(counted)[: entry.rate_steps - counted]
             hashes = {number: digest for number, digest in sealed if digest}
         elif not self._has_digests and (count := entry.rate_steps or counted):
-            numbers, named = {step.number for step in self.rates.read().steps[:count]}, self._digests
+            numbers = {step.number for step in self.rates.read().steps[:count]}
+            named = self._digests
             hashes = self.rates.hash_uploads([number for number in numbers if f"{_UPLOAD}{number}" not in named])
         return {f"{_UPLOAD}{number}": digest for number, digest in sorted(hashes.items())}
 
@@ -337,7 +341,8 @@ class OwnJournal:
     def _read_files(self, entries: list[JournalEntry], hashes: list[str]) -> tuple[list[JournalEntry], list[str]]:
         """Return the given steps and hashes, followed by those of all later files."""
         count = max((int(name) for name in self._list_files() if name.isdecimal()), default=0)
-        entries, hashes = list(entries), list(hashes)
+        entries = list(entries)
+        hashes = list(hashes)
         for number in range(len(entries) + 1, count + 1):
             data = self.read_file(name := f"{number:08}")
             entry = msgspec.msgpack.decode(data, type=JournalEntry)

@@ -24,7 +24,9 @@ class OwnSchedule:
     """The rates of one account. Any thread can use it, and so can several processes. Methods raise StoreError."""
 
     def __init__(self, journal: OwnJournal, own: str, partner: str) -> None:
-        self.journal, self.own, self.partner = journal, own, partner
+        self.journal = journal
+        self.own = own
+        self.partner = partner
         self.store = journal.rates
         self._schedule = Schedule(self.store.path)
         self._stored: tuple[object, int] = None, 0
@@ -54,7 +56,8 @@ class OwnSchedule:
 
     def count_stored(self) -> int:
         """Return the number of stored steps. The file is opened only if it may have changed."""
-        version, (known, count) = _version_of(self.store.path), self._stored
+        version = _version_of(self.store.path)
+        known, count = self._stored
         if version is None or version != known:
             count = len(self._read_stored())
             self.journal.check_rates()
@@ -62,7 +65,8 @@ class OwnSchedule:
         return count
 
     def _read_stored(self) -> Sequence[Upload]:
-        version, (known, steps) = _version_of(self.store.path), self._last_read
+        version = _version_of(self.store.path)
+        known, steps = self._last_read
         if version is None or version != known:
             steps = self.store.read().steps
             self._last_read = version, steps

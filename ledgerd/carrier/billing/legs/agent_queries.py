@@ -46,7 +46,9 @@ class AgentQueries:
 
         local: answers in place of the only agent, if that runs in this process.
         """
-        self.agents, self._recognise, self._local = agents, recognise, local
+        self.agents = agents
+        self._recognise = recognise
+        self._local = local
 
     def look_up_numbers(self, terms: PartnerTerms, records: Sequence[RecordToMatch]) -> list[HashedCalledNumber]:
         """Return the called numbers of some records, in their order; UNKNOWN_NUMBER if no agent has the call.
@@ -137,9 +139,11 @@ def _query_agent(agent: Client, query: DestinationQuery) -> Any:
         return agent.post("/v1/records/called", msgspec.json.encode(query), content_type="application/json")
     except ApiFault as error:
         if error.status == 0:
-            what, hint = "the agent is not responding", "Start the agent; its calls are settled once it responds"
+            what = "the agent is not responding"
+            hint = "Start the agent; its calls are settled once it responds"
         elif error.status in {401, 403}:
-            what, hint = f"the agent rejected the token: {error.what}", "Use a token with the private role"
+            what = f"the agent rejected the token: {error.what}"
+            hint = "Use a token with the private role"
         elif error.status == BAD_REQUEST and query.is_exact:
             # An agent of release 1.1.0 does not know these fields.
             return _query_agent(agent, msgspec.structs.replace(query, is_exact=False, with_call=False, settled={}))

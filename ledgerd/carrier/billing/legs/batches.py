@@ -97,7 +97,8 @@ class PendingBatches:
 
 def _batch_of(tx_id: str, outcomes: Sequence[Outcome]) -> Batch:
     """Give a transaction's legs their places, and return them in the order of a rebuild: by partner and day."""
-    by_account, left_out = defaultdict[tuple[str, int], list[Leg]](list), []
+    by_account = defaultdict[tuple[str, int], list[Leg]](list)
+    left_out = []
     for index, outcome in enumerate(outcomes):
         if isinstance(outcome, Leg):
             outcome.place = f"{tx_id}/{index}"

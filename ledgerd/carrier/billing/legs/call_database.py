@@ -390,14 +390,16 @@ class CallDatabase(LocalReader):
 
         where = ":memory:" if path is None else str(path)
         super().__init__(_connect(f"{where}.spill"))
-        self.wait_ms, self.needs_dropped_calls = wait_ms, False
+        self.wait_ms = wait_ms
+        self.needs_dropped_calls = False
         self.damage: Exception | None = None
         self._keys_path = None if path is None else path.with_name(path.name + KEYS_SUFFIX)
         self._duplicates: DuplicateFinder | None = None
         self._cached = {}
         self._cached_by_snapshots = {}
         self._changed_ms: dict[tuple[str, int], int] = {}
-        self._touched, self._versions = set[tuple[str, int]](), Counter[tuple[str, int]]()
+        self._touched = set[tuple[str, int]]()
+        self._versions = Counter[tuple[str, int]]()
         self._closed: defaultdict[str, set[int]] | None = None
         """By partner, the days in the table ``closed_day``, once they have been read."""
         self._cursors: set[DuckDBPyConnection] = set()
@@ -680,7 +682,8 @@ class CallDatabase(LocalReader):
             yield
             return
         self.db.execute("BEGIN")
-        self._is_used, self._writer = True, get_ident()
+        self._writer = get_ident()
+        self._is_used = True
         try:
             yield
             self._commit("COMMIT")

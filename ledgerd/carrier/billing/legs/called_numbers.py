@@ -127,7 +127,8 @@ def with_known_number(called: HashedCalledNumber, record: RecordToMatch, before:
     if called.number is not None:
         return called
     token = record.number_key
-    minute, minutes = record.start_ms // MINUTE_MS, [] if token is None else [token]
+    minute = record.start_ms // MINUTE_MS
+    minutes = [] if token is None else [token]
     called = msgspec.structs.replace(called, prefix=before.prefix, shown_digits=None, transit_key=before.transit_key)
     return msgspec.structs.replace(called, number=token, first_minute=minute, minutes=minutes)
 

@@ -26,7 +26,8 @@ def left_out_of(records: Iterable[RecordToMatch]) -> list[LeftOut]:
 
 def count_left_out(db: DuckDBPyConnection, records: Iterable[LeftOut]) -> None:
     """Add records to the sums of their days, in the present transaction."""
-    counts, seconds = Counter[tuple[int, str]](), Counter[tuple[int, str]]()
+    counts = Counter[tuple[int, str]]()
+    seconds = Counter[tuple[int, str]]()
     for record in records:
         key = record.start_ms // DAY_MS, STREAMING if record.is_stream else NO_PARTNER
         counts[key] += 1

@@ -109,7 +109,8 @@ class LegMaker:
 
         on_problem: is called, in place of a warning, with a leg of each tariff that has an unusable rate, and why.
         """
-        by_tariff, unreadable = defaultdict[tuple[str, str, str], list[tuple[Leg, NumberToRate]]](list), set[str]()
+        by_tariff = defaultdict[tuple[str, str, str], list[tuple[Leg, NumberToRate]]](list)
+        unreadable = set[str]()
         for call in calls:
             leg = call[0]
             by_tariff[leg.partner, leg.direction, leg.product or ""].append(call)
@@ -185,7 +186,8 @@ class LegMaker:
             leg.currency = self.currency_of(leg.partner, leg.agreement, leg.direction)
             is_as_billed = (leg.direction, leg.billed_seconds) == (call.direction, call.seconds)
             if is_as_billed and leg.billed_answer_ms is not None:
-                leg.units, leg.destination = call.units, call.destination
+                leg.units = call.units
+                leg.destination = call.destination
 
 
 def warn_of_missing_prices(leg: Leg, problem: str) -> None:

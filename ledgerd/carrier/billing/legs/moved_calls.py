@@ -47,13 +47,15 @@ def store_moved_calls(
 
     tables, records: of the former chain.
     """
-    parts, count = list[Days](), 0
+    parts = list[Days]()
+    count = 0
     query = f"""SELECT record_ours, coalesce(prefix, ''), direction,
             CASE WHEN trunk LIKE '{ASSUMED_MARK}%' THEN '{ASSUMED_MARK}' ELSE '' END, transit_key, coalesce(product, '')
         FROM book.call_row WHERE partner = ? AND start_ms BETWEEN ? AND ?
             AND record_ours IN (SELECT unnest(string_split(?, ' ')))"""
     while batch := list(islice(records, PART_CALLS)):
-        first_ms, last_ms = min(record.start_ms for record in batch), max(record.start_ms for record in batch)
+        first_ms = min(record.start_ms for record in batch)
+        last_ms = max(record.start_ms for record in batch)
         rows = tables.fetch_rows(query, [partner, first_ms, last_ms, " ".join(record.place for record in batch)])
         known = {place: KnownNumber(*columns) for place, *columns in rows}
         if len(known) != len(batch):

@@ -60,7 +60,8 @@ class NewLegs:
     """
 
     def __init__(self, vault: Vault, genesis: Genesis) -> None:
-        self._batches, self._genesis = PendingBatches(vault), genesis
+        self._batches = PendingBatches(vault)
+        self._genesis = genesis
         self._pricing: _Pricing | None = None
         self.priced_by_workers = 0
 
@@ -74,7 +75,8 @@ class NewLegs:
         if agreed.problems or not links:
             self._pricing = None
             return
-        version, starts = _version_of(agreed), agreed.starts(links)
+        version = _version_of(agreed)
+        starts = agreed.starts(links)
         copy = TermsCopy.of(version, agreed.terms, links, starts)
         self._pricing = _Pricing(version, maker, NewRecordReader(maker, links, starts), copy)
 
@@ -84,7 +86,8 @@ class NewLegs:
         """Price new records; return the function that adds their legs to their commit."""
         if (pricing := self._pricing) is None:
             return partial(self._batches.save, sealed={})
-        prepared, sealed = pricing.copy.current_legs(records), dict[bytes, bytes]()
+        prepared = pricing.copy.current_legs(records)
+        sealed = dict[bytes, bytes]()
         unpriced = [record for record in records if record.entry.record_key not in prepared]
         described = pricing.reader.describe(linking, unpriced)
         if described is not None and not pricing.maker.price(described.calls):
@@ -99,7 +102,8 @@ class NewLegs:
 
     def find(self, block: RawBlock, moves: Mapping[str, Move]) -> BlockLegs | None:
         """Return the legs of a final block; None if its records have to be read. Raises LedgerError."""
-        items, pricing = decode(block.body, list[BodyItem]), self._pricing
+        items = decode(block.body, list[BodyItem])
+        pricing = self._pricing
         if pricing is None or not items or any(item.void_bitmap for item in items):
             return None
         whole = Batch([], [])

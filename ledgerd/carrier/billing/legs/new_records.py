@@ -86,7 +86,8 @@ class NewRecordReader:
     """Describes new records by the terms of all own accounts at one moment. One thread at a time may use it."""
 
     def __init__(self, maker: LegMaker, links: Sequence[ReferenceSecret], starts: AgreementStarts) -> None:
-        self._maker, self._starts = maker, starts
+        self._maker = maker
+        self._starts = starts
         self._links = defaultdict[str, list[ReferenceSecret]](list)
         for link in links:
             self._links[link.member_id].append(link)
@@ -147,8 +148,11 @@ class NewRecordReader:
 
     def _describe_leg(self, new: _NewRecord, called: _Called, call_id: int | None) -> tuple[Leg, NumberToRate]:
         """Return a record's leg, and the digits that may decide its rate."""
-        record, route, (call_token, _, number_token, origin) = new.record, new.route, new.tokens
-        digits_max, has_number = self._maker.digits_of(route.partner, new.agreement), called.block is not None
+        record = new.record
+        route = new.route
+        call_token, _, number_token, origin = new.tokens
+        digits_max = self._maker.digits_of(route.partner, new.agreement)
+        has_number = called.block is not None
         number = NumberToRate(called.digits[:digits_max], called.shown_digits)
         if route.lrn_at is not None and self._maker.has_rates(route.partner):
             number.lrn = read_lrn_at(new.private[_RAW], route.lrn_at).removeprefix("+")[:digits_max]
@@ -193,9 +197,12 @@ class NewRecordReader:
 
 
 def _called_of_each(records: Sequence[_NewRecord]) -> list[_Called]:
-    found, called = list[_Called](), _Called(b"", -1, 0)
+    found = list[_Called]()
+    called = _Called(b"", -1, 0)
     for new in records:
-        callee, setup_ms, duration_ms = new.private[_CALLEE], new.record.setup_ms, talk_ms(new.record)
+        callee = new.private[_CALLEE]
+        setup_ms = new.record.setup_ms
+        duration_ms = talk_ms(new.record)
         if new.route.renumbering is not None:
             callee = new.route.renumbering.apply(callee)
         if setup_ms != called.setup_ms or duration_ms != called.talk_ms or callee != called.callee:

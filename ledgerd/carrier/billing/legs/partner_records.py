@@ -164,10 +164,12 @@ class RecordsToMatchReader:
         starts: AgreementStarts | None = None,
     ) -> None:
         self.is_wanted: Callable[[CallRecord], bool] | None = None
-        self._reassigned, self._starts = reassigned or {}, starts or {}
+        self._reassigned = reassigned or {}
+        self._starts = starts or {}
         self._agreements: dict[tuple[str, int], int] = {}
         """The number of the agreement, by partner and quarter of an hour; 0 if there is none."""
-        self._own, self._genesis = member_id, genesis
+        self._own = member_id
+        self._genesis = genesis
         self._links_by_partner: dict[str, list[ReferenceSecret]] = {}
         for link in sorted(links, key=lambda link: (link.member_id, -link.number)):
             self._links_by_partner.setdefault(link.member_id, []).append(link)
@@ -178,13 +180,16 @@ class RecordsToMatchReader:
     def read(self, block: RawBlock) -> BlockRecords:
         """Return the block's records of calls with partners, and our own that name no partner. Raises EncodingError."""
         header = decode(block.sealed, SealedHeader).header
-        found, events, has_news = list[RecordToMatch](), list[ChainEvent](), False
+        found = list[RecordToMatch]()
+        events = list[ChainEvent]()
+        has_news = False
         items = decode(block.body, list[BodyItem])
         for position, (item, raw) in enumerate(zip(items, block.transactions, strict=True)):
             if raw is None:
                 continue
             transaction = decode(raw, Transaction)
-            kind, sender = transaction.envelope.kind, transaction.envelope.member_id
+            kind = transaction.envelope.kind
+            sender = transaction.envelope.member_id
             if kind is Kind.RECORDS and (sender == self._own or sender in self._links_by_partner):
                 found += self.read_transaction(transaction, item.void_bitmap, block.height)
             elif kind in _ADDRESSED_TYPES:
@@ -326,7 +331,8 @@ def _make_record(
     hashes: _Hashes,
     height: int,
 ) -> RecordToMatch:
-    (call, announced, number, origin), (mos_milli, mos_scale) = hashes, mos_of(record.quality)
+    call, announced, number, origin = hashes
+    mos_milli, mos_scale = mos_of(record.quality)
     is_timed_out = record.answer_ms > 0 and record.q850_cause == TIMER_EXPIRED
     transit_key = short_token(record.call_commitment) if is_ours else None
     return RecordToMatch._make((
@@ -355,7 +361,8 @@ def mos_of(quality: Quality | None) -> tuple[int, str]:
     """Return MOS x 1000 and its scale, such as ``g107,cq,narrowband``; 0 and an empty text without a MOS."""
     if quality is None:
         return 0, ""
-    scale, fault = _scale_name(quality.method, quality.kind, quality.band), find_audio_fault(quality)
+    scale = _scale_name(quality.method, quality.kind, quality.band)
+    fault = find_audio_fault(quality)
     return quality.mean.mos_milli, scale if fault is None else f"{scale};{fault}"
 
 

@@ -59,12 +59,15 @@ def price_legs(rates: TariffRates, calls: Sequence[tuple[Leg, NumberToRate]], ke
 
 class _Pricing:
     def __init__(self, rates: TariffRates, pricer: Pricer) -> None:
-        self._rates, self._pricer, self.error = rates, pricer, ""
+        self._rates = rates
+        self._pricer = pricer
+        self.error = ""
 
     def price(self, leg: Leg, number: NumberToRate) -> None:
         answer_ms = leg.billed_answer_ms
         pricers = () if answer_ms is None else (self._pricer,)
-        leg.prefix, rated = digits_to_keep(number.digits, number.shown_digits, pricers), number.digits
+        leg.prefix = digits_to_keep(number.digits, number.shown_digits, pricers)
+        rated = number.digits
         if self._rates.uploads:
             leg.units, leg.destination = _UNANSWERED if answer_ms is None else self._price_by(leg, leg.prefix)
         if number.lrn is not None and leg.prefix and leg.prefix.startswith(NORTH_AMERICA):
@@ -75,7 +78,8 @@ class _Pricing:
 
     def _price_ported(self, leg: Leg, number: PortedNumber) -> str:
         """Give a leg that is priced by its dialled number the price that counts; return the digits that rate it."""
-        rate_by, rated = self._rates.rate_by(leg.rated_ms), number.dialled
+        rate_by = self._rates.rate_by(leg.rated_ms)
+        rated = number.dialled
         if rate_by == BY_LRN:
             leg.prefix = rated = number.lrn or number.dialled
             leg.units, leg.destination = self._price_by(leg, number.lrn, number.dialled)
@@ -111,4 +115,5 @@ def name_destination(facts: LegFacts, pricer: Pricer, digits: str, *, origin: in
     except PriceError:
         return
     if rate is not None:
-        facts.destination, facts.code_digits = rate.destination, len(rate.prefix)
+        facts.destination = rate.destination
+        facts.code_digits = len(rate.prefix)

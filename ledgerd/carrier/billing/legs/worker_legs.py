@@ -89,7 +89,8 @@ class _Pricer:
     """
 
     def __init__(self, terms: TermsCopy, copies: Mapping[str, MemoryCopy | None]) -> None:
-        self._version, self._maker = terms.version, LegMaker(terms.terms)
+        self._version = terms.version
+        self._maker = LegMaker(terms.terms)
         self._reader = NewRecordReader(self._maker, terms.links, terms.starts)
         self._remote = terms.schedules()
         self._without_rates = set(map(_partner_of, self._remote))

@@ -54,8 +54,10 @@ class LegWriter:
         self, tables: CallDatabase, look_up_numbers: LookUpNumbers, *, find_billed: FindBilled, find_kept: FindKept
     ) -> None:
         tables.use_legs()
-        self._tables, self._look_up_numbers = tables, look_up_numbers
-        self._find_billed, self._find_kept = find_billed, find_kept
+        self._tables = tables
+        self._look_up_numbers = look_up_numbers
+        self._find_billed = find_billed
+        self._find_kept = find_kept
         self._repeated = RepeatedLegs(tables)
         self.maker = LegMaker()
         self.unreadable = set[str]()
@@ -94,8 +96,10 @@ class LegWriter:
 
     def _store(self, batch: Batch, events: Sequence[ChainEvent], time_ms: int, progress: str) -> None:
         """Write a batch. progress: SQL that updates the table ``about``."""
-        tables, legs = self._tables, batch.legs
-        last_id, is_rereading = tables.read_position().last_id, reread_height(tables) is not None
+        tables = self._tables
+        legs = batch.legs
+        last_id = tables.read_position().last_id
+        is_rereading = reread_height(tables) is not None
         with writing_errors():
             duplicates = self._repeated.find(legs, is_rereading=is_rereading)
             billed = [leg for index, leg in enumerate(legs) if index not in duplicates]
@@ -166,7 +170,8 @@ def complete_number(
             before = before._replace(prefix=kept.known.prefix)
         called = with_known_number(called, record, before)
     if (not called.prefix or called.lrn == "") and (kept := find_kept(record)) is not None:
-        called, ported = with_known_number(called, record, kept.known), ported or kept.ported
+        called = with_known_number(called, record, kept.known)
+        ported = ported or kept.ported
     return called if ported is None else _with_known_lrn(called, ported)
 
 

@@ -195,9 +195,11 @@ class Books:
 
         reports: for each report of deleted keys, its block and the first day that it is not about.
         """
-        total, agreed = NOTHING, [change for change in self.rate_changes if not change.is_notice]
+        total = NOTHING
+        agreed = [change for change in self.rate_changes if not change.is_notice]
         for closing in (each for each in self.in_force if each.days[0] < self.final_before_day):
-            (first, last), statements = closing.days, self.statements_for(closing.days[0])
+            first, last = closing.days
+            statements = self.statements_for(closing.days[0])
             frozen_at = min((height for height, before_day in reports if first < before_day), default=0)
             priced_at = max([closing.height, *(each.height for each in statements if each.height < frozen_at)])
             if any(change.height > priced_at and change.first_day <= last for change in agreed):

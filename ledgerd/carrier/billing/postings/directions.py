@@ -48,7 +48,8 @@ def find_assumed(assumed: Sequence[AssumedCalls]) -> Iterator[Gap]:
     """Yield the doubt about calls whose direction our trunks do not confirm."""
     if not assumed:
         return
-    calls, seconds = sum(each.calls for each in assumed), sum(each.seconds for each in assumed)
+    calls = sum(each.calls for each in assumed)
+    seconds = sum(each.seconds for each in assumed)
     trunk = max(assumed, key=lambda each: (each.calls, each.trunk)).trunk
     # The name is from a CDR, and is printed on terminals and in PDFs.
     example = f", e.g. on trunk {trunk}" if trunk and trunk.isascii() and trunk.isprintable() else ""
@@ -70,7 +71,8 @@ def find_reversed(
     Only calls that have not changed since the statement was made are compared. If both carriers agree on their
     directions, the statement has at least these in each direction, whatever is missing or late.
     """
-    (first, last), basis = statement.days, statement.basis
+    first, last = statement.days
+    basis = statement.basis
     known = [group for group in groups if first <= group.day <= last and max(group.heights) <= statement.height]
     lines = [entry for entry in statement.entries if entry.causes == Cause.CALLS]
     stated = [_total(Sums(one.calls, one.seconds) for one in lines if one.charged_by == side) for side in SIDES]
@@ -82,8 +84,10 @@ def find_reversed(
         seconds = min(paired.seconds - stated[side].seconds, stated[other].seconds - opposite.seconds)
         # As many calls may be reversed in each direction, which only the seconds show.
         if calls > 0 or (calls == 0 and seconds > 0):
-            calls, seconds = max(calls, 1), max(seconds, 0)
-            size, period = describe_size(calls, seconds), format_period(statement.days)
+            calls = max(calls, 1)
+            seconds = max(seconds, 0)
+            size = describe_size(calls, seconds)
+            period = format_period(statement.days)
             text = (
                 f"Amount in doubt: the statement for {period} is out of date, and has at least {size} in the wrong "
                 "direction. Send a new statement"
@@ -126,7 +130,8 @@ def find_one_sided(books: Books, days: Days | None, today: int, explained: Seque
 
 def _with_known_direction(group: CallGroup, own: Side) -> Sums:
     """Return the calls that one carrier recorded. The direction of the partner's calls arrives with their price."""
-    ours, theirs = group.recorded[own], group.recorded[other_side(own)]
+    ours = group.recorded[own]
+    theirs = group.recorded[other_side(own)]
     return Sums(ours.calls + theirs.calls - theirs.unpriced, ours.seconds + theirs.seconds - theirs.unpriced_seconds)
 
 

@@ -92,7 +92,8 @@ def make_lines(entries: Sequence[Entry], members: Sequence[str], places_of: Plac
 
 def _make_line(entry: Entry, members: Sequence[str], amount: str) -> Line:
     causes = [cause for cause in Cause if entry.causes & cause]
-    period, reference = format_period(entry.days), "" if entry.reference is None else entry.reference.hex()
+    period = format_period(entry.days)
+    reference = "" if entry.reference is None else entry.reference.hex()
     names = [_CAUSE_WORDS[cause] for cause in causes]
     words = " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:]))).capitalize()
     return Line(

@@ -85,7 +85,9 @@ def unconfirmed_price(call: DecidedCall) -> dict[str, int]:
 
     The two differ only where the claim was taken at its word.
     """
-    ruling, group, respondent = call.ruling, call.group, other_side(call.ruling.opener)
+    ruling = call.ruling
+    group = call.group
+    respondent = other_side(call.ruling.opener)
     price = call.cost - (call.share if call.charged_by == ruling.opener else -call.share)
     excess = {ruling.currency: price}
     if group is not None:

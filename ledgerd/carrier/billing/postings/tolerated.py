@@ -34,7 +34,8 @@ class Tolerated(NamedTuple):
     def is_leaning(self) -> bool:
         """Return whether the partner's price is the higher one too often for chance: a sign test."""
         surplus = self.dearer - self.cheaper
-        costs_us_more, is_mostly_dearer = self.excess > 0, surplus > 0
+        costs_us_more = self.excess > 0
+        is_mostly_dearer = surplus > 0
         is_beyond_chance = surplus**2 >= LEAN_DEVIATIONS**2 * (self.dearer + self.cheaper)
         return costs_us_more and is_mostly_dearer and is_beyond_chance
 

@@ -83,7 +83,8 @@ def calls_sql(tables: DatabaseReader) -> str:
 def billable_sql(tables: DatabaseReader, partner: str, days: Days) -> str:
     """Return the SQL condition for the answered calls of a period in ``call_row``, with the parameter ``partner``."""
     calendar = read_calendar(tables, partner)
-    low, high = calendar.start_ms(days[0]), calendar.start_ms(days[1] + 1)
+    low = calendar.start_ms(days[0])
+    high = calendar.start_ms(days[1] + 1)
     if not tables.is_current_format:
         return f"{_IS_BILLABLE} AND epoch_ms(start) >= {low} AND epoch_ms(start) < {high}"
     return f"{_IS_BILLABLE} AND billed_ms >= {low} AND billed_ms < {high} AND {_near_sql(low, high)}"
@@ -183,13 +184,16 @@ class ChargedCalls:
         without: Collection[int] = (),
     ) -> None:
         """without: billing days to leave out."""
-        calendar, chosen = read_calendar(tables, partner), "TRUE"
+        calendar = read_calendar(tables, partner)
+        chosen = "TRUE"
         if without:
             runs = runs_of(set(range(days[0], days[1] + 1)).difference(without))
             near = (_near_sql(calendar.start_ms(first), calendar.start_ms(last + 1)) for first, last in runs)
             chosen = f"({' OR '.join(near) or 'FALSE'}) AND day NOT IN ({', '.join(map(str, without))})"
         record, seconds, price = (_counted_sql(column, own, basis) for column in ("record", "seconds", "price"))
-        self._tables, self._values, self._first_day = tables, {"partner": partner}, days[0]
+        self._tables = tables
+        self._values = {"partner": partner}
+        self._first_day = days[0]
         self._calls = f"""(SELECT {day_sql(calendar, days[1])} AS day, start_ms,
                 CASE WHEN {IS_INCOMING} THEN {own} ELSE {1 - own} END AS side, {record} AS record, {NAME_SQL} AS name,
                 {seconds} AS seconds, {units_sql(price)} AS amount
@@ -368,7 +372,8 @@ def find_own_records(
     has_ids = any("/" not in place for place in places)
     record_id = f"left(sha256(place), {ID_DIGITS})" if has_ids else "place"
     calendar = read_calendar(tables, partner)
-    low, high = calendar.start_ms(days[0]), calendar.start_ms(days[1] + 1)
+    low = calendar.start_ms(days[0])
+    high = calendar.start_ms(days[1] + 1)
     require_calls(tables, partner, low, high)
     rows = tables.fetch_rows(
         f"""WITH calls AS (SELECT * EXCLUDE (start_ms) FROM book.call_row WHERE {_near_sql(low, high)}), wanted AS (

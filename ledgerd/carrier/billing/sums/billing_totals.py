@@ -111,12 +111,14 @@ def round_by_destination(parts: Sequence[tuple[str, int]], total: str) -> list[s
         parts: each a destination, and an amount in 10^-4 of the currency.
         total: their rounded sum, whose decimals the results have.
     """
-    decimals, indexes = len(total.partition(".")[2]), defaultdict[str, list[int]](list)
+    decimals = len(total.partition(".")[2])
+    indexes = defaultdict[str, list[int]](list)
     for index, (destination, _) in enumerate(parts):
         indexes[destination].append(index)
     groups = [indexes[destination] for destination in sorted(indexes)]
     units = [[parts[index][1] for index in group] for group in groups]
-    subtotals, amounts = round_to_total(list(map(sum, units)), total, decimals), dict[int, str]()
+    subtotals = round_to_total(list(map(sum, units)), total, decimals)
+    amounts = dict[int, str]()
     for group, exact, subtotal in zip(groups, units, subtotals, strict=True):
         amounts.update(zip(group, round_to_total(exact, subtotal, decimals), strict=True))
     return [amounts[index] for index in range(len(parts))]

@@ -71,7 +71,8 @@ def measure_offsets(
 
 def describe_offset(partner: str, offset: MeasuredOffset) -> Gap:
     """Return the doubt that an offset raises."""
-    size, (first, last) = describe_size(offset.calls, offset.seconds), map(format_day, offset.days)
+    size = describe_size(offset.calls, offset.seconds)
+    first, last = map(format_day, offset.days)
     period = f"on {first}" if first == last else f"from {first} to {last}"
     effect = "may be billed at the wrong rate or on the wrong day" if offset.is_paired else "cannot be matched"
     text = (

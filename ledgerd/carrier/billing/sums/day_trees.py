@@ -48,7 +48,9 @@ def sum_calls(tables: DatabaseReader, partner: str, period: StatementPeriod, dir
 
     tables: a snapshot. directory: for a temporary file.
     """
-    first, last, own = period.first_day, period.last_day, period.made_by
+    first = period.first_day
+    last = period.last_day
+    own = period.made_by
     secret, trees = _read_current_trees(tables, partner, own, (first, last))
     calls = ChargedCalls(tables, partner, (first, last), own, Basis(own), without=trees)
     lines = _add_lines([*(tree.lines for tree in trees.values()), calls.lines()])

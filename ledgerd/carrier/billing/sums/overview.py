@@ -129,7 +129,8 @@ def read_partner_totals(tables: DatabaseReader, since_ms: int) -> PartnerTotals:
             FROM book.call_row WHERE start_ms >= ? GROUP BY ALL""",
         [since_ms],
     )
-    calls, amounts = Counter[tuple[str, str]](), dict[tuple[str, str], tuple[Decimal, Decimal]]()
+    calls = Counter[tuple[str, str]]()
+    amounts = dict[tuple[str, str], tuple[Decimal, Decimal]]()
     for partner, outcome, currency, count, charged, apart in rows:
         calls[partner, outcome] += count
         if currency:
@@ -315,7 +316,8 @@ def find_calls(tables: DatabaseReader, partner: str, records: Sequence[str]) -> 
 
 def read_recent_months(tables: DatabaseReader, limit: int) -> list[str]:
     """Return the latest months that have calls, such as ``2027-01``, the latest first."""
-    months, before_ms = list[str](), FOREVER_MS
+    months = list[str]()
+    before_ms = FOREVER_MS
     # DuckDB finds the first row of an order without reading the others.
     latest = "(SELECT start_ms FROM book.{} WHERE start_ms < $1 ORDER BY start_ms DESC LIMIT 1)"
     query = f"SELECT greatest({latest.format('settled')}, {latest.format('record')})"

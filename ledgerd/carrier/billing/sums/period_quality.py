@@ -28,7 +28,8 @@ _CO2_OF_OTHER_SIDES: Final = f"""WITH lacking AS (
 def describe_period_quality(tables: DatabaseReader, partner: str, days: Days) -> list[str]:
     """Return sentences on each MOS scale, and on CO2e. Calls that were dropped since do not count."""
     calendar = read_calendar(tables, partner)
-    from_ms, until_ms = calendar.start_ms(days[0]), calendar.start_ms(days[1] + 1)
+    from_ms = calendar.start_ms(days[0])
+    until_ms = calendar.start_ms(days[1] + 1)
     rows = tables.fetch_rows(
         f"""SELECT facts.mos_scale, count(facts.mos_milli), sum(facts.mos_milli),
                 count(*) FILTER (facts.mos_milli < {POOR_MILLI}), count(facts.co2_ug), sum(facts.co2_ug)

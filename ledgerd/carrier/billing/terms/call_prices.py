@@ -34,7 +34,8 @@ class CallPricer(Pricer):
 
     def rates_of(self, prefix: str) -> list[Rate]:
         """Return the rates of exactly this prefix."""
-        position, rates = bisect_left(self.prefixes, prefix), []
+        position = bisect_left(self.prefixes, prefix)
+        rates = []
         while position < len(self.prefixes) and self.prefixes[position] == prefix:
             rates.append(rate_of(self._rows[position]))
             position += 1
@@ -47,7 +48,8 @@ class AgreedRates(TariffRates):
     def __init__(self, agreements: Sequence[PartnerTerms], tariff: Tariff) -> None:
         """agreements: the latest last. It replaces the others from its start on."""
         self._decks: dict[int, tuple[CallPricer, int]] = {}
-        uploads, end_ms = [], FOREVER_MS
+        uploads = []
+        end_ms = FOREVER_MS
         for terms in reversed(agreements):
             deck = terms.decks.get(tariff)
             if deck is not None and terms.start_ms < end_ms:
@@ -73,7 +75,8 @@ class AgreedRates(TariffRates):
         for number, upload in self.uploads.items():
             deck, replaced_ms = self._decks[number]
             for rate in (rate for prefix in set(prefixes) for rate in deck.rates_of(prefix)):
-                start_ms, end_ms = max(rate.from_ms, upload.from_ms, from_ms), min(rate.until_ms, replaced_ms, until_ms)
+                start_ms = max(rate.from_ms, upload.from_ms, from_ms)
+                end_ms = min(rate.until_ms, replaced_ms, until_ms)
                 if start_ms < end_ms:
                     in_force = replace(rate, from_ms=start_ms, until_ms=end_ms, upload=number)
                     rates.setdefault(rate.prefix, []).append(in_force)

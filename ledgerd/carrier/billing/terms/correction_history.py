@@ -71,7 +71,9 @@ class CorrectionHistory:
         self, own: str, partner: str, corrections: Iterable[MadeCorrection], shifts: Iterable[MadeShift]
     ) -> None:
         """Both are given with the earliest first."""
-        self._own, self._partner, self._shifts = own, partner, list(shifts)
+        self._own = own
+        self._partner = partner
+        self._shifts = list(shifts)
         # The limit keeps a partner from making us read all calls again.
         self._valid = [made for made in corrections if 0 < len(made.days) <= CORRECTION_DAYS_MAX]
 
@@ -136,7 +138,8 @@ class CorrectionHistory:
         return changes + [self._change(made.id, made.days, height) for made, height in applied if height is not None]
 
     def _change(self, correction_id: bytes, days: Days, height: int) -> TermsChange:
-        first_day, last_day = max(days[0] - self.margin_days, 0), days[1] + self.margin_days
+        first_day = max(days[0] - self.margin_days, 0)
+        last_day = days[1] + self.margin_days
         return TermsChange(correction_id.hex(), first_day, last_day, height, is_rate=False)
 
     def describe(self) -> list[CorrectionView]:
@@ -162,7 +165,8 @@ class CorrectionHistory:
 
 
 def _describe_shift(partner: str, made: MadeShift) -> CorrectionView:
-    shift, (first_day, last_day) = made.shift, map(format_day, made.days)
+    shift = made.shift
+    first_day, last_day = map(format_day, made.days)
     size = format_time_offset(abs(shift.minutes) * MINUTE_MS)
     text = f"Times moved {size} {'earlier' if shift.minutes < 0 else 'later'}" if shift.minutes else "Times restored"
     return CorrectionView(

@@ -24,7 +24,10 @@ from ledgerd.rating.schedule.store import Schedule
 
 def read_own_terms(accounts: OwnAccounts, links: Sequence[ReferenceSecret]) -> AgreedTerms:
     """Return the terms of all accounts, as far as their keys are in ``links``. Raises StoreError."""
-    terms, problems, heights, unreadable = list[PartnerTerms](), list[str](), list[int](), list[str]()
+    terms = list[PartnerTerms]()
+    problems = list[str]()
+    heights = list[int]()
+    unreadable = list[str]()
     reassigned: dict[str, dict[int, list[Assignment]]] = {}
     for partner, account in sorted(accounts.read().items()):
         keys = [link for link in links if link.member_id == partner]
@@ -54,7 +57,9 @@ def read_account_terms(account: OwnAccount, keys: Sequence[ReferenceSecret]) -> 
     recorded = {
         version.number: (version, entry.height) for entry in account.journal.entries() for version in entry.terms
     }
-    schedule, terms, problems = account.schedule.read(), list[PartnerTerms](), list[str]()
+    schedule = account.schedule.read()
+    terms = list[PartnerTerms]()
+    problems = list[str]()
     for link in sorted(keys, key=lambda link: link.number):
         if link.number in recorded:
             terms.append(_make_partner_terms(account, *recorded[link.number], schedule))
@@ -111,7 +116,8 @@ def _read_shifts(account: OwnAccount) -> list[AppliedShift]:
 
 
 def _make_partner_terms(account: OwnAccount, version: TermsVersion, height: int, schedule: Schedule) -> PartnerTerms:
-    terms, billing = version.terms, version.billing
+    terms = version.terms
+    billing = version.billing
     ours, theirs = in_name_order(account.own, account.partner, terms.currencies)
     first_day_in_utc = start_of_agreement(terms.first_day, billing) // DAY_MS
     return PartnerTerms(

@@ -37,7 +37,8 @@ def read_terms_on(journal: OwnJournal, day: int) -> OwnTerms:
 
 def find_calendar_start(journal: OwnJournal) -> int:
     """Return the day since which the latest billing cycle and time zone apply. Raises StoreError."""
-    latest, days = journal.terms[-1].terms, sorted({version.terms.first_day for version in journal.terms})
+    latest = journal.terms[-1].terms
+    days = sorted({version.terms.first_day for version in journal.terms})
     start = days[-1]
     for day in reversed(days):
         terms = read_terms_on(journal, day)

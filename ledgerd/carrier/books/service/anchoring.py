@@ -62,7 +62,8 @@ async def anchoring(service: CarrierService, books: BooksFile) -> AsyncIterator[
 
 class _CheckpointWriter:
     def __init__(self, service: CarrierService, books: BooksFile) -> None:
-        self._service, self._books = service, open_books_log(service.carrier.path)
+        self._service = service
+        self._books = open_books_log(service.carrier.path)
         self._convert_earlier_books = books.convert
         self.lock = asyncio.Lock()
         self._accounts: OwnAccountLog | None = None
@@ -96,10 +97,12 @@ class _CheckpointWriter:
         if follower is None or not follower.caught_up.is_set() or not isinstance(follower.settlement, OwnAccountLog):
             self._accounts = None
             return
-        accounts, self._round_ms = follower.settlement, steady_ms() + IDLE_ROUND_MS
+        accounts = follower.settlement
+        self._round_ms = steady_ms() + IDLE_ROUND_MS
         if (anchor := await asyncio.to_thread(self._read_anchor, accounts)) is None:
             return
-        latest, books = anchor.latest, await asyncio.to_thread(self._read_books, anchor)
+        latest = anchor.latest
+        books = await asyncio.to_thread(self._read_books, anchor)
         # The first checkpoint defines which lines need no seal.
         if books == latest.books and (steady_ms() < self._batches_ms or not latest.number):
             return
@@ -127,7 +130,8 @@ class _CheckpointWriter:
                 self._convert_earlier_books()
             self._accounts = accounts
         if self._anchor is None:
-            anchor, (number, expires_ms) = read_anchor(accounts.signer), self._pending
+            anchor = read_anchor(accounts.signer)
+            number, expires_ms = self._pending
             if anchor.latest.number >= number or steady_ms() > expires_ms:
                 self._anchor = anchor
         return self._anchor
@@ -136,7 +140,9 @@ class _CheckpointWriter:
         """Return the next range of the books; the anchored one if they do not extend it."""
         home = self._service.carrier.path
         # Before the log is read, because a confirmation is entered there before the gap is removed.
-        gap, self._books_version, task = read_books_gap(home), file_version(self._books.path), None
+        gap = read_books_gap(home)
+        self._books_version = file_version(self._books.path)
+        task = None
         try:
             return next_books_range(self._books, anchor)
         except BooksBehind as error:
@@ -155,7 +161,8 @@ class _CheckpointWriter:
     def _submit(self, accounts: OwnAccountLog, checkpoint: CarrierCheckpoint) -> None:
         signer = accounts.submit_signer
         signer.submit(encode(signer.sign(Kind.ANCHOR, checkpoint, lifetime_ms=LIFETIME_MS)))
-        self._anchor, self._pending = None, (checkpoint.number, steady_ms() + LIFETIME_MS)
+        self._anchor = None
+        self._pending = (checkpoint.number, steady_ms() + LIFETIME_MS)
         self._batches_ms = steady_ms() + BATCHES_PAUSE_MS
 
 

@@ -113,10 +113,12 @@ def _list_fees(books: CarrierBooks, partner: str) -> list[MonthlyFeeView]:
 
 
 async def _read_statement(request: web.Request, query: _Range) -> StatementOfAccount:
-    keeper, partner = request.app[MONEY], request.match_info["partner"]
+    keeper = request.app[MONEY]
+    partner = request.match_info["partner"]
     check_partner(request, partner)
     check_range(query.first_day, query.last_day)
-    problems, books = await keeper.refresh(), keeper.books.read()
+    problems = await keeper.refresh()
+    books = keeper.books.read()
     chains = request.app[SERVICE].chains
     unrelated = {name for name, runner in chains.items() if runner.partners and partner not in runner.partners}
     days = (query.first_day - EPOCH).days, (query.last_day - EPOCH).days
@@ -157,11 +159,13 @@ async def get_statement_file(request: web.Request) -> web.Response:
 
 async def post_entry(request: web.Request) -> RecordedEntry:
     """Make an entry."""
-    bearer, keeper = request.app[SERVICE].tokens.require(request, "settle"), request.app[MONEY]
+    bearer = request.app[SERVICE].tokens.require(request, "settle")
+    keeper = request.app[MONEY]
     asked = await read_json(request, EntryRequest)
     check_partner(request, asked.partner)
     await keeper.refresh()
-    author, currencies = author_of(bearer.name, asked.person), keeper.currencies(asked.partner)
+    author = author_of(bearer.name, asked.person)
+    currencies = keeper.currencies(asked.partner)
     with as_invalid_input():
         entry, is_new = keeper.books.enter(lambda books: make_adjustment(books, asked, author, currencies))
     return _describe_entry(keeper.books.read(), entry, is_new=is_new)
@@ -169,7 +173,8 @@ async def post_entry(request: web.Request) -> RecordedEntry:
 
 async def post_entry_reversal(request: web.Request) -> RecordedEntry:
     """Reverse an entry of any kind."""
-    bearer, entry_id = request.app[SERVICE].tokens.require(request, "settle"), request.match_info["entry_id"]
+    bearer = request.app[SERVICE].tokens.require(request, "settle")
+    entry_id = request.match_info["entry_id"]
     before = request.app[MONEY].books.read()
     if (entry := before.entries.get(entry_id)) is None:
         raise NotFound("no such entry", where="entry_id", actual=entry_id)
@@ -179,11 +184,13 @@ async def post_entry_reversal(request: web.Request) -> RecordedEntry:
 
 async def post_monthly_fee(request: web.Request) -> MonthlyFees:
     """Add a monthly fee."""
-    bearer, keeper = request.app[SERVICE].tokens.require(request, "settle"), request.app[MONEY]
+    bearer = request.app[SERVICE].tokens.require(request, "settle")
+    keeper = request.app[MONEY]
     asked = await read_json(request, MonthlyFeeRequest)
     check_partner(request, asked.partner)
     await keeper.refresh()
-    author, currencies = author_of(bearer.name, asked.person), keeper.currencies(asked.partner)
+    author = author_of(bearer.name, asked.person)
+    currencies = keeper.currencies(asked.partner)
     with as_invalid_input():
         keeper.books.append(lambda books: start_fee(books, asked, author, currencies))
     warnings = warn_of_number(asked.reference, mask_telephone_numbers(asked.reference))
@@ -192,8 +199,10 @@ async def post_monthly_fee(request: web.Request) -> MonthlyFees:
 
 async def post_fee_end(request: web.Request) -> MonthlyFees:
     """End a monthly fee."""
-    bearer, file = request.app[SERVICE].tokens.require(request, "settle"), request.app[MONEY].books
-    asked, fee_id = await read_json(request, FeeEndRequest), request.match_info["fee_id"]
+    bearer = request.app[SERVICE].tokens.require(request, "settle")
+    file = request.app[MONEY].books
+    asked = await read_json(request, FeeEndRequest)
+    fee_id = request.match_info["fee_id"]
     fee = next((fee for fee in file.read().records(MonthlyFee) if fee.id == fee_id), None)
     if fee is None:
         raise NotFound("no such monthly fee", where="fee_id", actual=fee_id)

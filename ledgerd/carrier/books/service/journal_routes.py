@@ -91,7 +91,8 @@ def _render(books: CarrierBooks, query: _JournalQuery, numbers: Mapping[str, str
 async def get_journal(request: web.Request) -> web.Response:
     """Return the journal of a range of days."""
     request.app[SERVICE].tokens.require(request, "settle-read")
-    query, keeper = read_query(request, _JournalQuery), request.app[MONEY]
+    query = read_query(request, _JournalQuery)
+    keeper = request.app[MONEY]
     check_range(query.first_day, query.last_day)
     if (problems := await keeper.refresh()) and not query.allow_incomplete:
         hint = Text("Retry later, or set ", Setting("allow_incomplete"))

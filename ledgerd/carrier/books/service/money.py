@@ -88,8 +88,10 @@ class MoneyKeeper:
         return [accounts.get(partner, AccountFacts(partner)) for partner in own.partners.difference(own.handovers)]
 
     def _make_overview(self, problems: list[MoneyProblem], unread: AbstractSet[str] = frozenset()) -> MoneyOverview:
-        books, today = self.books.read(), now_ms() // DAY_MS
-        accounts, balances = defaultdict[str, list[AccountFacts]](list), self.balances(books, today)
+        books = self.books.read()
+        today = now_ms() // DAY_MS
+        accounts = defaultdict[str, list[AccountFacts]](list)
+        balances = self.balances(books, today)
         with_fees = {debt.partner for debt in balances.debts if debt.awaits_statement}
         for name, reading in self._readings.items():
             chain = Chain(self._service.carrier, name)
@@ -145,7 +147,8 @@ class MoneyKeeper:
 
     def has_accepted_invoice(self, check: CheckSummary) -> bool:
         """Return whether the books have an invoice for a check's days. Then only what is held back is in doubt."""
-        first, last = (check.first_day - EPOCH).days, (check.last_day - EPOCH).days
+        first = (check.first_day - EPOCH).days
+        last = (check.last_day - EPOCH).days
         invoiced_days = {
             day
             for entry in self.books.read().entries_in_force
@@ -206,7 +209,8 @@ class MoneyKeeper:
 
     def _find_running(self) -> tuple[dict[str, tuple[AccountFollower, int]], list[MoneyProblem]]:
         """Return the settlement and the final height of each chain that can be read, and why others cannot."""
-        service, running = self._service, {}
+        service = self._service
+        running = {}
         problems = [problem for name in service.closed if (problem := self._book_closed_chain(name))]
         for name, runner in service.chains.items():
             follower = runner.settlement.follower

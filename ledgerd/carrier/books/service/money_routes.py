@@ -87,10 +87,13 @@ async def get_money(request: web.Request) -> MoneyOverview:
 async def get_payments(request: web.Request) -> PaymentList:
     """Return the agreed and closed periods, and their payments."""
     request.app[SERVICE].tokens.require(request, "settle-read")
-    keeper, partners, today = request.app[MONEY], _known_partners(request), now_ms() // DAY_MS
+    keeper = request.app[MONEY]
+    partners = _known_partners(request)
+    today = now_ms() // DAY_MS
     if partner := request.query.get("partner", ""):
         check_partner(request, partner)
-    problems, books = await keeper.refresh(), keeper.books.read()
+    problems = await keeper.refresh()
+    books = keeper.books.read()
     payments = sorted((each for each in books.entries.values() if each.kind == "payment"), key=lambda each: each.day)
     balances = keeper.balances(books, today)
     numbers = keeper.statement_numbers()
@@ -115,12 +118,14 @@ def check_partner(request: web.Request, partner: str) -> None:
 
 async def post_payment(request: web.Request) -> RecordedPayment:
     """Record a payment."""
-    bearer, keeper = request.app[SERVICE].tokens.require(request, "settle"), request.app[MONEY]
+    bearer = request.app[SERVICE].tokens.require(request, "settle")
+    keeper = request.app[MONEY]
     asked = await read_json(request, PaymentRequest)
     await keeper.refresh()
     if not asked.period:
         check_partner(request, asked.partner)
-    author, currencies = author_of(bearer.name, asked.person), keeper.currencies(asked.partner)
+    author = author_of(bearer.name, asked.person)
+    currencies = keeper.currencies(asked.partner)
     open_periods = keeper.open_periods()
     with as_invalid_input():
         payment, is_new = keeper.books.enter(lambda books: make_payment(books, asked, author, currencies, open_periods))
@@ -137,7 +142,8 @@ async def reverse_entry(request: web.Request, entry: Entry, token: str) -> Carri
 
 async def post_reversal(request: web.Request) -> PaymentEntry:
     """Reverse a payment."""
-    bearer, payment_id = request.app[SERVICE].tokens.require(request, "settle"), request.match_info["payment_id"]
+    bearer = request.app[SERVICE].tokens.require(request, "settle")
+    payment_id = request.match_info["payment_id"]
     payment = request.app[MONEY].books.read().entries.get(payment_id)
     if payment is None or payment.kind != "payment":
         raise NotFound("no such payment", where="payment_id", actual=payment_id)
@@ -146,10 +152,12 @@ async def post_reversal(request: web.Request) -> PaymentEntry:
 
 async def post_terms(request: web.Request) -> TermsRequest:
     """Set the payment terms with a partner."""
-    bearer, partner = request.app[SERVICE].tokens.require(request, "settle"), request.match_info["partner"]
+    bearer = request.app[SERVICE].tokens.require(request, "settle")
+    partner = request.match_info["partner"]
     asked = await read_json(request, TermsRequest)
     check_partner(request, partner)
-    first_day, (actor, time_ms) = ((asked.first_day or EPOCH) - EPOCH).days, author_of(bearer.name, asked.person)
+    first_day = ((asked.first_day or EPOCH) - EPOCH).days
+    actor, time_ms = author_of(bearer.name, asked.person)
     term = PaymentTerm(partner=partner, days=asked.days, first_day=first_day, actor=actor, time_ms=time_ms)
     request.app[MONEY].books.append(lambda _: [term])
     return asked

@@ -37,7 +37,8 @@ def keep_prices(carrier: Carrier, service: CarrierService | None, calls: ErasedC
     service: None if none is running.
     """
     runner = None if service is None else service.own_runner
-    chain, follower = carrier.own_chain, None if runner is None else runner.settlement.follower
+    chain = carrier.own_chain
+    follower = None if runner is None else runner.settlement.follower
     path = chain.settlement / FILE_NAME
     if follower is None and not path.exists():
         return

@@ -96,7 +96,8 @@ def add_erasure_requests(app: web.Application) -> None:
 
 
 async def _visit(service: CarrierService, erasure: CarrierErasure, place: Place) -> None:
-    loop, router = asyncio.get_running_loop(), service.router
+    loop = asyncio.get_running_loop()
+    router = service.router
     running: AgentService | None = router
     if place.chain:
         runner = service.chains.get(place.chain)
@@ -128,7 +129,8 @@ async def _visit_settlement(service: CarrierService, erasure: CarrierErasure, pl
 
 async def post_erasure(request: web.Request) -> ErasureProgress:
     """Begin to erase a person, and wait some seconds for the result."""
-    service, erasures = request.app[SERVICE], request.app[_ERASURES]
+    service = request.app[SERVICE]
+    erasures = request.app[_ERASURES]
     bearer, _ = (service.tokens.require(request, role) for role in ROLES)
     body = await read_body(request, content_type="application/json", bytes_max=BODY_BYTES_MAX)
     keep = partial(keep_prices, service.carrier, service)

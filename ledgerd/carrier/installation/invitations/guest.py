@@ -50,7 +50,9 @@ class Joiner:
 
     def __init__(self, carrier: Carrier, code: Code, ask: Callable[[Code, Request], Reply] = ask_inviter) -> None:
         """Create the keys for the chain, unless an earlier attempt has. Raises ConfigError."""
-        self._carrier, self._code, self._ask = carrier, code, ask
+        self._carrier = carrier
+        self._code = code
+        self._ask = ask
         self._file = carrier.invitations_path / f"received-{sha256(code.to_text().encode()).hexdigest()[:16]}.json"
         with locked(carrier.invitations_path):
             if not self._file.exists():
@@ -151,7 +153,8 @@ def _problem_of(offer: Offer, guest: Identity, code: Code) -> str:
         return ""
     if offer.members or offer.peers or (offer.kind == "private" and len(offer.guests) != 1):
         return "it contains unexpected members"
-    genesis, founders = offer.genesis, [party.as_founder() for party in (offer.inviter, *offer.guests)]
+    genesis = offer.genesis
+    founders = [party.as_founder() for party in (offer.inviter, *offer.guests)]
     fair = make_genesis(genesis.name, founders, genesis_time_ms=0, parameters=genesis.parameters)
     has_seats = genesis.parameters.producer_count >= min(len(founders), PRODUCERS_MAX)
     if (genesis.members, genesis.delegations) != (fair.members, fair.delegations) or not has_seats:

@@ -87,7 +87,8 @@ class Inviter:
         """Create an invitation to a private chain, or with ``shared_name`` to a new shared one."""
         keys = PendingKeys.generate()
         invitation = self._new("found" if shared_name else "private", shared_name, names, keys.load(), expires_ms)
-        invitation.keys, invitation.parameters = keys, parameters
+        invitation.keys = keys
+        invitation.parameters = parameters
         # Refuse an invalid name or parameter now, not when the last guest arrives.
         make_genesis(
             shared_name or "private", [invitation.inviter.as_founder()], genesis_time_ms=0, parameters=parameters
@@ -99,7 +100,8 @@ class Inviter:
     def invite_to_chain(self, name: str, chain: Chain, *, members: Sequence[str], expires_ms: int) -> Invitation:
         """Create an invitation to an existing shared chain, which has ``members`` now."""
         invitation = self._new("admit", chain.name, [name], ChainKeys.read(chain.path), expires_ms)
-        invitation.chain, invitation.members = chain.name, list(members)
+        invitation.chain = chain.name
+        invitation.members = list(members)
         with locked(self.carrier.invitations_path):
             self._save(invitation)
         return invitation
@@ -233,7 +235,8 @@ class Inviter:
     def _found_if_agreed(self, invitation: Invitation) -> None:
         if invitation.outcome == "open" and invitation.is_agreed and invitation.keys and invitation.offer:
             invitation.chain = install_chain(self.carrier, invitation.offer, invitation.keys.load()).name
-            invitation.outcome, invitation.keys = "complete", None
+            invitation.outcome = "complete"
+            invitation.keys = None
             self._save(invitation)
 
     def _read_all(self) -> list[Invitation]:

@@ -105,7 +105,9 @@ def _check_fingerprint(offer: Offer | None, asked: InvitationAnswer) -> None:
 
 
 def _describe(inviter: Inviter, invitation: Invitation) -> Pairing:
-    (guest,), offer, status = invitation.guests, invitation.offer, invitation.status(now_ms())
+    (guest,) = invitation.guests
+    offer = invitation.offer
+    status = invitation.status(now_ms())
     step: Final = "waiting" if offer is None else "confirmed" if invitation.is_confirmed else "compare"
     return Pairing(
         state=step if status == "open" else status,
@@ -165,7 +167,8 @@ async def post_invitation(request: web.Request) -> Pairing:
 async def post_answer(request: web.Request) -> Pairing:
     """Confirm or cancel an invitation that this carrier has sent, and return its state."""
     service = request.app[SERVICE]
-    bearer, asked = service.tokens.require(request, "settle"), await read_json(request, InvitationAnswer)
+    bearer = service.tokens.require(request, "settle")
+    asked = await read_json(request, InvitationAnswer)
     with as_invalid_input():
         pairing = await asyncio.to_thread(_answer, service.carrier, request.match_info["invitation_id"], asked)
     return _log_answer(pairing, asked, bearer.name)
@@ -174,7 +177,8 @@ async def post_answer(request: web.Request) -> Pairing:
 async def post_join(request: web.Request) -> Pairing:
     """Take the next step with an invitation that this carrier has received."""
     service = request.app[SERVICE]
-    bearer, asked = service.tokens.require(request, "settle"), await read_json(request, JoinRequest)
+    bearer = service.tokens.require(request, "settle")
+    asked = await read_json(request, JoinRequest)
     with as_invalid_input():
         try:
             return _log_answer(await asyncio.to_thread(_join, service.carrier, asked), asked, bearer.name)

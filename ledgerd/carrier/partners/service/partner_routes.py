@@ -148,7 +148,8 @@ async def post_partner(request: web.Request) -> PartnerSaved:
 
 async def post_rates(request: web.Request) -> PartnerSaved:
     """Amend or replace a partner's rates from a day on."""
-    service, partner = request.app[SERVICE], request.match_info["partner"]
+    service = request.app[SERVICE]
+    partner = request.match_info["partner"]
     actor = service.tokens.require(request, "settle").name
     body = await read_json(request, PartnerRatesRequest, bytes_max=BODY_BYTES_MAX)
 
@@ -174,14 +175,17 @@ async def post_rates(request: web.Request) -> PartnerSaved:
 
 async def get_uploads(request: web.Request) -> RateUploads:
     """List the rate decks that were uploaded for a partner."""
-    service, partner = request.app[SERVICE], request.match_info["partner"]
+    service = request.app[SERVICE]
+    partner = request.match_info["partner"]
     service.tokens.require(request, READING_ROLE)
     return await _in_thread(lambda: OwnRates(service.carrier, partner).list_uploads())
 
 
 async def post_undo(request: web.Request) -> RateUploads:
     """Make a partner's rates what they would be without one upload."""
-    service, partner, number = request.app[SERVICE], request.match_info["partner"], request.match_info["upload"]
+    service = request.app[SERVICE]
+    partner = request.match_info["partner"]
+    number = request.match_info["upload"]
     actor = service.tokens.require(request, "settle").name
     if not re.fullmatch("[0-9]{1,9}", number):
         raise FieldError("no such upload", where="upload", actual=number)
@@ -190,7 +194,8 @@ async def post_undo(request: web.Request) -> RateUploads:
 
 async def get_rate_by(request: web.Request) -> RatedNumbers:
     """List the answers and open questions about a partner's rates for ported numbers."""
-    service, partner = request.app[SERVICE], request.match_info["partner"]
+    service = request.app[SERVICE]
+    partner = request.match_info["partner"]
     service.tokens.require(request, READING_ROLE)
     runners = list(service.chains.values())
 
@@ -203,9 +208,11 @@ async def get_rate_by(request: web.Request) -> RatedNumbers:
 
 async def post_rate_by(request: web.Request) -> RatedNumbers:
     """Choose the number by which ported calls are rated, and rerate them."""
-    service, partner = request.app[SERVICE], request.match_info["partner"]
+    service = request.app[SERVICE]
+    partner = request.match_info["partner"]
     actor = service.tokens.require(request, "settle").name
-    body, runners = await read_json(request, RateByRequest), list(service.chains.values())
+    body = await read_json(request, RateByRequest)
+    runners = list(service.chains.values())
 
     def answer() -> RatedNumbers:
         account = OwnRates(service.carrier, partner)
@@ -218,7 +225,8 @@ async def post_rate_by(request: web.Request) -> RatedNumbers:
 
 async def post_resume(request: web.Request) -> HandoverState:
     """Cancel the handover of an account, after the offer was declined or has expired."""
-    service, partner = request.app[SERVICE], request.match_info["partner"]
+    service = request.app[SERVICE]
+    partner = request.match_info["partner"]
     service.tokens.require(request, "settle")
     if (account := service.own_account(partner)) is None:
         raise NotFound("no partner with this name has an account billed from your own call records", actual=partner)
@@ -229,7 +237,8 @@ async def post_resume(request: web.Request) -> HandoverState:
 
 async def post_handover(request: web.Request) -> web.Response:
     """End any account based on our records alone where an agreement begins. A chain's settlement asks for this."""
-    service, body = request.app[SERVICE], await read_json(request, HandoverState)
+    service = request.app[SERVICE]
+    body = await read_json(request, HandoverState)
     if (account := service.own_account(body.partner)) is not None and body.from_ms is not None:
         service.tokens.require(request, "settle")
         with as_invalid_input((ConfigError,)):

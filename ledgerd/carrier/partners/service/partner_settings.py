@@ -104,12 +104,16 @@ class _Partner:
     def __init__(self, service: CarrierService, name: str) -> None:
         if (running := service.own_account(name)) is None:
             raise NotFound("no partner with this name has an account billed from your own call records", actual=name)
-        self._service, self._running, self._name = service, running, name
+        self._service = service
+        self._running = running
+        self._name = name
         self._account = running.files
 
     def read(self) -> PartnerSettings:
-        journal, (ours, theirs) = self._account.journal, self._read_currencies()
-        latest, next_period = journal.terms[-1].terms, find_next_period(journal, now_ms())
+        journal = self._account.journal
+        ours, theirs = self._read_currencies()
+        latest = journal.terms[-1].terms
+        next_period = find_next_period(journal, now_ms())
         payment_days = None
         with suppress(StoreError):
             payment_days = read_payment_days(journal, self._name, next_period - 1)
@@ -132,7 +136,8 @@ class _Partner:
         )
 
     def _read_rounding(self, day: int) -> str:
-        schedule, start_ms = self._account.schedule.read(), self._start_ms(day)
+        schedule = self._account.schedule.read()
+        start_ms = self._start_ms(day)
         uploads = (schedule.rates(tariff).uploads_between(start_ms, start_ms + 1) for tariff in schedule.tariffs())
         roundings = {upload.terms.rounding_at(start_ms) for in_force in uploads for upload in in_force}
         roundings = roundings or {read_present_terms(self._account.journal).rounding}
@@ -218,7 +223,9 @@ class _Partner:
         return find_next_period(journal, now_ms()) if is_next else find_first_open_day(journal)
 
     def _set_rounding(self, rounding: CallRounding, day: int, actor: str) -> None:
-        journal, schedule, chain = self._account.journal, self._account.schedule, self._running.runner.chain
+        journal = self._account.journal
+        schedule = self._account.schedule
+        chain = self._running.runner.chain
         with journal.changing():
             schedule.publish()
             PartnerProfile(self._service.carrier, self._name).forget_rounding()
@@ -233,7 +240,8 @@ class _Partner:
     def _set_calendar(self, change: PartnerChange, day: int, actor: str) -> None:
         if change.cycle is None and change.billing_timezone is None:
             return
-        journal, chain = self._account.journal, self._running.runner.chain
+        journal = self._account.journal
+        chain = self._running.runner.chain
         with journal.changing():
             present = read_present_terms(journal)
             zone = parse_billing_zone(ProposedTerms(billing_timezone=(change.billing_timezone or present.zone).strip()))
@@ -250,9 +258,12 @@ class _Partner:
         self._record(f"Changed the billing cycle to {terms.cycle} and the time zone to {zone}, from {format_day(day)}")
 
     def _set_currencies(self, change: PartnerChange, actor: str) -> None:
-        journal, schedule, chain = self._account.journal, self._account.schedule, self._running.runner.chain
+        journal = self._account.journal
+        schedule = self._account.schedule
+        chain = self._running.runner.chain
         with journal.changing():
-            before, asked = self._read_currencies(), (change.currency, change.their_currency)
+            before = self._read_currencies()
+            asked = (change.currency, change.their_currency)
             given = zip(_CURRENCY_FIELDS, asked, before, strict=True)
             currencies = [present if new is None else parse_currency(new, field) for field, new, present in given]
             if currencies == before:

@@ -84,8 +84,10 @@ def _read_flow(
     service: CarrierService, runners: list[ChainRunner], days: Days, first_held_day: int, router: Router
 ) -> CallFlow:
     """Return the router's counts and the dead letters, without the counts of the chains. Blocks."""
-    table, adapters = router.table, router.adapters.by_kind
-    dead, closed_letters = list(service.dead_calls.find(router.directory, adapters, table).open), list[CallCount]()
+    table = router.table
+    adapters = router.adapters.by_kind
+    dead = list(service.dead_calls.find(router.directory, adapters, table).open)
+    closed_letters = list[CallCount]()
     for runner in runners:
         calls = service.dead_calls.find(runner.chain.spool, adapters, table)
         dead += calls.open

@@ -120,7 +120,8 @@ def _describe_question(
 
 async def post_decision(request: web.Request) -> QuestionView:
     """Note that the calls of a question are in order; return the question."""
-    service, question_id = request.app[SERVICE], request.match_info["question_id"]
+    service = request.app[SERVICE]
+    question_id = request.match_info["question_id"]
     service.tokens.require(request, "settle")
     asked = await read_json(request, SourceDecision)
     findings = (await _find_questions(service)).get(question_id)

@@ -25,7 +25,8 @@ def find_by_times(delivered: DeliveredCalls, times: Collection[tuple[int, int]])
     """Return the CDRs with one of some pairs of setup time and duration, in milliseconds. Raises StoreError."""
     if not times:
         return []
-    slots, talks_ms = {setup_ms >> NUMBER_SLOT_BITS for setup_ms, _ in times}, {talk_ms for _, talk_ms in times}
+    slots = {setup_ms >> NUMBER_SLOT_BITS for setup_ms, _ in times}
+    talks_ms = {talk_ms for _, talk_ms in times}
     keys = delivered.keys_in_slots(slots, "talk_ms IN (SELECT value FROM json_each(?))", [str([*talks_ms])])
     return [each for each in delivered.find(keys, {}).values() if (each.cdr.setup_ms, each.cdr.talk_ms) in times]
 
@@ -34,7 +35,8 @@ class ErasedCdrs:
     """The fingerprints that were set aside, in the router's vault. Methods block, and raise StoreError."""
 
     def __init__(self, vault: Vault, delivered: DeliveredCalls) -> None:
-        self._vault, self._delivered = vault, delivered
+        self._vault = vault
+        self._delivered = delivered
 
     def keep(self, times: Collection[tuple[int, int]]) -> None:
         """Set aside the fingerprints of the recorded calls with some pairs of setup time and duration."""
@@ -48,7 +50,8 @@ class ErasedCdrs:
 
     def find(self, sides: Iterable[ErasedSide]) -> dict[ErasedSide, list[Sighting]]:
         """Return the CDRs of those sides that have any, each with only the deliveries to the side's partner."""
-        query, by_side = "SELECT sighting FROM erased_cdr WHERE setup_ms = ? AND talk_ms = ?", {}
+        query = "SELECT sighting FROM erased_cdr WHERE setup_ms = ? AND talk_ms = ?"
+        by_side = {}
         with self._vault.read_connection() as db:
             for side in sides:
                 own = []

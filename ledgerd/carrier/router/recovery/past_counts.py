@@ -29,7 +29,9 @@ class PastCounts:
 
     def __init__(self, vault: Vault, own_chain: str) -> None:
         """Create the table, so that its copy can be put back. ``begin`` follows that."""
-        self._vault, self._own_chain, self.complete_since_ms = vault, own_chain, 0
+        self._vault = vault
+        self._own_chain = own_chain
+        self.complete_since_ms = 0
 
     def begin(self, now_ms: int, *, has_seen_all: bool) -> None:
         """Fill a new table from the router's counts. has_seen_all: no chain had run before the vault was created."""

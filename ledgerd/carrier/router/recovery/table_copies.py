@@ -61,7 +61,9 @@ class TableCopies:
 
     def __init__(self, vault: Vault, directory: Path) -> None:
         """Put back the tables whose copies are newer."""
-        self._vault, self._directory, self._lock = vault, directory, Lock()
+        self._vault = vault
+        self._directory = directory
+        self._lock = Lock()
         self._copied_versions: dict[str, int] = {}
         self._noted_manifest = 0
         with vault.transaction() as db:
@@ -122,7 +124,8 @@ class TableCopies:
         part = _Part.named(name)
         with self._vault.read_connection() as db:
             cursor = db.execute(f"SELECT {part.columns} FROM {part.table} WHERE {part.condition} LIMIT {ROWS_MAX + 1}")  # noqa: S608 - constants
-            rows, version = cursor.fetchall(), _version_of(db, name)
+            rows = cursor.fetchall()
+            version = _version_of(db, name)
             columns = [column for column, *_ in cursor.description]
         if len(rows) <= ROWS_MAX:
             self._directory.mkdir(mode=0o700, exist_ok=True)
@@ -157,7 +160,9 @@ def _count_changes(db: sqlite3.Connection, table: str) -> None:
 
 def _restore_if_newer(db: sqlite3.Connection, name: str, copy: _Copy) -> None:
     if copy.version > _version_of(db, name):
-        part, columns, marks = _Part.named(name), ", ".join(copy.columns), ", ".join("?" * len(copy.columns))
+        part = _Part.named(name)
+        columns = ", ".join(copy.columns)
+        marks = ", ".join("?" * len(copy.columns))
         db.execute(f"DELETE FROM {part.table} WHERE {part.condition}")  # noqa: S608 - constants
         db.executemany(f"INSERT INTO {part.table} ({columns}) VALUES ({marks})", msgspec.msgpack.decode(copy.rows))  # noqa: S608 - authenticated
         db.execute("INSERT OR REPLACE INTO table_version VALUES (?, ?)", (name, copy.version))

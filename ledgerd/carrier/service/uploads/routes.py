@@ -45,7 +45,8 @@ async def post_upload(request: web.Request) -> UploadState:
         raise FieldError("this header is required", where="Content-Length")
     if not request.content_length:
         raise FieldError("the file is empty")
-    name, owner = request.query.get("name", ""), bearer.digest or bearer.name
+    name = request.query.get("name", "")
+    owner = bearer.digest or bearer.name
     return (await request.app[UPLOADS].add(name, owner, request.content_length, body_chunks(request))).state
 
 

@@ -47,7 +47,9 @@ class UploadedFile:
     """A file that only the user who uploaded it can use."""
 
     def __init__(self, name: str, owner: str) -> None:
-        self.name, self.owner, self.state = name, owner, UploadState(id=secrets.token_hex(16))
+        self.name = name
+        self.owner = owner
+        self.state = UploadState(id=secrets.token_hex(16))
         self.content = tempfile.TemporaryFile()  # noqa: SIM115 - closed by ``UploadedFiles.delete``
         self.job: asyncio.Task[None] | None = None
         self.expiry: asyncio.TimerHandle | None = None

@@ -76,7 +76,9 @@ class BrowserSubmitter(TransactionSubmitter):
 
     def __init__(self, base: TransactionSubmitter, relay: SignatureRelay, session: str, public_key: bytes) -> None:
         super().__init__(base.clients, base.key, chain_id=base.chain_id, member_id=base.member_id)
-        self._relay, self._session, self._public_key = relay, session, public_key
+        self._relay = relay
+        self._session = session
+        self._public_key = public_key
 
     def sign_value(self, tag: str, value: Any) -> KeySignature:
         """Return the browser's signature of ``H(tag, value)``."""
@@ -86,7 +88,9 @@ class BrowserSubmitter(TransactionSubmitter):
 
     def sign(self, kind: Kind, payload: Wire, *, lifetime_ms: int) -> Transaction:
         """Return a transaction that the browser has signed."""
-        items, created_ms, key_id = [encode(payload)], now_ms(), key_id_of(self._public_key)
+        items = [encode(payload)]
+        created_ms = now_ms()
+        key_id = key_id_of(self._public_key)
         envelope = Envelope(
             1,
             self.chain_id,

@@ -80,7 +80,8 @@ def _is_plausible(link: ReferenceSecret, last_number: int) -> bool:
 
 def _cipher(settlement: SettlementClient, *, sender: str, recipient: str) -> AESGCM:
     partner = recipient if sender == settlement.member_id else sender
-    ours, theirs = settlement.mailbox_key_of(settlement.member_id), settlement.mailbox_key_of(partner)
+    ours = settlement.mailbox_key_of(settlement.member_id)
+    theirs = settlement.mailbox_key_of(partner)
     key = next((key for key in settlement.key_store.mailboxes if key.public_key == ours), None)
     if key is None:
         hint = Text(

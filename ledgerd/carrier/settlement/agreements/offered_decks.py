@@ -39,7 +39,8 @@ def describe_agreed_conditions(conditions: PriceConditions | None, rows: Sequenc
 
 def offered_decks(own: str, partner: str, received: ReceivedOffer, mail: Correspondence) -> Iterator[OfferedDeck]:
     """Yield the decks of an offer. The latest terms of an account based on our records alone have today's rates."""
-    offer, terms = received.offered.offer, received.offered.terms
+    offer = received.offered.offer
+    terms = received.offered.terms
     if mail.schedule is not None:
         start_ms = start_of_agreement(offer.first_day, mail.billing_of(terms))
         from_ms = max(start_ms, now_ms()) if received == mail.offers[-1] else start_ms

@@ -145,8 +145,10 @@ def _draft_terms(
     held_since_ms: int | None,
 ) -> DraftOffer:
     """Return an offer without rate decks. currencies: ours and the partner's. Raises ConfigError."""
-    first_day, currencies = parse_first_day(proposed), currencies if own < partner else currencies[::-1]
-    disputes, billing = dispute_rules(proposed), _billing_terms(proposed, currencies, rounding)
+    first_day = parse_first_day(proposed)
+    currencies = currencies if own < partner else currencies[::-1]
+    disputes = dispute_rules(proposed)
+    billing = _billing_terms(proposed, currencies, rounding)
     if not proposed.first_day and held_since_ms is not None:
         first_day = Calendar(((0, "UTC" if billing is None else billing.zone),)).day_of(held_since_ms)
     terms = make_terms(proposed, billing, currencies, rounding)

@@ -120,7 +120,8 @@ def read_agreements(settlement: SettlementClient, partner: str) -> list[PartnerT
     """Return the terms of all agreements with a partner, the earliest first."""
     settlement.check_member(partner)
     links = [link for link in settlement.key_store.read_reference_keys() if link.member_id == partner]
-    entry, mail = settlement.agreement_with(partner), settlement.correspondence(partner)
+    entry = settlement.agreement_with(partner)
+    mail = settlement.correspondence(partner)
     return read_partner_terms(settlement.member_id, partner, links, entry, mail, ())[0]
 
 
@@ -151,10 +152,12 @@ def draft_notice(
 
     effective: a day, in UTC; empty: the first day on which increases are allowed.
     """
-    agreements, entry = read_agreements(settlement, partner), settlement.agreement_with(partner)
+    agreements = read_agreements(settlement, partner)
+    entry = settlement.agreement_with(partner)
     if not agreements or entry is None or entry.last_day is not None:
         raise ConfigError("there is no agreement with this partner", where=partner)
-    terms, sent_ms = agreements[-1], now_ms() + DELIVERY_MS
+    terms = agreements[-1]
+    sent_ms = now_ms() + DELIVERY_MS
     notice_days = notice_periods(agreements).get(partner)
     if notice_days is None:
         hint = "Create a new agreement with a notice period and your own rate deck"

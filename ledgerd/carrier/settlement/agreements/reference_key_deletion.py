@@ -105,7 +105,8 @@ def _read_settled_days(log: SettlementClient | OwnAccountLog, partner: str) -> s
         closed = log.read_statements(partner).periods
         return {day for period in closed for day in range(period.first_day, period.last_day + 1)}
     disputed = {state.statement for state in log.disputes_with(partner) if not is_over(state)}
-    statements, settled = log.correspondence(partner).statements, set[int]()
+    statements = log.correspondence(partner).statements
+    settled = set[int]()
     for entry in log.statements_with(partner):
         if entry.agreed is not None and disputed.isdisjoint([entry.agreed, *entry.digests]):
             # The chain has only the last day of a week or a range.
@@ -119,7 +120,8 @@ def delete_requested_reference_keys(settlement: SettlementClient, tables: Databa
 
     time_ms: the present time. Raises LedgerError.
     """
-    log, read = get_log("ledger-settle"), partial(read_destination_lines, tables)
+    log = get_log("ledger-settle")
+    read = partial(read_destination_lines, tables)
     for partner in sorted(settlement.partners()):
         mail = settlement.correspondence(partner)
         before_day = reference_keys_deleted_before(mail, partner)

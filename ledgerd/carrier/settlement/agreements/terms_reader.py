@@ -45,7 +45,9 @@ def read_agreed_terms(
     settlement: SettlementClient, links: Sequence[ReferenceSecret], events: Sequence[ChainEvent] = ()
 ) -> AgreedTerms:
     """Return the terms of all agreements whose partner-reference keys are in ``links``. Raises ApiFault."""
-    terms, problems, heights = list[PartnerTerms](), list[str](), list[int]()
+    terms = list[PartnerTerms]()
+    problems = list[str]()
+    heights = list[int]()
     reassigned: dict[str, dict[int, list[Assignment]]] = {}
     unconfirmed = list[str]()
     for partner in sorted({*settlement.partners(), *(link.member_id for link in links)}):
@@ -77,7 +79,8 @@ def update_keys_and_read_terms(
     agreed = read_agreed_terms(settlement, links, events)
     # An agreement that became final between the two reads has no keys yet.
     while agreed.problems and (current := _update_keys(settlement)) != links:
-        links, agreed = current, read_agreed_terms(settlement, current, events)
+        links = current
+        agreed = read_agreed_terms(settlement, current, events)
     return links, agreed
 
 
@@ -96,7 +99,8 @@ def read_partner_terms(
     events: Sequence[ChainEvent],
 ) -> tuple[list[PartnerTerms], list[str]]:
     """Return the terms of the agreements with one partner, the latest last, and a sentence for each missing one."""
-    found, problems = list[PartnerTerms](), list[str]()
+    found = list[PartnerTerms]()
+    problems = list[str]()
     accepted = {offer.number: (height, offer.terms) for height, offer in accepted_offers(events, partner)}
     for link in sorted((link for link in links if link.member_id == partner), key=lambda link: link.number):
         height, digest = accepted.get(link.number, (None, None))
@@ -161,7 +165,8 @@ def iter_priced_calls(contents: MessageContents) -> Iterator[DisputedCall]:
 
 def find_reported_prices(own: str, partner: str, mail: Correspondence) -> list[ReportedPrice]:
     """Return the prices that a partner reported for its own records; for each record, the price reported last."""
-    pair, found = pair_of(own, partner), dict[str, ReportedPrice]()
+    pair = pair_of(own, partner)
+    found = dict[str, ReportedPrice]()
     for written in mail.others.values():
         if written.sender != partner:
             continue
@@ -177,8 +182,10 @@ def _make_partner_terms(
     own: str, partner: str, offered: OfferWithTerms, height: int, mail: Correspondence
 ) -> PartnerTerms:
     """Return the terms of an agreement from our point of view, with the price lists. height: when it was made."""
-    offer, terms = offered.offer, offered.terms
-    billing, currencies = mail.billing_of(terms), mail.currencies_of(terms)
+    offer = offered.offer
+    terms = offered.terms
+    billing = mail.billing_of(terms)
+    currencies = mail.currencies_of(terms)
     at = pair_of(own, partner).index(own)
     decks = {}
     for pinned in mail.decks_of(terms):

@@ -186,7 +186,8 @@ def describe_offer(log: SettlementClient | OwnAccountLog, partner: str, offer_id
 
 def describe_draft(settlement: SettlementClient, draft: DraftOffer) -> OfferDetails:
     """Return an offer as the partner would see it."""
-    own, entry = settlement.member_id, settlement.agreement_with(draft.partner)
+    own = settlement.member_id
+    entry = settlement.agreement_with(draft.partner)
     summary = OfferSummary(
         id="",
         partner=draft.partner,
@@ -214,7 +215,8 @@ def describe_draft(settlement: SettlementClient, draft: DraftOffer) -> OfferDeta
 
 def describe_charges(details: OfferDetails) -> list[str]:
     """Return a sentence for each direction that says who charges whom."""
-    partner, sentences = details.offer.partner, []
+    partner = details.offer.partner
+    sentences = []
     for is_theirs, who, calls in (
         (True, f"{partner} charges you", f"your calls to {partner}"),
         (False, f"You charge {partner}", "its calls to you"),
@@ -248,7 +250,8 @@ def deck_files(own: str, partner: str, received: ReceivedOffer, mail: Correspond
 
 
 def _deck_file(deck: OfferedDeck, mail: Correspondence) -> bytes:
-    rates, columns = deck.rates, [*_COLUMNS, *_CONDITION_COLUMNS, *_SCHEDULE_COLUMNS]
+    rates = deck.rates
+    columns = [*_COLUMNS, *_CONDITION_COLUMNS, *_SCHEDULE_COLUMNS]
     if mail.schedule is None:
         rates = list(rates)
         columns = [*_COLUMNS, *(() if rates[0].first_rate is None else _CONDITION_COLUMNS)]
@@ -281,7 +284,8 @@ def _find_offer(mail: Correspondence, entry: AgreementEntry | None, offer_id: st
 def _summarize(
     partner: str, received: ReceivedOffer, entry: AgreementEntry | None, mail: Correspondence
 ) -> OfferSummary:
-    offer, state = received.offered.offer, offer_state(received, entry, mail)
+    offer = received.offered.offer
+    state = offer_state(received, entry, mail)
     steps = [
         OfferStepView(step.step, member, step.actor, step.time_ms, comment_text(step.words))
         for member, step in mail.steps_on(received)

@@ -98,7 +98,8 @@ def select_calls(
 
     own: 0 if our name sorts before the partner's, else 1. is_taken: excludes the calls of other disputes.
     """
-    wanted, values = _selection_sql(tables, partner, days, reason, choice.outcome), {}
+    wanted = _selection_sql(tables, partner, days, reason, choice.outcome)
+    values = {}
     for name, value in zip(choice._fields, choice, strict=True):
         if value and (name, value) != ("outcome", TOLERATED):
             wanted += f" AND lower({name}) = ${name}"

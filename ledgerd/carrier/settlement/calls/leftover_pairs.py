@@ -47,7 +47,8 @@ def pair_across_agreements(
     """
     known = taken | {leg.id for leg in unpaired}
     legs = [*unpaired, *(leg for leg in find_with_other_keys(db, unpaired, tolerance_ms) if leg.id not in known)]
-    pairs, paired = list[LegPair](), set[int]()
+    pairs = list[LegPair]()
+    paired = set[int]()
     for number in sorted({leg.link_number for leg in legs if leg.link_number and not leg.is_ours}):
         ours = [leg for leg in legs if leg.is_ours and leg.link_number != number and leg.id not in paired]
         if rehashed := rehash([leg for leg in ours if leg.record_key], number):

@@ -50,7 +50,9 @@ class LiveMatcher:
     """Adds final records to the database, and matches and prices them."""
 
     def __init__(self, tables: CallDatabase, look_up_numbers: LookUpNumbers) -> None:
-        self._tables, self._db, self._look_up_numbers = tables, tables.db, look_up_numbers
+        self._tables = tables
+        self._db = tables.db
+        self._look_up_numbers = look_up_numbers
         self._terms: dict[tuple[str, int], PartnerTerms] = {}
         self._digits: dict[str, int] = {}
         self._pricers: dict[tuple[str, int, str | None, str], Pricer] = {}
@@ -70,7 +72,8 @@ class LiveMatcher:
         Calls without terms are compared with default tolerances, and have no prices.
         """
         if (shifts := ShiftedTimes(terms)) != self._shifts:
-            self._shifts, self._clocks = shifts, defaultdict(PartnerClock)
+            self._shifts = shifts
+            self._clocks = defaultdict(PartnerClock)
         self._amendments = {one.partner: one.amendments for one in terms if one.amendments}
         priced = {
             (one.partner, one.agreement): replace(one, reported_prices=(), changes=(), amendments={}) for one in terms
@@ -93,7 +96,8 @@ class LiveMatcher:
             for tariff, deck in one.decks.items():
                 if (name := (*key, tariff.direction, tariff.product)) not in pricers:
                     pricers[name] = CallPricer(deck.rows, deck.conditions, one.rounding)
-        self._terms, self._pricers = terms, pricers
+        self._terms = terms
+        self._pricers = pricers
         self._digits = dict(sorted((each.partner, each.digits) for each in terms.values() if each.currency))
 
     def add_records(
@@ -247,8 +251,12 @@ class LiveMatcher:
         """Give one of our records its route, number and price."""
         amendment = self._amendments.get(leg.partner, {}).get((True, leg.place)) if leg.is_corrected else None
         leg.direction, leg.trunk = called.direction_and_trunk(record.leg, amendment.direction if amendment else "")
-        leg.product, leg.record_key, leg.call_id = called.product or None, record.record_key.hex(), called.call_id
-        leg.number, leg.first_minute, leg.minutes = called.number, called.first_minute, called.minutes
+        leg.product = called.product or None
+        leg.record_key = record.record_key.hex()
+        leg.call_id = called.call_id
+        leg.number = called.number
+        leg.first_minute = called.first_minute
+        leg.minutes = called.minutes
         leg.transit_key = called.transit_key_for(record)
         leg.facts = called.facts_for(record, corrected_talk_ms=amendment.talk_ms if amendment else None)
         leg.currency = _currency(self._terms.get((leg.partner, leg.agreement)), leg.direction)
@@ -311,10 +319,13 @@ class LiveMatcher:
 
     def _add_reported_price(self, leg: CallLeg) -> None:
         """Give an unmatched record of a partner the price that the partner reported, if any."""
-        price, terms = self._reported.get((leg.partner, leg.place)), self._terms.get((leg.partner, leg.agreement))
+        price = self._reported.get((leg.partner, leg.place))
+        terms = self._terms.get((leg.partner, leg.agreement))
         if price is not None and terms is not None and not leg.is_ours and leg.standing is None:
-            leg.units, leg.destination = 0 if leg.answer_ms is None else price.units, price.destination
-            leg.direction, leg.currency = price.direction, _currency(terms, price.direction)
+            leg.units = 0 if leg.answer_ms is None else price.units
+            leg.destination = price.destination
+            leg.direction = price.direction
+            leg.currency = _currency(terms, price.direction)
 
     # -- outcomes ------------------------------------------------------------------------------------------------------
 
@@ -329,7 +340,8 @@ class LiveMatcher:
             why = None if self._price(theirs, ours, ours.origin)[0] in {None, units} else "origin"
         elif why == "called number" and (reported := self._reported.get((ours.partner, theirs.place))) is not None:
             units = 0 if theirs.answer_ms is None else reported.units
-        our_height, their_height = ours.height or 0, theirs.height or 0
+        our_height = ours.height or 0
+        their_height = theirs.height or 0
         is_corrected = (ours.is_corrected and our_height >= their_height) or (
             theirs.is_corrected and their_height >= our_height
         )
@@ -412,7 +424,9 @@ def _amend(leg: CallLeg, amendment: Amendment | None, recorded_ms: int) -> None:
     """Apply a correction to a record. recorded_ms: its start as it is on the chain."""
     if amendment is None or recorded_ms // DAY_MS not in amendment.days:
         return
-    leg.height, leg.is_corrected = max(leg.height or 0, amendment.height), True
+    leg.height = max(leg.height or 0, amendment.height)
+    leg.is_corrected = True
     if amendment.talk_ms is not None:
         leg.answer_ms = (leg.answer_ms or leg.start_ms) if amendment.talk_ms else None
-        leg.talk_ms, leg.is_timed_out = amendment.talk_ms, False
+        leg.talk_ms = amendment.talk_ms
+        leg.is_timed_out = False

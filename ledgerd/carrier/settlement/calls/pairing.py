@@ -77,7 +77,9 @@ class Pairing:
 
     def __init__(self, clock: PartnerClock, legs: list[CallLeg], time_ms: int) -> None:
         """legs: the new records, and the open ones that share a Call-ID or an announcement with one of them."""
-        self._clock, self._legs, self._time_ms = clock, legs, time_ms
+        self._clock = clock
+        self._legs = legs
+        self._time_ms = time_ms
         self._offset: ClockOffset | None = None
         self._shift = 0
         """1 or -1: use the offset of the next or the previous stretch of time."""
@@ -108,7 +110,8 @@ class Pairing:
         if groups := self._by_number():
             self._offset = self._measure_offset(groups)
             groups = self._pair_by_time(self._pair_bursts(groups))
-        clock, latest_ms = self._clock, max(leg.start_ms for leg in self._legs)
+        clock = self._clock
+        latest_ms = max(leg.start_ms for leg in self._legs)
         left = [
             (leg.id, leg.start_ms)
             for ours, theirs in sorted(groups, key=lambda group: group[1][-1].id)
@@ -145,7 +148,8 @@ class Pairing:
 
     def _measure_offset(self, groups: Sequence[_Group]) -> ClockOffset:
         """Return the clock offset, from the latest pairs and from the calls to rarely called numbers."""
-        clock, likely = self._clock, [*self.pairs, *_calls_to_rare_numbers(groups, 1)]
+        clock = self._clock
+        likely = [*self.pairs, *_calls_to_rare_numbers(groups, 1)]
         is_recent = 0 <= self._time_ms - clock.measured_ms < OFFSET_LIFETIME_MS
         if clock.offset is not None and is_recent and len(likely) < SAMPLE_PAIRS * SAMPLE_SHARE:
             return clock.offset
@@ -158,7 +162,8 @@ class Pairing:
         if offset.fit.near_ms >= SPREAD_MS_MIN:
             by_answer = fit_clock_offset(_offsets(sample, ANSWER_TIME), ANSWER_TIME)
             offset = min(offset, by_answer, key=lambda each: each.rank)
-        clock.offset, clock.measured_ms = offset if offset.pairs >= CERTAIN_PAIRS else None, self._time_ms
+        clock.offset = offset if offset.pairs >= CERTAIN_PAIRS else None
+        clock.measured_ms = self._time_ms
         return offset
 
     @property
@@ -178,7 +183,9 @@ class Pairing:
 
     def _pair_by_time(self, groups: list[_Group]) -> list[_Group]:
         """Pair calls to the same number that began at about the same time; return the groups that are left."""
-        near_ms, far_ms, spread_ms = self._clocks.near_ms, self._clocks.far_ms, self._clocks.spread_ms
+        near_ms = self._clocks.near_ms
+        far_ms = self._clocks.far_ms
+        spread_ms = self._clocks.spread_ms
 
         def is_alike(ours: CallLeg, theirs: CallLeg, later_ms: int) -> bool:
             return abs(later_ms) <= far_ms and _is_equal_except_time(ours, theirs, later_ms)
@@ -198,12 +205,14 @@ class Pairing:
             rest = fit_remaining_offset(_offsets(likely, self._clocks.moment), self._clocks)
             if rest is None:
                 break
-            self._offset, self._clock.offset = rest, None
+            self._offset = rest
+            self._clock.offset = None
         return self._pair_best(groups, is_answered_by_one, rules.RINGING_MS_MAX)
 
     def _pair_best(self, groups: Sequence[_Group], fits: _Fits, spread_ms: int) -> list[_Group]:
         """Pair the records that fit, the most similar first; return the groups that are left."""
-        pairs, others = list[LegPair](), list[_Group]()
+        pairs = list[LegPair]()
+        others = list[_Group]()
         for group in groups:
             ours, theirs = group
             if len(ours) == len(theirs) == 1:
@@ -237,7 +246,8 @@ class Pairing:
 
     def _pair_bursts(self, groups: Sequence[_Group]) -> list[_Group]:
         """Pair in order the calls to numbers that have many at once, as a dialler makes them; return the rest."""
-        near_ms, rest = self._clocks.near_ms, list[_Group]()
+        near_ms = self._clocks.near_ms
+        rest = list[_Group]()
         steps: list[tuple[Callable[[CallLeg], Hashable], int]] = [
             (
                 lambda leg: (_rounded_talk(leg), None if (rang := _rang(leg)) is None else rang // 1000),
@@ -319,7 +329,8 @@ def _is_one_of_forwarded_calls(ours: CallLeg, theirs: CallLeg, _later_ms: int) -
 
 
 def _is_equal_except_time(ours: CallLeg, theirs: CallLeg, later_ms: int) -> bool:
-    our_rang, their_rang = _rang(ours), _rang(theirs)
+    our_rang = _rang(ours)
+    their_rang = _rang(theirs)
     if (our_rang is None) != (their_rang is None) or abs(ours.talk_ms - theirs.talk_ms) > rules.DUPLICATE_MS:
         return False
     if our_rang is None or their_rang is None:
@@ -330,7 +341,8 @@ def _is_equal_except_time(ours: CallLeg, theirs: CallLeg, later_ms: int) -> bool
 def _mismatch(ours: CallLeg, theirs: CallLeg, later_ms: int, spread_ms: int) -> tuple[int, bool]:
     """Return a value that is larger the more two records differ."""
     score = min(abs(later_ms) * rules.TIME_SCORE // spread_ms, rules.TIME_SCORE_MAX)
-    our_rang, their_rang = _rang(ours), _rang(theirs)
+    our_rang = _rang(ours)
+    their_rang = _rang(theirs)
     if (our_rang is None) != (their_rang is None):
         score += rules.TALK_SCORE_MAX
     else:

@@ -78,7 +78,8 @@ def estimate_impact(
         _price_groups(groups, rates_at(deck, sent.last_change_ms), conditions, terms.rounding)
         for deck in (sent.before, sent.applied.proposed)
     )
-    changed, effects = {change.prefix for change in sent.applied.changes}, dict[str, PrefixEffect]()
+    changed = {change.prefix for change in sent.applied.changes}
+    effects = dict[str, PrefixEffect]()
     for group, old_units, new_units in zip(groups, old, new, strict=True):
         prefix = next((each for each in _prefixes_of(group.prefix) if each in changed), None)
         if prefix is not None and old_units != new_units:
@@ -90,13 +91,15 @@ def estimate_impact(
         for prices in (old, new)
     )
     unpriced = sum(group.calls for group, units in zip(groups, new, strict=True) if units is None)
-    calls, difference = sum(group.calls for group in groups), str(Decimal(after) - Decimal(before))
+    calls = sum(group.calls for group in groups)
+    difference = str(Decimal(after) - Decimal(before))
     impact = RateImpact(format_period(days), calls, before, after, difference, unpriced)
     return impact, effects, _notes_on_limits(groups, changed, conditions)
 
 
 def _notes_on_limits(groups: Sequence[_CallGroup], changed: set[str], conditions: PriceConditions | None) -> list[str]:
-    stored, notes = {group.prefix for group in groups}, []
+    stored = {group.prefix for group in groups}
+    notes = []
     if any(shorter in stored for prefix in changed for shorter in _prefixes_of(prefix[:-1])):
         notes.append("the estimate excludes some new prefixes, because too few digits are stored for past calls")
     if conditions is not None and groups:

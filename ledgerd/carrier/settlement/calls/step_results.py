@@ -121,7 +121,8 @@ def _insert(tables: CallDatabase, table: str, kind: type[msgspec.Struct], rows: 
     """Add rows to a table. Their fields ``units...`` become the columns ``price...``."""
     if not rows:
         return
-    columns, values = {}, []
+    columns = {}
+    values = []
     for name, annotation in kind.__annotations__.items():
         short = short_name(name)
         columns[short] = _TYPES[annotation.removesuffix(" | None")]
@@ -143,7 +144,8 @@ def store_reported_prices(
     if not prices:
         return
     texts = dict.fromkeys(("partner", "place", "direction", "destination", "currency"), "VARCHAR")
-    columns, db = texts | {"agreement": "BIGINT", "units": "BIGINT"}, tables.db
+    columns = texts | {"agreement": "BIGINT", "units": "BIGINT"}
+    db = tables.db
     unmatched = price_sql("CASE WHEN answer_ms IS NULL THEN 0 ELSE units END")
     # The partner reports no further price for a call that it has withdrawn.
     paired = price_sql("CASE WHEN talk_ms_theirs = 0 AND (is_corrected OR price_theirs = 0) THEN 0 ELSE units END")

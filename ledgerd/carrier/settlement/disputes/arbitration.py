@@ -94,7 +94,8 @@ def decode_evidence(data: bytes) -> Evidence:
 
 def verify_evidence(evidence: Evidence, genesis: Genesis) -> VerifiedEvidence:
     """Verify the evidence of a dispute with the genesis file, and return the facts. Raises InvalidProof."""
-    chain_id, opening = chain_id_of(genesis), evidence.opening
+    chain_id = chain_id_of(genesis)
+    opening = evidence.opening
     step = _decode_transaction_content(opening, chain_id, DisputeStep, "opening")
     # [REJECT] The transaction is the one that opened the dispute
     if tx_id_of(opening.envelope) != evidence.dispute_id or step.step is not Step.OPEN or step.opening is None:
@@ -116,7 +117,8 @@ def verify_evidence(evidence: Evidence, genesis: Genesis) -> VerifiedEvidence:
     # [REJECT] The claim is what its calls come to
     if not is_claim_consistent(claim, calls, dispute.opened_by):
         raise InvalidProof("the calls do not add up to the claim", where="letters", expected=claim.whole)
-    terms, statement = evidence.terms, evidence.statement
+    terms = evidence.terms
+    statement = evidence.statement
     # [REJECT] Terms and statement are those that the chain names
     if terms is not None and (not isinstance(entries[1], AgreementEntry) or terms_digest(terms) != entries[1].terms):
         raise InvalidProof("the terms differ from the signed terms", where="terms")

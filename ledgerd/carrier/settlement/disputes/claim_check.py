@@ -61,7 +61,8 @@ def compare_claimed_calls(
 ) -> list[ComparedCall]:
     """Return the calls of a dispute, compared with our database, the largest amounts first. Raises ConfigError."""
     case = find_dispute(settlement, dispute_id, partner)
-    own, opener = member_index(settlement.member_id, case.partner), case.state.opened_by
+    own = member_index(settlement.member_id, case.partner)
+    opener = case.state.opened_by
     calls = claimed_calls(case.claim, settlement.correspondence(case.partner))
     known = read_recorded_calls(
         tables, case.partner, [side.record_place for call in calls for side in call.sides if side is not None]
@@ -87,7 +88,8 @@ def _compare_with_database(
     call: DisputedCall, own: int, opener: int, recorded_calls: dict[str, RecordedCall]
 ) -> ComparedCall:
     """Compare a claimed call with our database. recorded_calls: the calls of the database, by record."""
-    ours, theirs = call.sides[own], call.sides[1 - own]
+    ours = call.sides[own]
+    theirs = call.sides[1 - own]
     found = next(
         (
             recorded_calls[side.record_place]

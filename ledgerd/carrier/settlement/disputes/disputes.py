@@ -173,12 +173,14 @@ def open_dispute(
     choice: limits the calls. records: claim only the calls of these records. amount: the claimed amount; empty: the
     difference in money of all these calls. A claim that is not about single calls needs an amount. Raises LedgerError.
     """
-    why, words = parse_reason(reason), normalize_comment(comment)
+    why = parse_reason(reason)
+    words = normalize_comment(comment)
     with open_account(settlement, tables, partner) as account:
         assert isinstance(account, SharedAccountState)
         raise_first(account.find_timing_obstacles(days))
         _check_dispute_limit(account.cases, settlement.member_id)
-        calls, unpriced = list[DisputedCall](), 0
+        calls = list[DisputedCall]()
+        unpriced = 0
         if is_about_single_calls(why, choice, "" if records else amount):
             calls, unpriced = _choose_calls(account, days, why, choice, records)
         elif not amount:
@@ -221,7 +223,8 @@ def _choose_calls(
     account: SharedAccountState, days: Days, reason: DisputeReason, choice: CallFilter, records: Sequence[str]
 ) -> SelectedCalls:
     """Return the calls of a new claim: as many as its messages can name. Raises ConfigError if there are none."""
-    partner, is_taken = account.partner, _find_taken(account.cases, account.mail, account.own)
+    partner = account.partner
+    is_taken = _find_taken(account.cases, account.mail, account.own)
     chosen = select_calls(
         account.tables, partner, days, own=account.own, reason=reason, choice=choice, is_taken=is_taken
     )
@@ -285,7 +288,8 @@ def select_claimable_calls(
     """Return the calls that ``open_dispute`` would claim. Raises LedgerError."""
     settlement.check_member(partner)
     raise_first(find_unfinished(read_calendar(tables, partner), days))
-    why, own = parse_reason(reason), member_index(settlement.member_id, partner)
+    why = parse_reason(reason)
+    own = member_index(settlement.member_id, partner)
     if not is_about_single_calls(why, choice):
         return SelectedCalls([], 0)
     mail = settlement.correspondence(partner)
@@ -302,9 +306,11 @@ def answer_dispute(
     step: ``accept``, ``reject``, ``counter``, ``withdraw`` or ``refer``. amount: of a counter-offer; for ``accept``,
     the offer that the user has seen, or empty. Raises LedgerError.
     """
-    case, taken = find_dispute(settlement, dispute_id), Step[step.upper()]
+    case = find_dispute(settlement, dispute_id)
+    taken = Step[step.upper()]
     check_step_is_allowed(case, settlement.member_id, taken)
-    name, words = case.state.dispute_id, normalize_comment(comment)
+    name = case.state.dispute_id
+    words = normalize_comment(comment)
     standing = 0 if case.standing is None else case.standing.amount
     if taken is Step.ACCEPT and amount and parse_amount(amount) != standing:
         raise ConfigError(
@@ -336,8 +342,10 @@ def submit_award(settlement: SharedAccounts, dispute_id: str, signed: SignedAwar
 
     If the award is already on the chain, it is not submitted again.
     """
-    case, award = find_dispute(settlement, dispute_id), signed.award
-    state, where = case.state, dispute_id
+    case = find_dispute(settlement, dispute_id)
+    award = signed.award
+    state = case.state
+    where = dispute_id
     if (award.chain_id, award.dispute_id) != (settlement.signer.chain_id, state.dispute_id):
         raise ConfigError("the award belongs to another dispute", where=where, actual=award.dispute_id.hex()[:8])
     if state.rules.arbiter is None or not is_signed_by(signed, state.rules.arbiter):
@@ -361,7 +369,8 @@ def submit_award(settlement: SharedAccounts, dispute_id: str, signed: SignedAwar
 
 def summarize_dispute(own: str, case: DisputeCase) -> Dispute:
     """Return a dispute as it is shown to users. own: name of this member."""
-    state, claim = case.state, case.claim
+    state = case.state
+    claim = case.claim
     first, last = ("", "") if case.days is None else (format_period((day, day)) for day in case.days)
     return Dispute(
         state.dispute_id.hex(),
@@ -428,7 +437,8 @@ def _find_taken(cases: Sequence[DisputeCase], mail: Correspondence, own: Side) -
 
     A withdrawn claim can be made again, and a dropped one if its call has changed since.
     """
-    taken, dropped = set[str | None](), set[tuple[object, ...]]()
+    taken = set[str | None]()
+    dropped = set[tuple[object, ...]]()
     for case in cases:
         for call in map(to_claimed_call, claimed_calls(case.claim, mail)):
             if case.state.stage is DisputeStage.DROPPED:

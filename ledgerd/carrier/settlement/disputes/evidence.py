@@ -244,11 +244,13 @@ def prove_claimed_calls(
     Calls are left out if our database results in other totals than the statement: their proofs would be invalid.
     directory: for a temporary file.
     """
-    statement, period = sent.statement, sent.statement.period
+    statement = sent.statement
+    period = sent.statement.period
     claimed = [side for call in calls if (side := call.sides[period.made_by]) is not None]
     if not claimed:
         return []
-    at, basis = member_index(own, partner), Basis(period.made_by, statement_digest(statement) not in mail.details)
+    at = member_index(own, partner)
+    basis = Basis(period.made_by, statement_digest(statement) not in mail.details)
     batches = ChargedCalls(tables, partner, (period.first_day, period.last_day), at, basis).batches()
     if period.made_by != at:
         # Only the partner knows the destinations of these calls, and has reported them with the prices.

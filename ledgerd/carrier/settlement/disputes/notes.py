@@ -43,11 +43,9 @@ def propose_note(
     currency: one of the agreement's; empty: the one in which we charge. Raises LedgerError.
     """
     settlement.check_member(partner)
-    units, words, own = (
-        parse_amount(amount, _AMOUNT),
-        normalize_comment(comment, _REASON),
-        member_index(settlement.member_id, partner),
-    )
+    units = parse_amount(amount, _AMOUNT)
+    words = normalize_comment(comment, _REASON)
+    own = member_index(settlement.member_id, partner)
     if not 0 < units == round_total(units) <= AMOUNT_MAX:
         expected = f"0.01 to {format_total(AMOUNT_MAX)}, with at most two decimal places"
         raise ConfigError("invalid amount", where=_AMOUNT, expected=expected, actual=amount)
@@ -78,7 +76,8 @@ def answer_note(
     note_id: the first digits of its id. amount: the amount that the user has seen, or empty.
     """
     settlement.check_member(partner)
-    case, own = _find_note(settlement, partner, note_id), settlement.member_id
+    case = _find_note(settlement, partner, note_id)
+    own = settlement.member_id
     if step not in case.allowed_steps(own):
         state = summarize_note(own, partner, case).state
         expected = " or ".join(case.allowed_steps(own))
@@ -116,7 +115,8 @@ def _find_note(settlement: SettlementClient, partner: str, note_id: str) -> Note
 
 def _agreed_currencies(settlement: SettlementClient, partner: str) -> list[str]:
     """Return the currency in which each carrier charges by the last agreement. Raises ConfigError."""
-    entry, mail = settlement.agreement_with(partner), settlement.correspondence(partner)
+    entry = settlement.agreement_with(partner)
+    mail = settlement.correspondence(partner)
     for received in mail.offers:
         if entry is not None and received.offered.offer.terms == entry.terms:
             return mail.currencies_of(received.offered.terms)

@@ -39,7 +39,8 @@ def read_signatures(settlement: AccountLog, review: StatementReview) -> list[Sig
     for dispute in disputes_with(settlement, review.partner):
         for step in dispute.course if dispute.id in references else ():
             amount = dispute.result if step.step == "accept" else step.amount
-            text, money = f"{_STEPS[step.step]} dispute {dispute.id[:8]}", f"{amount} {dispute.currency}"
+            text = f"{_STEPS[step.step]} dispute {dispute.id[:8]}"
+            money = f"{amount} {dispute.currency}"
             rows.append(SignedRow(step.time_ms, step.by, step.actor, text, money if amount else "", []))
     for note in read_notes(settlement, review.partner):
         for each in note.signatures if note.id in references else ():

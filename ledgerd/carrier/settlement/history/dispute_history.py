@@ -121,10 +121,12 @@ def read_disputes(
     states = {state.dispute_id.hex(): state for state in settlement.disputes_with(partner)}
     if not states and not agreements:
         return []
-    mail, steps = mail or settlement.correspondence(partner), dict[str, list[dict[str, Any]]]()
+    mail = mail or settlement.correspondence(partner)
+    steps = dict[str, list[dict[str, Any]]]()
     for step in settlement.dispute_steps_with(partner):
         steps.setdefault(step["dispute_id"], []).append(step)
-    pair, cases = pair_of(settlement.member_id, partner), []
+    pair = pair_of(settlement.member_id, partner)
+    cases = []
     for name in dict.fromkeys([*steps, *states]):
         state = states.get(name) or _restore_state(pair, steps[name], mail, agreements)
         if state is not None:
@@ -136,7 +138,8 @@ def _restore_state(
     pair: tuple[str, str], steps: Sequence[dict[str, Any]], mail: Correspondence, offers: Sequence[tuple[int, Offer]]
 ) -> DisputeState | None:
     """Return the state of a dispute after its last step; None if its claim or its agreement is unknown."""
-    first, last = steps[0], steps[-1]
+    first = steps[0]
+    last = steps[-1]
     rules = [offer.disputes for height, offer in offers if height <= first["height"]]
     if first["step"] != "open" or not rules:
         return None
@@ -173,7 +176,9 @@ def find_dispute(settlement: SettlementClient, dispute_id: str, partner: str = "
 
 def make_ruling(case: DisputeCase, mail: Correspondence) -> Ruling | None:
     """Return what a dispute means for the account; None if its claim or its statement is unknown."""
-    claim, days, stage = case.claim, case.days, case.state.stage
+    claim = case.claim
+    days = case.days
+    stage = case.state.stage
     if claim is None or days is None:
         return None
     has_lapsed = stage in {DisputeStage.WITHDRAWN, DisputeStage.DROPPED}
@@ -208,7 +213,8 @@ def claimed_calls(claim: Claim | None, mail: Correspondence) -> list[DisputedCal
 
 def disputed_records(cases: Sequence[DisputeCase], mail: Correspondence) -> tuple[set[str], int]:
     """Return the records of all calls in these disputes, and the number of further calls whose records are unknown."""
-    named, more = set[str](), 0
+    named = set[str]()
+    more = 0
     for case in cases:
         calls = claimed_calls(case.claim, mail)
         named.update(side.record_place for call in calls for side in call.sides if side is not None)
@@ -264,7 +270,8 @@ def _read_claim(
 
 def _make_event(step: dict[str, Any], mail: Correspondence, first: Claim | None, dispute_id: bytes) -> DisputeEvent:
     """Return a step of a dispute with its claim, award or comment. first: the claim that opened the dispute."""
-    sender, name = step["sender"], step["step"]
+    sender = step["sender"]
+    name = step["step"]
     document = None if step["document"] is None else bytes.fromhex(step["document"])
     claim = award = None
     words = ""

@@ -68,7 +68,8 @@ def find_notes(mail: Correspondence) -> list[NoteCase]:
 
 def summarize_note(own: str, partner: str, case: NoteCase) -> NoteView:
     """Return a note as it is shown to users."""
-    note, answer = case.note, case.answer
+    note = case.note
+    answer = case.answer
     signatures = [Signature(case.sender, "propose", note.actor, note.time_ms)]
     signatures += [] if answer is None else [Signature(case.answered_by, answer.step, answer.actor, answer.time_ms)]
     return NoteView(

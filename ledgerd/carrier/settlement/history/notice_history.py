@@ -42,7 +42,8 @@ def notices_of(terms: PartnerTerms) -> Sequence[SentNotice]:
 
 def with_rate_notices(terms: PartnerTerms, own: str, mail: Correspondence) -> TermsWithNotices:
     """Return the terms of an agreement with the valid rate notices of both carriers applied."""
-    decks, notices = terms.decks, list[SentNotice]()
+    decks = terms.decks
+    notices = list[SentNotice]()
     for tariff in sorted({Tariff(terms.partner, INCOMING), Tariff(terms.partner, OUTGOING), *decks}):
         history = _apply_all(own, tariff, terms, mail)
         notices += history
@@ -67,7 +68,8 @@ def notice_days_of(terms: PartnerTerms) -> int | None:
 def _apply_all(own: str, tariff: Tariff, terms: PartnerTerms, mail: Correspondence) -> list[SentNotice]:
     sender = own if tariff.direction == INCOMING else terms.partner
     deck = terms.decks[tariff].rows if tariff in terms.decks else ()
-    key, history = (own, tariff, terms.agreement), list[SentNotice]()
+    key = (own, tariff, terms.agreement)
+    history = list[SentNotice]()
     known = _histories.get(key, [])
     for tx_id, message in mail.others.items():
         notice = message.contents.rates
@@ -78,7 +80,8 @@ def _apply_all(own: str, tariff: Tariff, terms: PartnerTerms, mail: Corresponden
         if len(history) < len(known) and known[len(history)].id == tx_id.hex():
             history.append(known[len(history)])
         else:
-            known, rates = [], _rates_of(notice, message, mail)
+            known = []
+            rates = _rates_of(notice, message, mail)
             if rates is None or not message.time_ms:
                 applied = AppliedNotice(deck, deck, [], "the notice is incomplete")
             else:

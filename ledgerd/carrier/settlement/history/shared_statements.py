@@ -45,8 +45,11 @@ class SharedStatements(StatementHistory):
         events: Sequence[ChainEvent] = (),
     ) -> None:
         """periods: the chain's state. events: the transactions with this partner."""
-        self._members, self._mail, self.periods = members, mail, periods
-        named, agreed = dict[tuple[Days, str], bytes](), dict[bytes, Days]()
+        self._members = members
+        self._mail = mail
+        self.periods = periods
+        named = dict[tuple[Days, str], bytes]()
+        agreed = dict[bytes, Days]()
         self.last_agreed_height = 0
         for event in (event for event in events if event.kind == Kind.STATEMENT):
             payload = decode(event.payload, StatementDigest)
@@ -54,7 +57,8 @@ class SharedStatements(StatementHistory):
             named[days, event.sender] = payload.digest
             if named.get((days, payload.member_id)) == payload.digest:
                 agreed.pop(payload.digest, None)
-                agreed[payload.digest], self.last_agreed_height = days, event.height
+                agreed[payload.digest] = days
+                self.last_agreed_height = event.height
         for period in periods:
             if period.agreed is not None:
                 agreed.setdefault(period.agreed, (period.first_day, period.last_day))
@@ -64,7 +68,8 @@ class SharedStatements(StatementHistory):
         """Return the statement with a digest; None if its message is missing or invalid."""
         if digest is None or digest not in self._mail.statements:
             return None
-        message, statement = self._mail.statement_messages[digest], self._mail.statements[digest].statement
+        message = self._mail.statement_messages[digest]
+        statement = self._mail.statements[digest].statement
         return SentStatement(digest, statement, self._mail.details.get(digest), message.height, message.time_ms)
 
     def list_all(self) -> list[SentStatement]:

@@ -73,8 +73,11 @@ class AutomaticBalances:
         now_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000,
     ) -> None:
         """tolerance: accepted difference of all calls in a period, in 10^-4 of the currency."""
-        self._settlement, self._tables, self._alerts = settlement, tables, alerts
-        self._period, self._now_ms = period_length, now_ms
+        self._settlement = settlement
+        self._tables = tables
+        self._alerts = alerts
+        self._period = period_length
+        self._now_ms = now_ms
         self._approval = Approval(ACTOR, difference=format_amount(tolerance))
         self._refused: dict[str, str] = {}
 
@@ -104,7 +107,8 @@ class AutomaticBalances:
             return [(days, step) for days in due if (step := _choose_step(account, days, now_ms))]
 
     def _take_step(self, partner: str, days: Days, step: str) -> None:
-        log, arguments = get_log("ledger-settle"), (self._settlement, self._tables, partner, days, self._approval)
+        log = get_log("ledger-settle")
+        arguments = (self._settlement, self._tables, partner, days, self._approval)
         if step == "agree":
             agreed = agree_to_statement(*arguments)
             log.info("balance agreed", partner=partner, balance=describe_balance(agreed.statement, agreed.details))
@@ -115,7 +119,8 @@ class AutomaticBalances:
     def _report_failure(self, partner: str, days: Days, error: LedgerError) -> None:
         """Send an alert that a balance could not be agreed, once two checks in a row failed for the same reason."""
         first, last = map(format_day, days)
-        alert_key, reason = f"{last} {partner} {first} balance", error.sentence()
+        alert_key = f"{last} {partner} {first} balance"
+        reason = error.sentence()
         if self._refused.get(alert_key) == reason and self._alerts.sent.get(alert_key) != reason:
             period = last if first == last else f"{first} to {last}"
             text = f"The balance with {partner} for {period} has not been agreed: {reason}"

@@ -36,7 +36,9 @@ class CallPriceSender:
         tables: DatabaseReader,
         now_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000,
     ) -> None:
-        self._settlement, self._tables, self._now_ms = settlement, tables, now_ms
+        self._settlement = settlement
+        self._tables = tables
+        self._now_ms = now_ms
         self._applied: dict[str, int] = {}
         """For each partner, how many changes the calls reflected when all their prices had last been sent."""
         self._due_ms: dict[str, int] = {}
@@ -91,7 +93,8 @@ class CallPriceSender:
         self._checked_ms = time_ms
 
     def _send_new_calls(self, partner: str, now_ms: int, applied: int) -> None:
-        own, today = self._settlement.member_id, now_ms // DAY_MS
+        own = self._settlement.member_id
+        today = now_ms // DAY_MS
         # A billing day may begin on the day before in UTC.
         first_day = max(self._new_since.get(partner, 0) - 1, today - DAYS_BACK)
         # A new rate or a correction may have changed the prices of calls on any day.

@@ -66,7 +66,8 @@ class DisputeChange(NamedTuple):
     @property
     def alert_key(self) -> str:
         """Return the key of this change in the alert history, which begins with the day of the change."""
-        state, last = self.state, " last-day" if self.is_last_day else ""
+        state = self.state
+        last = " last-day" if self.is_last_day else ""
         day = f"{_utc(state.changed_ms):%Y-%m-%d}"
         return f"{day} {state.dispute_id.hex()} {state.stage.name.lower()} {state.changed_ms}{last}"
 
@@ -152,12 +153,15 @@ def _is_caused_by_others(change: DisputeChange, own: int) -> bool:
 
 def describe_pending_answer(own: str, pending: PendingAnswer, case: DisputeCase, note: str) -> DisputeAlert:
     """Return the alert that a partner waits for an answer. note: FIRST_ALERT or LAST_DAY_ALERT."""
-    state, until = pending.state, _utc(pending.due_ms)
+    state = pending.state
+    until = _utc(pending.due_ms)
     amount, currency, worth = _amount_texts(case, None if case.standing is None else case.standing.amount)
-    is_offer, outcome = bool(case.course) and case.course[-1].step == "counter", outcome_if_unanswered(state)
+    is_offer = bool(case.course) and case.course[-1].step == "counter"
+    outcome = outcome_if_unanswered(state)
     what = "offer" if is_offer and outcome == "accepted" else "claim"
     whose = "your" if what == "claim" and case.opener == own else "the"
-    name, reason = state.dispute_id.hex(), reason_name(state.reason)
+    name = state.dispute_id.hex()
+    reason = reason_name(state.reason)
     text = (
         f"{LAST_DAY_PREFIX if note == LAST_DAY_ALERT else ''}{pending.partner} "
         f"{'offers' if is_offer else 'claims'} {worth} (dispute {name[:8]}, {reason}). If you do not "
@@ -174,7 +178,8 @@ def describe_change(own: str, change: DisputeChange, case: DisputeCase) -> Dispu
         case.result if state.stage is DisputeStage.DECIDED else None if case.standing is None else case.standing.amount
     )
     amount, currency, worth = _amount_texts(case, units)
-    name, reason = state.dispute_id.hex(), reason_name(state.reason)
+    name = state.dispute_id.hex()
+    reason = reason_name(state.reason)
     comment = without_numbers(case.course[-1].words) if case.course and change.stage_before_deadline is None else ""
     kind = "claim" if change.is_ours == (case.opener == own) else "offer"
     what = f"{'your' if change.is_ours else 'the'} {kind} of {worth}"
@@ -192,7 +197,8 @@ def describe_change(own: str, change: DisputeChange, case: DisputeCase) -> Dispu
 
 def _describe_stage(change: DisputeChange, offer: str, worth: str) -> str:
     """Return a sentence about a change. offer: names the claim or offer. worth: the awarded amount."""
-    partner, stage = change.partner, change.state.stage
+    partner = change.partner
+    stage = change.state.stage
     if (
         stage in {DisputeStage.ACCEPTED, DisputeStage.DROPPED}
         and change.stage_before_deadline is not DisputeStage.REJECTED
@@ -228,7 +234,8 @@ def _utc(time_ms: int) -> datetime:
 
 def send_dispute_alerts(settlement: SettlementClient, alerts: AlertSender, progress: ServiceStatus) -> bool:
     """Send the alerts that are due, update the metrics, and return whether any dispute exists. Raises LedgerError."""
-    own, sent = settlement.member_id, alerts.sent
+    own = settlement.member_id
+    sent = alerts.sent
     # Deadlines follow the time of the blocks, not the clock of this machine.
     time_ms = settlement.signer.get("/v1/head")["final"]["time_ms"]
     disputes = {name: settlement.disputes_with(name) for name in sorted(settlement.partners())}

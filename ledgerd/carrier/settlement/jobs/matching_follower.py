@@ -36,7 +36,8 @@ class MatchingFollower(AccountFollower):
     def __init__(self, settlement: SharedAccounts, settings: FollowerSettings) -> None:
         """Open the tables. Raises ConfigError, StoreError, ApiFault."""
         super().__init__(settlement, settings)
-        self._settlement, self._matcher = settlement, LiveMatcher(self.tables, self._restored.look_up_numbers)
+        self._settlement = settlement
+        self._matcher = LiveMatcher(self.tables, self._restored.look_up_numbers)
         self._overdue_ms: int | None = None
         """When the next waiting record becomes a difference."""
         self.accounts = AccountReader(settlement, self.tables, lambda: self.change_count)
@@ -45,7 +46,8 @@ class MatchingFollower(AccountFollower):
         """Return the partners' offers that await our response. Raises LedgerError."""
         offers = []
         for partner in sorted(self._settlement.partners()):
-            entry, mail = self._settlement.agreement_with(partner), self._settlement.correspondence(partner)
+            entry = self._settlement.agreement_with(partner)
+            mail = self._settlement.correspondence(partner)
             for received in mail.offers:
                 if received.sender == partner and offer_state(received, entry, mail) == "open":
                     offer = received.offered.offer
@@ -54,7 +56,8 @@ class MatchingFollower(AccountFollower):
 
     def is_bound_to(self, partner: str) -> bool:
         """Return whether we have had an agreement with a partner, or it can accept our offer. Raises LedgerError."""
-        entry, mail = self._settlement.agreement_with(partner), self._settlement.correspondence(partner)
+        entry = self._settlement.agreement_with(partner)
+        mail = self._settlement.correspondence(partner)
         offers = (each for each in mail.offers if each.sender != partner)
         return entry is not None or any(offer_state(each, entry, mail) == "open" for each in offers)
 
@@ -75,7 +78,8 @@ class MatchingFollower(AccountFollower):
 
     def _decide_overdue_calls(self, client: Client, height: int) -> None:
         """Report calls for which the partner's record is overdue, even if an idle chain has no new blocks."""
-        due_ms, time_ms = self.tables.partner_record_due_ms(), now_ms()
+        due_ms = self.tables.partner_record_due_ms()
+        time_ms = now_ms()
         if due_ms is None or due_ms > time_ms:
             return
         if client.get_response("/healthz", bytes_max=HEALTH_BYTES)[0] == OK:

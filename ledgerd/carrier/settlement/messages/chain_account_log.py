@@ -85,7 +85,8 @@ class ChainAccountLog(MemberClient):
 
     def correspondence(self, partner: str) -> Correspondence:
         """Return the decrypted messages between this member and a partner that are in final blocks."""
-        messages, unread = dict[bytes, ReceivedMessage](), 0
+        messages = dict[bytes, ReceivedMessage]()
+        unread = 0
         for row in self.read_pages():
             if partner not in (row["sender"], row["addressee"]):
                 continue
@@ -145,12 +146,14 @@ class ChainAccountLog(MemberClient):
 
     def read_pages(self, path: str = "/v1/letters", name: str = "letters") -> list[dict[str, Any]]:
         """Return this member's entries in a paged list of the node: messages, or steps of disputes."""
-        entries, is_more = self._listed.get(path, []), True
+        entries = self._listed.get(path, [])
+        is_more = True
         while is_more:
             first = entries[-1]["height"] + 1 if entries else 0
             answer = self.signer.get(f"{path}?member_id={self.member_id}&from={first}")
             # Other threads may be using the list.
-            entries, is_more = [*entries, *(row for row in answer[name] if row["height"] >= first)], answer["is_more"]
+            entries = [*entries, *(row for row in answer[name] if row["height"] >= first)]
+            is_more = answer["is_more"]
         self._listed[path] = entries
         return entries
 
@@ -171,7 +174,9 @@ class ChainAccountLog(MemberClient):
 
     def send_encrypted(self, partner: str, address: bytes, contents: Sequence[MessageContents]) -> list[bytes]:
         """Send messages in order, and return their ids once they are final. address: the partner's public key."""
-        mailbox, pair, sent = self.key_store.mailboxes[-1], (self.member_id, partner), list[bytes]()
+        mailbox = self.key_store.mailboxes[-1]
+        pair = (self.member_id, partner)
+        sent = list[bytes]()
         for number, each in enumerate(contents, 1):
             letter = make_message(
                 each, own=mailbox, other=address, chain_id=self.signer.chain_id, pair=pair, salt=secrets.token_bytes(32)

@@ -148,6 +148,7 @@ def split_for_messages(items: Sequence[T], bytes_max: int = CALLS_BYTES_MAX) -> 
         length = len(encode(item))
         if size + length > bytes_max:
             yield list(items[first:place])
-            first, size = place, 0
+            first = place
+            size = 0
         size += length
     yield list(items[first:])

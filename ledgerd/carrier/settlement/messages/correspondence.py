@@ -128,7 +128,8 @@ class MessageSorter:
 
     def sort(self, partner: str, messages: Mapping[bytes, ReceivedMessage], unread: int = 0) -> Correspondence:
         """Return the correspondence with a partner. unread: the number of messages that could not be decrypted."""
-        mail, stated = Correspondence([], {}, 0), []
+        mail = Correspondence([], {}, 0)
+        stated = []
         parts = dict[bytes, dict[int, PriceListPart | ConditionalPrices]]()
         for tx_id, message in messages.items():
             contents = message.contents
@@ -171,7 +172,8 @@ def _add_statement(
     every_details: Sequence[tuple[int, StatementDetails]],
 ) -> bool:
     """Add a statement with its details; return False if it is invalid. every_details: with their heights, sorted."""
-    statement, digest = sent.statement, statement_digest(sent.statement)
+    statement = sent.statement
+    digest = statement_digest(sent.statement)
     period = statement.period
     if period.members != list(pair) or not 0 <= period.last_day - period.first_day < DAYS_MAX:
         return False
@@ -189,7 +191,8 @@ def _add_statement(
 
 def offer_problem(offered: OfferWithTerms, mail: Correspondence) -> str:
     """Return why an offer cannot be accepted as it was received; empty if it can."""
-    offer, terms = offered.offer, offered.terms
+    offer = offered.offer
+    terms = offered.terms
     if terms_digest(terms) != offer.terms:
         return "the terms in the message differ from the offered terms"
     # Users name an offer by its terms, which do not cover its first day and its rules for disputes.

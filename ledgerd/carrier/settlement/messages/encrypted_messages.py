@@ -131,9 +131,11 @@ def encode_contents(contents: MessageContents) -> bytes:
 
     Earlier releases do not know the newest fields. These are therefore left out if they are null.
     """
-    text, count = encode(contents), _FIELD_COUNT
+    text = encode(contents)
+    count = _FIELD_COUNT
     while count > _REQUIRED_FIELDS and getattr(contents, MessageContents.__struct_fields__[count - 1]) is None:
-        text, count = text[:-1], count - 1
+        text = text[:-1]
+        count = count - 1
     return bytes([_ARRAY_TAG | count]) + text[1:]
 
 

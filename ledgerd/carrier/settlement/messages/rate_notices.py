@@ -130,7 +130,9 @@ def apply_notice(
     conditions = {"", *map(condition_of, deck)}
     if any(type(row) is not type(deck[0]) or condition_of(row) not in conditions for row in rates):
         return AppliedNotice(deck, deck, [], "the rates depend on conditions that are not part of the agreement")
-    start_ms, before, announced = max(notice.effective_ms, sent_ms), _by_key(deck), _by_key(rates)
+    start_ms = max(notice.effective_ms, sent_ms)
+    before = _by_key(deck)
+    announced = _by_key(rates)
     if any(_overlap(rows) for rows in announced.values()):
         return AppliedNotice(deck, deck, [], "a prefix has two rates at the same time")
     after = dict(before)

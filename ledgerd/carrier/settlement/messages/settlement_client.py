@@ -144,7 +144,8 @@ class SettlementClient(ChainAccountLog):
 
         terms: the first digits of the digest of its terms.
         """
-        entry, now_ms = self.update_reference_keys_with(partner), time.time_ns() // 1_000_000
+        entry = self.update_reference_keys_with(partner)
+        now_ms = time.time_ns() // 1_000_000
         number = entry.number + 1 if entry is not None else 1
         standing = [
             received.offered

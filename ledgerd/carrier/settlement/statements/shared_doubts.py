@@ -23,7 +23,8 @@ from ledgerd.rating.periods import Days, format_period, overlaps
 
 def find_shared_doubts(account: AccountState, mail: Correspondence, days: Days | None) -> Iterator[Gap]:
     """Yield the doubts about an open period; with None, about any amount of the account."""
-    books, today = account.books, account.calendar.day_of(now_ms())
+    books = account.books
+    today = account.calendar.day_of(now_ms())
     statements = [
         each
         for each in _statements_to_compare(account)
@@ -63,7 +64,9 @@ def _find_redirected(account: AccountState, mail: Correspondence, statement: Bil
 
 def _statements_to_compare(account: AccountState) -> Iterator[BilledStatement]:
     """Yield the partner's statements that still show its view of the calls, and outdated ones in the account."""
-    partner, books, history = other_side(account.own), account.closed, account.history
+    partner = other_side(account.own)
+    books = account.closed
+    history = account.history
     listed = {sent.digest: sent for sent in history.latest_pending().values()}
     pending = [
         BilledStatement(sent.digest, sent.days, sent.basis, sent.cut_off, sent.entries)
@@ -97,7 +100,8 @@ def _utc_days(account: AccountState, days: Days) -> Days:
 
 def _groups_at_cut_offs(account: AccountState, statements: Sequence[BilledStatement]) -> Sequence[CallGroup]:
     """Return the calls in groups that do not mix those of a statement with later ones."""
-    groups, breakdown = account.books.groups, account.breakdown
+    groups = account.books.groups
+    breakdown = account.breakdown
     cut_offs = {
         each.height
         for each in statements

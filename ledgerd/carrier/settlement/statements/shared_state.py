@@ -74,16 +74,17 @@ class SharedAccountState(AccountState):
 
     def __init__(self, settlement: SettlementClient, tables: DatabaseReader, partner: str, final_height: int) -> None:
         """Raises LedgerError."""
-        own, self._settlement, self._events = settlement.member_id, settlement, read_events(tables, partner)
+        own = settlement.member_id
+        self._settlement = settlement
+        self._events = read_events(tables, partner)
         # The state is read before the messages, so that none is missing that it names.
-        periods, entry = settlement.statements_with(partner), settlement.agreement_with(partner)
+        periods = settlement.statements_with(partner)
+        entry = settlement.agreement_with(partner)
         self.mail = settlement.correspondence(partner)
         self._links = [link for link in settlement.key_store.read_reference_keys() if link.member_id == partner]
         terms, _ = read_partner_terms(own, partner, self._links, entry, self.mail, self._events)
-        self.notes, history = (
-            find_notes(self.mail),
-            SharedStatements(pair_of(own, partner), self.mail, periods, self._events),
-        )
+        self.notes = find_notes(self.mail)
+        history = SharedStatements(pair_of(own, partner), self.mail, periods, self._events)
         super().__init__(settlement, partner, terms, history)
         self._use_calls(tables, final_height)
 
@@ -207,7 +208,8 @@ class SharedAccountState(AccountState):
         self, stated: StatementWithSecret, details: StatementDetails, actor: str, overrides: Sequence[str]
     ) -> None:
         """Send a statement to the partner, and record its digest on the chain. Raises LedgerError."""
-        period, digest = stated.statement.period, statement_digest(stated.statement)
+        period = stated.statement.period
+        digest = statement_digest(stated.statement)
         days = period.first_day, period.last_day
         store_particulars(self._settlement.folder, self, SentStatement(digest, stated.statement, details))
         # The partner needs these prices for the closed periods as well, which a new rate may have changed.

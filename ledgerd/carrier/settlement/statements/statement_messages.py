@@ -72,7 +72,8 @@ def has_unreported_revisions(tables: DatabaseReader, own: str, partner: str, mai
 
 def last_revision_height(mail: Correspondence, member: str, side: Side) -> int:
     """Return the last block in which a member has changed a price that it had reported; 0 if it never has."""
-    amounts, height = dict[str, int](), 0
+    amounts = dict[str, int]()
+    height = 0
     for message in sorted(mail.others.values(), key=lambda each: each.height):
         if message.sender == member:
             for record in filter(None, (call.sides[side] for call in iter_priced_calls(message.contents))):

@@ -83,14 +83,18 @@ class _Sequence:
         """files: by their numbers, or by their times in minutes."""
         values = sorted(files)
         is_padded = f"{values[-1]:03}" in files[values[-1]].name
-        self._is_dated, self._is_calendar = is_dated, values[-1] <= CALENDAR_NUMBER_MAX and not is_padded
+        self._is_dated = is_dated
+        self._is_calendar = values[-1] <= CALENDAR_NUMBER_MAX and not is_padded
         steps = [later - earlier for earlier, later in pairwise(values)]
         self._step = Counter(steps).most_common(1)[0][0] if is_dated else 1
-        self.places, self._values, place = {0: files[values[0]]}, {0: values[0]}, 0
+        self.places = {0: files[values[0]]}
+        self._values = {0: values[0]}
+        place = 0
         for value, step in zip(values[1:], steps, strict=True):
             # A switch may write a file a little late.
             place += max(round(step / self._step), 1)
-            self.places[place], self._values[place] = files[value], value
+            self.places[place] = files[value]
+            self._values[place] = value
         self._with_calls = [place for place, file in self.places.items() if file.hours]
         self._writes_empty_files = any(file.is_empty for file in files.values())
         self._fewest_rows = min((file.rows for file in files.values() if file.rows), default=1)
@@ -159,7 +163,8 @@ class _Sequence:
 
     def _same_time(self, place: int, minutes: int, count: int) -> list[int]:
         """Return the other places that are up to ``count`` times some minutes away, within the sequence."""
-        distance, end = max(round(minutes / self._step), 1), next(reversed(self.places))
+        distance = max(round(minutes / self._step), 1)
+        end = next(reversed(self.places))
         return [at for times in range(-count, count + 1) if times and 0 <= (at := place + times * distance) <= end]
 
 
@@ -205,7 +210,8 @@ def _read_name(name: str) -> Iterator[tuple[tuple[str, ...], int]]:
 
 def find_name_gaps(files: Iterable[NamedFile]) -> list[NameGap]:
     """Return the gaps in all regular sequences, except those that a file with another name has filled."""
-    groups, files = defaultdict[tuple[str, ...], dict[int, NamedFile]](dict), sorted(files, key=_last_hour)
+    groups = defaultdict[tuple[str, ...], dict[int, NamedFile]](dict)
+    files = sorted(files, key=_last_hour)
     for file in files:
         for pattern, value in _read_name(file.name):
             # A counter that has begun again leaves its latest file.

@@ -39,8 +39,11 @@ class _Counter:
     """The files that one counter has numbered, until it began again."""
 
     def __init__(self, file: RecordNumbers) -> None:
-        self.files, self.first, self.last = [file], file.runs[0].first, file.runs[-1].last
-        self.from_ms, self.until_ms = file.from_ms, file.until_ms
+        self.files = [file]
+        self.first = file.runs[0].first
+        self.last = file.runs[-1].last
+        self.from_ms = file.from_ms
+        self.until_ms = file.until_ms
 
     def is_continued_by(self, file: RecordNumbers, disorder_ms: int) -> bool:
         """Return whether a file that begins no earlier has later numbers, or those of the same time."""
@@ -51,15 +54,18 @@ class _Counter:
 
     def add(self, file: RecordNumbers) -> None:
         self.files.append(file)
-        self.first, self.last = min(self.first, file.runs[0].first), max(self.last, file.runs[-1].last)
+        self.first = min(self.first, file.runs[0].first)
+        self.last = max(self.last, file.runs[-1].last)
         self.until_ms = max(self.until_ms, file.until_ms)
 
     def find_gaps(self, disorder_ms: int) -> Iterator[NumberGap]:
         """Yield its gaps, except those of calls that may be before its first file or after its last."""
         previous, *runs = sorted(run for file in self.files for run in file.runs)
-        rows, span_ms = sum(file.rows for file in self.files), sum(f.until_ms - f.from_ms for f in self.files)
+        rows = sum(file.rows for file in self.files)
+        span_ms = sum(f.until_ms - f.from_ms for f in self.files)
         for run in runs:
-            missing, elapsed_ms = run.first - previous.last - 1, run.first_ms - previous.last_ms
+            missing = run.first - previous.last - 1
+            elapsed_ms = run.first_ms - previous.last_ms
             is_plausible = missing * span_ms <= RATE_FACTOR_MAX * rows * (max(elapsed_ms, 0) + HOUR_MS)
             from_ms, until_ms = sorted((previous.last_ms, run.first_ms))
             is_inside = until_ms > self.from_ms + disorder_ms and from_ms < self.until_ms - disorder_ms
@@ -77,7 +83,8 @@ def _count_within(outer: NumberRun, runs: Sequence[NumberRun]) -> int:
 
 
 def _are_consecutive(files: Sequence[RecordNumbers]) -> bool:
-    steps, breaks = sum(file.rows - 1 for file in files), sum(file.breaks for file in files)
+    steps = sum(file.rows - 1 for file in files)
+    breaks = sum(file.breaks for file in files)
     if steps >= STEPS_MIN and steps - breaks >= CONSECUTIVE_SHARE * steps:
         return True
     return any(run.last - run.first >= PLAIN_RUN and not run.lacking for file in files for run in file.runs)

@@ -76,7 +76,8 @@ def open_call_file(job: ImportJob, report: ImportReport, stack: ExitStack) -> Op
         wanted = with_saved_profile(job.choices, saved, None if use == "use" else asked if is_second_step else ())
         if wanted != choices:
             stack.close()
-            choices, (file, asked) = wanted, _try_choices(job, wanted, report, stack)
+            choices = wanted
+            file, asked = _try_choices(job, wanted, report, stack)
     # A file with the calls of only one direction raises no question.
     if saved is not None and use == "answers" and saved.inbound and not choices.inbound:
         stack.close()
@@ -111,8 +112,13 @@ def _confirmed_choices(job: ImportJob, choices: Choices, export: ExportFile | No
 
 def _try_choices(job: ImportJob, choices: Choices, report: ImportReport, stack: ExitStack) -> _Attempt:
     path = Path(job.file)
-    report.choices, report.questions, report.source = choices, [], FileSource()
-    report.platform, report.columns, report.excluded, report.doubts = "", None, 0, []
+    report.choices = choices
+    report.questions = []
+    report.source = FileSource()
+    report.platform = ""
+    report.columns = None
+    report.excluded = 0
+    report.doubts = []
     # Only the rows of an export can be given a trunk.
     may_be_platform = not (job.request.partner or choices.layout or choices.switch in SWITCHES)
     if may_be_platform and (adapter := _platform_adapter(job, choices.timezone, report)) is not None:
@@ -188,7 +194,8 @@ def _ends_ms(begin: bytes, adapter: Adapter) -> Iterator[int]:
 
 
 def _platform_batches(path: Path, adapter: Adapter, report: ImportReport) -> Batches:
-    size, report.excluded = path.stat().st_size, 0
+    size = path.stat().st_size
+    report.excluded = 0
     with path.open("rb") as stream:
         for chunk in read_documents(adapter, gunzip_reader(stream.read)):
             report.excluded += len(chunk.left_out)
@@ -196,6 +203,7 @@ def _platform_batches(path: Path, adapter: Adapter, report: ImportReport) -> Bat
 
 
 def _export_batches(export: ExportFile, trunk: str) -> Batches:
-    rows, total = export.rows(trunk), export.sides["ours"].rows
+    rows = export.rows(trunk)
+    total = export.sides["ours"].rows
     while batch := list(islice(rows, PIECE_DOCUMENTS)):
         yield to_documents(batch), min(100, 100 * batch[-1].number // total)

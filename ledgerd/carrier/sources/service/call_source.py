@@ -83,7 +83,8 @@ def _find_sightings(delivered: DeliveredCalls, query: _Query, call_id: str) -> S
 
 
 def _find_origins(router: Router, query: _Query, call_id: str) -> list[CallOrigin]:
-    origins, files = set[CallOrigin](), router.store.sources.files.files()
+    origins = set[CallOrigin]()
+    files = router.store.sources.files.files()
     for sighting in _find_sightings(router.store.earlier.delivered, query, call_id):
         cdr = sighting.cdr
         with router.vault.read_connection() as db:
@@ -101,7 +102,8 @@ def _find_origins(router: Router, query: _Query, call_id: str) -> list[CallOrigi
 
 async def get_call_source(request: web.Request) -> CallSource:
     """Return where the call of one of our records came from."""
-    service, record_key = request.app[SERVICE], request.match_info["record_key"]
+    service = request.app[SERVICE]
+    record_key = request.match_info["record_key"]
     service.tokens.require(request, "settle-read")
     query = read_query(request, _Query)
     if not re.fullmatch("[0-9a-f]{32}", record_key):

@@ -70,9 +70,13 @@ class ImportProgress:
     """
 
     def __init__(self, service: CarrierService, run: ImportRun, *, is_resumed: bool = False) -> None:
-        self._service, self.run, self._is_resumed = service, run, is_resumed
-        self.path, self.folder_prefix = kept_directory(service.carrier.spool) / run.id, f"ledgerd-import-{run.id}-"
-        self._skipped, self._skipped_rows = list[SkippedRows](), 0
+        self._service = service
+        self.run = run
+        self._is_resumed = is_resumed
+        self.path = kept_directory(service.carrier.spool) / run.id
+        self.folder_prefix = f"ledgerd-import-{run.id}-"
+        self._skipped = list[SkippedRows]()
+        self._skipped_rows = 0
         self.charges: ChargeCheck | None = None
         self.numbers: RecordNumbers | None = None
 
@@ -114,7 +118,8 @@ class ImportProgress:
 
     def copy_to(self, path: Path) -> None:
         """Write the file for a reader that starts at its beginning. Blocks; also raises OSError."""
-        self._skipped, self._skipped_rows = [], 0
+        self._skipped = []
+        self._skipped_rows = 0
         with path.open("wb") as copy:
             copy.writelines(islice(read_kept(self.path, self._service.router.vault), 1, None))
 
@@ -122,7 +127,8 @@ class ImportProgress:
         """Store what is kept of a batch that was read, unless that was done before an interruption."""
         if not read.documents:
             return
-        service, run = self._service, self.run
+        service = self._service
+        run = self.run
         if not run.file:
             await service.read_router(lambda router: self._note_file(router, read))
         if len(kept.documents) < len(read.documents):
@@ -133,7 +139,8 @@ class ImportProgress:
         if kept.documents and name not in run.batches:
             await service.read_router(lambda router: self._note_unmarked(router, kept))
             await store(kept, run.file)
-            run.batches, run.percent = [*run.batches, name], (shown and shown.percent) or 0
+            run.batches = [*run.batches, name]
+            run.percent = (shown and shown.percent) or 0
             await service.read_router(lambda router: router.store.sources.files.save(run))
         service.router.store.sources.files.delays.pop(run.id, None)
 
@@ -159,7 +166,9 @@ class ImportProgress:
 
     def _note_unmarked(self, router: Router, batch: Batch) -> None:
         """Remember the documents that will not name the file, in the form in which the spool gets them."""
-        adapter, sensitive, unmarked = router.adapters.by_kind[batch.kind], router.intake.sensitive, []
+        adapter = router.adapters.by_kind[batch.kind]
+        sensitive = router.intake.sensitive
+        unmarked = []
         is_export = bool(self.run.file >> FILE_BITS)
         for document in batch.documents:
             data = document.data
@@ -182,9 +191,11 @@ class ImportProgress:
         self.path.unlink(missing_ok=True)
 
     def _note_end(self, router: Router, report: ImportReport) -> None:
-        log, run = router.store.sources.files, self.run
+        log = router.store.sources.files
+        run = self.run
         file = self._describe_file(router, run.file or _number_by_digest(run), report.platform or EXPORT)
-        file.is_complete, file.unreadable = True, sum(report.unreadable.values())
+        file.is_complete = True
+        file.unreadable = sum(report.unreadable.values())
         file.skipped = self._skipped_rows + report.too_old + report.too_new + report.excluded
         skipped = list(self._skipped)
         if (old := report.too_old_answered).calls:

@@ -59,7 +59,8 @@ _PARTNER_QUESTION: Final = (
 
 def run_job(job: ImportJob) -> Iterator[Progress | NewTrunks | Batch | FileNumbers | ImportReport | StatedCharges]:
     """Read a file. The report comes last, except for the charges that the service adds to it."""
-    report, charges = ImportReport(choices=job.choices), None
+    report = ImportReport(choices=job.choices)
+    charges = None
     try:
         with ExitStack() as stack:
             charges = yield from _read_calls(job, open_call_file(job, report, stack), report)
@@ -73,7 +74,8 @@ def run_job(job: ImportJob) -> Iterator[Progress | NewTrunks | Batch | FileNumbe
 def _read_calls(
     job: ImportJob, file: OpenCallFile, report: ImportReport
 ) -> Generator[Progress | NewTrunks | Batch | FileNumbers, None, StatedCharges | None]:
-    request, table = job.request, RoutingTable(job.carrier, job.assigned, declared=job.declared)
+    request = job.request
+    table = RoutingTable(job.carrier, job.assigned, declared=job.declared)
     # An export has one cursor, so nothing else may query it once its rows are being read.
     sampler = None if report.questions else _sampler_for(file, job, report.platform)
     batches = _in_large_batches(file.read(IMPORTED))
@@ -96,7 +98,8 @@ def _read_calls(
     else:
         batches = chain([(first_documents, first_percent)], batches)
     for documents, percent in batches:
-        batch, calls = Batch(int(file.adapter.kind), [], []), list[SourceCall]()
+        batch = Batch(int(file.adapter.kind), [], [])
+        calls = list[SourceCall]()
         for document in documents:
             source = _parse(file.adapter, document)
             if not _count(source, job, table, report):
@@ -115,7 +118,8 @@ def _read_calls(
                 fields = {trunk.field for trunk in trunks_of_call(source)}
                 if used := [name for name, trunk in undeclared.items() if fields.issuperset(trunk.fields)]:
                     yield NewTrunks({name: undeclared.pop(name) for name in used})
-        valid, invalid = report.calls + report.parts, sum(report.unreadable.values())
+        valid = report.calls + report.parts
+        invalid = sum(report.unreadable.values())
         if has_too_many_invalid(valid=valid, invalid=invalid):
             raise too_many_invalid_error(EncodingError, valid=valid, invalid=invalid)
         if batch.rows:
@@ -156,14 +160,16 @@ def _digest_of(source: Source | str, adapter: Adapter) -> RowDigest | None:
 
 def _in_large_batches(batches: Batches) -> Batches:
     """Join batches up to the size of a step of the router, because each one costs several disk syncs."""
-    joined, size = list[FoundDocument](), 0
+    joined = list[FoundDocument]()
+    size = 0
     for documents, percent in batches:
         for document in documents:
             joined.append(document)
             size += len(document.document)
             if len(joined) >= READ_DOCUMENTS or size >= READ_BYTES:
                 yield joined, percent
-                joined, size = [], 0
+                joined = []
+                size = 0
     yield joined, 100
 
 
@@ -178,7 +184,9 @@ def _trunks_for(request: ImportRequest, declared: Mapping[str, TrunkDeclaration]
     """Return the trunk for the rows of a file that names none, and that for the rows which it marks as inbound."""
     if request.partner is None:
         return {}
-    partner, product, direction = request.partner, request.product, request.direction
+    partner = request.partner
+    product = request.product
+    direction = request.direction
     stem = "_".join(filter(None, (IMPORTED, "from" if direction == INCOMING else "to", partner, product)))
     # The trunk of an earlier import may have been corrected since.
     taken = {
@@ -213,7 +221,8 @@ def _count(source: Source | str, job: ImportJob, table: RoutingTable, report: Im
     if not isinstance(source, SourceCall):
         report.parts += 1
         return True
-    setup_ms, seconds = source.setup_ms or source.end_ms, talk_seconds(source)
+    setup_ms = source.setup_ms or source.end_ms
+    seconds = talk_seconds(source)
     if source.end_ms < job.oldest_end_ms:
         report.too_old += 1
         if seconds:
@@ -230,7 +239,8 @@ def _count(source: Source | str, job: ImportJob, table: RoutingTable, report: Im
     report.calls += 1
     report.answered += seconds > 0
     report.seconds += seconds
-    report.first_ms, report.last_ms = min(report.first_ms or setup_ms, setup_ms), max(report.last_ms, setup_ms)
+    report.first_ms = min(report.first_ms or setup_ms, setup_ms)
+    report.last_ms = max(report.last_ms, setup_ms)
     owners = set(table.references.partners_of(source)[:2]) - {""}
     for partner in owners - {job.carrier} or owners or {""}:
         report.by_partner[partner] = report.by_partner.get(partner, 0) + 1

@@ -65,7 +65,8 @@ _decode: Final = msgspec.msgpack.Decoder(_Message).decode
 
 async def post_import(request: web.Request) -> UploadState:
     """Start to preview or import an uploaded file."""
-    service, file = request.app[SERVICE], upload_of(request)
+    service = request.app[SERVICE]
+    file = upload_of(request)
     asked = await read_json(request, ImportRequest, bytes_max=BODY_BYTES_MAX)
     try:
         with as_invalid_input():
@@ -93,7 +94,10 @@ async def import_file(
     service: CarrierService, file: UploadedFile, job: ImportJob, progress: ImportProgress | None
 ) -> ImportReport:
     """Read a file from its beginning. progress: stores its batches; None for a preview."""
-    report, stored, reread, repeated = ImportReport(choices=job.choices), 0, 0, 0
+    report = ImportReport(choices=job.choices)
+    stored = 0
+    reread = 0
+    repeated = 0
     with tempfile.TemporaryDirectory(prefix=progress.folder_prefix if progress else "ledgerd-import-") as folder:
         await asyncio.to_thread((progress or file).copy_to, Path(folder, job.file))
         async with aclosing(_read_file(service, Path(folder), job, file, progress)) as messages:
@@ -114,7 +118,8 @@ async def import_file(
                     service.reload_trunks()
                 elif isinstance(message, StatedCharges):
                     check = await asyncio.to_thread(check_charges, service, message)
-                    report.comparison, report.doubts = check.comparison, [*report.doubts, *check.doubts]
+                    report.comparison = check.comparison
+                    report.doubts = [*report.doubts, *check.doubts]
                     if progress is not None:
                         progress.charges = check
                 elif isinstance(message, FileNumbers):
@@ -123,7 +128,8 @@ async def import_file(
                 else:
                     report = message
                     await asyncio.to_thread(save_source_profile, service.carrier, job, report)
-    report.reread, report.repeated = reread, repeated
+    report.reread = reread
+    report.repeated = repeated
     if stored:
         text = f"Imported {format_count(stored, 'CDR')} from a file"
         await asyncio.to_thread(record_activity, service.carrier, "books", text, job.request.partner or "")
@@ -141,7 +147,8 @@ async def _read_file(
 ) -> AsyncGenerator[_Message]:
     """Yield the reader's messages. It starts again without the saved time zone if that may be another switch's."""
     for is_doubted in (False, True):
-        zones, is_first = await service.read_router(partial(SavedZones, job, is_doubted)), True
+        zones = await service.read_router(partial(SavedZones, job, is_doubted))
+        is_first = True
         async with aclosing(run_in_process(_WORKER, folder, zones.job, file.show)) as messages:
             async for encoded in messages:
                 if isinstance(message := _decode(encoded), ImportReport):

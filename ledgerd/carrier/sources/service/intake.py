@@ -43,7 +43,8 @@ async def running_intake(
     tls: ssl.SSLContext | None,
 ) -> AsyncIterator[RunningIntake]:
     """Accept and route CDRs while the context is open. Raises ConfigError or StoreError."""
-    adapters, where = Adapters(config.sources), f"{carrier.settings_file}: agent_listen"
+    adapters = Adapters(config.sources)
+    where = f"{carrier.settings_file}: agent_listen"
     sources = ConfiguredSources(cdr_source_settings(config), adapters, config.kafka_config, read_export)
     address = parse_address(carrier.settings.agent_listen, where=where)
     settings = RouterSettings(

@@ -186,7 +186,8 @@ def apply_action(router: Router, spools: Sequence[Path], asked: RejectedCallsAct
     """Apply an action to a group, and return its size. Blocks; raises StoreError."""
     if asked.action == "dismiss":
         return router.store.earlier.delivered.copies.dismiss(asked.last_ms, stops_closing=_STOPS_CLOSING[asked.cause])
-    count, time_ms = 0, now_ms()
+    count = 0
+    time_ms = now_ms()
     for spool in spools:
         with closing(DeadLetterQueue(spool)) as letters:
             listed = (letter for letter in letters if letter.time_ms <= asked.last_ms)

@@ -52,7 +52,9 @@ class RunningImports:
     """The imports of a service. Each is the job of an upload, so that an erasure stops it."""
 
     def __init__(self, service: CarrierService, uploads: UploadedFiles, read_file: ReadFile) -> None:
-        self._service, self._uploads, self._read_file = service, uploads, read_file
+        self._service = service
+        self._uploads = uploads
+        self._read_file = read_file
         self._running: dict[ImportProgress, UploadedFile] = {}
         self._is_stopping = False
 

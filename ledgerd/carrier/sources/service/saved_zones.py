@@ -51,7 +51,8 @@ class SavedZones:
     def __init__(self, job: ImportJob, is_doubted: bool, router: Router) -> None:
         """is_doubted: no saved zone is to be used."""
         files = sorted(router.store.sources.files.files().values(), key=lambda file: file.changed_ms)
-        self._series, self._saved = series_of(job.file), job.saved_profiles
+        self._series = series_of(job.file)
+        self._saved = job.saved_profiles
         self.trunks = set[str]()
         self._uses = [file.zone for file in files if file.zone and not file.undo]
         profiles = {
@@ -99,7 +100,8 @@ class SavedZones:
 
     def finish(self, report: ImportReport, number: int, router: Router) -> None:
         """Remember the zone of a file that was imported, or explain why it is asked for again."""
-        layout, log = report.source.layout, router.store.sources.files
+        layout = report.source.layout
+        log = router.store.sources.files
         if report.is_imported and report.choices.timezone and (file := log.files().get(number)):
             use = ZoneUse(
                 layout=layout,

@@ -68,7 +68,8 @@ _MAIN_FIELDS: Final = frozenset({"start", "called", "talk", "caller", "customer"
 
 def describe_export(export: ExportFile, report: ImportReport) -> None:
     """Add to a report how the columns of an export were read."""
-    file, source = export.file, report.source
+    file = export.file
+    source = report.source
     used = {field: side.name for field, side in export.side_columns.items()} | dict(file.own.columns)
     used |= {field: column.name for field, column in (export.details.columns | find_stated_columns(file)).items()}
     report.columns = column_lists([file.reading()])["ours"]
@@ -76,11 +77,13 @@ def describe_export(export: ExportFile, report: ImportReport) -> None:
     for choice in report.columns.columns:
         choice.is_used = choice.is_used or bool(choice.column) or choice.field in _MAIN_FIELDS
     cells = {column.name: column.filled for column in file.sample.columns}
-    source.layout, source.samples = _layout_of(cells, file.switch or file.offered_switch), _samples_of(cells)
+    source.layout = _layout_of(cells, file.switch or file.offered_switch)
+    source.samples = _samples_of(cells)
     source.switch = file.switch.layout.title if file.switch else ""
     source.is_talk_time_assumed = bool(export.assumed_talk_time)
     source.notes = [page_text(note) for note in _notes_on(export)]
-    report.excluded, report.doubts = export.count_skipped(), export.doubts()
+    report.excluded = export.count_skipped()
+    report.doubts = export.doubts()
 
 
 def describe_refused(path: Path, choices: Choices, report: ImportReport) -> None:
@@ -168,7 +171,8 @@ def _notes_on(export: ExportFile) -> Iterator[str | Text]:
             stated if file.uses_stated_zone else f"{stated}, but they are read in the chosen zone, {file.own.timezone}"
         )
     if file.offered_switch is not None and not export.choices.switch:
-        title, setting = file.offered_switch.layout.title, Setting("switch", file.offered_switch.name)
+        title = file.offered_switch.layout.title
+        setting = Setting("switch", file.offered_switch.name)
         yield Text(f"the file fits the profile for {title}. To use it, choose ", setting)
     yield from (Text(guess.statement(), f", because {guess.evidence}") for guess in export.guesses() if guess.evidence)
     if export.ringing:

@@ -145,13 +145,14 @@ class SourceLister:
 
     def __init__(self, router: Router, refusals: Mapping[int, str]) -> None:
         """refusals: by file, why it could not be undone."""
-        self._router, self._refusals, self._log = router, refusals, router.store.sources.files
-        self._runs, self._files, self._title_of = (
-            self._log.runs(),
-            self._log.files(),
-            router.store.sources.read_titles(),
-        )
-        self._spans, self._rows = router.store.sources.counts.read_spans(), router.store.sources.counts.read_rows()
+        self._router = router
+        self._refusals = refusals
+        self._log = router.store.sources.files
+        self._runs = self._log.runs()
+        self._files = self._log.files()
+        self._title_of = router.store.sources.read_titles()
+        self._spans = router.store.sources.counts.read_spans()
+        self._rows = router.store.sources.counts.read_rows()
         self._watched = self._log.watched()
         self._exports = {file.number: file for file in self._watched if file.number}
         self._rows_by_file = defaultdict[int, list[FileRows]](list)
@@ -167,7 +168,8 @@ class SourceLister:
         for source, file in self._router.store.sources.charges.read_files():
             noted.setdefault((source, "waiting_charges"), []).append(self._name_of(file))
         notes = describe_notes(noted, self._rows, options)
-        hours, views = self._router.store.sources.counts.read_hours(now_ms()), []
+        hours = self._router.store.sources.counts.read_hours(now_ms())
+        views = []
         names = {rows.source for rows in self._rows} | {file.source for file in self._files.values()}
         for name in names | {file.source for file in self._watched}:
             rows = [each for each in self._rows if each.source == name]
@@ -205,9 +207,11 @@ class SourceLister:
 
     def file(self, number: int) -> FileView:
         """Describe a file that has rows, or that an import or a watch has read."""
-        rows, watched = self._rows_by_file[number], self._exports.get(number)
+        rows = self._rows_by_file[number]
+        watched = self._exports.get(number)
         file = self._files.get(number) or SourceFile(number=number, source=(watched or rows[0]).source, changed_ms=0)
-        (state, problem), (from_ms, until_ms) = self._state_of(file), self._spans.get(number, (0, 0))
+        state, problem = self._state_of(file)
+        from_ms, until_ms = self._spans.get(number, (0, 0))
         undo = file.undo if state == "undone" else None
         return FileView(
             id=format_file_id(number),
@@ -224,7 +228,8 @@ class SourceLister:
         )
 
     def _name_of(self, number: int) -> str:
-        file, watched = self._files.get(number), self._exports.get(number)
+        file = self._files.get(number)
+        watched = self._exports.get(number)
         return (file and file.name) or (watched.name if watched else "")
 
     def _read_ms(self, number: int) -> int:

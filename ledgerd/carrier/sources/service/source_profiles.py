@@ -72,5 +72,6 @@ def with_saved_profile(given: Choices, saved: Choices, asked: Collection[str] | 
 
 
 def _as_options(choices: Choices, without: Collection[str] = ()) -> dict[str, Any]:
-    defaults, values = msgspec.structs.asdict(Choices()), msgspec.structs.asdict(choices)
+    defaults = msgspec.structs.asdict(Choices())
+    values = msgspec.structs.asdict(choices)
     return {name: value for name, value in values.items() if value != defaults[name] and name not in without}

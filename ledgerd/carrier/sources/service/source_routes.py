@@ -55,7 +55,8 @@ def lister_of(request: web.Request, router: Router) -> SourceLister:
 
 async def post_undo(request: web.Request) -> FileView:
     """Begin to undo an import; return its file."""
-    service, file_id = request.app[SERVICE], request.match_info["file_id"]
+    service = request.app[SERVICE]
+    file_id = request.match_info["file_id"]
     bearer = service.tokens.require(request, "settle")
     asked = await read_json(request, UndoRequest)
     if not re.fullmatch(r"[0-7][0-9a-f]{11}", file_id) or not (number := int(file_id, 16)):

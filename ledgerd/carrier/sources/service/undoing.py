@@ -65,7 +65,9 @@ class Undoer:
     """
 
     def __init__(self, service: CarrierService, imports: RunningImports) -> None:
-        self._service, self._imports, self._due = service, imports, asyncio.Event()
+        self._service = service
+        self._imports = imports
+        self._due = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
         self.refusals: dict[int, LedgerError] = {}
 
@@ -112,7 +114,8 @@ class Undoer:
 
 def _note_undo(number: int, reason: str, actor: str, router: Router) -> bool:
     sources = router.store.sources
-    file, rows = sources.files.files().get(number), sources.counts.read_rows(number)
+    file = sources.files.files().get(number)
+    rows = sources.counts.read_rows(number)
     if file is None and not rows:
         raise NotFound("no such import", where="file_id", actual=format_file_id(number))
     file = file or SourceFile(number=number, source=rows[0].source, changed_ms=0)
@@ -136,7 +139,10 @@ class _UndoSteps:
 
     def __init__(self, service: CarrierService, imports: RunningImports, file: SourceFile) -> None:
         assert file.undo is not None
-        self._service, self._imports, self._file, self._undo = service, imports, file, file.undo
+        self._service = service
+        self._imports = imports
+        self._file = file
+        self._undo = file.undo
         self._withdrawn_copies = list[Sighting]()
 
     def _release_in(self, router: Router) -> FileRelease:
@@ -173,7 +179,8 @@ class _UndoSteps:
 
     async def _drop_waiting_rows(self) -> None:
         """Drop the rows in the order in which they may move on: from the dead letters to the spool, and to the held."""
-        service, after = self._service, 0
+        service = self._service
+        after = 0
         await service.read_router(partial(self._drop_letters, [service.carrier.spool]))
         await service.router.route_received()
         async with service.paused_router() as router:
@@ -206,7 +213,8 @@ class _UndoSteps:
 
     def _list_records(self, router: Router, runners: Mapping[str, ChainRunner]) -> None:
         """List the records to withdraw, and end the moves of their calls."""
-        release, keys = self._release_in(router), router.store.earlier.delivered.keys
+        release = self._release_in(router)
+        keys = router.store.earlier.delivered.keys
         undo = self._undo = replace(self._undo, withdrawn=0, unfound=0)
 
         def add(sides: list[FoundSide]) -> None:
@@ -226,7 +234,9 @@ class _UndoSteps:
 
     def _release(self, router: Router) -> None:
         """Take the step from ``asked`` to ``released``, while the router is paused."""
-        release, log, number = self._release_in(router), router.store.sources.files, self._file.number
+        release = self._release_in(router)
+        log = router.store.sources.files
+        number = self._file.number
         if release.collect():
             raise StoreError("rows of the file are still arriving")
         runners = list(self._service.chains.values())
@@ -280,7 +290,8 @@ def _end_moves(router: Router, sides: Collection[FoundSide]) -> None:
 
 def _withdraw_from(runners: Mapping[str, ChainRunner], records: list[UndoneRecord], undo: Undo) -> None:
     """Withdraw records of one account, except those that an interrupted attempt has withdrawn."""
-    log, partner = follower_of(runners, records[0].chain).settlement, records[0].partner
+    log = follower_of(runners, records[0].chain).settlement
+    partner = records[0].partner
     amendments = log.read_corrections(partner).amendments()
     withdrawn = {name for name, each in amendments.items() if each.talk_ms == 0 and not each.moved_talk_ms}
     changed = [ChangedRecord(each.place, each.setup_ms, 0) for each in records if (True, each.place) not in withdrawn]

@@ -78,8 +78,10 @@ class RecordFinder:
     """Gives each record to one side. Methods block, and raise LedgerError."""
 
     def __init__(self, runners: Mapping[str, ChainRunner], keys: FingerprintKeys) -> None:
-        self._runners, self._keys = runners, keys
-        self._amendments, self._taken = cache(self._read_amendments), set[UndoneRecord]()
+        self._runners = runners
+        self._keys = keys
+        self._amendments = cache(self._read_amendments)
+        self._taken = set[UndoneRecord]()
 
     def find(self, sightings: Sequence[Sighting]) -> Iterator[FoundSide]:
         """Yield the sides of CDRs that follow those of the previous call in time."""
@@ -99,7 +101,8 @@ class RecordFinder:
         candidates = self._read_candidates(chain, wanted)
         private = self._read_private(chain, [record for own in candidates.values() for record in own])
         for side in wanted:
-            amendments, call_id = self._amendments(chain, side.partner), side.sighting.cdr.call_id
+            amendments = self._amendments(chain, side.partner)
+            call_id = side.sighting.cdr.call_id
             ranked = [
                 (
                     (amendment.talk_ms == 0, not amendment.moved_talk_ms),
@@ -121,7 +124,8 @@ class RecordFinder:
 
     def _read_candidates(self, chain: str, wanted: Sequence[_Wanted]) -> dict[tuple[str, int, int], list[UndoneRecord]]:
         """Return the records that have the partner and about the times of any side, by ``place_in_time``."""
-        cdrs, margin_ms = [each.sighting.cdr for each in wanted], SHIFT_DAYS * DAY_MS
+        cdrs = [each.sighting.cdr for each in wanted]
+        margin_ms = SHIFT_DAYS * DAY_MS
         setups_ms = {cdr.setup_ms for cdr in cdrs}
         values = {
             "low": min(setups_ms) - margin_ms,

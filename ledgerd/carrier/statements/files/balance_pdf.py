@@ -195,7 +195,8 @@ def _write_charges(page: Page, charged_by: str, charges: Sequence[Charge]) -> No
     has_products = any(charge.key.product for charge in charges)
     # The total's cents are divided among the rows, so each may be off by one in its last place.
     has_other = any(abs(_other_charges(each)).as_tuple().digits not in {(0,), (1,)} for each in charges)
-    before, after = [_PRODUCT] * has_products, [*_FIGURES, *[_AMOUNT] * (1 + has_other)]
+    before = [_PRODUCT] * has_products
+    after = [*_FIGURES, *[_AMOUNT] * (1 + has_other)]
     columns: list[Column] = [*before, (WIDTH_MM - sum(width for width, _ in before + after), "L"), *after]
     header = [*["Product"] * has_products, "Destination", "Calls", "Minutes", "Billed minutes", "Rate per minute"]
     header += [*["Other"] * has_other, f"Amount, {charges[0].key.currency}"]
@@ -221,7 +222,8 @@ def _billed_minutes(seconds: int) -> Decimal:
 
 def _other_charges(charge: Charge) -> Decimal:
     """Return the part of an amount that its printed minutes and rate do not give; 0 if it has no rate."""
-    amount, minutes = Decimal(charge.amount), _billed_minutes(charge.seconds + charge.added_seconds)
+    amount = Decimal(charge.amount)
+    minutes = _billed_minutes(charge.seconds + charge.added_seconds)
     for_minutes = minutes * Decimal(charge.key.rate) if charge.key.rate else amount
     return amount - for_minutes.quantize(amount, ROUND_HALF_UP)
 
@@ -254,7 +256,8 @@ def _write_gaps(page: Page, review: StatementReview) -> None:
 
 def _write_payment(page: Page, booked: BookedStatement, payment: Payment, number: str) -> None:
     """Write the amount to pay in one currency, and the lines that add up to it."""
-    total, due = Decimal(payment.amount), Decimal(booked.amounts_due.get(payment.currency, payment.amount))
+    total = Decimal(payment.amount)
+    due = Decimal(booked.amounts_due.get(payment.currency, payment.amount))
     page.heading(f"{booked.title_of(payment.pays)} pays {booked.title_of(payment.to)}" if due else "Nothing to pay")
     page.row([f"{due:,} {payment.currency}"], size=20, is_bold=True)
     if due and booked.due_date:

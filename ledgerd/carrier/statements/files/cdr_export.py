@@ -67,7 +67,8 @@ def read_charged_calls(
         if not isinstance(call, PostedCall) or call.adjusted_period:
             return
         if call.record_ours and call.charged_by == charged_by:
-            destination, price = escape_formula(call.destination), call.price_ours or ""
+            destination = escape_formula(call.destination)
+            price = call.price_ours or ""
             record = call.record_ours if journal is None else record_id(call.record_ours)
             cells = destination, price, call.currency, record
             yield call.record_ours, ChargedCall(call.seconds_ours or 0, *cells, call.start_ms)
@@ -85,7 +86,8 @@ def export_cdrs(
 
     It stays in memory, because an erasure would miss the numbers in a file that was left behind.
     """
-    calls, packed = dict(islice(charged, EXPORT_CALLS_MAX + 1)), io.BytesIO()
+    calls = dict(islice(charged, EXPORT_CALLS_MAX + 1))
+    packed = io.BytesIO()
     if len(calls) <= EXPORT_CALLS_MAX:
         with gzip.open(packed, "wt", compresslevel=6, encoding="utf-8", newline="") as file:
             csv.writer(file).writerows(_list_rows(calls, log, agents, partner))
@@ -125,7 +127,8 @@ def _read_records(log: AccountLog, partner: str, places: Iterable[str]) -> Itera
         if moved.place in remaining:
             del remaining[moved.place]
             yield moved.place, _Record(moved.record_key, moved.start_ms, moved.answer_ms)
-    client, wanted = log.signer.clients[0], group_by_transaction(remaining)
+    client = log.signer.clients[0]
+    wanted = group_by_transaction(remaining)
     heights = (client.get(f"/v1/records/{tx_id}/{indexes[0]}/receipt")["height"] for tx_id, indexes in wanted.items())
     for tx_id, transaction in read_transactions(client, wanted, min(heights, default=1)):
         for index in wanted[tx_id]:

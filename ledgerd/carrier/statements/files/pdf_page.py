@@ -22,7 +22,11 @@ GAP_MM: Final = 3
 FOOT_MM: Final = 10
 """The distance of a footer from the lower edge."""
 FOOTER_SIZE: Final = 7
-INK, SOFT, RULE, GOOD, WARN = (23, 32, 43), (86, 97, 110), (205, 208, 203), (11, 93, 76), (160, 33, 29)
+INK = (23, 32, 43)
+SOFT = (86, 97, 110)
+RULE = (205, 208, 203)
+GOOD = (11, 93, 76)
+WARN = (160, 33, 29)
 
 Column = tuple[float, Literal["L", "R"]]
 """Width in mm, and alignment."""
@@ -53,7 +57,10 @@ class Page:
     """
 
     def __init__(self, file: FPDF, escapes: dict[int, str], label: str, *, has_bundled_font: bool) -> None:
-        self.file, self._escapes, self._label, self._has_bundled_font = file, escapes, label, has_bundled_font
+        self.file = file
+        self._escapes = escapes
+        self._label = label
+        self._has_bundled_font = has_bundled_font
         file.set_margins(MARGIN_MM, MARGIN_MM)
         file.c_margin = 0
         file.set_draw_color(*RULE)
@@ -109,7 +116,8 @@ class Page:
             self.begin()
             if header:
                 self.row(header, columns, size=8, colour=SOFT, has_rule=True)
-        top_mm, left_mm = file.get_y(), float(MARGIN_MM)
+        top_mm = file.get_y()
+        left_mm = float(MARGIN_MM)
         file.set_text_color(*colour)
         for cell, column in zip(texts, columns, strict=True):
             file.set_xy(left_mm, top_mm + PADDING_MM)
@@ -122,7 +130,10 @@ class Page:
 
     def _write(self, text: str, column: Column, size: int, *, is_bold: bool = False, is_dry: bool) -> float:
         """Write or only measure a text without line breaks; return its height."""
-        file, (width_mm, align), line_mm, is_latin = self.file, column, size * LINE_HEIGHT, _is_latin(text)
+        file = self.file
+        width_mm, align = column
+        line_mm = size * LINE_HEIGHT
+        is_latin = _is_latin(text)
         file.set_text_shaping(use_shaping_engine=not is_latin)
         if is_latin or self._has_bundled_font:
             file.set_font(FAMILY if self._has_bundled_font else "helvetica", style="B" if is_bold else "", size=size)

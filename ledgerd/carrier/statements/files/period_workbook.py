@@ -67,7 +67,8 @@ def render_period_workbook(
     """
     import xlsxwriter
 
-    balances, file = read_balances_by_partner(tables, days, partner), BytesIO()
+    balances = read_balances_by_partner(tables, days, partner)
+    file = BytesIO()
     with_books = [add_booked_amounts(review, log.journal_of(review.partner)) for review, _ in statements]
     booked = [each.review for each in with_books]
     titles = {name: title for each in with_books for name, title in each.titles.items()}
@@ -82,7 +83,8 @@ def render_period_workbook(
             write_sheet(book, "Amount to pay", LINES, _with_titles(LINES, lines, titles))
             book.worksheets()[0].set_column(3, 3, 50)
             write_sheet(book, "Signatures", SIGNATURES, _with_titles(SIGNATURES, _signature_rows(statements), titles))
-        balance_rows, statement_rows = list[Sequence[Any]](), list[Sequence[Any]]()
+        balance_rows = list[Sequence[Any]]()
+        statement_rows = list[Sequence[Any]]()
         for name in sorted({*stated, *(balance.partner for balance in balances)}):
             if name in stated:
                 balance_rows += _stated_balance_rows(stated[name])

@@ -72,11 +72,14 @@ def write_proven_statement(
     keys: IssuerKeys,
 ) -> None:
     """Write a new ZIP file. names: as for ``render_statement_pdf``. Raises LedgerError."""
-    journal, client, digest = log.journal_of(review.partner), log.signer.clients[0], review.digest
+    journal = log.journal_of(review.partner)
+    client = log.signer.clients[0]
+    digest = review.digest
     if journal is None or review.state != "agreed":
         what = "proof is available only for a closed period of an account billed from your own call records"
         raise ConfigError(what, where=f"{review.partner}, {review.period}")
-    closed, totals = read_closed_statement(journal, digest), io.StringIO()
+    closed = read_closed_statement(journal, digest)
+    totals = io.StringIO()
     rows = files.sum_by_destination(files.read_rows(open_closed_table(journal, "calls", digest)))
     csv.writer(totals).writerows([files.DESTINATION_COLUMNS, *rows])
     with ZipFile(path, "x", ZIP_DEFLATED) as archive:
@@ -116,7 +119,8 @@ def _copy_table(archive: ZipFile, journal: OwnJournal, table: Table, digest: str
 
 def _write_tree_proof(archive: ZipFile, journal: OwnJournal, digest: str) -> None:
     """Write the records of a statement, and their first time stamps."""
-    records, responses = {record.leaf(): record for record in read_closed_records(journal, digest)}, {}
+    records = {record.leaf(): record for record in read_closed_records(journal, digest)}
+    responses = {}
     first_day = min((record.start_ms for record in records.values()), default=0) // DAY_MS
     with archive.open(files.PROOF_FILE, "w", force_zip64=True) as file:
         for day in stamped_days(journal):
@@ -136,10 +140,12 @@ def _write_tree_proof(archive: ZipFile, journal: OwnJournal, digest: str) -> Non
 def _write_receipts(archive: ZipFile, client: Client, wanted: dict[str, list[int]], stamps: list[RecordsStamp]) -> None:
     """Write the proofs of some records, which are given as indexes by transaction, and their first time stamps."""
     receipts = {tx_id: client.get(f"/v1/records/{tx_id}/{indexes[0]}/receipt") for tx_id, indexes in wanted.items()}
-    first_height, responses = min((receipt["height"] for receipt in receipts.values()), default=1), {}
+    first_height = min((receipt["height"] for receipt in receipts.values()), default=1)
+    responses = {}
     with archive.open(files.PROOF_FILE, "w", force_zip64=True) as file:
         for tx_id, transaction in read_transactions(client, wanted, first_height):
-            receipt, stamped = receipts.pop(tx_id), None
+            receipt = receipts.pop(tx_id)
+            stamped = None
             if (position := bisect_right(stamps, receipt["height"], key=lambda stamp: stamp.size)) < len(stamps):
                 stamp = stamps[position]
                 path = client.get(f"/v1/light/history?height={receipt['height']}&size={stamp.size}")["path"]

@@ -56,7 +56,8 @@ def render_statement_pdf(
     names: name, address and account by member. By default, a statement has those of the time when we signed it, or
     else the present ones.
     """
-    journal, members = log.journal_of(review.partner), (log.member_id, review.partner)
+    journal = log.journal_of(review.partner)
+    members = (log.member_id, review.partner)
     if journal is None:
         home = home_of_settlement(log.folder)
         details, kept = _read_shared_details(log, tables, review)
@@ -87,7 +88,8 @@ def _read_shared_details(
     log: AccountLog, tables: DatabaseReader | None, review: StatementReview
 ) -> tuple[PdfDetails, Mapping[str, str]]:
     """Return the details of a statement on a chain, and the addresses that were kept when we signed it."""
-    booked, is_agreed = BookedStatement(review), review.state == "agreed"
+    booked = BookedStatement(review)
+    is_agreed = review.state == "agreed"
     if (home := home_of_settlement(log.folder)) is not None:
         history = read_history(log, review.partner, tables)
         booked = add_shared_account(review, BooksFile(home).read(), history, list_signings(log.folder, history))
@@ -126,7 +128,8 @@ def _csv_rows(review: StatementReview, calls: Iterable[PostedCall | BilledCalls]
     adjustments = Counter[_Charges]()
     for call in calls:
         key = _Charges(call.adjusted_period or review.period, call.charged_by, call.currency)
-        payment, amount = payments.get(call.currency), Decimal(0)
+        payment = payments.get(call.currency)
+        amount = Decimal(0)
         if isinstance(call, BilledCalls):
             amount -= signed_amount(call.amount, call.charged_by, payments[call.currency])
             row = key.row("billed", f"Billed on the statement for {call.statement_period}", amount)

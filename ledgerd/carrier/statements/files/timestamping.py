@@ -131,7 +131,9 @@ class Timestamper:
     """
 
     def __init__(self, authority: TimestampAuthority, tables: DatabaseReader, client: MemberClient) -> None:
-        self._authority, self._tables, self._client = authority, tables, client
+        self._authority = authority
+        self._tables = tables
+        self._client = client
         self._retry_at_ms = self._stamped_day = self._failures = 0
         self._statements_done = Counter[str]()
         self.failure = ""
@@ -150,7 +152,9 @@ class Timestamper:
             self._failures += 1
             self.failure = error.what if self._failures >= FAILURES_FOR_TASK else ""
             raise
-        self._retry_at_ms, self._failures, self.failure = 0, 0, ""
+        self._retry_at_ms = 0
+        self._failures = 0
+        self.failure = ""
 
     def _stamp_due(self, journals: Mapping[str, OwnJournal]) -> None:
         if journals and (today := now_ms() // DAY_MS) != self._stamped_day:
@@ -166,24 +170,24 @@ class Timestamper:
                 self._statements_done[partner] += 1
 
     def _stamp_records(self, tables: DatabaseReader, journals: Mapping[str, OwnJournal], today: int) -> None:
-        after_ms, roots = dict[str, int](), dict[str, bytes]()
+        after_ms = dict[str, int]()
+        roots = dict[str, bytes]()
         for partner, journal in journals.items():
             last_day = max((day for day in stamped_days(journal) if day <= today), default=0)
             if last_day < today:
                 after_ms[partner] = read_stamp(journal, last_day).until_ms if last_day else 0
                 if group_roots := [group_root(*group) for group in read_new_groups(tables, partner, after_ms[partner])]:
                     roots[partner], _ = build_tree(group_roots)
-        checkpoint, file = (
-            read_anchor(self._client.signer).latest,
-            self._client.folder / STAMPS_FOLDER / f"{today}.json",
-        )
+        checkpoint = read_anchor(self._client.signer).latest
+        file = self._client.folder / STAMPS_FOLDER / f"{today}.json"
         digest = checkpoint_digest(checkpoint)
         is_checkpoint_due = checkpoint.number > 0 and not file.exists() and digest != _last_stamped_digest(file.parent)
         if not roots and not is_checkpoint_due:
             return
         root, paths = join_accounts(list(roots.values())) if roots else (secrets.token_bytes(HASH_BYTES), [])
         last_step = [digest] if checkpoint.number else []
-        response, until_ms = self._authority.stamp(follow_path(root, last_step)), tables.read_position().time_ms
+        response = self._authority.stamp(follow_path(root, last_step))
+        until_ms = tables.read_position().time_ms
         if checkpoint.number and not file.exists():
             create_folder(file.parent)
             replace_private_file(file, msgspec.json.encode(CheckpointStamp(checkpoint.number, digest, root, response)))

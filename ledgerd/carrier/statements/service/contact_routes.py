@@ -47,14 +47,16 @@ async def get_contacts(request: web.Request) -> Contacts:
     """Return the details of all companies that have any."""
     service = request.app[SERVICE]
     service.tokens.require(request, "settle-read")
-    details, own = await asyncio.to_thread(read_company_details, service.carrier.path), service.carrier.name
+    details = await asyncio.to_thread(read_company_details, service.carrier.path)
+    own = service.carrier.name
     partners = {name: details.unchecked(name) for name in details.stored if name != own}
     return Contacts(details.unchecked(own), partners, details.list_changed())
 
 
 async def put_contact(request: web.Request) -> Contacts:
     """Replace the details of the carrier or of a partner."""
-    service, name = request.app[SERVICE], request.match_info["member"]
+    service = request.app[SERVICE]
+    name = request.match_info["member"]
     service.tokens.require(request, "settle")
     asked = await read_json(request, ContactChange)
     if name != service.carrier.name:

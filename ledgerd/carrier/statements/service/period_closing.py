@@ -114,7 +114,10 @@ class _ChainCloser:
         self, chain: Chain, pages: PageService, request: ClosingRequest, actor: str, add_causes: _AddCauses
     ) -> None:
         self._add_causes = add_causes
-        self._chain, self._pages, self._request, self._actor = chain, pages, request, actor
+        self._chain = chain
+        self._pages = pages
+        self._request = request
+        self._actor = actor
         self._previewed = defaultdict[str, list[StatementReview]](list)
         self._is_behind = False
 
@@ -123,7 +126,8 @@ class _ChainCloser:
     ) -> None:
         """Close the periods of each partner that was not removed, the earliest first. Raises LedgerError."""
         run = run or ClosingRun()
-        overview, last_day = self._pages.read_chain_overview(), self._request.last_day.isoformat()
+        overview = self._pages.read_chain_overview()
+        last_day = self._request.last_day.isoformat()
         report.problems.extend(
             MoneyProblem(self._chain.name_for(each.partner), f"{each.partner}: {each.text}")
             for each in overview.problems
@@ -136,7 +140,8 @@ class _ChainCloser:
                 report.problems.append(
                     MoneyProblem(self._chain.name_for(account.partner), "the latest calls have not been read yet")
                 )
-            is_awaiting_partner, periods = False, sorted(account.periods, key=lambda each: each.first_day)
+            is_awaiting_partner = False
+            periods = sorted(account.periods, key=lambda each: each.first_day)
             due = [each for each in periods if each.last_day <= last_day and each.state not in {"agreed", "superseded"}]
             for period in due or _find_period_for_late_items(account, books, last_day):
                 if run.is_stopped:

@@ -96,8 +96,12 @@ class _Mailer:
     """Lists and sends statements. Methods block, and raise LedgerError."""
 
     def __init__(self, carrier: Carrier, pages: PageService, outbox: MailOutbox, accounts: OwnAccounts) -> None:
-        self._carrier, self._pages, self._outbox, self._accounts = carrier, pages, outbox, accounts
-        self._details, self._posted = read_company_details(carrier.path), read_by_name(carrier.statement_mails, _Posted)
+        self._carrier = carrier
+        self._pages = pages
+        self._outbox = outbox
+        self._accounts = accounts
+        self._details = read_company_details(carrier.path)
+        self._posted = read_by_name(carrier.statement_mails, _Posted)
 
     def answer(self, asked: MailRequest) -> StatementMails:
         overview = self._pages.read_chain_overview()
@@ -141,10 +145,12 @@ class _Mailer:
 
     def _send(self, mail: StatementMail, period: AccountPeriod) -> StatementMail:
         try:
-            own, theirs = self._details.of(self._carrier.name), self._details.of(mail.partner)
+            own = self._details.of(self._carrier.name)
+            theirs = self._details.of(mail.partner)
         except StoreError as error:
             return replace(mail, problem=error.summary())
-        key, days = _key_of(period), parse_period_days(period.period)
+        key = _key_of(period)
+        days = parse_period_days(period.period)
         response = self._pages.answer(WebPageRequest("file", mail.partner, days, file="balance"))
         if response.fault is not None:
             return replace(mail, problem=response.fault.what)

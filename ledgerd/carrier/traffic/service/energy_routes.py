@@ -146,7 +146,8 @@ async def get_energy(request: web.Request) -> EnergyReport:
 
 async def get_energy_export(request: web.Request) -> web.Response:
     """Return a month's energy by customer as a file."""
-    service, query = _authorise(request, "settle-read"), read_query(request, _ExportQuery)
+    service = _authorise(request, "settle-read")
+    query = read_query(request, _ExportQuery)
     report = await _read_report(service, query.month)
     notes = [report.estimates, *(each.text for each in report.left_out), *(each.describe() for each in report.methods)]
     render = render_csv if query.format == "csv" else partial(render_workbook, "Energy")
@@ -161,7 +162,8 @@ def _save_country(carrier: Carrier, country: str) -> dict[str, object]:
 
 async def post_country(request: web.Request) -> EnergySite:
     """Set the site's country, and wait until new calls are recorded with it."""
-    service, site = _authorise(request, "settle"), await read_json(request, SiteCountry)
+    service = _authorise(request, "settle")
+    site = await read_json(request, SiteCountry)
     with as_invalid_input():
         energy = await asyncio.to_thread(_save_country, service.carrier, site.country)
     service.routes_changed.set()
@@ -199,7 +201,8 @@ def _save_reading(carrier: Carrier, month: str, wh: int | None, profile: EnergyP
 
 async def post_metered(request: web.Request) -> EnergyReport:
     """Enter or remove a month's meter reading."""
-    service, entered = _authorise(request, "settle"), await read_json(request, MeteredMonth)
+    service = _authorise(request, "settle")
+    entered = await read_json(request, MeteredMonth)
     if _parse_month(entered.month)[0] > (now_utc().date() - EPOCH).days:
         raise FieldError("the month has not begun", where=Setting("month"), actual=entered.month)
     wh = parse_kwh(entered.kwh) if entered.kwh else None

@@ -53,7 +53,9 @@ async def search_number(
 
 def possible_numbers(written: str, region: str, trunks: Iterable[TrunkDeclaration]) -> set[str]:
     """Return the international numbers that a switch may have written in this way, in any format of its trunks."""
-    dialled, regions, spellings = dial_string(written), {region}, set[str]()
+    dialled = dial_string(written)
+    regions = {region}
+    spellings = set[str]()
     for trunk in trunks:
         number_format = normalize_format(trunk.number_format) or ""
         regions.add(number_format.partition(":")[2])
@@ -69,7 +71,8 @@ def _find_records(
     first_day, last_day = selection.days
     # A call that began on the last day may be stored under the next month.
     months = month_of(first_day * DAY_MS), month_of((last_day + 1) * DAY_MS)
-    records, omissions = _Records(), []
+    records = _Records()
+    omissions = []
     for chain, location in vaults.items():
         try:
             with open_vault(location, read_secret(location.secret_file)) as vault:

@@ -15,7 +15,8 @@ from ledgerd.rating.periods import Days, format_day
 
 async def find_omissions(service: CarrierService, days: Days, *, is_summed: bool) -> list[Omission]:
     """Return what every view of some days leaves out. is_summed: whether the sums have caught up."""
-    traffic, omissions = service.traffic, []
+    traffic = service.traffic
+    omissions = []
     if traffic.problem:
         omissions.append(Omission("updating", f"Calls may be missing, because the update failed: {traffic.problem}"))
     elif not is_summed:

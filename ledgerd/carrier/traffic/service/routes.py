@@ -142,7 +142,9 @@ async def _catch_up(service: CarrierService, selection: Selection) -> list[Omiss
 
 
 async def _read_report(service: CarrierService, query: _Grouped, limit: int) -> TrafficReport:
-    selection, by, currency = query.selection(), query.groupings(), query.currency_code()
+    selection = query.selection()
+    by = query.groupings()
+    currency = query.currency_code()
     _check_name(query.sort.removeprefix("-"), SORT_KEYS, "sort")
     omissions = await _catch_up(service, selection)
     rates = await asyncio.to_thread(ExchangeRates.load, service.carrier.exchange_rates)
@@ -154,13 +156,15 @@ async def _read_report(service: CarrierService, query: _Grouped, limit: int) -> 
 
 async def get_traffic(request: web.Request) -> TrafficReport:
     """Return the figures of the selected calls."""
-    service, query = _authorise(request), read_query(request, _ReportQuery)
+    service = _authorise(request)
+    query = read_query(request, _ReportQuery)
     return await _read_report(service, query, query.limit)
 
 
 async def get_export(request: web.Request) -> web.Response:
     """Return the figures of all groups as a file."""
-    service, query = _authorise(request), read_query(request, _ExportQuery)
+    service = _authorise(request)
+    query = read_query(request, _ExportQuery)
     report = await _read_report(service, query, GROUPS_MAX)
     if report.group_count > GROUPS_MAX:
         hint = "Choose fewer groupings or days, or add a filter"
@@ -172,8 +176,10 @@ async def get_export(request: web.Request) -> web.Response:
 
 async def get_losses(request: web.Request) -> TrafficLosses:
     """Return the destinations that lost money."""
-    service, query = _authorise(request), read_query(request, _Priced)
-    selection, currency = query.selection(), query.currency_code()
+    service = _authorise(request)
+    query = read_query(request, _Priced)
+    selection = query.selection()
+    currency = query.currency_code()
     omissions = await _catch_up(service, selection)
     rates = await asyncio.to_thread(ExchangeRates.load, service.carrier.exchange_rates)
     losses = await service.traffic.read(
@@ -184,7 +190,8 @@ async def get_losses(request: web.Request) -> TrafficLosses:
 
 async def get_calls(request: web.Request) -> TrafficCalls:
     """Return the selected attempts."""
-    service, query = _authorise(request), read_query(request, _CallsQuery)
+    service = _authorise(request)
+    query = read_query(request, _CallsQuery)
     omissions = await _catch_up(service, selection := query.selection())
     if query.record:
         attempts = await service.traffic.read(lambda table: find_attempts(table, selection, query.record))
@@ -220,7 +227,8 @@ def _page_of(service: CarrierService, calls: list[TrafficCall], omissions: list[
 
 async def get_names(request: web.Request) -> TrafficNames:
     """Return the customers, suppliers, trunks, products and destinations that have calls."""
-    service, selection = _authorise(request), read_query(request, _Selected).selection()
+    service = _authorise(request)
+    selection = read_query(request, _Selected).selection()
     await service.traffic.catch_up()
     return TrafficNames(await service.traffic.read(lambda table: read_names(table, selection, NAMES_MAX)))
 

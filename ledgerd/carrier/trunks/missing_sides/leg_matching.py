@@ -131,7 +131,8 @@ def find_unpaired(legs: Sequence[SingleLeg], usual: set[str]) -> list[SingleLeg]
     legs: with distinct rows, in the order of their ends.
     usual: the differences that other legs have shown. Those that these legs show are added.
     """
-    pool, offsets_ms = _Pool(legs, usual), [0]
+    pool = _Pool(legs, usual)
+    offsets_ms = [0]
     if any(leg.bridge for leg in legs):
         pool.take(pair for pair in pool.match(_END, NEAR_MS, _BRIDGE) if pair.incoming.bridge)
     while len(offsets_ms) <= _OFFSETS_MAX and (offset_ms := pool.find_offset()) is not None:
@@ -245,7 +246,9 @@ class _Pool:
 
 def _find_peak(votes: Sequence[_Vote]) -> int | None:
     """Return the offset with the most witnesses, among those that chance does not explain. votes: in order."""
-    offsets_ms, best_ms, needed = [vote.offset_ms for vote in votes], None, WITNESSES_MIN
+    offsets_ms = [vote.offset_ms for vote in votes]
+    best_ms = None
+    needed = WITNESSES_MIN
     for first, offset_ms in enumerate(offsets_ms):
         end = bisect_right(offsets_ms, offset_ms + START_TOLERANCE_MS, lo=first)
         if end - first < needed:
@@ -254,7 +257,8 @@ def _find_peak(votes: Sequence[_Vote]) -> int | None:
         by_chance = (high - low - (end - first)) * START_TOLERANCE_MS / (2 * _SURROUNDINGS_MS)
         witnesses = len({vote.row for vote in votes[first:end]})
         if witnesses >= max(needed, WITNESSES_MIN + by_chance + _DEVIATIONS * sqrt(by_chance)):
-            best_ms, needed = offsets_ms[(first + end) // 2], witnesses + 1
+            best_ms = offsets_ms[(first + end) // 2]
+            needed = witnesses + 1
     return best_ms
 
 

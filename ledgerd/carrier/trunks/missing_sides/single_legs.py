@@ -117,7 +117,8 @@ class SingleLegs:
 
     def _hash_bridge(self, cdr: Mapping[str, object]) -> int:
         """Return what both legs of a call have in common: FreeSWITCH's two UUIDs, or a gateway's conference ID."""
-        variables, names = cdr.get("variables"), [cdr.get("h323-conf-id")]
+        variables = cdr.get("variables")
+        names = [cdr.get("h323-conf-id")]
         if isinstance(variables, Mapping):
             names = [variables.get("uuid"), variables.get("bridge_uuid")]
         if not all(names):
@@ -175,7 +176,8 @@ class SingleLegs:
             needed = {day: sum(each.calls for each in own) for day, own in by_day.items()}
             offers = (each for each in counts if each.direction == lacking and each.partner in _OFFERED)
             for day, calls in _find_shortfalls(needed, {(each.day, each.partner): each.calls for each in offers}):
-                own, total = by_day[day], needed[day]
+                own = by_day[day]
+                total = needed[day]
                 legs = LoneLegs(
                     problem=PROBLEM_AT[lacking],
                     partners=sorted(each.partner for each in own),
@@ -196,7 +198,8 @@ class SingleLegs:
         for each in counts:
             unpaired[each.day, each.direction] += each.calls
         ends = {(each.partner, each.direction) for each in counts if each.partner}
-        in_transit, lone = {end for end in ends if table.side_for_others(*end)}, []
+        in_transit = {end for end in ends if table.side_for_others(*end)}
+        lone = []
         for each in (each for each in counts if (each.partner, each.direction) in in_transit):
             lacking = OPPOSITE[each.direction]
             # Any further ones show in the counts.
@@ -227,12 +230,14 @@ def _find_shortfalls(needed: Mapping[int, int], offered: Mapping[tuple[int, str]
     Sources may disagree on the day of a call that ends around midnight, so a day may use the CDRs from just across it.
     offered: by day, and ANYONE, AFTER_MIDNIGHT or BEFORE_MIDNIGHT.
     """
-    days, spare = sorted({*needed, *(day for day, _ in offered)}), dict[int, int]()
+    days = sorted({*needed, *(day for day, _ in offered)})
+    spare = dict[int, int]()
     # A day lends nothing that it needs itself, so that a lost CDR shows on its own day.
     for day in reversed(days):
         surplus = offered.get((day, ANYONE), 0) + spare.get(day + 1, 0) - needed.get(day, 0)
         spare[day] = max(min(surplus, offered.get((day, AFTER_MIDNIGHT), 0)), 0)
-    left_over, lent = Counter[int](), Counter[int]()
+    left_over = Counter[int]()
+    lent = Counter[int]()
     for day in days:
         lacking = max(needed.get(day, 0) - left_over[day - 1], 0) - (offered.get((day, ANYONE), 0) - lent[day])
         left_over[day] = min(max(-lacking, 0), offered.get((day, BEFORE_MIDNIGHT), 0))

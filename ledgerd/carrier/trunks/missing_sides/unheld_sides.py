@@ -48,7 +48,8 @@ class UnheldSides:
     """
 
     def __init__(self, vault: Vault) -> None:
-        self._vault, self.expired = vault, ExpiredCalls(vault)
+        self._vault = vault
+        self.expired = ExpiredCalls(vault)
 
     def read(self, table: RoutingTable, from_ms: int, until_ms: int) -> list[OpenSideGroup]:
         """Return the sides of the calls that were set up within a span of time."""
@@ -102,9 +103,11 @@ def _resolve(db: sqlite3.Connection, routed: RoutedCall, present: Route) -> None
     new_partners = {partner for delivery in routed.delivered for partner in delivery.partners} - routed.repeated_for
     if new_partners and routed.is_repeat:
         # The CDR with the other side may be from another source.
-        apart_ms, apart_s = NEAR_MS, EXPORT_DURATION_TOLERANCE_MS // 1000
+        apart_ms = NEAR_MS
+        apart_s = EXPORT_DURATION_TOLERANCE_MS // 1000
     elif new_partners or (len(present.routes) == 1 and not present.unknown_side):
-        apart_ms, apart_s = 0, 0
+        apart_ms = 0
+        apart_s = 0
     else:
         return
     for partner in (routed.sent | routed.repeated_for) - new_partners:

@@ -67,7 +67,8 @@ def count_unpaired(vault: Vault, from_ms: int, until_ms: int) -> list[LegCount]:
 
     Too many legs are compared in parts, whose pairs are deleted. If a part has none, all remaining legs are returned.
     """
-    usual, is_in_parts = set[str](), False
+    usual = set[str]()
+    is_in_parts = False
     while True:
         with vault.read_connection() as db:
             legs = list(map(SingleLeg._make, db.execute(_SELECT, (from_ms, until_ms, LEGS_MAX))))

@@ -40,11 +40,14 @@ def preview_trunk(
     router: Router, *, name: str, trunk: TrunkDeclaration, vaults: Iterable[Vault], describer: CallDescriber
 ) -> TrunkPreview:
     """Return what a valid trunk would do. vaults: those with recent calls that it may match. Blocks."""
-    present, numbers = router.table, trial_reader(router)
+    present = router.table
+    numbers = trial_reader(router)
     changed = replace(present, declared={**present.declared, name: trunk})
     calls = {call.raw: call for call, _ in read_held(router)}
     calls |= {call.raw: call for vault in vaults for call in read_recorded(router, vault)}
-    won, taken_from, ties_with = list[tuple[TriedCall, str]](), set[str](), set[str]()
+    won = list[tuple[TriedCall, str]]()
+    taken_from = set[str]()
+    ties_with = set[str]()
     for call in calls.values():
         sides = CallSides.of_call(call)
         for match in changed.references.match(sides).trunks:

@@ -35,15 +35,15 @@ _SIDES: Final[tuple[Direction, ...]] = (INCOMING, OUTGOING)
 
 def propose_trunks(router: Router, describer: CallDescriber) -> TrunkProposals:
     """Return what a sample of the held calls needs. Blocks; raises StoreError."""
-    table, numbers = router.table, trial_reader(router)
+    table = router.table
+    numbers = trial_reader(router)
     calls = [try_call(call, table, numbers)._replace(waits_for=waits_for) for call, waits_for in read_held(router)]
-    by_source, doubts = (
-        defaultdict[Trunk, list[TriedCall]](list),
-        dict[tuple[str, Direction], tuple[TrunkRule, TriedCall]](),
-    )
+    by_source = defaultdict[Trunk, list[TriedCall]](list)
+    doubts = dict[tuple[str, Direction], tuple[TrunkRule, TriedCall]]()
     for tried in calls:
         for side in _SIDES[1:] if tried.call.is_attempt else _SIDES:
-            trunk, is_in_doubt = tried.matched.at(side), tried.called[side].is_in_doubt
+            trunk = tried.matched.at(side)
+            is_in_doubt = tried.called[side].is_in_doubt
             if trunk is not None and not (is_in_doubt and trunk.rule.partner in tried.waits_for):
                 continue
             if trunk is not None and tried.call.answer_ms:
@@ -82,7 +82,9 @@ def _propose(
     source: Trunk, calls: Sequence[TriedCall], region: str, describer: CallDescriber
 ) -> Iterator[ProposedTrunk]:
     """Yield a trunk for each tech prefix that calls with one address or field value have."""
-    side, known, counts = source.direction, dict[str, str](), Counter[str]()
+    side = source.direction
+    known = dict[str, str]()
+    counts = Counter[str]()
     for tried in calls:
         dialled = _dialled_at(tried.call, side)
         other = tried.called[OUTGOING if side == INCOMING else INCOMING]

@@ -87,7 +87,8 @@ async def get_trunks(request: web.Request) -> Trunks:
 
 async def put_trunks(request: web.Request) -> Trunks:
     """Replace the assigned trunks of a partner."""
-    service, partner = request.app[SERVICE], request.match_info["partner"]
+    service = request.app[SERVICE]
+    partner = request.match_info["partner"]
     service.tokens.require(request, "settle")
     body = await read_json(request, PartnerTrunks, bytes_max=BODY_BYTES_MAX)
     _check_partner(service, partner)
@@ -99,7 +100,8 @@ async def put_trunks(request: web.Request) -> Trunks:
 
 async def store_trunk(request: web.Request) -> Trunks:
     """Declare a trunk. With PUT, it replaces one of the same name."""
-    service, name = request.app[SERVICE], request.match_info["name"]
+    service = request.app[SERVICE]
+    name = request.match_info["name"]
     service.tokens.require(request, "settle")
     trunk = await read_json(request, TrunkDeclaration, bytes_max=BODY_BYTES_MAX)
     _check_partner(service, trunk.partner)
@@ -113,7 +115,8 @@ async def store_trunk(request: web.Request) -> Trunks:
 
 async def delete_trunk(request: web.Request) -> Trunks:
     """Delete a named trunk."""
-    service, name = request.app[SERVICE], request.match_info["name"]
+    service = request.app[SERVICE]
+    name = request.match_info["name"]
     service.tokens.require(request, "settle")
     if name not in service.trunks.declared:
         raise NotFound("no such trunk", where="name", actual=name)
@@ -159,7 +162,9 @@ async def post_keep(request: web.Request) -> Trunks:
 
 async def post_preview(request: web.Request) -> TrunkPreview:
     """Return what a trunk would do, without storing it."""
-    service, name, describer = request.app[SERVICE], request.match_info["name"], _describer_for(request)
+    service = request.app[SERVICE]
+    name = request.match_info["name"]
+    describer = _describer_for(request)
     service.tokens.require(request, "settle")
     trunk = await read_json(request, TrunkDeclaration, bytes_max=BODY_BYTES_MAX)
     with as_invalid_input():

@@ -78,7 +78,9 @@ class CallDescriber:
 
     def describe(self, tried: TriedCall, side: str) -> SampleCall:
         """Describe a side of a call that has a trunk."""
-        call, called, trunk = tried.call, tried.called[side], tried.matched.at(side)
+        call = tried.call
+        called = tried.called[side]
+        trunk = tried.matched.at(side)
         assert trunk is not None
         formats = (
             {called.number: ""} if called.number else {each.number: each.number_format for each in called.readings}

@@ -63,7 +63,8 @@ def read_cii(root: Field) -> ElectronicInvoice:
 
 def _read_item(line: Field) -> Item:
     price = line.child("SpecifiedLineTradeAgreement/NetPriceProductTradePrice")
-    settlement, quantity = line.child("SpecifiedLineTradeSettlement"), "SpecifiedLineTradeDelivery/BilledQuantity"
+    settlement = line.child("SpecifiedLineTradeSettlement")
+    quantity = "SpecifiedLineTradeDelivery/BilledQuantity"
     note = line.text("AssociatedDocumentLineDocument/IncludedNote/Content")
     return Item(
         name=line.text("SpecifiedTradeProduct/Name"),

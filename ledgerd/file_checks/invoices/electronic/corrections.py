@@ -17,7 +17,8 @@ _CHECK_ALONE: Final = Text("check only the documents that still apply")
 def apply_corrections(documents: Sequence[ElectronicInvoice]) -> tuple[list[ElectronicInvoice], list[Guess]]:
     """Return the documents that count, and what was assumed about the others. Raises InputError."""
     distinct = _without_copies(documents)
-    replaced, guesses = list[ElectronicInvoice](), list[Guess]()
+    replaced = list[ElectronicInvoice]()
+    guesses = list[Guess]()
     for correction in (document for document in distinct if document.is_correction):
         for original in distinct:
             if not _corrects(correction, original) or _is_difference(correction, original):

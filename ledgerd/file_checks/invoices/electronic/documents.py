@@ -65,7 +65,9 @@ class ElectronicInvoiceFile:
     """Even in a PDF, the lines do not come from the layout."""
 
     def __init__(self, documents: ElectronicDocuments, choices: Choices) -> None:
-        self._documents, self._choices, self.name = documents, choices, Path(documents.name).name
+        self._documents = documents
+        self._choices = choices
+        self.name = Path(documents.name).name
         items = [item for invoice in documents.invoices for item in invoice.items]
         self.places = min(max(TOTAL_PLACES, *(_decimals(item.amount) for item in items)), CALL_PLACES)
         self.step_s = min(

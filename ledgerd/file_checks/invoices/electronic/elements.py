@@ -56,7 +56,8 @@ class Field:
     """An element, and its place for errors. Paths are those of ElementTree, without namespaces."""
 
     def __init__(self, element: Element, where: str) -> None:
-        self.element, self.where = element, where
+        self.element = element
+        self.where = where
 
     def all(self, path: str) -> list[Field]:
         """Return the elements at a path."""
@@ -103,7 +104,8 @@ class Field:
 
     def days(self, first_path: str, last_path: str) -> Days | None:
         """Return a period; None unless both its ends are stated. Raises InputError."""
-        first, last = self._date(first_path), self._date(last_path)
+        first = self._date(first_path)
+        last = self._date(last_path)
         if first is None or last is None:
             return None
         if last < first:

@@ -21,7 +21,9 @@ UBL_ROOTS: Final = frozenset({"Invoice", "CreditNote"})
 
 def read_ubl(root: Field) -> ElectronicInvoice:
     """Return the contents of a document. Raises InputError."""
-    kind, currency, sums = root.element.tag, root.text("DocumentCurrencyCode"), root.child("LegalMonetaryTotal")
+    kind = root.element.tag
+    currency = root.text("DocumentCurrencyCode")
+    sums = root.child("LegalMonetaryTotal")
     # A second tax total is the same tax in the currency of the seller's accounts.
     taxes = [tax for tax in root.all("TaxTotal/TaxAmount") if tax.attribute(".", "currencyID") in {"", currency}]
     return ElectronicInvoice(

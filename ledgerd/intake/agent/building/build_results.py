@@ -71,7 +71,8 @@ def national_number_warning(private: Sequence[bytes], profile: CarrierProfile) -
 
     private: the private fields, the caller first and then the callee.
     """
-    caller, callee = private[0], private[1]
+    caller = private[0]
+    callee = private[1]
     if profile.region or caller[:1] == b"+" == callee[:1]:
         return ""
     return UNREAD_NUMBER if is_national_number(caller) or is_national_number(callee) else ""

@@ -149,7 +149,8 @@ def _join_partial_records(
         return wholes
     joined = [whole for whole in wholes if whole.call.group != PARTIAL]
     for indexes in group_partial_records([each.call for each in records]):
-        calls, due_ms = [records[at].call for at in indexes], max(records[at].due_ms for at in indexes)
+        calls = [records[at].call for at in indexes]
+        due_ms = max(records[at].due_ms for at in indexes)
         waiters = [waiter for at in indexes for waiter in records[at].parts]
         is_whole = len(calls) == 1 and not part_of(calls[0]).is_partial
         call = replace(calls[0], group="") if is_whole else join_partial_records(calls)
@@ -183,7 +184,8 @@ def _merge_documents_of_same_call(wholes: Sequence[_CompleteCall]) -> list[_Comp
 
     A merged call is due when the last of its documents is due.
     """
-    joined, groups = list[_CompleteCall](), dict[tuple[str, str], list[_CompleteCall]]()
+    joined = list[_CompleteCall]()
+    groups = dict[tuple[str, str], list[_CompleteCall]]()
     for whole in wholes:
         if whole.call.group:
             groups.setdefault(group_key(whole.call), []).append(whole)
@@ -280,7 +282,8 @@ def _join_first_match(
 
     Returns None if all end documents contradict it.
     """
-    whole, reason = None, ""
+    whole = None
+    reason = ""
     for end, last in matching:
         if whole is not None:
             result.dead.append((end, DUPLICATE_EVENT))

@@ -94,7 +94,8 @@ class AttemptConflicts:
         self, record_key: bytes, raw: bytes, kind: int, platform: str
     ) -> Iterator[tuple[int, bytes]]:
         """Yield the kind and the document that ``raw`` may have come from; first the one that its hash confirms."""
-        content, text = self._vault.find([record_key])[record_key].content, raw.decode("utf-8", "replace")
+        content = self._vault.find([record_key])[record_key].content
+        text = raw.decode("utf-8", "replace")
         for other, adapter in self._builder.settings.adapters.items():
             if self._vault.content_hash(content_hash_input(adapter.name, text).encode()) == content:
                 yield other, raw

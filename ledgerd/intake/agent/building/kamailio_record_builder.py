@@ -83,7 +83,8 @@ class KamailioRecordBuilder:
         found = [draft for draft in drafts if draft is not None]
         if not found:
             return [], [None] * len(documents)
-        names, heads = self._names, self._heads
+        names = self._names
+        heads = self._heads
         # Transposed, so that each step below is one call for all records.
         private, identities, setups_ms, legs, may_have_flags, tails = map(list, zip(*found, strict=True))
         callers, callees, _, _, _, _, raws = map(list, zip(*private, strict=True))
@@ -146,7 +147,8 @@ class KamailioRecordBuilder:
 
     def _drafter_for(self, variant: _Variant) -> Drafter:
         if variant not in self._drafters:
-            (leg, is_further_side), profile = variant, self._profile
+            leg, is_further_side = variant
+            profile = self._profile
             profile = replace(profile, leg=leg or profile.leg, energy=None if is_further_side else profile.energy)
             self._drafters[variant] = Drafter(profile, self._method)
         return self._drafters[variant]
@@ -171,7 +173,9 @@ def _flag_names(data: bytes) -> list[str]:
 
 def _call_for_partner_references(private: list[bytes], setup_ms: int, routes: Sequence[CallRoute]) -> SourceCall:
     """Return the fields of a call from which partner references are computed."""
-    call_id, address, raw = private[2].decode(), private[5].decode(), private[6].decode()
+    call_id = private[2].decode()
+    address = private[5].decode()
+    raw = private[6].decode()
     partner = routes[0].partner if routes else ""
     return SourceCall(
         platform=kamailio.NAME, call_id=call_id, raw=raw, source_address=address, setup_ms=setup_ms, partner=partner

@@ -58,7 +58,8 @@ class ProcessPool:
     def __init__(self, module: str, settings: Callable[[], bytes], count: int | None = None) -> None:
         """module: calls ``serve_tasks``. settings: is called when a process starts."""
         self.count = min(len(os.sched_getaffinity(0)) - 1, WORKERS_MAX) if count is None else count
-        self._module, self._settings = module, settings
+        self._module = module
+        self._settings = settings
         self._idle: SimpleQueue[_Worker] = SimpleQueue()
         self._threads: ThreadPoolExecutor | None = None
         self._ready = self._starting = 0

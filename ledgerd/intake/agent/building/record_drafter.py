@@ -93,7 +93,10 @@ class RecordDrafter:
 
     def __init__(self, profile: CarrierProfile, member_id: str, names: KeyedHashes, version: int) -> None:
         """version: the chain's version of the protocol."""
-        self._profile, self._member_id, self._names, self._version = profile, member_id, names, version
+        self._profile = profile
+        self._member_id = member_id
+        self._names = names
+        self._version = version
         self._linking = profile.linking if version >= LINKS_SINCE_VERSION else None
         self._profiles: dict[tuple[Leg | None, Service | None, bool], CarrierProfile] = {}
 
@@ -102,7 +105,9 @@ class RecordDrafter:
 
         Raises LedgerError if a record cannot be built.
         """
-        sides, onward_sides, previous = list[_Side](), dict[int, _Side](), None
+        sides = list[_Side]()
+        onward_sides = dict[int, _Side]()
+        previous = None
         for place, each in enumerate(calls):
             side, onward = self._sides_of(each)
             is_same_call = each.call is previous and each.call.outgoing is None and each.call.stream is None
@@ -119,7 +124,9 @@ class RecordDrafter:
 
     def _sides_of(self, wanted: CallToBuild) -> tuple[_Side, _Side | None]:
         """Return the first side of a call, and that of its onward record if this chain has both partners."""
-        call, bare, slip = wanted.call, wanted.bare, wanted.slip or _NO_SLIP
+        call = wanted.call
+        bare = wanted.bare
+        slip = wanted.slip or _NO_SLIP
         if call.is_sensitive:
             # Only the call that the record is built from has its times rounded.
             call, bare = (self._profile.sensitive.remove_parties(each) for each in (call, bare))
@@ -127,19 +134,22 @@ class RecordDrafter:
         if self._linking is None:
             return _Side(call, call, bare, self._profile_of(call, None, has_energy=True)), None
         routed, routes = route_by_present_trunks(call, self._linking) if wanted.slip is None else (call, slip.routes)
-        leg, parties = slip.leg, slip.parties(0)
+        leg = slip.leg
+        parties = slip.parties(0)
         profile = self._profile_of(call, leg, has_energy=not slip.is_further_side)
         first, onward = split_transit_call(routed, routes, profile.leg)
         side = _Side(_in_generation(first, slip), first, bare, profile, routes[0] if routes else None, parties)
         if onward is None or call.stream is not None:
             return side, None
-        (caller, callee), profile = slip.parties(1), self._profile_of(call, leg, has_energy=False)
+        caller, callee = slip.parties(1)
+        profile = self._profile_of(call, leg, has_energy=False)
         return side, _Side(
             _in_generation(onward, slip), first, bare, profile, routes[1], (caller, callee or parties[1])
         )
 
     def _draft_sides(self, sides: Sequence[_Side]) -> tuple[list[CallRecord], list[BuiltRecord]]:
-        profile, calls = self._profile, [side.call for side in sides]
+        profile = self._profile
+        calls = [side.call for side in sides]
         known_as = call_commitments(profile.record_key, [(one.call_id, one.from_tag, one.invite_cseq) for one in calls])
         if profile.linking is not None and profile.linking.tags_accounts:
             known_as = commitments_in_accounts(known_as, [call.partner for call in calls])
@@ -176,12 +186,14 @@ class RecordDrafter:
 
     def _read_private(self, sides: Sequence[_Side]) -> list[_Private]:
         """Return what the vault stores of each side. Sides of one call with the same numbers share it."""
-        private, previous = list[_Private](), None
+        private = list[_Private]()
+        previous = None
         for side in sides:
             if previous is not None and side.bare is previous.bare and side.parties == previous.parties:
                 private.append(private[-1])
                 continue
-            values, previous = encoded_private_fields(side.source, self._profile.region, side.parties), side
+            values = encoded_private_fields(side.source, self._profile.region, side.parties)
+            previous = side
             lrn_at = locate_lrn(side.source, called=values[1], cdr=values[-1])
             private.append(_Private(values, _content_of(side.bare), lrn_at))
         return private

@@ -25,7 +25,8 @@ class WorkerPool(ProcessPool):
         super().__init__(
             "ledgerd.intake.agent.building.worker_process", lambda: serialize_settings(self.builder_copy), count
         )
-        self._maker, self._in_force = maker, in_force
+        self._maker = maker
+        self._in_force = in_force
 
     @cached_property
     def builder_copy(self) -> BuilderCopy:

@@ -76,7 +76,8 @@ class DocumentParser:
 
     def __init__(self, adapters: Mapping[int, Adapter], region: str = "") -> None:
         """adapters: the adapter for each kind of document. region: the country of national numbers."""
-        self.adapters, self.region = adapters, region
+        self.adapters = adapters
+        self.region = region
 
     def parse(self, kind: int, document: bytes, taken_ms: int) -> ParsedDeadLetter:
         """Parse a document for its parties and the time of its call; never fails, whatever the bytes."""
@@ -119,7 +120,8 @@ class PartyTarget:
 
     def __init__(self, party: str) -> None:
         """party: the caller or callee, as normalized by ``ledgerd.intake.cdr.numbers``."""
-        self._party, self._finder = party, MentionFinder(party)
+        self._party = party
+        self._finder = MentionFinder(party)
         strong, weak = _search_texts(party)
         self._strong = [needle.lower().encode("utf-8", "surrogateescape") for needle in strong]
         self._weak = [needle.lower().encode("utf-8", "surrogateescape") for needle in weak]
@@ -286,7 +288,8 @@ def erase_expired_letters(spool: Path, reader: DocumentParser, vault: Vault, now
     Dead letters under a dispute hold stay. Dead letters that should have been erased when their hold was released, but
     were not because of a crash, are erased now. Raises StoreError.
     """
-    letters, erasure = CountingQueue(spool, reader.adapters, vault), vault.erasure
+    letters = CountingQueue(spool, reader.adapters, vault)
+    erasure = vault.erasure
     try:
         held = ActiveHolds(erasure.holds.active_targets(), erasure.party_hash, reader.region)
         count = len(erase_letters_after_hold(letters, reader, held, now_ms=now_ms))

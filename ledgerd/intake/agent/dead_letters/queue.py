@@ -310,7 +310,10 @@ class DeadLetterQueue:
             if ours.st_ino == named.st_ino and ours.st_size >= self._end:
                 return
         self.close()
-        self._places, self._closed, self._end, self.unreadable = {}, {}, 0, 0
+        self._places = {}
+        self._closed = {}
+        self._end = 0
+        self.unreadable = 0
         self._fd = os.open(self._path, os.O_RDONLY | os.O_CLOEXEC)
 
     def close(self) -> None:

@@ -51,7 +51,8 @@ class CountingQueue(DeadLetterQueue):
 
     def __init__(self, spool: Path, adapters: Mapping[int, Adapter], vault: Vault) -> None:
         super().__init__(spool)
-        self._adapters, self._vault = adapters, vault
+        self._adapters = adapters
+        self._vault = vault
 
     def erase(self, ids: Sequence[str], time_ms: int) -> None:
         """Count the calls of open dead letters, and erase them. Raises StoreError."""

@@ -252,7 +252,8 @@ class Delivery:
         if self._steady_ms() < self._no_allowance_until_ms:
             return False
         if self._hurried:
-            hurried, self._hurried = self._hurried, []
+            hurried = self._hurried
+            self._hurried = []
             for sent in await self._in_thread(self._outbox.find, hurried):
                 self._in_hand.setdefault(sent.number, _LoadedTransaction(sent))
         if not self._is_all_loaded and len(self._in_hand) < LOADED_TRANSACTIONS_MAX:
@@ -303,7 +304,8 @@ class Delivery:
 
     def _take_unsent(self) -> list[_LoadedTransaction]:
         """Return unsent transactions, as many as fit into one request: emergency calls first, then the oldest."""
-        now_ms, size = self._steady_ms(), 0
+        now_ms = self._steady_ms()
+        size = 0
         batch: list[_LoadedTransaction] = []
         urgent = [loaded for loaded in self._in_hand.values() if loaded.sent.is_urgent]
         for loaded in chain(urgent, () if self.is_stalled else self._in_hand.values()):
@@ -349,7 +351,8 @@ class Delivery:
             if outcome.fate is SubmitOutcome.STORED and not loaded.is_counted:
                 loaded.is_counted = True
                 self.counters.stored += sent.records
-            loaded.node, loaded.wait_ms = url, POLL_INTERVAL_MS
+            loaded.node = url
+            loaded.wait_ms = POLL_INTERVAL_MS
             loaded.not_before_ms = self._steady_ms() + FIRST_POLL_DELAY_MS
         elif outcome.fate is SubmitOutcome.LATER:
             self._log.warning("delivery too early, records kept", node=url, why=outcome.reason)
@@ -455,7 +458,8 @@ class Delivery:
                     await self._sign_again(loaded, lambda items: ([items], []), "")
                 elif promised.state == "unknown":
                     # The node has lost its disk, or it is not the one that stored the transaction.
-                    loaded.node, loaded.not_before_ms = "", 0
+                    loaded.node = ""
+                    loaded.not_before_ms = 0
         if settled:
             await self._delete_final(settled)
 

@@ -115,8 +115,10 @@ def _parse_outcome(result: Any) -> TransactionAnswer:
         return TransactionAnswer(SubmitOutcome.AGAIN, f"HTTP {status}")
     reason = f"HTTP {status}: {problem.get('detail')}"[:REASON_CHARACTERS_MAX]
     kind = str(problem.get("type")).removeprefix(_URN)
-    where, expected = str(problem.get("field")), str(problem.get("expected"))
-    item, bound = _ITEM.fullmatch(where), _BOUND.fullmatch(expected)
+    where = str(problem.get("field"))
+    expected = str(problem.get("expected"))
+    item = _ITEM.fullmatch(where)
+    bound = _BOUND.fullmatch(expected)
     if kind in _OF_A_RECORD and item is not None:
         return TransactionAnswer(SubmitOutcome.RECORD, reason, index=int(item[1]))
     if kind == "unusable-transaction":

@@ -48,7 +48,9 @@ class NodeSelector:
         is_current_failing = self._targets[self._current].failures > 0
         for index, target in enumerate(self._targets):
             if target.url == url:
-                target.failures, target.not_before_ms, target.is_refusing = 0, 0, False
+                target.failures = 0
+                target.not_before_ms = 0
+                target.is_refusing = False
                 if is_current_failing:
                     self._current = index
 

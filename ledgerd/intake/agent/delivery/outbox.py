@@ -390,7 +390,8 @@ class OriginalDocuments:
             return raw, False
         if item.kind != DocumentKind.MAPPED or is_reduced(raw):
             return raw, True
-        row, content = raw.decode("utf-8", "replace"), self._vault.find([item.record_key])[item.record_key].content
+        row = raw.decode("utf-8", "replace")
+        content = self._vault.find([item.record_key])[item.record_key].content
         for adapter in self._mappings:
             if self._vault.content_hash(content_hash_input(adapter.name, row).encode()) == content:
                 return adapter.document_of(raw), True

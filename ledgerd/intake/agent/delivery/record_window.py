@@ -53,7 +53,8 @@ class _Queue:
         """Forget the entries before ``first``, or all if it is None; return whether the queue has moved."""
         while self._batches and (first is None or self._batches[0].last < first):
             self._batches.popleft()
-        before, self._first = self._first, first
+        before = self._first
+        self._first = first
         return first != before
 
     def add(self, last: int, ends_ms: Iterable[int]) -> None:
@@ -66,7 +67,8 @@ class _Queue:
 
     def _merge_batches(self) -> None:
         """Halve the number of batches, by merging those whose ends are closest."""
-        batches, self._batches = self._batches, deque()
+        batches = self._batches
+        self._batches = deque()
         span_ms = (batches[-1].end_ms - batches[0].end_ms) // (KEPT_BATCHES_MAX // 2)
         for batch in batches:
             is_near = self._batches and batch.end_ms - self._batches[-1].end_ms <= span_ms
@@ -94,9 +96,14 @@ class WaitingCallScanner:
         """parse: returns the call or the part of a call in a document, and anything else if it is invalid."""
         self.earliest_end_ms: int | None = None
         self.first_unbuilt: Frame | None = None
-        self._spool, self._waiting, self._outbox, self._parse = spool, waiting, outbox, parse
-        self._documents, self._transactions = _Queue(), _Queue()
-        self._read_position, self._read_number = SpoolPosition(0, 0, 0), 0
+        self._spool = spool
+        self._waiting = waiting
+        self._outbox = outbox
+        self._parse = parse
+        self._documents = _Queue()
+        self._transactions = _Queue()
+        self._read_position = SpoolPosition(0, 0, 0)
+        self._read_number = 0
 
     def check(self, position: SpoolPosition | None, now_ms: int) -> None:
         """Update the attributes. position: that of the first document without a record. Blocks; raises StoreError."""

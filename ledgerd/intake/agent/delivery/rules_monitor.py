@@ -63,8 +63,11 @@ class RulesMonitor:
         # Each chain has a file of its own, because the spool may have been used for another one before.
         self.path = directory / f"rules-{chain_id_of(genesis).hex()[:16]}"
         self.in_force = _read_stored(self.path) or genesis_rules(genesis)
-        self._targets, self._ask, self._take = targets, ask, take
-        self._now_ms, self._steady_ms = now_ms, steady_ms
+        self._targets = targets
+        self._ask = ask
+        self._take = take
+        self._now_ms = now_ms
+        self._steady_ms = steady_ms
         self._looking = asyncio.Lock()
         self._log = structlog.get_logger().bind(part="rules")
 
@@ -127,7 +130,8 @@ def parse_rules_answer(answer: NodeAnswer) -> RulesInForce | None:
         found: dict[str, Any] = msgspec.json.decode(answer.body)
         parameters = from_readable(found["parameters"], Parameters)
         written = [from_readable(rule, WrittenRule) for rule in found["written"]]
-        rules, protocol = from_readable(found["rules"], RuleSetPin), found["protocol"]
+        rules = from_readable(found["rules"], RuleSetPin)
+        protocol = found["protocol"]
         terms = RuleInputs(rules, parameters.carbon_basis, protocol["version"], written)
         return decode(encode(RulesInForce(protocol["decisions"], terms, parameters, 0)), RulesInForce)
     except (msgspec.MsgspecError, EncodingError, UnicodeDecodeError, RecursionError, LookupError, TypeError):

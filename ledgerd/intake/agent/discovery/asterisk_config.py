@@ -152,13 +152,15 @@ def _odbc_source(folder: Path, _general: Sections, _timezone: str) -> CallSource
 
     Its address is in res_odbc.conf and odbc.ini.
     """
-    connections, servers = _read_sections(folder / "res_odbc.conf"), _read_sections(ODBC_CONFIG)
+    connections = _read_sections(folder / "res_odbc.conf")
+    servers = _read_sections(ODBC_CONFIG)
     for settings in _read_sections(folder / "cdr_adaptive_odbc.conf").values():
         connection = connections.get(settings.get("connection", ""), {})
         server = servers.get(connection.get("dsn", ""), {})
         if server and _is_true(connection.get("enabled", "yes")):
             kind = "postgresql" if "postgres" in server.get("driver", "").lower() else "mysql"
-            host, name = server.get("server", server.get("servername", "localhost")), server.get("database", "")
+            host = server.get("server", server.get("servername", "localhost"))
+            name = server.get("database", "")
             user = connection.get("username", server.get("user", ""))
             return _make_database_source(
                 kind,

@@ -84,7 +84,8 @@ def _document_source(files: FreeswitchFiles, module: str) -> CallSource | str:
         return ""
     if not files.is_loaded(module):
         return f"mod_{module} is not loaded in modules.conf.xml"
-    url, log_dir = params.get("url", ""), params.get("log-dir")
+    url = params.get("url", "")
+    log_dir = params.get("log-dir")
     if _INGEST_PATH in url:
         # The agent only has to read the CDRs that could not be posted.
         directory = files.log_folder / (params.get("err-log-dir", log_dir) or module)

@@ -89,7 +89,8 @@ def _find_conflicts(own: Sequence[ScriptLine]) -> Iterator[str]:
 
 def _route_body(own: Sequence[ScriptLine], name: str) -> list[ScriptLine]:
     """Return the lines from the start of a route to the start of the next."""
-    body, is_inside = [], False
+    body = []
+    is_inside = False
     for line in own:
         if start := re.match(r"\w*route\s*(?:\[\s*(\w+)[^]]*\])?\s*(?:\{|$)", line.text):
             is_inside = start[1] == name

@@ -84,7 +84,8 @@ def _posted_calls_source(script: ProxyScript, *, is_acc: bool) -> CallSource:
 
     The agent only has to read the file with the calls that Kamailio could not post.
     """
-    unsent, url = script.setting("UNSENT_FILE"), script.setting("INGEST_URL")
+    unsent = script.setting("UNSENT_FILE")
+    url = script.setting("INGEST_URL")
     table = {"source": "kamailio-acc" if is_acc else "kamailio", "follow": unsent}
     notes = (f"INGEST_URL and INGEST_TOKEN must match this agent (the URL is currently {url})",)
     return CallSource("Kamailio posts its CDRs over HTTP", {"kamailio-unsent": table} if unsent else {}, notes=notes)

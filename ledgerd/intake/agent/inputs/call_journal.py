@@ -142,7 +142,8 @@ class CallJournal:
         # Traces come first, because a trace ends an earlier line's leg with the same Call-ID and tag.
         lines = self._encrypt([*saved.traces, *saved.legs, *saved.cdrs])
         store_file(self._path, b"\n".join(lines) + b"\n")
-        self._lines, self._written_ms = 0, now_ms
+        self._lines = 0
+        self._written_ms = now_ms
 
     def _encrypt(self, entries: Iterable[Entry]) -> list[bytes]:
         encrypt = self._cipher.encrypt_with_member_secret

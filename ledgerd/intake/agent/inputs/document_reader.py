@@ -131,7 +131,8 @@ def _read_capture(adapter: Adapter, begin: bytes, read: Read) -> Iterator[Docume
     if adapter.kind is not DocumentKind.HEP:
         raise EncodingError("the file is a packet capture", where="file", hint="Use the pcap source to read it")
     pieces = chain([begin], iter(lambda: read(CAPTURE_READ_BYTES), b""))
-    capture, count = CaptureReader(lambda _size: next(pieces, b"")), 0
+    capture = CaptureReader(lambda _size: next(pieces, b""))
+    count = 0
     try:
         for cdrs in capture.cdrs():
             # An empty chunk gives the caller a turn during a long stretch without calls.
@@ -155,10 +156,12 @@ def _read_by_rows(opened: TextFormat, begin: bytes, read: Read) -> Iterator[Docu
     is_end = is_cut = False
     while not is_end:
         # The last line may have no line end.
-        data, coming = data + coming, next(chunks, b"")
+        data = data + coming
+        coming = next(chunks, b"")
         is_end = not coming
         more, used = opened.encoding.to_utf8(data)
-        text, data = text + more, data[used:]
+        text = text + more
+        data = data[used:]
         if is_cut:
             # This is the rest of a line that is longer than any document. Its beginning was already refused.
             _, line_end, text = text.partition(b"\n")
@@ -167,7 +170,8 @@ def _read_by_rows(opened: TextFormat, begin: bytes, read: Read) -> Iterator[Docu
         if taken.found or taken.left_out:
             yield DocumentChunk(taken.found, taken.left_out, taken.body or opened.head + text[: taken.size])
         is_cut = is_cut or (taken.size > 0 and text[taken.size - 1 : taken.size] != b"\n")
-        text, line = text[taken.size :], line + taken.lines
+        text = text[taken.size :]
+        line = line + taken.lines
 
 
 def _chunks(begin: bytes, read: Read) -> Iterator[bytes]:
@@ -234,7 +238,8 @@ def gunzip_reader(read: Read, bytes_max: int = FILE_BYTES_MAX) -> Read:
     """
     source = io.BufferedReader(_ReaderFile(read))
     packed: gzip.GzipFile | None = None
-    is_begun, left = False, bytes_max
+    is_begun = False
+    left = bytes_max
 
     def give(size: int) -> bytes:
         nonlocal packed, is_begun, left

@@ -131,8 +131,10 @@ class SpoolSink:
 
     def put(self, chunk: DocumentChunk, outcome: FeedResult) -> None:
         """Write valid documents to the spool with one sync, and the others to the dead letters."""
-        kind, now_ms = int(self._adapter.kind), self._now_ms()
-        sensitive, adapter = self._sensitive, self._adapter
+        kind = int(self._adapter.kind)
+        now_ms = self._now_ms()
+        sensitive = self._sensitive
+        adapter = self._adapter
         judged = [remove_sensitive_parties(sensitive, adapter, validate_document(adapter, one)) for one in chunk.found]
         good = [(kind, one.document) for one in judged if one.fault is None]
         bad = [
@@ -209,7 +211,8 @@ def _refusal_reasons(answered: AgentAnswer, chunk: DocumentChunk) -> list[str]:
     if answered.status == 202:
         return []
     document = _decode_answer(answered)
-    refused, count = document.get("refused"), document.get("refused_count")
+    refused = document.get("refused")
+    count = document.get("refused_count")
     if not isinstance(refused, list) or not isinstance(count, int):
         return [f"line {one.line}: {_answer_text(answered)}" for one in chunk.found]
     faults = [

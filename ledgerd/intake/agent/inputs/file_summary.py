@@ -126,7 +126,8 @@ class FileSummary(msgspec.Struct, kw_only=True):
 
     def after(self, earlier: FileSummary) -> FileSummary:
         """Return what a file has gained since an earlier summary of it."""
-        known, doubts = {doubt.subject: doubt for doubt in earlier.doubts}, []
+        known = {doubt.subject: doubt for doubt in earlier.doubts}
+        doubts = []
         for doubt in self.doubts:
             calls, seconds = (old.calls, old.seconds) if (old := known.get(doubt.subject)) else (0, 0)
             if doubt.calls > calls:

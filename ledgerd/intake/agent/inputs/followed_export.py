@@ -57,9 +57,14 @@ class ExportFollower:
         observer: FileObserver | None = None,
     ) -> None:
         """directory: for the file with the position."""
-        self.name, self.counters = settings.name, WatchCounters()
-        self._settings, self._adapter, self._keep = settings, adapter, keep
-        self._read_file, self._steady_ms, self._observer = read_file, steady_ms, observer
+        self.name = settings.name
+        self.counters = WatchCounters()
+        self._settings = settings
+        self._adapter = adapter
+        self._keep = keep
+        self._read_file = read_file
+        self._steady_ms = steady_ms
+        self._observer = observer
         self._position = PositionFile(directory / f"{settings.name}.export.json", _Position)
         self._fd = -1
         self._seen: tuple[int, ...] = ()
@@ -69,12 +74,14 @@ class ExportFollower:
     async def poll(self) -> bool:
         """Store the new calls once the file is complete. Raises LedgerError, OSError."""
         if size := await asyncio.to_thread(self._complete_size):
-            begun_ms, self._refusal = self._steady_ms(), None
+            begun_ms = self._steady_ms()
+            self._refusal = None
             try:
                 await self._store_new_rows(size)
             except EncodingError as error:
                 self._refusal = error
-            self.counters.waiting, ended_ms = 0, self._steady_ms()
+            self.counters.waiting = 0
+            ended_ms = self._steady_ms()
             self._paused_until_ms = ended_ms + PAUSE_FACTOR * (ended_ms - begun_ms)
         if self._refusal is not None:
             raise self._refusal.with_traceback(None)
@@ -91,7 +98,9 @@ class ExportFollower:
 
     def _complete_size(self) -> int:
         """Return the size of the file if it should be read now, else 0. A renamed file is finished first."""
-        path, profile, now_ms = self._settings.file, self._settings.profile, self._steady_ms()
+        path = self._settings.file
+        profile = self._settings.profile
+        now_ms = self._steady_ms()
         if self._fd < 0:
             if not path.is_file():
                 return 0
@@ -100,7 +109,9 @@ class ExportFollower:
         stamp = status.st_ino, status.st_size, status.st_mtime_ns, profile.stat().st_mtime_ns if profile else 0
         if stamp != self._seen:
             self._unread_since_ms = self._unread_since_ms if self.counters.waiting else now_ms
-            self._seen, self._changed_ms, self.counters.waiting = stamp, now_ms, int(status.st_size > 0)
+            self._seen = stamp
+            self._changed_ms = now_ms
+            self.counters.waiting = int(status.st_size > 0)
         if not self.counters.waiting:
             if not (path.exists() and os.path.samestat(status, path.stat())):
                 self._close_file()
@@ -112,13 +123,16 @@ class ExportFollower:
 
     async def _store_new_rows(self, size: int) -> None:
         stored = await asyncio.to_thread(self._position.read) or _Position()
-        batches, valid, invalid = self._new_rows(size, stored), 0, 0
+        batches = self._new_rows(size, stored)
+        valid = 0
+        invalid = 0
         while (batch := await asyncio.to_thread(next, batches, None)) is not None:
             if has_too_many_invalid(valid=valid, invalid=invalid):
                 raise too_many_invalid_error(EncodingError, valid=valid, invalid=invalid)
             faults = await self._keep(self._adapter, batch)
             self.counters.add_stored(faults)
-            valid, invalid = valid + faults.count(None), invalid + len(faults) - faults.count(None)
+            valid = valid + faults.count(None)
+            invalid = invalid + len(faults) - faults.count(None)
 
     def _new_rows(self, size: int, stored: _Position) -> Iterator[list[FoundDocument]]:
         """Yield the rows after the stored ones, or all if those have changed; then save the position."""
@@ -127,10 +141,15 @@ class ExportFollower:
         def read(count: int) -> bytes:
             return os.read(self._fd, min(count, size - os.lseek(self._fd, 0, os.SEEK_CUR)))
 
-        digest, rows, is_continued = sha256(), 0, not stored.rows
-        summary, too_old, since_ms = FileSummary(), 0, self._settings.since_ms
+        digest = sha256()
+        rows = 0
+        is_continued = not stored.rows
+        summary = FileSummary()
+        too_old = 0
+        since_ms = self._settings.since_ms
         for chunk in self._read_file(read):
-            new, summary = [], chunk.summary or summary
+            new = []
+            summary = chunk.summary or summary
             for row in chunk.found:
                 digest.update(without_export_id(row.document.decode()).encode())
                 rows += 1

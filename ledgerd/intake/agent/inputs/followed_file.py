@@ -133,7 +133,8 @@ class FileFollower:
 
         is_end: the file will not grow any more, so its last row needs no line end.
         """
-        offset, size = self._known_progress.offset, os.fstat(self._fd).st_size
+        offset = self._known_progress.offset
+        size = os.fstat(self._fd).st_size
         opened = self._opened or self._detect_text_format(is_end=is_end)
         if opened is None:
             return _NextRows([], 0, max(size - offset, 0))
@@ -181,7 +182,8 @@ class FileFollower:
 
     def _load_progress(self) -> _Progress:
         """Load the saved offset; on the first run, return where to begin. Raises OSError."""
-        path, fallback = self._settings.file, self._fallback.read()
+        path = self._settings.file
+        fallback = self._fallback.read()
         if (state := self._position.read() or fallback) is not None:
             # If the state names another path, the file may have been moved here. If not, this is the first run with
             # this file.
@@ -266,7 +268,9 @@ class FileFollower:
         if not is_it:
             os.close(fd)
             return False
-        self._fd, self._opened, self._still = fd, None, (-1, 0)
+        self._fd = fd
+        self._opened = None
+        self._still = (-1, 0)
         return True
 
     def _rotated_files(self) -> list[Path]:
@@ -291,7 +295,8 @@ class FileFollower:
 
     def _is_current(self) -> bool:
         """Return whether the open file is still the one that the platform writes to."""
-        ours, now = os.fstat(self._fd), _stat(self._settings.file)
+        ours = os.fstat(self._fd)
+        now = _stat(self._settings.file)
         return now is not None and (now.st_ino, now.st_dev) == (ours.st_ino, ours.st_dev)
 
     def _is_settled(self, left: int) -> bool:
@@ -312,7 +317,8 @@ class FileFollower:
             if (now := _stat(path)) and now.st_mtime_ns > ours.st_mtime_ns and now.st_ino != ours.st_ino
         ]
         for path in (*later, self._settings.file):
-            before, self._fd = self._fd, -1
+            before = self._fd
+            self._fd = -1
             if self._open_if_same(path, _Progress(0, 0)):
                 os.close(before)
                 self._save_offset(0)

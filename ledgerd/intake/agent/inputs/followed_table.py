@@ -144,11 +144,13 @@ class TableFollower:
         newest = self._newest_row(page, now_s)
         if newest is not None and newest.key != state.key:
             batch.mark = newest.key, self._checksum(newest.cells)
-        batch.back, batch.has_more = self._back, len(page) >= PAGE_ROWS and batch.mark is not None
+        batch.back = self._back
+        batch.has_more = len(page) >= PAGE_ROWS and batch.mark is not None
         if not (batch.has_more or batch.read):
             return self._read_late_rows(batch, now_s)
         # A busy table has new rows at every look, and late rows must still get their turn.
-        batch.is_rereading_next, batch.has_more = not batch.has_more, True
+        batch.is_rereading_next = not batch.has_more
+        batch.has_more = True
         return batch
 
     def reconcile(self, now_s: int) -> RowBatch:
@@ -164,7 +166,8 @@ class TableFollower:
             if self._page_to_reconcile:
                 reread = self._order(self._start_of_part(max(self._parts_s), now_s) or "")
                 batch.late = sum(self._order(row.key) < reread for row in batch.rows)
-                batch.back, batch.has_more = self._back, True
+                batch.back = self._back
+                batch.has_more = True
                 return batch
         return RowBatch(back=self._back)
 
@@ -177,7 +180,8 @@ class TableFollower:
             self._state.save(
                 now_s, read=batch.read, waiting=batch.waiting, gone=batch.gone, mark=batch.mark, tallies=tallies
             )
-        self._back, self._is_rereading_next = batch.back, batch.is_rereading_next
+        self._back = batch.back
+        self._is_rereading_next = batch.is_rereading_next
 
     def count_unread(self) -> int:
         """Return how many rows come after the newest one that was read."""
@@ -275,7 +279,8 @@ class TableFollower:
                 continue
             waited_s = now_s - since_s if since_s is not None else 0
             if self._delay_s:
-                is_over, next_s = waited_s >= self._delay_s, now_s - waited_s + self._delay_s
+                is_over = waited_s >= self._delay_s
+                next_s = now_s - waited_s + self._delay_s
             else:
                 is_over = self._is_call_over(found.cells) or waited_s > UNFINISHED_MAX_S
                 next_s = now_s + UNFINISHED_S
@@ -308,9 +313,11 @@ class TableFollower:
             again = self._select_new_rows(page, now_s, is_due=True)
             there = {self._checksum(row.cells) for row in page}
             again.gone = [row for _, row in waiting if row not in there]
-            again.back, again.has_more = self._back, len(waiting) >= PAGE_ROWS
+            again.back = self._back
+            again.has_more = len(waiting) >= PAGE_ROWS
         else:
-            again, back = RowBatch(), self._back or self._find_reread_start(now_s)
+            again = RowBatch()
+            back = self._back or self._find_reread_start(now_s)
             until_s = time.monotonic() + REREAD_BUDGET_S
             while back is not None and not (again.read or again.waiting) and time.monotonic() < until_s:
                 page = self._reader.read_page(max(back, self._state.first, key=self._order))

@@ -42,8 +42,15 @@ _TRANSPORT: Final = 2
 _TCP: Final = 6
 _SOURCE: Final = (3, 5)
 _DESTINATION: Final = (4, 6)
-_SOURCE_PORT, _DESTINATION_PORT, _SECONDS, _MICROSECONDS, _PROTOCOL = 7, 8, 9, 10, 11
-_KEY, _PAYLOAD, _PACKED_PAYLOAD, _CORRELATION = 14, 15, 16, 17
+_SOURCE_PORT = 7
+_DESTINATION_PORT = 8
+_SECONDS = 9
+_MICROSECONDS = 10
+_PROTOCOL = 11
+_KEY = 14
+_PAYLOAD = 15
+_PACKED_PAYLOAD = 16
+_CORRELATION = 17
 
 
 class HepPacket(NamedTuple):
@@ -87,7 +94,8 @@ def _parse_chunks(data: bytes) -> HepPacket:
     payload = get(_PAYLOAD)
     if payload is None:
         payload = zlib.decompressobj(32 + zlib.MAX_WBITS).decompress(get(_PACKED_PAYLOAD, b""), PACKET_BYTES_MAX)
-    seconds, microseconds = get(_SECONDS), get(_MICROSECONDS)
+    seconds = get(_SECONDS)
+    microseconds = get(_MICROSECONDS)
     return HepPacket(
         get(_PROTOCOL, b"\0")[0],
         _u32(seconds)[0] * 1000 + (_u32(microseconds)[0] // 1000 if microseconds else 0) if seconds else 0,

@@ -153,7 +153,8 @@ class HepReceiver:
             correlation_headers=self._settings.correlation_headers,
             saved=(saved.legs, saved.traces),
         )
-        self._unstored, self._has_journalled_cdrs = saved.cdrs, bool(saved.cdrs)
+        self._unstored = saved.cdrs
+        self._has_journalled_cdrs = bool(saved.cdrs)
         self.counters.sip = self._calls.counts
         return self._calls
 
@@ -183,7 +184,8 @@ class HepReceiver:
             self._save(self._calls, self._journal)
 
     async def _open_port(self) -> None:
-        loop, settings = asyncio.get_running_loop(), self._settings
+        loop = asyncio.get_running_loop()
+        settings = self._settings
         found = await loop.getaddrinfo(settings.host, settings.port, type=socket.SOCK_DGRAM)
         family, _, _, _, address = found[0]
         opened = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
@@ -199,13 +201,15 @@ class HepReceiver:
                 await self._open_port()
                 return
             raise
-        self._socket, self.port = opened, port
+        self._socket = opened
+        self.port = port
         loop.add_reader(opened, self._read_datagrams, opened)
 
     # -- receiving -----------------------------------------------------------------------------------------------------
 
     def _read_datagrams(self, opened: socket.socket) -> None:
-        receive, take = opened.recvfrom, self._process_packet
+        receive = opened.recvfrom
+        take = self._process_packet
         with contextlib.suppress(BlockingIOError):
             for _ in range(DATAGRAM_BATCH_SIZE):
                 data, address = receive(PACKET_BYTES_MAX)
@@ -244,7 +248,8 @@ class HepReceiver:
 
     def _process_packet(self, data: bytes, sender: str) -> bool:
         """Add a packet to its call; return whether its sender is allowed."""
-        key, is_allowed = self._settings.key, self._is_allowed(sender)
+        key = self._settings.key
+        is_allowed = self._is_allowed(sender)
         if not (is_allowed or key):
             self._count_refused(sender)
             return False
@@ -303,7 +308,9 @@ class HepReceiver:
 
 
 def _add_packet(calls: CallTracker, packet: HepPacket, sender: str, now_ms: int) -> None:
-    time_ms, way, correlation = packet.time_ms or now_ms, (packet.source, packet.destination), packet.correlation
+    time_ms = packet.time_ms or now_ms
+    way = (packet.source, packet.destination)
+    correlation = packet.correlation
     if packet.protocol == SIP and packet.is_stream:
         calls.add_segment(
             packet.payload, *way, time_ms=time_ms, now_ms=now_ms, correlation=correlation, observer=sender

@@ -62,7 +62,8 @@ def validate_document(adapter: Adapter, one: FoundDocument) -> FoundDocument:
     if one.fault is not None or one.source is not None:
         return one
     if len(one.document) > DOCUMENT_BYTES_MAX:
-        expected, actual = f"at most {DOCUMENT_BYTES_MAX} bytes", f"{len(one.document)} bytes"
+        expected = f"at most {DOCUMENT_BYTES_MAX} bytes"
+        actual = f"{len(one.document)} bytes"
         return one._replace(fault=EncodingError("the CDR is too long", where="cdr", expected=expected, actual=actual))
     try:
         source = adapter.validate_or_parse(one.document)
@@ -333,7 +334,8 @@ class Intake:
             waiting += chunk.found if has_lines else [one._replace(line=0) for one in chunk.found]
             check_skipped_rows(calls=result.kept + result.refused + len(waiting), skipped=result.left_out)
             while len(waiting) > BATCH_RECORDS:
-                some, waiting = await _validate_all(adapter, waiting[:BATCH_RECORDS]), waiting[BATCH_RECORDS:]
+                some = await _validate_all(adapter, waiting[:BATCH_RECORDS])
+                waiting = waiting[BATCH_RECORDS:]
                 result.add_results(some, await self.keep(adapter, some, sender=sender))
                 if has_too_many_invalid(valid=result.kept, invalid=result.refused):
                     result.is_stopped = result.is_array = True

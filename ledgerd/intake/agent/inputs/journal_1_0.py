@@ -58,7 +58,8 @@ class ReleasedCall(msgspec.Struct, array_like=True):
 def to_leg(call: ReleasedCall) -> Leg:
     """Return the evidence from which the same record results."""
     leg = Leg(call.call_id, call.from_tag, touched_ms=call.touched_ms, last_ms=max(call.last_ms, call.end_ms))
-    leg.invites, leg.ids = _invites(call), (digest(call.call_id.encode()),)
+    leg.invites = _invites(call)
+    leg.ids = (digest(call.call_id.encode()),)
     leg.numbers = ((party_key(call.caller), party_key(call.callee)),) if party_key(call.callee) else ()
     cancelled = set(map(branch_checksum, call.cancelled))
     leg.cancels = [_request(hop.client, hop.server, hop.via, call) for hop in leg.invites if hop.branch in cancelled]
@@ -89,7 +90,11 @@ def _invites(call: ReleasedCall) -> list[Transaction]:
             continue
         via = branch_checksum(branch) + (b"" if is_first else branch_checksum(call.branch))
         invite = _request(call.source if is_first else call.server, destination, via, call)
-        invite.time_ms, invite.reason, invite.uri, invite.parties, invite.offer = call.setup_ms, "", uri, parties, offer
+        invite.time_ms = call.setup_ms
+        invite.reason = ""
+        invite.uri = uri
+        invite.parties = parties
+        invite.offer = offer
         if call.answer_ms:
             response = Response(call.sip_code, call.answer_ms, call.to_tag, call.sip_reason, "", answer, call.session_s)
             invite.answers = (response,)

@@ -94,7 +94,8 @@ class MessageReader:
                 if has_too_many_invalid(valid=valid, invalid=invalid):
                     raise too_many_invalid_error(EncodingError, valid=valid, invalid=invalid)
                 one = validate_document(self._adapter, found)
-                valid, invalid = valid + (one.fault is None), invalid + (one.fault is not None)
+                valid = valid + (one.fault is None)
+                invalid = invalid + (one.fault is not None)
                 # The column names that were added before the message do not count as a line of it.
                 line = one.line - bool(self._head) if has_lines else 0
                 yield one if one.fault is None else one._replace(fault=_add_place(one.fault, place, line))

@@ -203,7 +203,8 @@ class KafkaTopicReader:
         return consumer
 
     async def _leave(self) -> None:
-        consumer, self._consumer = self._consumer, None
+        consumer = self._consumer
+        self._consumer = None
         self._reset_partitions()
         if consumer is not None:
             await consumer.stop()
@@ -226,7 +227,10 @@ class KafkaTopicReader:
 
     def _reset_partitions(self) -> None:
         self._turn += 1
-        self._batch, self._next, self._committed, self._damaged = {}, {}, {}, {}
+        self._batch = {}
+        self._next = {}
+        self._committed = {}
+        self._damaged = {}
 
     async def on_partitions_revoked(self, revoked: Sequence[Any]) -> None:
         """Commit the offsets of partitions that another agent takes over."""
@@ -333,7 +337,8 @@ class KafkaTopicReader:
         """Go back in a newly assigned partition if the spool lacks messages before ``offset``; return whether so."""
         if partition in self._next:
             return False
-        turn, first = self._turn, await self._saved.resume_at(consumer, partition, offset)
+        turn = self._turn
+        first = await self._saved.resume_at(consumer, partition, offset)
         if turn != self._turn:
             # The partitions were assigned again meanwhile, and reading starts over.
             return True
@@ -403,7 +408,8 @@ class KafkaTopicReader:
     async def _store_batch(self) -> None:
         """Store messages in the spool. Raises StoreError if the disk fails; then they are read again."""
         async with self._at_work:
-            turn, batch = self._turn, self._batch
+            turn = self._turn
+            batch = self._batch
             waiting: list[FoundDocument] = []
             size = 0
             until_s = time.monotonic() + TIME_SLICE_S
@@ -415,7 +421,8 @@ class KafkaTopicReader:
                         size += len(found.document)
                         if len(waiting) >= BATCH_RECORDS or size >= BATCH_BYTES:
                             await self._store(waiting)
-                            waiting, size = [], 0
+                            waiting = []
+                            size = 0
                     if time.monotonic() > until_s:
                         await asyncio.sleep(0)
                         until_s = time.monotonic() + TIME_SLICE_S
@@ -456,7 +463,8 @@ class KafkaTopicReader:
 def _readable_end(consumer: Consumer, partition: Partition) -> int:
     """Return the offset up to which messages can be read. Messages of open transactions cannot be read yet."""
     # Very old brokers have no stable offset, and before their first answer, both offsets are unknown.
-    stable, last = consumer.last_stable_offset(partition), consumer.highwater(partition)
+    stable = consumer.last_stable_offset(partition)
+    last = consumer.highwater(partition)
     return int(last or 0) if stable is None or stable < 0 else int(stable)
 
 

@@ -25,7 +25,8 @@ class PositionFile(Generic[T]):
     """
 
     def __init__(self, path: Path, kind: type[T]) -> None:
-        self.path, self._kind = path, kind
+        self.path = path
+        self._kind = kind
         self.is_damaged = False
         self._writing = threading.Lock()
 

@@ -24,7 +24,10 @@ if TYPE_CHECKING:
     from pyrad.packet import AcctPacket
 
 DICTIONARY: Final = Path(__file__).with_name("radius.dict")
-_USER_PASSWORD, _CHAP_PASSWORD, _PROXY_STATE, _MESSAGE_AUTHENTICATOR = 2, 3, 33, 80
+_USER_PASSWORD = 2
+_CHAP_PASSWORD = 3
+_PROXY_STATE = 33
+_MESSAGE_AUTHENTICATOR = 80
 _NOT_KEPT: Final = frozenset({_USER_PASSWORD, _CHAP_PASSWORD, _PROXY_STATE, _MESSAGE_AUTHENTICATOR})
 """Attributes that do not describe the call."""
 _OPENSIPS: Final = "OpenSIPS-"

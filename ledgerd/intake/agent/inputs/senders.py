@@ -21,13 +21,15 @@ class Senders:
     """One thread may add documents while another takes them."""
 
     def __init__(self) -> None:
-        self._recent, self._older = dict[int, str](), dict[int, str]()
+        self._recent = dict[int, str]()
+        self._older = dict[int, str]()
 
     def add(self, kind: int, documents: Iterable[bytes], sender: str) -> None:
         """Note the address or the watch that documents are from."""
         if sender and kind not in _FROM_DEVICES:
             if len(self._recent) >= GENERATION_DOCUMENTS:
-                self._older, self._recent = self._recent, {}
+                self._older = self._recent
+                self._recent = {}
             self._recent.update(dict.fromkeys(map(hash, documents), sender))
 
     def take(self, document: bytes) -> str:

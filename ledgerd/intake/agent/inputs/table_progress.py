@@ -227,7 +227,8 @@ class TableProgress:
         self._apply_position(values)
 
     def _apply_position(self, values: Mapping[str, str]) -> None:
-        self.key, self.first = values.get("key", self.key), values.get("first", self.first)
+        self.key = values.get("key", self.key)
+        self.first = values.get("first", self.first)
         self.has_read = bool(values.get("has_read", self.has_read))
 
     def _purge(self, now_s: int) -> None:

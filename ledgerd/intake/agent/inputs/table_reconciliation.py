@@ -87,11 +87,13 @@ class TableReconciler:
         if self._steps is None:
             if begun_s < self._due_s:
                 return None
-            self._steps, self._spent_s = self._reconcile(now_s), 0.0
+            self._steps = self._reconcile(now_s)
+            self._spent_s = 0.0
         try:
             return next(self._steps)
         except StopIteration as end:
-            self._steps, self.result = None, end.value
+            self._steps = None
+            self.result = end.value
             self._due_s = begun_s + min(max(INTERVAL_MIN_S, IDLE_FACTOR * self._spent_s), INTERVAL_MAX_S)
             return None
         finally:
@@ -99,7 +101,8 @@ class TableReconciler:
 
     def _reconcile(self, now_s: int) -> Generator[list[KeyedRow], None, Reconciliation]:
         """Check each segment up to the newest row that was read."""
-        table, state = self._table, self._state
+        table = self._table
+        state = self._state
         total = Reconciliation(at_ms=now_s * 1000)
         lowest = self._lowest_key(now_s)
         newest = segment_of(table, state.key) if state.has_read else None
@@ -119,7 +122,8 @@ class TableReconciler:
         rows = self._reader.count_between(first, end)
         if rows != sum(self._state.tally(segment)) + self._count_waiting(segment):
             yield from self._reader.pages_between(first, end)
-        tally, waiting = self._state.tally(segment), self._count_waiting(segment)
+        tally = self._state.tally(segment)
+        waiting = self._count_waiting(segment)
         difference = rows - tally.recorded - tally.skipped - tally.refused - waiting
         if difference != tally.difference:
             self._state.set_difference(segment, difference, now_s)

@@ -133,8 +133,10 @@ class DatabaseWatch:
     def _close(self) -> None:
         # The agent does not wait any longer for a server that has stopped answering.
         is_free = self._at_work.acquire(timeout=STOP_S)
-        session, self._session = self._session, None
-        tables, self._tables = self._tables, []
+        session = self._session
+        self._session = None
+        tables = self._tables
+        self._tables = []
         if is_free:
             for table in tables:
                 table.close()
@@ -193,7 +195,8 @@ class DatabaseWatch:
         for segment, cells in rows.items():
             for adapter, found, _ in rows_to_documents(table, cells, self._address, self._by_name, self._mapping):
                 documents.setdefault(adapter, []).extend((segment, one) for one in found)
-        recorded, refused = Counter[str](), Counter[str]()
+        recorded = Counter[str]()
+        refused = Counter[str]()
         for adapter, some in documents.items():
             faults = await self._keep(adapter, [one for _, one in some]) if some else []
             self.counters.add_stored(faults)
@@ -208,11 +211,13 @@ class DatabaseWatch:
     def _report_reconciliations(self) -> None:
         """Publish new results. Log them once an hour, and at once if late rows were found."""
         for follower in self._tables:
-            name, result = follower.table.name, follower.reconciliation
+            name = follower.table.name
+            result = follower.reconciliation
             before = self.counters.tables.get(name)
             if result is None or result is before:
                 continue
-            self.counters.tables[name], result.late = result, self._late[name]
+            self.counters.tables[name] = result
+            result.late = self._late[name]
             if result.late > (before.late if before is not None else 0):
                 self._log.warning("database: late rows found and read", table=name, **asdict(result))
             elif before is None or result.at_ms // HOUR_MS != before.at_ms // HOUR_MS:

@@ -124,7 +124,8 @@ def parse_file_watch_settings(name: str, table: Mapping[str, Any]) -> FolderSett
     if isinstance(settle_s, bool) or not isinstance(settle_s, int) or not 0 <= settle_s <= SETTLE_S_MAX:
         expected = f"0 to {SETTLE_S_MAX} seconds"
         raise ConfigError("invalid duration", where=f"{where}.settle_s", expected=expected, actual=settle_s)
-    since_ms, profile = parse_since(table, where), Path(table["profile"]) if "profile" in table else None
+    since_ms = parse_since(table, where)
+    profile = Path(table["profile"]) if "profile" in table else None
     if profile is not None and (table["source"] != EXPORT or "begin" in table):
         raise ConfigError(f'only allowed with source = "{EXPORT}", and without begin', where=f"{where}.profile")
     if is_follow:
@@ -139,7 +140,8 @@ def parse_file_watch_settings(name: str, table: Mapping[str, Any]) -> FolderSett
             profile=profile,
         )
     is_deleted = _option_choice(table, where, "then", "move", "delete") == "delete"
-    directory, pattern = Path(table["directory"]), table.get("pattern", "*")
+    directory = Path(table["directory"])
+    pattern = table.get("pattern", "*")
     return FolderSettings(
         name,
         table["source"],
@@ -294,7 +296,8 @@ class WatchedFolder:
         files = await asyncio.to_thread(self._load_position)
         if files:
             self._log.warning("rereading files in done/ and failed/ that the spool lacks", files=len(files))
-        statuses, failed = dict(files), list[os.stat_result]()
+        statuses = dict(files)
+        failed = list[os.stat_result]()
         for group in self._group([(name, _SeenFile(_stamp_of(status), 0)) for name, status in files]):
             reads = (self._import_file(self._settings.directory / name, seen) for name, seen in group)
             for (name, _), result in zip(group, await asyncio.gather(*reads, return_exceptions=True), strict=True):
@@ -342,12 +345,14 @@ class WatchedFolder:
             saved = _Position(from_ms * 1_000_000)
         if saved is None:
             # The first run: the files that are already there were read by another agent or release.
-            self._position, files = _Position(0), []
+            self._position = _Position(0)
+            files = []
             for _, status in self._moved_files():
                 if self._position.lacks(status):
                     self._position = self._position.after([status])
         else:
-            self._position, files = saved, [file for file in self._moved_files() if saved.lacks(file[1])]
+            files = [file for file in self._moved_files() if saved.lacks(file[1])]
+            self._position = saved
         self._file.write(self._position)
         return sorted(files, key=lambda file: file[1].st_ctime_ns)
 
@@ -461,9 +466,13 @@ class WatchedFolder:
 
     def _recent_chunks(self, fd: int, summaries: list[FileSummary]) -> Iterator[DocumentChunk]:
         """Yield a file's chunks without old calls. At its end, add its summary if there is anything to report."""
-        summary, skipped, since_ms, is_export = FileSummary(), 0, self._settings.since_ms, False
+        summary = FileSummary()
+        skipped = 0
+        since_ms = self._settings.since_ms
+        is_export = False
         for chunk in self._read_file(lambda size: os.read(fd, size)):
-            recent, summary = without_old_calls(self._adapter, chunk.found, since_ms), chunk.summary or summary
+            recent = without_old_calls(self._adapter, chunk.found, since_ms)
+            summary = chunk.summary or summary
             skipped += len(chunk.left_out) + len(chunk.found) - len(recent)
             is_export |= chunk.summary is not None
             yield chunk._replace(found=recent)
@@ -554,7 +563,8 @@ def _group_files(files: Sequence[tuple[str, _SeenFile]]) -> Iterator[list[tuple[
     for name, seen in files:
         if group and (len(group) == FILE_BATCH_SIZE or size + seen.stamp.size > GROUP_BYTES_MAX):
             yield group
-            group, size = [], 0
+            group = []
+            size = 0
         group.append((name, seen))
         size += seen.stamp.size
     if group:
@@ -563,7 +573,9 @@ def _group_files(files: Sequence[tuple[str, _SeenFile]]) -> Iterator[list[tuple[
 
 def _unused_path(directory: Path, name: str) -> Path:
     """Return an unused path in ``directory``: platforms may use a file name again."""
-    path, number = directory / name, 1
+    path = directory / name
+    number = 1
     while path.exists():
-        path, number = directory / f"{name}.{number}", number + 1
+        path = directory / f"{name}.{number}"
+        number = number + 1
     return path

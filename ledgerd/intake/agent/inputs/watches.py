@@ -133,7 +133,8 @@ class Watches:
             except Exception as error:  # noqa: BLE001 - one watch that fails must not end the others, nor the agent
                 fault = store_error_of(error, watch.name) if isinstance(error, OSError) else error
                 sentence = fault.sentence() if isinstance(fault, LedgerError) else type(fault).__name__
-                watch.counters.is_failing, watch.counters.error = True, sentence
+                watch.counters.is_failing = True
+                watch.counters.error = sentence
                 if sentence != logged_error:
                     logged_error = sentence
                     is_ours = not isinstance(fault, LedgerError)
@@ -143,7 +144,8 @@ class Watches:
             if logged_error:
                 logged_error = ""
                 self._log.info("watch: reading works again", watch=watch.name)
-            watch.counters.is_failing, watch.counters.error = False, ""
+            watch.counters.is_failing = False
+            watch.counters.error = ""
             await asyncio.sleep(0 if has_more else POLL_INTERVAL_S)
 
 

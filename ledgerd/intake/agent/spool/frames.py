@@ -86,7 +86,8 @@ def encode_frames(
 ) -> tuple[bytes, SpoolPosition]:
     """Return a group of documents in the spool's format, each with its header, and the position after them."""
     pieces = []
-    offset, sequence = start.offset, start.sequence
+    offset = start.offset
+    sequence = start.sequence
     for kind, document in documents:
         head = _FIELDS.pack(MAGIC, sequence, time_ms, len(document), kind, zlib.crc32(document))
         pieces += [head, _CHECK.pack(zlib.crc32(head, offset)), document]
@@ -131,7 +132,8 @@ def decode_frames(
     ``count_max`` documents, or when the total size reaches ``bytes_max``.
     """
     frames: list[Frame] = []
-    index, sequence = 0, start.sequence
+    index = 0
+    sequence = start.sequence
     # This repeats ``intact_frame_at`` without a function call and a tuple for each document, which saves time in a
     # backlog.
     while len(frames) < count_max and size < bytes_max and index + HEADER_BYTES <= len(data):

@@ -278,7 +278,8 @@ class Spool:
         frames: list[Frame] = []
         damages: list[DamagedBytes] = []
         limit = self._end
-        position, size = start, 0
+        position = start
+        size = 0
         while len(frames) < count_max and size < bytes_max and position < limit:
             path = self._path(position.segment)
             try:
@@ -414,7 +415,9 @@ class Spool:
             end = SpoolPosition(cursor.sequence, 0, cursor.sequence)
         if end.segment not in segments:
             segments.append(end.segment)
-        self._segments, self._cursor, self._end = segments, cursor, end
+        self._segments = segments
+        self._cursor = cursor
+        self._end = end
         self._open_for_writing(end.segment, end.offset)
 
     def _recover_tail(self, segment: int, cursor: SpoolPosition) -> SpoolPosition:
@@ -432,7 +435,8 @@ class Spool:
             )
             return SpoolPosition(position.sequence, 0, position.sequence)
         data = _read(path, position.offset, size - position.offset)
-        begin, index = position.offset, 0
+        begin = position.offset
+        index = 0
         while index < len(data):
             header = intact_frame_at(data, index, begin + index)
             if header is None:

@@ -114,8 +114,10 @@ class SpoolWriter:
 
     def _write_group(self) -> None:
         """Write the next group in the writer's thread. An asyncio task would take a third more time."""
-        self._is_busy, self._late = True, None
-        group, loop = self._take_group(), asyncio.get_running_loop()
+        self._is_busy = True
+        self._late = None
+        group = self._take_group()
+        loop = asyncio.get_running_loop()
         try:
             written = self._executor.submit(self._append_group, group)
         except RuntimeError as error:

@@ -162,7 +162,8 @@ def _with_end_of_audio(call: Call, tracks: Sequence[Track], codecs: _Codecs, uns
     last_ms = max(call.answer_ms, *(part.last_us // 1000 for part in ends))
     if Doubt.NO_BYE in call.doubts:
         return replace(call, end_ms=max(call.end_ms, last_ms))
-    silence, silent_ms = (last_ms, call.end_ms), call.end_ms - last_ms
+    silence = (last_ms, call.end_ms)
+    silent_ms = call.end_ms - last_ms
     if any(begin_ms <= last_ms + EDGE_MS and end_ms >= call.end_ms for begin_ms, end_ms in unseen):
         return call
     is_held = any(end_ms > last_ms + EDGE_MS for _, end_ms in call.pauses)
@@ -199,8 +200,10 @@ def _measure(
     """Return the figures of one direction during the talk time. sent: the reports of its sender."""
     parts = [part for part in _timeline(tracks) if part.last_us // 1000 > talk.answer_ms]
     packet_us = (max(tracks, key=lambda track: track.received).stream.packet_us if tracks else 0) or PACKET_US_DEFAULT
-    lost, events = sum(part.lost for part in parts), sum(part.loss_events for part in parts)
-    received, late = sum(part.received - part.key_packets for part in parts), sum(part.late for part in parts)
+    lost = sum(part.lost for part in parts)
+    events = sum(part.loss_events for part in parts)
+    received = sum(part.received - part.key_packets for part in parts)
+    late = sum(part.late for part in parts)
     dead_air: list[Span] = []
     for gap, lost_in_gap, is_announced in _gaps(parts, talk, codecs):
         is_silence = is_announced or _is_mute(gap, talk, sent, packet_us)
@@ -212,8 +215,10 @@ def _measure(
             # The packets that were held up during dead air are counted with it.
             late -= 1000 * total_ms(spans) // packet_us
         if lost_in_gap and not spans and list(talk.due(*gap)) == [gap]:
-            lost, events = lost + lost_in_gap, events + 1
-    lost, jitters = max(lost, 0), sum(part.jitters for part in parts)
+            lost = lost + lost_in_gap
+            events = events + 1
+    lost = max(lost, 0)
+    jitters = sum(part.jitters for part in parts)
     speech = [part.octets_max for part in parts if part.octets_max >= SPEECH_OCTETS_MIN]
     heard = Heard(
         observer,

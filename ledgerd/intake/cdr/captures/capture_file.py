@@ -28,7 +28,11 @@ _PCAP_FORMATS: Final = {
     for magic, ticks, header_bytes in ((0xA1B2C3D4, 10**6, 16), (0xA1B23C4D, 10**9, 16), (0xA1B2CD34, 10**6, 24))
 }
 """By a pcap file's first bytes: its byte order, its clock's ticks per second, and the size of a packet's header."""
-_SECTION, _INTERFACE, _OLD_PACKET, _SIMPLE_PACKET, _ENHANCED_PACKET = 0x0A0D0D0A, 1, 2, 3, 6
+_SECTION = 0x0A0D0D0A
+_INTERFACE = 1
+_OLD_PACKET = 2
+_SIMPLE_PACKET = 3
+_ENHANCED_PACKET = 6
 
 Frame = tuple[int, int, bytes]
 """The time in microseconds since 1970, the link type, and the captured bytes."""
@@ -75,7 +79,8 @@ class CaptureFile:
             parts.append(more)
             have += len(more)
         self._dropped += self._at
-        self._buffer, self._at = b"".join(parts), 0
+        self._buffer = b"".join(parts)
+        self._at = 0
         self.is_cut_off = 0 < have < size
         return have >= size
 
@@ -89,7 +94,8 @@ class CaptureFile:
         order, ticks, header_bytes = _PCAP_FORMATS[self._buffer[:4]]
         # The upper bits of the field describe a frame check sequence.
         link_type = (pcap.LEFileHdr if order == "<" else pcap.FileHdr)(self._buffer[:24]).linktype & 0xFFFF
-        unpack, ticks_per_us = struct.Struct(f"{order}III").unpack_from, ticks // MICROSECONDS
+        unpack = struct.Struct(f"{order}III").unpack_from
+        ticks_per_us = ticks // MICROSECONDS
         self._at = 24
         while self._at + header_bytes <= len(self._buffer) or self._fill(header_bytes):
             seconds, fraction, captured = unpack(self._buffer, self._at)
@@ -106,7 +112,8 @@ class CaptureFile:
         while self._at + 12 <= len(self._buffer) or self._fill(12):
             kind, size = struct.unpack_from(f"{order}II", self._buffer, self._at)
             if kind == _SECTION:
-                order, interfaces = _BYTE_ORDERS.get(self._buffer[self._at + 8 : self._at + 12], order), []
+                order = _BYTE_ORDERS.get(self._buffer[self._at + 8 : self._at + 12], order)
+                interfaces = []
                 (size,) = struct.unpack_from(f"{order}I", self._buffer, self._at + 4)
             if size < 12 or size % 4:
                 raise self._damage("invalid length")

@@ -65,7 +65,8 @@ class CaptureReader:
 
     def notes(self) -> list[str]:
         """Return a summary of the capture, followed by one sentence for each kind of data that is missing from it."""
-        counts, links = self._tracker.counts, self._decoder.unknown_links
+        counts = self._tracker.counts
+        links = self._decoder.unknown_links
         summary = (
             f"{format_count(self._packets, 'packet')}, {format_count(counts.messages, 'SIP message')}: "
             f"{counts.in_calls:,} in calls, {counts.outside_calls:,} outside calls"
@@ -83,15 +84,19 @@ class CaptureReader:
         return [summary, *(f"{what}: {count:,}" for count, what in problems if count), *ending]
 
     def _read_packets(self) -> Iterator[list[bytes]]:
-        decode, add_rtp, check_us = self._decoder.decode, self._rtp.add, 0
+        decode = self._decoder.decode
+        add_rtp = self._rtp.add
+        check_us = 0
         for time_us, link_type, frame in self._file.frames():
             self._packets += 1
             if time_us >= check_us:
-                self._now_ms, check_us = time_us // 1000, time_us + CHECK_MS * 1000
+                self._now_ms = time_us // 1000
+                check_us = time_us + CHECK_MS * 1000
                 self._tcp.expire(self._now_ms)
                 self._add_calls(self._tracker.pop_ended(self._now_ms))
             if not self._packets % PACKETS_PER_STEP:
-                cdrs, self._cdrs = self._cdrs, []
+                cdrs = self._cdrs
+                self._cdrs = []
                 yield cdrs
             packet = decode(time_us, link_type, frame)
             if packet is None:

@@ -17,16 +17,20 @@ FRAGMENT_US: Final = 30_000_000
 FRAGMENT_BYTES_MAX: Final = 32 * 1024 * 1024
 FRAGMENT_OVERHEAD_BYTES: Final = 256
 TUNNELS_MAX: Final = 4
-TCP, UDP = 6, 17
+TCP = 6
+UDP = 17
 VXLAN_PORT: Final = 4789
 
-_ETHERNET, _COOKED, _COOKED_2 = 1, 113, 276
+_ETHERNET = 1
+_COOKED = 113
+_COOKED_2 = 276
 _IPV4_HEADERS: Final = {_ETHERNET: (12, 14), _COOKED: (14, 16), _COOKED_2: (0, 20)}
 """By link type: the offsets of the protocol field and of the IP header."""
 _BARE_IP: Final = {0: 4, 108: 4, 12: 0, 14: 0, 101: 0, 228: 0, 229: 0}
 """The link types of loopback and tunnel interfaces, each with the offset of the IP header."""
 _LINKS: Final = {_ETHERNET: dpkt.ethernet.Ethernet, _COOKED: dpkt.sll.SLL, _COOKED_2: dpkt.sll2.SLL2}
-_ERSPAN_2, _ERSPAN_3 = 0x88BE, 0x22EB
+_ERSPAN_2 = 0x88BE
+_ERSPAN_3 = 0x22EB
 _ERSPAN_HEADER_BYTES: Final = {_ERSPAN_2: 8, _ERSPAN_3: 12}
 _VLAN_TYPES: Final = frozenset({0x8100, 0x88A8})
 _IPV4_UDP: Final = struct.Struct(">B5xHxB2x4s4sHHH")
@@ -94,7 +98,8 @@ class PacketDecoder:
         if offsets is not None:
             kind_at, at = offsets
             if link_type == _ETHERNET and frame[12:14] == b"\x81\0":
-                kind_at, at = kind_at + 4, at + 4
+                kind_at = kind_at + 4
+                at = at + 4
             if frame[kind_at : kind_at + 2] == b"\x08\0" and len(frame) >= at + 28:
                 first, fragment, protocol, source, destination, from_port, to_port, size = _IPV4_UDP.unpack_from(
                     frame, at
@@ -115,7 +120,8 @@ class PacketDecoder:
                     layer = layer.data
                 if not isinstance(layer, dpkt.Packet):
                     return None
-                ip, layer = layer, self._payload_of(layer, time_us)
+                ip = layer
+                layer = self._payload_of(layer, time_us)
                 if isinstance(layer, dpkt.tcp.TCP):
                     ends = (ip.src, layer.sport), (ip.dst, layer.dport)
                     return Segment(*ends, bytes(layer.data), layer.seq, layer.ack, layer.flags)
@@ -138,9 +144,15 @@ class PacketDecoder:
     def _payload_of(self, ip: Any, time_us: int) -> Any:
         """Return the decoded payload of an IP packet; None for a fragment that does not complete its packet."""
         if isinstance(ip, dpkt.ip.IP):
-            identifier, protocol, offset, has_more = ip.id, ip.p, ip.offset, ip.mf
+            identifier = ip.id
+            protocol = ip.p
+            offset = ip.offset
+            has_more = ip.mf
         elif (header := ip.extension_hdrs.get(dpkt.ip.IP_PROTO_FRAGMENT)) is not None:
-            identifier, protocol, offset, has_more = header.id, header.nxt, header.frag_off, header.m_flag
+            identifier = header.id
+            protocol = header.nxt
+            offset = header.frag_off
+            has_more = header.m_flag
         else:
             return ip.data
         if not (offset or has_more):

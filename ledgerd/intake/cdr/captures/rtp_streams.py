@@ -104,7 +104,8 @@ class RtpStream:
     )  # fmt: skip
 
     def __init__(self, key: _Key, sequence: int, time_us: int) -> None:
-        self.key, self._first = key, sequence
+        self.key = key
+        self._first = sequence
         self.first_us = self.last_us = time_us
         self._slice = Slice(time_us, time_us, is_first=True)
         self.slices = [self._slice]
@@ -134,7 +135,8 @@ class RtpStream:
 
     def may_skip_to(self, sequence: int, timestamp: int, time_us: int) -> bool:
         """Return whether enough time has passed for the packets before this one to have been lost."""
-        step, packet_us = (sequence - self.highest) & 0xFFFF, self.packet_us or PACKET_US_MIN
+        step = (sequence - self.highest) & 0xFFFF
+        packet_us = self.packet_us or PACKET_US_MIN
         elapsed_us = time_us - self.last_us
         if not 0 < step < 0x1_0000 - MISORDER_MAX:
             return False
@@ -149,20 +151,23 @@ class RtpStream:
 
     def add(self, kind: int, sequence: int, timestamp: int, octets: int, time_us: int) -> None:
         """Add a packet that the stream does not have yet. kind: marker bit and payload type."""
-        step, part = (sequence - self.highest) & 0xFFFF, self._slice
+        step = (sequence - self.highest) & 0xFFFF
+        part = self._slice
         is_after_gap = time_us - part.last_us > GAP_US
         if is_after_gap or time_us - part.first_us >= SLICE_US:
             part = self._slice = Slice(time_us, time_us, is_spurt=is_after_gap and kind >= MARKER)
             self.slices.append(part)
         if step == 1:
-            self.highest, self._seen = sequence, (self._seen << 1 | 1) & _WINDOW
+            self.highest = sequence
+            self._seen = (self._seen << 1 | 1) & _WINDOW
         elif (back := 0x1_0000 - step) < MISORDER_MAX:
             # A late packet closes a gap, shortens it, or splits it in two.
             part.loss_events += 1 - (self._seen >> back - 1 & 1) - (self._seen >> back + 1 & 1)
             part.lost -= 1
             self._seen |= 1 << back
         else:
-            self.highest, self._seen = sequence, (self._seen << min(step, MISORDER_MAX + 1) | 1) & _WINDOW
+            self.highest = sequence
+            self._seen = (self._seen << min(step, MISORDER_MAX + 1) | 1) & _WINDOW
             if is_after_gap:
                 part.lost_before = step - 1
             else:
@@ -188,7 +193,8 @@ class RtpStream:
         ticks = (timestamp - self._timestamp + 0x8000_0000 & 0xFFFF_FFFF) - 0x8000_0000
         elapsed_us = time_us - self._timed_us
         if kind & 0x7F != self.payload_type:
-            self.payload_type, self._ticks = kind & 0x7F, _NO_TICKS
+            self.payload_type = kind & 0x7F
+            self._ticks = _NO_TICKS
             self.clock_hz = PAYLOAD_TYPES.get(self.payload_type, ("", 0))[1]
         elif not self.clock_hz:
             # The clock of a dynamic payload type is measured over its first second.
@@ -211,7 +217,9 @@ class RtpStream:
         else:
             # A jitter buffer starts afresh after a silence.
             self._delay_us = self._late = 0
-        self._timed, self._timestamp, self._timed_us = sequence, timestamp, time_us
+        self._timed = sequence
+        self._timestamp = timestamp
+        self._timed_us = time_us
 
     def _add_delay(self, change_us: float, time_us: int) -> None:
         """Follow the delay relative to the fastest recent packet, and count the packets that miss their turn."""
@@ -304,7 +312,8 @@ class RtpStreams:
 
     def _find_or_begin(self, key: _Key, sequence: int, timestamp: int, time_us: int) -> RtpStream | None:
         """Return the stream that a packet continues or begins; None if the packet is a duplicate."""
-        namesakes, previous = self._current.get(key, []), (sequence - 1) & 0xFFFF
+        namesakes = self._current.get(key, [])
+        previous = (sequence - 1) & 0xFFFF
         if waiting := [stream for stream in namesakes if stream.highest == previous]:
             return min(waiting, key=lambda stream: stream.last_us)
         recent = {stream: stream.has(sequence) for stream in namesakes if time_us - stream.last_us < SLICE_US}
@@ -317,7 +326,9 @@ class RtpStreams:
         return late if late or any(recent.values()) else self._begin(RtpStream(key, sequence, time_us))
 
     def _begin(self, stream: RtpStream) -> RtpStream:
-        young, key, time_us = self._young, stream.key, stream.first_us
+        young = self._young
+        key = stream.key
+        time_us = stream.first_us
         while young and (young[0].first_us < time_us - IDLE_US or len(young) > STREAMS_MAX // 2):
             if (older := young.popleft()).received < PACKETS_MIN:
                 self.forget(older)

@@ -51,7 +51,8 @@ class StreamMatcher:
     def __init__(self, call: Call, streams: RtpStreams) -> None:
         self._streams = streams
         self._audio = packed_addresses(call.caller_audio), packed_addresses(call.callee_audio)
-        self._setup_us, self._answer_us = 1000 * call.setup_ms, 1000 * call.answer_ms
+        self._setup_us = 1000 * call.setup_ms
+        self._answer_us = 1000 * call.answer_ms
         is_open = Doubt.NO_BYE in call.doubts
         self._last_begin_us = 1000 * call.end_ms + (LATE_AUDIO_US if is_open else 0)
         self._end_us = FOREVER_MS if is_open else 1000 * call.end_ms + 999
@@ -59,7 +60,8 @@ class StreamMatcher:
     def both_directions(self) -> tuple[list[Track], list[Track]]:
         """Return the audio to the caller, and that to the callee."""
         caller, callee = self._audio
-        to_caller, to_callee = self._heard_by(caller, callee), self._heard_by(callee, caller)
+        to_caller = self._heard_by(caller, callee)
+        to_callee = self._heard_by(callee, caller)
         for missing, found in ((to_caller, to_callee), (to_callee, to_caller)):
             # A side whose true address is in no SDP is recognised by the audio that it sends.
             senders = set() if missing else {track.stream.key[0] for track in found} - {*caller, *callee}
@@ -81,7 +83,8 @@ class StreamMatcher:
         else:
             hops += [self._tracks(streams.sent_from(address)) for address in reversed(other)]
         # A relay may use one port for both directions.
-        only_own, only_other = set(own) - set(other), set(other) - set(own)
+        only_own = set(own) - set(other)
+        only_other = set(other) - set(own)
         hops = [
             [track for track in hop if track.stream.key[0] not in only_own and track.stream.key[1] not in only_other]
             for hop in hops
@@ -159,7 +162,8 @@ def _clip(slices: Iterable[Slice], begin_us: int, end_us: int) -> list[Slice]:
         if begin_us <= part.first_us and part.last_us <= end_us:
             inside.append(part)
         elif begin_us < part.last_us and part.first_us < end_us:
-            first_us, last_us = max(part.first_us, begin_us), min(part.last_us, end_us)
+            first_us = max(part.first_us, begin_us)
+            last_us = min(part.last_us, end_us)
             share = (last_us - first_us) / (part.last_us - part.first_us)
             received = round(part.received * share)
             counts = {"received": received, "octets": part.octets * received // max(part.received, 1)}

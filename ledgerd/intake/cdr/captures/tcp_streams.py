@@ -20,7 +20,10 @@ GAP_MS: Final = 10_000
 START_BYTES: Final = 512
 """How much of a stream is kept until it is recognised as SIP, because a start line may span segments."""
 
-_FIN, _SYN, _RST, _ACK = 1, 2, 4, 16
+_FIN = 1
+_SYN = 2
+_RST = 4
+_ACK = 16
 _SPACE: Final = 1 << 32
 
 _Key = tuple[Address, Address]
@@ -60,7 +63,8 @@ class TcpStreams:
     def add(self, segment: Segment, time_ms: int, now_ms: int) -> None:
         """Add a captured segment."""
         source, destination, payload, sequence, acknowledged, flags = segment
-        key, back = (source, destination), (destination, source)
+        key = (source, destination)
+        back = (destination, source)
         if flags & _ACK and back in self._gap_since_ms:
             other = self._streams[back]
             if other.distance(acknowledged) >= min(map(other.distance, other.early)):
@@ -112,7 +116,8 @@ class TcpStreams:
         if stream.is_sip:
             self.gaps += 1
             self._tracker.end_stream(Endpoint(*key[0]), Endpoint(*key[1]), now_ms=now_ms)
-        stream.next_sequence, stream.unrecognised = min(stream.early, key=stream.distance), b""
+        stream.next_sequence = min(stream.early, key=stream.distance)
+        stream.unrecognised = b""
         del self._gap_since_ms[key]
         self._deliver(key, stream, now_ms)
 

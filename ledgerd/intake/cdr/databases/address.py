@@ -77,7 +77,8 @@ def parse_database_address(value: object, *, where: str) -> DatabaseAddress:
         raise ConfigError("invalid database URL", where=where, expected=FORM)
     try:
         parts = urlsplit(str(value).strip())
-        host, port = parts.hostname or "", parts.port or 0
+        host = parts.hostname or ""
+        port = parts.port or 0
         options = dict(parse_qsl(parts.query, keep_blank_values=True, strict_parsing=bool(parts.query)))
     except ValueError:
         raise ConfigError("invalid database URL", where=where, expected=FORM) from None

@@ -57,7 +57,8 @@ def make_hep(options: Mapping[str, Any]) -> Adapter:
 def read_call(document: bytes) -> SourceCall:
     """Parse a CDR into a call. Raises EncodingError or FieldError like Kamailio's adapter."""
     call = _read_cdr(document)
-    notes, qualities = list(call.notes), call.qualities
+    notes = list(call.notes)
+    qualities = call.qualities
     if (b'"rtcp' in document or b'"rtp_' in document) and (rated := rate_call(call)) is not None:
         notes += rated.notes
         qualities += rated.qualities
@@ -68,7 +69,8 @@ def read_call(document: bytes) -> SourceCall:
 
 def rate_call(call: SourceCall) -> RatedAudio | None:
     """Return the rating of a call from the figures in its CDR; None if there are too few."""
-    values, talk_ms = Values(_decode(call.raw), []), call.end_ms - call.answer_ms if call.answer_ms else 0
+    values = Values(_decode(call.raw), [])
+    talk_ms = call.end_ms - call.answer_ms if call.answer_ms else 0
     texts = [(observer, values.text(name)) for name, observer in _AUDIO_FIELDS.items()]
     directions = [_parse_figures(observer, text, talk_ms) for observer, text in texts if text]
     return rate_audio(directions, values.text("codec_a") or call.codec, talk_ms) if directions else None

@@ -92,8 +92,10 @@ def find_date_order(text: str, id_ms: int | None) -> DateOrder:
         return ""
     day = datetime.fromtimestamp(id_ms / 1000, UTC)
     near = {(each.day, each.month) for each in (day - _DAY, day, day + _DAY)}
-    first, following = int(found[1]), int(found[3])
-    is_dmy, is_mdy = (first, following) in near, (following, first) in near
+    first = int(found[1])
+    following = int(found[3])
+    is_dmy = (first, following) in near
+    is_mdy = (following, first) in near
     return "" if is_dmy == is_mdy else "dmy" if is_dmy else "mdy"
 
 
@@ -111,7 +113,8 @@ def find_start(time: datetime, zone: tzinfo, field: str, id_ms: int | None, step
     if min(map(abs, behind.values())) < NEAR_MS and not is_skipped:
         return CallStart((min(found, key=lambda ms: abs(behind[ms])),), zone, is_other=False, is_skipped=False)
     (as_utc_ms,), _ = possible_times(time, UTC, field)
-    ahead_ms, apart_ms = as_utc_ms - (id_ms or 0), max(START_TOLERANCE_MS, step_ms)
+    ahead_ms = as_utc_ms - (id_ms or 0)
+    apart_ms = max(START_TOLERANCE_MS, step_ms)
     # All rows of a call have the same identifier, so later rows may begin any time after it.
     later = tuple(ms for ms in found if behind[ms] > 0)
     # UTC is also the default if no time zone is configured.

@@ -120,7 +120,8 @@ def split_json_objects(text: bytes, line: int = 1, *, by_lines: bool) -> Iterato
     line: number of the first line. by_lines: no object continues on the next line.
     """
     at = counted = opened = tiny = 0
-    until, last_line = 0 if by_lines else len(text), text.rfind(b"\n") + 1
+    until = 0 if by_lines else len(text)
+    last_line = text.rfind(b"\n") + 1
     while (at := _skip_separators(text, at)) < len(text):
         line += text.count(b"\n", counted, at)
         counted = at
@@ -128,7 +129,8 @@ def split_json_objects(text: bytes, line: int = 1, *, by_lines: bool) -> Iterato
             until = text.find(b"\n", at) if at < last_line else len(text)
         if tiny >= TINY_ELEMENTS_MAX:
             yield JsonFragment(text[at:until].strip(), line)
-            at, tiny = until, 0
+            at = until
+            tiny = 0
             continue
         # Most calls contain no nested objects, so the first closing brace is their end.
         end = text.find(b"}", at, min(until, at + DOCUMENT_BYTES_MAX)) + 1 if text.startswith(b"{", at) else 0
@@ -142,7 +144,8 @@ def split_json_objects(text: bytes, line: int = 1, *, by_lines: bool) -> Iterato
         if not end:
             begin_of_list = None if by_lines or opened >= NESTING_MAX else _BEGIN_OF_LIST.match(text, at)
             if begin_of_list is not None:
-                at, opened = begin_of_list.end(), opened + 1
+                at = begin_of_list.end()
+                opened = opened + 1
                 continue
             end = _end_of_scalar(text, at) or (
                 _find_next_in_line(text, at, until) if by_lines else _skip_damage(text, at, last_line)
@@ -151,7 +154,9 @@ def split_json_objects(text: bytes, line: int = 1, *, by_lines: bool) -> Iterato
             logged = _object_in_log_line(element) if by_lines else b""
             element = logged if is_json(logged) else _object_in_string(element) or element
         yield JsonFragment(element, line)
-        at, opened, tiny = end, 0, tiny + 1 if len(element) <= TINY_BYTES_MAX else 0
+        at = end
+        opened = 0
+        tiny = tiny + 1 if len(element) <= TINY_BYTES_MAX else 0
 
 
 def _skip_separators(text: bytes, at: int) -> int:

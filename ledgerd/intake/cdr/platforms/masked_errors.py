@@ -38,7 +38,8 @@ E = TypeVar("E", bound=EncodingError)
 
 def mask_values(error: E) -> E:
     """Return an error of the same type that quotes no value of a document."""
-    where, actual = error.where, error.actual
+    where = error.where
+    actual = error.actual
     if not _OWN_WORDS.fullmatch(actual):
         actual = mask_text(actual)
     if _POSSIBLY_PRIVATE.search(where):

@@ -80,7 +80,9 @@ def read_event(method: QualityMethod, document: bytes) -> SourceCall:
     sip_code = int(parse_sip_status(values.exact_text("sip_code")) or values.integer("sip_code", 699) or 0)
     if 0 < sip_code < 100:
         raise FieldError("invalid SIP status", where=values.path("sip_code"), expected="100 to 699", actual=sip_code)
-    from_tag, to_tag, bye_from = values.required("from_tag"), values.text("to_tag"), values.text("bye_from")
+    from_tag = values.required("from_tag")
+    to_tag = values.text("to_tag")
+    bye_from = values.text("bye_from")
     duration_ms = _duration_ms(values)
     # Up to release 2.4.6, a missed call has the duration of the previous one. It is recognized by its refusal without a
     # BYE.
@@ -186,7 +188,8 @@ def _answered_times(values: Values, duration_ms: int) -> CallTimes:
     """
     answer_s = _unix_time_s(values)
     if answer_s is None:
-        expected, found = "seconds since 1970", values.exact_text("time") or "none"
+        expected = "seconds since 1970"
+        found = values.exact_text("time") or "none"
         raise FieldError("missing value", where=values.path("time"), expected=expected, actual=found)
     end_ms = answer_s * 1000 + duration_ms
     if end_ms > TIME_MS_MAX:

@@ -35,7 +35,8 @@ def to_supplier_side(call: SourceCall) -> SourceCall:
     """Return an unanswered call as an attempt with the same identity, and with the outcome of its outgoing side."""
     attempt = replace(call, is_attempt=True, source_address="", leg=Leg.ORIGINATING)
     if (side := call.outgoing) is not None:
-        attempt.sip_code, attempt.q850_cause = side.sip_code or call.sip_code, side.q850_cause or call.q850_cause
+        attempt.sip_code = side.sip_code or call.sip_code
+        attempt.q850_cause = side.q850_cause or call.q850_cause
         attempt.post_dial_ms = call.post_dial_ms if side.post_dial_ms is None else side.post_dial_ms
     return attempt
 

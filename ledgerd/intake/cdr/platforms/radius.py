@@ -259,7 +259,8 @@ def _read_gateway(mapping: CdrMapping, request: _AccountingRequest, identity: Ma
             expected="a caller or callee",
             actual="neither",
         )
-    cause, sip_code = _q850_cause(request), request.text("Acme-SIP-Status")
+    cause = _q850_cause(request)
+    sip_code = request.text("Acme-SIP-Status")
     code = int(sip_code) if sip_code.isdecimal() and 100 <= int(sip_code) <= 699 else 0
     if not call.answer_ms and not code and cause:
         # Cause 16, normal clearing, without an answer means that the caller hung up.

@@ -224,7 +224,8 @@ class TableRowReader:
         if self._is_total(cells):
             return NonCallRow(line, "a row without a time, not a call")
         if len(raw) > PRIVATE_TEXT_MAX:
-            raw, cells = b"", self._shorten_unused(cells)
+            raw = b""
+            cells = self._shorten_unused(cells)
         if self._table.is_raw:
             if self._table.is_no_call is not None and self._table.is_no_call(cells):
                 return NonCallRow(line, "another row describes the same call")

@@ -71,7 +71,8 @@ def find_calls(parts: Sequence[Part], *, have_call_id: bool, tolerance_ms: int) 
         return [[index] for index in range(len(parts))]
     if have_call_id:
         return [list(range(len(parts)))]
-    chains, running = list[list[int]](), list[list[int]]()
+    chains = list[list[int]]()
+    running = list[list[int]]()
     for index in _in_order(parts, by_number=False):
         part = parts[index]
         since_ms = part.answer_ms - RINGING_MS_MAX - tolerance_ms
@@ -147,9 +148,11 @@ def _sequence_fault(parts: Sequence[Part]) -> str:
 
 def _read_distinct(parts: Sequence[Part], used: list[int], durations: str, tolerance_ms: int) -> PartsReading:
     timed = [parts[index] for index in used if parts[index].talk_ms] or [parts[used[0]]]
-    first, talks_ms = timed[0], [part.talk_ms for part in timed]
+    first = timed[0]
+    talks_ms = [part.talk_ms for part in timed]
     if len(timed) == 1:
-        shown, fault = "", ""
+        shown = ""
+        fault = ""
     elif all(abs(part.answer_ms - first.answer_ms) <= tolerance_ms for part in timed):
         shown, fault = _durations_with_one_time(talks_ms, durations)
     else:
@@ -209,7 +212,8 @@ def group_partial_records(records: Sequence[SourceCall]) -> list[list[int]]:
     similar = defaultdict[Hashable, list[int]](list)
     for index, record in enumerate(records):
         similar[record.callee, record.leg, ends_of_call(record)].append(index)
-    have_call_id, tolerance_ms = records[0].call_id != records[0].from_tag, _tolerance_ms(records)
+    have_call_id = records[0].call_id != records[0].from_tag
+    tolerance_ms = _tolerance_ms(records)
     return [
         [indexes[at] for at in call]
         for indexes in similar.values()
@@ -233,7 +237,8 @@ def join_partial_records(records: Sequence[SourceCall]) -> SourceCall | str:
     # No call rings for as long as a part lasts.
     if reading.answer_ms - used[0].setup_ms >= TIMER_STEP_MS and not used[0].part_number:
         return MISSING_PART
-    main, last = min(used, key=_identity_rank), used[-1]
+    main = min(used, key=_identity_rank)
+    last = used[-1]
     raw, is_cut = join_documents([main.raw, *(record.raw for record in used if record is not main)])
     outgoing = next((record.outgoing for record in used if record.outgoing), None)
     if outgoing and last.outgoing:

@@ -97,7 +97,8 @@ def _trunks_of_document(document: Mapping[str, object]) -> list[Trunk]:
         if not isinstance(fields, dict):
             continue
         for name, usual_direction in _trunk_fields(tuple(fields)):
-            value, direction = fields.get(name), far_end_direction(document, name) or usual_direction
+            value = fields.get(name)
+            direction = far_end_direction(document, name) or usual_direction
             if isinstance(value, str | int) and 0 < len(str(value)) <= TRUNK_CHARACTERS_MAX:
                 trunks.append(Trunk(prefix + name, _pattern_for(name, str(value)), direction))
     return trunks

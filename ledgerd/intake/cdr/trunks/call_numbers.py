@@ -75,7 +75,8 @@ class _Side(msgspec.Struct, frozen=True, gc=False):
 
     def evidence_key(self, digits: str) -> str:
         """Return the key for its numbers that begin alike."""
-        rule, lead = self.rule, _LEAD.match(digits)
+        rule = self.rule
+        lead = _LEAD.match(digits)
         return (
             _evidence_prefix(rule.partner, rule.name, self.direction) + (lead[0] if lead else "")
             if rule.partner
@@ -94,11 +95,13 @@ class NumberReader:
 
     def __init__(self, region: str, evidence: FormatEvidence | None = None) -> None:
         """region: the platform's country; empty if it is unknown."""
-        self.region, self.evidence = region, evidence or FormatEvidence()
+        self.region = region
+        self.evidence = evidence or FormatEvidence()
 
     def read_called(self, sides: CallSides, matched: MatchedTrunks, caller: str = "") -> dict[str, CalledNumber]:
         """Return the called number at INCOMING and at OUTGOING."""
-        inward, outward = _rule_at(matched, INCOMING), _rule_at(matched, OUTGOING)
+        inward = _rule_at(matched, INCOMING)
+        outward = _rule_at(matched, OUTGOING)
         if (row := sides.as_written()) is sides:
             return self._read_sides(sides, inward, outward, caller)
         if _overrides_profile(row.callee, sides.callee, inward, outward):
@@ -167,7 +170,8 @@ class NumberReader:
         if not digits or not matched.trunks:
             return ""
         trunk = trunk or matched.trunks[0]
-        rule, side = trunk.rule, trunk.side or OUTGOING
+        rule = trunk.rule
+        side = trunk.side or OUTGOING
         usual = rule.number_format or self.evidence.usual_format(_Side(rule, side).evidence_key(digits))
         by_trunk = read_as(digits, usual) if usual else None
         if by_trunk is not None and by_trunk.fit == VALID:
@@ -243,7 +247,8 @@ def _overrides_profile(written: str, by_profile: str, inward: TrunkRule, outward
 
 def _as_declared(candidates: Sequence[str], rule: TrunkRule) -> CalledNumber:
     """Remove the tech prefix, and read the number if it has a plus or is in the trunk's format."""
-    tech_prefix, number_format = rule.tech_prefix, rule.number_format
+    tech_prefix = rule.tech_prefix
+    number_format = rule.number_format
     for dialled in candidates:
         rest = remove_prefix(dialled, tech_prefix, number_format) if tech_prefix else dialled
         is_bare = rest is not None and rest.removeprefix("+").isdecimal()
@@ -329,7 +334,8 @@ def _behind_prefix(called: CalledNumber, other: CalledNumber) -> str:
 
 def _with_suggested_countries(readings: list[Reading], digits: str, other: str, caller: str) -> list[Reading]:
     """Add the valid national readings for the caller's country, and for one that the other side's digits suggest."""
-    number, significant = dial_string(caller), digits.lstrip("0")
+    number = dial_string(caller)
+    significant = digits.lstrip("0")
     lead = other.removesuffix(significant) if other.endswith(significant) else ""
     codes = [code for length in (1, 2, 3) if (code := lead[-length:]) and country_code_of(code) == code]
     regions = map(region_of, [*codes, number if number.startswith("+") else ""])

@@ -73,7 +73,8 @@ class CallSides(msgspec.Struct, gc=False):
             fields.get(key, b"").decode("utf-8", "replace") for key in ("addresses", "raw", "callee")
         )
         sides = cls(address, raw, callee, is_recorded=True, setup_ms=setup_ms)
-        to, request_uri = sides.field(("to",)), sides.field(("ruri",))
+        to = sides.field(("to",))
+        request_uri = sides.field(("ruri",))
         return cls(address, raw, to, request_uri or "", setup_ms=setup_ms) if to else sides
 
     def as_written(self) -> CallSides:
@@ -129,7 +130,8 @@ class CallSides(msgspec.Struct, gc=False):
         if "dialled" in fields:
             read.received_uri = _field_in(fields, ("dialled",)) or ""
         if self.sent:
-            read.dial_target, read.dialled = dial_string(self.sent), dial_string(self.callee)
+            read.dial_target = dial_string(self.sent)
+            read.dialled = dial_string(self.callee)
             return read
         if fields.get("lastapp") == "Dial" and "lastdata" in fields:
             arguments, channel = (_field_in(fields, (name,)) or "" for name in ("lastdata", "dstchannel"))
@@ -148,7 +150,8 @@ class CallSides(msgspec.Struct, gc=False):
         read = self._signalled or self._read()
         if stated := read.dialled if side == INCOMING else read.dial_target:
             return [stated]
-        callee, requested = dial_string(self.callee), dial_string(self.request_uri)
+        callee = dial_string(self.callee)
+        requested = dial_string(self.request_uri)
         own_leg = read.own_leg if requested else ""
         if self.is_recorded:
             candidates = self._spellings_of(callee)

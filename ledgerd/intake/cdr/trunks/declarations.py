@@ -116,7 +116,8 @@ class TrunkRule(NamedTuple):
 
 def rules_of_declaration(name: str, trunk: TrunkDeclaration) -> list[TrunkRule]:
     """Validate a declared trunk. Raises ConfigError naming the setting."""
-    number_format, names = normalize_format(trunk.number_format), "up to 32 lower-case letters, digits and hyphens"
+    number_format = normalize_format(trunk.number_format)
+    names = "up to 32 lower-case letters, digits and hyphens"
     for setting, value, is_valid, expected in (
         ("name", name, _TRUNK_NAME.fullmatch(name), "up to 64 letters, digits, hyphens and underscores"),
         ("partner", trunk.partner, _MEMBER.fullmatch(trunk.partner), names),
@@ -166,7 +167,8 @@ def parse_trunk_time(text: str, setting: str) -> int:
 
 def rules_of_assignments(partner: str, table: Mapping[str, Any]) -> list[TrunkRule]:
     """Return the trunks in a table ``[partners.MEMBER]``. Raises ConfigError naming table and field."""
-    where, rules = f"partners.{partner}", list[TrunkRule]()
+    where = f"partners.{partner}"
+    rules = list[TrunkRule]()
     if not _MEMBER.fullmatch(partner):
         raise ConfigError("invalid member name", where=where, expected="a name listed by ledgerctl members")
     for key, value in table.items():

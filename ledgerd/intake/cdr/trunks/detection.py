@@ -99,7 +99,8 @@ def _points_of(dialled: str, known: str, formats: Sequence[str]) -> Counter[Dial
     as_written = (read_as(dialled, number_format) for number_format in formats if dialled.startswith("0"))
     if any(reading is not None and reading.fit >= POSSIBLE for reading in as_written):
         prefixes = [""]
-    points, shortest_prefixes = Counter[DialPlan](), dict[str, str]()
+    points = Counter[DialPlan]()
+    shortest_prefixes = dict[str, str]()
     for prefix in prefixes:
         rest = digits.removeprefix(prefix) if prefix else dialled
         for reading in filter(None, (read_as(rest, number_format) for number_format in formats)):

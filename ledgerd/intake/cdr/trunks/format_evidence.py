@@ -24,12 +24,14 @@ class FormatEvidence:
     """
 
     def __init__(self, counts: dict[str, dict[str, int]] | None = None) -> None:
-        self.counts, self.has_news = counts or {}, False
+        self.counts = counts or {}
+        self.has_news = False
         self._usual = {trunk: _usual_format_in(own) for trunk, own in self.counts.items()}
 
     def add(self, trunk: str, number_format: str) -> None:
         """Count a number that fits only one format."""
-        before, counts = self.usual_format(trunk), self.counts.get(trunk, {})
+        before = self.usual_format(trunk)
+        counts = self.counts.get(trunk, {})
         if is_halved := sum(counts.values()) >= COUNTED_MAX:
             counts = {name: count // 2 for name, count in counts.items()}
         counts = self.counts[trunk] = counts | {number_format: counts.get(number_format, 0) + 1}
@@ -64,7 +66,9 @@ class EvidenceRecorder(FormatEvidence):
     """
 
     def __init__(self, usual_format: Callable[[str], str | None]) -> None:
-        self.counts, self.has_news, self._usual = {}, False, {}
+        self.counts = {}
+        self.has_news = False
+        self._usual = {}
         self._usual_format = usual_format
         self.assumed: dict[str, str] = {}
         self.shown: list[tuple[str, str]] = []

@@ -51,7 +51,8 @@ class MatchedTrunks:
     """
 
     def __init__(self, trunks: Sequence[MatchedTrunk] = (), *, is_ambiguous: bool = False) -> None:
-        self.trunks, self.is_ambiguous = tuple(trunks), is_ambiguous
+        self.trunks = tuple(trunks)
+        self.is_ambiguous = is_ambiguous
         self.is_transit = len({trunk.rule.partner for trunk in self.trunks if not trunk.rivals}) == 2
         self._by_side = {trunk.side or OUTGOING: trunk for trunk in reversed(self.trunks)}
 
@@ -93,7 +94,8 @@ class TrunkMatcher:
 
     def __init__(self, rules: Sequence[TrunkRule], carrier: str) -> None:
         """carrier: the name of the carrier's own trunks; empty if it has none."""
-        self.rules, self._carrier = rules, carrier
+        self.rules = rules
+        self._carrier = carrier
         anywhere = [index for index, rule in enumerate(rules) if rule.network is None]
         self._assigned_fields = [index for index in anywhere if not rules[index].is_declared]
         self._at_any_address = [index for index in anywhere if rules[index].is_declared]
@@ -154,7 +156,9 @@ class TrunkMatcher:
         return candidates
 
     def _match_side(self, sides: CallSides, side: str) -> list[_Match]:
-        called, matching, setup_ms = None, [], sides.setup_ms
+        called = None
+        matching = []
+        setup_ms = sides.setup_ms
         for each in self._candidates_for(sides.address(side), side):
             if not each.since_ms <= setup_ms < each.until_ms or (each.port and sides.port(side) != each.port):
                 continue
@@ -193,9 +197,11 @@ class TrunkMatcher:
         if is_placed and not names_both_sides:
             incoming = None
         elif len(unplaced) == 1 and (incoming is None) != (outgoing is None):
-            incoming, outgoing = incoming or unplaced[0], outgoing or unplaced[0]
+            incoming = incoming or unplaced[0]
+            outgoing = outgoing or unplaced[0]
         if is_attempt:
-            incoming, outgoing = None, outgoing or next(iter(unplaced), None)
+            incoming = None
+            outgoing = outgoing or next(iter(unplaced), None)
         if outgoing is not None and (incoming is not None or is_placed or is_attempt):
             both = zip((incoming, outgoing), _SIDES, strict=True)
             return MatchedTrunks([_at_side(trunk, side) for trunk, side in both if trunk is not None])

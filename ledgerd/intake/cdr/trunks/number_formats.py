@@ -170,7 +170,8 @@ def international_number(dialled: str, number_format: str) -> str:
         return ""
     is_international = number_format == INTERNATIONAL or len(digits) < len(dialled)
     if not is_international and number_format.startswith(NATIONAL):
-        block, region = _block_of(digits), number_format.removeprefix(NATIONAL)
+        block = _block_of(digits)
+        region = number_format.removeprefix(NATIONAL)
         block = _after_exit_code(block, region) or _complete_national(block, region)
         digits = block and block[: -len(_BLOCK_ENDING)] + digits[-len(_BLOCK_ENDING) :]
     elif not is_international and number_format in EXIT_CODES:

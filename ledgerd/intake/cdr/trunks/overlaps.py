@@ -46,7 +46,8 @@ class TrunkOutline(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     @classmethod
     def of(cls, rule: TrunkRule, hash_text: Callable[[str], str]) -> TrunkOutline:
         """Return the outline of a trunk."""
-        network, patterns = rule.network, {".".join(field.path): field.text for field in rule.fields}
+        network = rule.network
+        patterns = {".".join(field.path): field.text for field in rule.fields}
         undated = [rule.name, rule.as_declaration(), rule.ranks_as_declared]
         conditions = [str(network), rule.port, rule.tech_prefix, sorted(patterns.items())]
         return cls(
@@ -89,7 +90,8 @@ class TrunkOutline(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
 
     def covers(self, other: TrunkOutline) -> bool:
         """Return True only if its conditions hold wherever those of another trunk do."""
-        own, their = self.addresses, other.addresses
+        own = self.addresses
+        their = other.addresses
         has_addresses = not own or (
             their is not None and own[0] == their[0] and own[1] <= their[1] <= their[2] <= own[2]
         )

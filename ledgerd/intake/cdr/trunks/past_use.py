@@ -52,8 +52,10 @@ class TrunkUse(NamedTuple):
 
 def find_most_use(trunks: Sequence[TrunkOutline], uses: Sequence[TrunkUse]) -> TrunkUse | None:
     """Return the most calls that can have matched all of some trunks, and the latest time; None if there is none."""
-    calls, last_ms = ANY_NUMBER, TIME_MS_MAX
-    from_ms, fields = max(trunk.since_ms for trunk in trunks), [set(_searched_fields(trunk)) for trunk in trunks]
+    calls = ANY_NUMBER
+    last_ms = TIME_MS_MAX
+    from_ms = max(trunk.since_ms for trunk in trunks)
+    fields = [set(_searched_fields(trunk)) for trunk in trunks]
     for field in set[str]().union(*fields):
         fitting = [use for use in uses if use.last_ms >= from_ms]
         for trunk in (trunk for trunk, own in zip(trunks, fields, strict=True) if field in own):

@@ -37,7 +37,8 @@ def find_tie(rule: TrunkRule, others: Iterable[TrunkRule]) -> TrunkRule | None:
 
 
 def _outranks(rule: TrunkRule, other: TrunkRule, carrier: str) -> bool:
-    own, theirs = rule.conditions, other.conditions
+    own = rule.conditions
+    theirs = other.conditions
     if len(own) != len(theirs):
         return len(own) > len(theirs)
     if own == theirs and _is_within(rule, other) != _is_within(other, rule):

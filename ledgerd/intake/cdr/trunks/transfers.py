@@ -35,17 +35,20 @@ class Transfer(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
 def apply_transfer(declared: Mapping[str, TrunkDeclaration], transfer: Transfer) -> dict[str, TrunkDeclaration]:
     """Return the declared trunks after a transfer. Raises ConfigError."""
-    time_ms, trunks = parse_trunk_time(transfer.since, "since"), dict(declared)
+    time_ms = parse_trunk_time(transfer.since, "since")
+    trunks = dict(declared)
     since = format_time(time_ms)
     for name in _find_trunks(declared, transfer.trunk, time_ms):
         trunk = trunks[name]
         if trunk.partner == transfer.partner:
             earlier = _find_predecessor(trunks, name)
-            trunks[earlier], trunks[name] = replace(trunks[earlier], until=since), replace(trunk, since=since)
+            trunks[earlier] = replace(trunks[earlier], until=since)
+            trunks[name] = replace(trunk, since=since)
             continue
         if name != transfer.trunk and len(trunk.address) > 1:
             others = [address for address in trunk.address if not is_same_network(address, transfer.trunk)]
-            trunks[name], trunk = replace(trunk, address=others), replace(trunk, address=[transfer.trunk])
+            trunks[name] = replace(trunk, address=others)
+            trunk = replace(trunk, address=[transfer.trunk])
             name = unused_name(trunk.partner, trunks)  # noqa: PLW2901 - the address becomes a trunk of its own
         if _span_of(trunk)[0] < time_ms:
             trunks[name] = replace(trunk, until=since)

@@ -71,6 +71,7 @@ def _is_number(value: str) -> bool:
 
 def ends_of_call(call: SourceCall) -> tuple[str, ...]:
     """Return a CDR's addresses and trunk fields, which differ between two passes of one call."""
-    sides, fields = CallSides.of_call(call), parse_cdr(call.raw)
+    sides = CallSides.of_call(call)
+    fields = parse_cdr(call.raw)
     trunks = (f"{name}={fields[name]}" for name in sorted(fields) if TRUNK_FIELD.fullmatch(name))
     return sides.address(INCOMING), sides.address(OUTGOING), *trunks

@@ -77,7 +77,8 @@ def find_rows(db: sqlite3.Connection, records: Iterable[tuple[int, bytes]]) -> l
 def rows_after(db: sqlite3.Connection, number: int, limit: int) -> list[RecordRow]:
     """Return the ``limit`` oldest records after a number, oldest first."""
     query = "SELECT number, data FROM record_block WHERE number >= ? ORDER BY number LIMIT 1"
-    rows, block = list[RecordRow](), number // BLOCK_RECORDS
+    rows = list[RecordRow]()
+    block = number // BLOCK_RECORDS
     while len(rows) < limit and (stored := db.execute(query, (block,)).fetchone()):
         rows += [row for row in _decode(*stored).values() if row.number > number]
         block = stored[0] + 1
@@ -87,7 +88,8 @@ def rows_after(db: sqlite3.Connection, number: int, limit: int) -> list[RecordRo
 def rows_before(db: sqlite3.Connection, number: int, limit: int) -> list[RecordRow]:
     """Return the ``limit`` newest records before a number, newest first."""
     query = "SELECT number, data FROM record_block WHERE number <= ? ORDER BY number DESC LIMIT 1"
-    rows, block = list[RecordRow](), number // BLOCK_RECORDS
+    rows = list[RecordRow]()
+    block = number // BLOCK_RECORDS
     while len(rows) < limit and (stored := db.execute(query, (block,)).fetchone()):
         rows += [row for row in _decode(*stored).values() if row.number < number][::-1]
         block = stored[0] - 1
@@ -151,7 +153,8 @@ def _decode(block: int, stored: bytes) -> Mapping[int, RecordRow]:
     """Return the records of a block by number, in ascending order. Raises DamagedBlock."""
     if not isinstance(stored, bytes) or len(stored) < _HEAD.size:
         raise DamagedBlock(block)
-    (checksum, count), data = _HEAD.unpack_from(stored), stored[_HEAD.size :]
+    checksum, count = _HEAD.unpack_from(stored)
+    data = stored[_HEAD.size :]
     if crc32(data, block + count) != checksum:
         raise DamagedBlock(block)
     keys = [key for (key,) in _KEY.iter_unpack(data[: count * RECORD_KEY_BYTES])]

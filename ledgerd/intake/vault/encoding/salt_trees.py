@@ -38,7 +38,8 @@ Node = tuple[bytes, int]
 
 def new_salts(count: int) -> tuple[list[Leaf], bytes]:
     """Return a leaf of a new tree for each of ``count`` records, and all their salts, one record after the other."""
-    root, height = secrets.token_bytes(SEED_BYTES), max(count - 1, 0).bit_length()
+    root = secrets.token_bytes(SEED_BYTES)
+    height = max(count - 1, 0).bit_length()
     seeds = [root]
     for _ in range(height):
         hashes = sha256_each(_CHILDREN, seeds, 2 * SEED_BYTES)
@@ -61,7 +62,8 @@ def prune(leaves: Sequence[Leaf]) -> tuple[list[Node], list[int]]:
     paths = defaultdict[bytes, set[int]](set)
     for seed, path in leaves:
         paths[seed].add(path)
-    nodes, covered = list[Node](), list[Leaf]()
+    nodes = list[Node]()
+    covered = list[Leaf]()
     for seed, own in paths.items():
         ordered = sorted(own)
         nodes += _cover(seed, 1, ordered[0].bit_length() - 1, ordered)

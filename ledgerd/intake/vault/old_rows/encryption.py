@@ -98,7 +98,8 @@ def decrypt_fields(bodies: EncryptedBodies, record_key: bytes, keys: PartyKeys, 
 
 def decrypt_parties(side: bytes, bodies: list[bytes], sealed_for: Sequence[bytes], keys: list[bytes]) -> list[bytes]:
     """Return the ``caller`` or the ``callee`` of each record. Raises UnreadableBody like ``decrypt_fields``."""
-    parties, bounds = [], [side + record_key for record_key in sealed_for]
+    parties = []
+    bounds = [side + record_key for record_key in sealed_for]
     for data, record_key in zip(unseal_each(keys, bodies, bounds), sealed_for, strict=True):
         if data is None:
             raise _unreadable_error(record_key)

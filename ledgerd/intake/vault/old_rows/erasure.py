@@ -166,7 +166,8 @@ class RowEraser:
 
         The names of the shared keys are erased too, so the hold then refers to these records by their record keys.
         """
-        db, file = self._files.db, self._files.key_file(HELD_FILE)
+        db = self._files.db
+        file = self._files.key_file(HELD_FILE)
         query = f"""SELECT {COLUMNS_SQL}, m.caller, m.callee FROM {_SELECTED_RECORDS_SQL}
             WHERE {IS_HELD_SQL} AND NOT EXISTS
             (SELECT 1 FROM kept_back AS k WHERE k.shredding = ? AND k.number = r.number) LIMIT {BATCH_RECORDS}"""  # noqa: S608 - names only

@@ -75,7 +75,8 @@ PartyRow = tuple[int, bytes, str, int, bytes, bytes, bytes | None, bytes, bytes 
 def _decrypt_side(files: VaultFiles, rows: Sequence[PartyRow], side: str) -> dict[bytes, bytes]:
     """Return the ``caller`` or ``callee`` of the records that still have one. Raises as ``decrypt_record`` does."""
     months = defaultdict[str, list[tuple[bytes, bytes, bytes, bytes]]](list)
-    label, parties = side.encode(), dict[bytes, bytes]()
+    label = side.encode()
+    parties = dict[bytes, bytes]()
     for _, record_key, period, has_own_keys, sealed_for, caller, caller_body, callee, callee_body in rows:
         name, body = (caller, caller_body) if side == "caller" else (callee, callee_body)
         if has_own_keys:
@@ -105,7 +106,8 @@ def read_row(files: VaultFiles, number: int) -> StoredRecord:
 def fields_of_row(files: VaultFiles, number: int) -> RecordFields | None:
     """Return what is left of a row's private part; None if it never had one. Raises as ``decrypt_record`` does."""
     query = "SELECT leaves, caller_shredding, callee_shredding, rest_shredding FROM record WHERE number = ?"
-    record, (leaves, *erasures) = read_row(files, number), files.db.execute(query, (number,)).fetchone()
+    record = read_row(files, number)
+    leaves, *erasures = files.db.execute(query, (number,)).fetchone()
     if not any((record.caller_body, record.callee_body, record.rest_body, *erasures)):
         return None
     groups = decrypt_record(files, record).groups

@@ -160,7 +160,8 @@ def _record_numbers_of(db: sqlite3.Connection, name: PartyName) -> Iterator[int]
 
     Some of the records may be of another month, if they are so new that they are in no span yet.
     """
-    period, begin = name[0], name[1][:_PREFIX_BYTES]
+    period = name[0]
+    begin = name[1][:_PREFIX_BYTES]
     for bucket in _buckets_with(db, name):
         for at in _entry_offsets(bucket.entries, begin[1:], _ENTRY_BYTES):
             yield bucket.first + int.from_bytes(bucket.entries[at + _MARK_BYTES : at + _ENTRY_BYTES])
@@ -181,7 +182,9 @@ def _unsorted_commits(db: sqlite3.Connection, period: str) -> Iterator[tuple[int
 
 def _buckets_with(db: sqlite3.Connection, name: PartyName) -> Iterator[_Bucket]:
     """Yield the rows of the index that may contain a key name: one from each span or run with records of its month."""
-    period, byte, part = name[0], name[1][0], name[1][1] >> 4
+    period = name[0]
+    byte = name[1][0]
+    part = name[1][1] >> 4
     runs = db.execute("SELECT last, first, periods FROM party_run WHERE merged > ? ORDER BY last", (byte,)).fetchall()
     spans = db.execute(
         "SELECT last, first, periods FROM party_span WHERE last > ? ORDER BY last", (runs[-1][0] if runs else 0,)

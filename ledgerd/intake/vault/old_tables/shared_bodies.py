@@ -23,7 +23,8 @@ JOIN_PREVIOUS_SQL: Final = "LEFT JOIN record AS previous ON previous.number = r.
 
 def sealed_for_sql(*, is_joined: bool = False) -> str:
     """Return the SQL for the record key with which the bodies of the record ``r`` were encrypted."""
-    shared, own = _previous_sql("record_key", is_joined=is_joined), "coalesce(r.sealed_for, r.record_key)"
+    shared = _previous_sql("record_key", is_joined=is_joined)
+    own = "coalesce(r.sealed_for, r.record_key)"
     return f"iif(x'' IN (r.caller_body, r.callee_body, r.rest_body), {shared}, {own})"
 
 

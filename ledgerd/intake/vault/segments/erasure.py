@@ -60,7 +60,9 @@ class SegmentEraser:
     """The part of ``VaultEraser`` for segments. Its methods need both locks of the vault, unless they only read."""
 
     def __init__(self, files: VaultFiles, reader: SegmentReader, writer: SegmentWriter) -> None:
-        self._files, self._reader, self._writer = files, reader, writer
+        self._files = files
+        self._reader = reader
+        self._writer = writer
 
     def targets_of_party(self, party: bytes) -> Iterator[Target]:
         """Yield what an erasure of a caller or callee must take. Other threads may use the vault meanwhile."""
@@ -80,7 +82,9 @@ class SegmentEraser:
 
     def count(self, targets: Sequence[Target]) -> tuple[int, int]:
         """Return how many of some records have private data, and how many of those are under a hold."""
-        held, by_segment, outcomes = HeldRecords(self._files, self._reader), defaultdict(set), list[bool]()
+        held = HeldRecords(self._files, self._reader)
+        by_segment = defaultdict(set)
+        outcomes = list[bool]()
         for segment, number, _ in targets:
             by_segment[segment].add(number)
         for segment, numbers in by_segment.items():
@@ -171,13 +175,15 @@ class SegmentEraser:
 
     def _delete_leaves(self, piece: Piece) -> None:
         """Delete the hashes that proved the remaining fields of a piece's partly erased records."""
-        db, query = self._files.db, "SELECT number FROM record_remains WHERE number BETWEEN ? AND ? AND leaves NOT NULL"
+        db = self._files.db
+        query = "SELECT number FROM record_remains WHERE number BETWEEN ? AND ? AND leaves NOT NULL"
         rows = read_rows(db, [number for (number,) in db.execute(query, (piece.first, piece.last))])
         own = [(row.number,) for row in rows if row.segment == piece.segment]
         db.executemany("UPDATE record_remains SET leaves = NULL WHERE number = ?", own)
 
     def _rewrite_all(self, segments: Sequence[int]) -> None:
-        held, counts = HeldRecords(self._files, self._reader), Counter[tuple[int, int, str]]()
+        held = HeldRecords(self._files, self._reader)
+        counts = Counter[tuple[int, int, str]]()
         self._reader.forget()
         with self._files.transaction():
             for segment in segments:
@@ -192,7 +198,8 @@ class SegmentEraser:
         contents = join_contents(list(readable.values()))
         records = {record.number: record for record in contents.records}
         for step in due:
-            record, place = records.get(step.number), (segment.number, step.shredding, step.number)
+            record = records.get(step.number)
+            place = (segment.number, step.shredding, step.number)
             if record is not None and held.keeps(record, segment.period):
                 unlisted = record.fields.unlisted | step.groups
                 records[step.number] = replace(record, fields=replace(record.fields, unlisted=unlisted))
@@ -211,7 +218,8 @@ class SegmentEraser:
 
     def _readable_pieces(self, segment: Segment, held: HeldRecords) -> dict[Piece, Contents]:
         """Decrypt a segment. Damage must not prevent an erasure, unless the new key would lose a held record."""
-        pieces, readable = self._reader.pieces_of(segment.number), {}
+        pieces = self._reader.pieces_of(segment.number)
+        readable = {}
         with suppress(StoreDamaged):
             key = self._reader.key_of(segment)
             for piece in pieces:
@@ -224,7 +232,8 @@ class SegmentEraser:
 
     def _store_with_new_key(self, segment: Segment, old: list[Piece], records: list[SegmentRecord]) -> None:
         """Replace the readable pieces of a segment. Damaged ones stay, so that a check still reports them."""
-        db, name = self._files.db, None
+        db = self._files.db
+        name = None
         damaged = set(self._reader.pieces_of(segment.number)).difference(old)
         db.executemany("DELETE FROM piece WHERE number = ?", [(piece.number,) for piece in old])
         if records or damaged:
@@ -243,7 +252,8 @@ class SegmentEraser:
 
     def _save_remains(self, record: SegmentRecord, step: _Due) -> None:
         """Note which erasure takes fields of a record, and keep the hashes that prove its other fields."""
-        before, taken = self._reader.remains_of(record.number) or Remains(), step.groups & ~record.fields.erased
+        before = self._reader.remains_of(record.number) or Remains()
+        taken = step.groups & ~record.fields.erased
         mark = step.shredding if step.is_month else BY_REQUEST
         erasures = [mark if taken & group else own for group, own in zip(GROUPS.values(), before.erasures, strict=True)]
         leaves = None

@@ -15,7 +15,8 @@ class HeldRecords:
     """The holds that are in force at one moment. Its methods need the vault's lock."""
 
     def __init__(self, files: VaultFiles, reader: SegmentReader) -> None:
-        self._files, self._reader = files, reader
+        self._files = files
+        self._reader = reader
         targets = files.db.execute("SELECT kind, what FROM hold_target").fetchall()
         self._periods = {what for kind, what in targets if kind == "period"}
         self._subjects = {what for kind, what in targets if kind == "subject"}

@@ -144,7 +144,8 @@ def seal_piece(contents: Contents, key: bytes, hashes: KeyedHashes, *, segment: 
     call_ids = {own.values[CALL_ID_INDEX] for own in fields if not own.erased & REST}
     subjects = [*hashes.party_hashes(list(parties)), *contents.former_parties]
     values = _marks(subjects), _marks(hashes.short_call_id_hashes(list(call_ids))), padded
-    cipher, sealed = AESGCM(key), []
+    cipher = AESGCM(key)
+    sealed = []
     for column, value in zip(SealedPiece._fields, values, strict=True):
         nonce = secrets.token_bytes(NONCE_BYTES)
         sealed.append(nonce + cipher.encrypt(nonce, value, associated_data(column, segment, first)))

@@ -136,7 +136,8 @@ class SegmentReader:
         """
         records = {}
         for segment, group in groupby(sorted(places), itemgetter(0)):
-            last, inside = 0, list[SegmentRecord]()
+            last = 0
+            inside = list[SegmentRecord]()
             for _, number in group:
                 if number in self._found:
                     records[number] = self._found[number]
@@ -161,10 +162,12 @@ class SegmentReader:
         record = self.records([(segment, number)]).get(number)
         if record is not None and not record.fields.erased:
             return RecordFields(record.private_fields(), None, ())
-        remains, own = self.remains_of(number), self.segment(segment)
+        remains = self.remains_of(number)
+        own = self.segment(segment)
         if record is None and remains is not None and not any(remains.erasures):
             return None
-        remains, of_month = remains or Remains(), None if own.key_name else own.shredding
+        remains = remains or Remains()
+        of_month = None if own.key_name else own.shredding
         erasures = [erasure or of_month for erasure in remains.erasures]
         return RecordFields(record.private_fields() if record else [], remains.leaves, erasures)
 
@@ -180,7 +183,8 @@ class SegmentReader:
 
         Segments that cannot be decrypted at all are left out; ``check_vault`` reports them.
         """
-        keys, matches = self._keys_of(months) if keyed_hashes else {}, defaultdict[int, set[bytes]](set)
+        keys = self._keys_of(months) if keyed_hashes else {}
+        matches = defaultdict[int, set[bytes]](set)
         query = f"SELECT number, segment, first, last, records, {column} FROM piece WHERE segment = ?"  # noqa: S608 - names only
         rows = (row for segment in keys for row in self._files.db.execute(query, (segment,)).fetchall())
         while some := list(islice(rows, SCANNED_PIECES)):
@@ -197,7 +201,8 @@ class SegmentReader:
 
     def search(self, segment: int, text: bytes) -> list[Contents | None]:
         """Return the records that contain a text in each piece of a segment; None for a damaged piece."""
-        key, results = self.key_of(self.segment(segment)), list[Contents | None]()
+        key = self.key_of(self.segment(segment))
+        results = list[Contents | None]()
         for piece in self.pieces_of(segment):
             try:
                 if key is not None:
@@ -232,7 +237,8 @@ class SegmentReader:
     def _keys_of(self, months: MonthRange) -> dict[int, bytes]:
         """Return the key of each segment of some months, unless it is missing or damaged."""
         query = "SELECT key_file, number, key_name FROM segment WHERE key_name NOT NULL AND period BETWEEN ? AND ?"
-        names, keys = defaultdict[str, dict[int, bytes]](dict), dict[int, bytes | None]()
+        names = defaultdict[str, dict[int, bytes]](dict)
+        keys = dict[int, bytes | None]()
         for key_file, number, name in self._files.db.execute(query, months):
             names[key_file][number] = name
         for key_file, own in names.items():

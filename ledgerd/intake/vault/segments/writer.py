@@ -42,13 +42,15 @@ class SegmentWriter:
     """Changes the segments of a vault. Its methods need the vault's lock and an open transaction."""
 
     def __init__(self, files: VaultFiles, reader: SegmentReader) -> None:
-        self._files, self._reader = files, reader
+        self._files = files
+        self._reader = reader
 
     def add(self, entries: Sequence[EncodedEntry], positions: Sequence[RowPosition]) -> int:
         """Add records with consecutive numbers, and return the last number."""
         db = self._files.db
         numbers = take_record_numbers(db, len(entries))
-        by_month, segments = defaultdict[str, list[_Numbered]](list), dict[int, int]()
+        by_month = defaultdict[str, list[_Numbered]](list)
+        segments = dict[int, int]()
         for number, entry in zip(numbers, entries, strict=True):
             by_month[month_of(entry.setup_ms)].append((number, entry))
         for period, own in by_month.items():
@@ -66,7 +68,8 @@ class SegmentWriter:
 
     def delete(self, rows: Sequence[RecordRow]) -> None:
         """Delete records with their private fields."""
-        db, pieces = self._files.db, defaultdict[Piece, set[int]](set)
+        db = self._files.db
+        pieces = defaultdict[Piece, set[int]](set)
         delete_rows(db, {row.number for row in rows})
         for row in rows:
             db.execute("DELETE FROM record_remains WHERE number = ?", (row.number,))
@@ -81,7 +84,8 @@ class SegmentWriter:
 
     def replace_pieces(self, old: Sequence[Piece], contents: Contents, key: bytes, segment: int) -> None:
         """Replace some consecutive pieces of a segment, or none, by one piece."""
-        db, numbers = self._files.db, [record.number for record in contents.records]
+        db = self._files.db
+        numbers = [record.number for record in contents.records]
         db.executemany("DELETE FROM piece WHERE number = ?", [(piece.number,) for piece in old])
         if numbers or contents.former_parties:
             first, last = (numbers[0], numbers[-1]) if numbers else (old[0].first, old[0].first)
@@ -106,12 +110,15 @@ class SegmentWriter:
     def _add_to_month(self, period: str, new: list[_Numbered]) -> dict[int, int]:
         """Fill the month's open segment, and further ones; return the segment of each record, by number."""
         sizes = [sum(map(len, entry.fields.values)) if entry.fields else 0 for _, entry in new]
-        offsets, start, segments = [0, *accumulate(sizes)], 0, dict[int, int]()
+        offsets = [0, *accumulate(sizes)]
+        start = 0
+        segments = dict[int, int]()
         while start < len(new):
             segment, key = self._open_segment(period)
             end_by_size = bisect_left(offsets, offsets[start] + SEGMENT_BYTES - segment.size)
             end = max(start + 1, min(len(new), start + SEGMENT_RECORDS - segment.records, end_by_size))
-            count, size = segment.records + end - start, segment.size + offsets[end] - offsets[start]
+            count = segment.records + end - start
+            size = segment.size + offsets[end] - offsets[start]
             # The exact size would show the length of an erased CDR.
             size += -size % PADDING_BYTES
             is_full = count >= SEGMENT_RECORDS or size >= SEGMENT_BYTES
@@ -151,7 +158,8 @@ class SegmentWriter:
         try:
             contents = [self._reader.decrypt(piece, key) for piece in merged]
         except UnreadableBody:
-            merged, contents = [], []
+            merged = []
+            contents = []
             self._files.db.execute("UPDATE segment SET is_open = 0 WHERE number = ?", (segment,))
         self.replace_pieces(merged, join_contents([*contents, Contents(records, [])]), key, segment)
 

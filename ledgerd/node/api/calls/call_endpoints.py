@@ -256,7 +256,8 @@ class CallEndpoints:
         )
 
     def _verdict(self, request: VerdictRequest) -> Answer:
-        began_s, verification = time.perf_counter(), self._verification
+        began_s = time.perf_counter()
+        verification = self._verification
         caller = "" if is_number_withheld(request.privacy) else request.caller
         call = verification.incoming_call(
             caller,
@@ -303,7 +304,8 @@ class CallEndpoints:
 
 
 def _verdict_response(result: VerdictResult) -> VerdictResponse:
-    assessment, match = result.assessment, result.assessment.match
+    assessment = result.assessment
+    match = result.assessment.match
     return VerdictResponse(
         VERDICT_NAMES[assessment.verdict],
         match.announcement_id.hex() if match is not None else None,

@@ -33,7 +33,8 @@ async def get_numbers(request: web.Request) -> schemas.NumberRanges:
     Query parameters: ``after``: only ranges after this prefix; ``under``: only ranges that begin with this prefix;
     ``member_id``: only ranges of this member.
     """
-    node, query = request.app[CONTEXT].node, request.query
+    node = request.app[CONTEXT].node
+    query = request.query
     count = min(number_in(request, "count", COUNT_MAX, least=1), COUNT_MAX)
     after = _parse_prefix(query["after"]) if "after" in query else None
     under = parse_digits(query["under"], where="under") if "under" in query else ""
@@ -75,7 +76,8 @@ def range_view(prefix: str, entry: NumberRangeEntry) -> schemas.NumberRange:
 async def get_number(request: web.Request) -> schemas.OneNumber:
     """Return who serves a phone number or its first digits, with points of interconnection and warnings."""
     node = request.app[CONTEXT].node
-    state, digits = node.engine.head.chain.state, parse_digits(request.match_info["number"])
+    state = node.engine.head.chain.state
+    digits = parse_digits(request.match_info["number"])
     numbering = Numbering(state)
     holder = numbering.holder_of(digits)
     return schemas.OneNumber(

@@ -87,7 +87,8 @@ class RouteQualityCache:
         except LedgerError as error:
             get_log("calls").warning("routing: reading call quality failed", reason=error.sentence())
         finally:
-            self._due_s, self._refreshing = time.monotonic() + QUALITY_AGE_S_MAX, None
+            self._due_s = time.monotonic() + QUALITY_AGE_S_MAX
+            self._refreshing = None
 
 
 def _mean_quality(rows: list[tuple[Any, ...]]) -> dict[str, dict[str, GridZoneQuality]]:
@@ -123,7 +124,8 @@ async def get_route(request: web.Request) -> schemas.Route:
     context = request.app[CONTEXT]
     context.tokens.require(request, "calls")
     request.app[TABLE].require_enabled()
-    node, calls = context.node, context.node.calls
+    node = context.node
+    calls = context.node.calls
     percent = number_in(request, "carbon", HALF, most=100)
     text = request.query.get("callee")
     digits = calls.numbers.digits(restore_plus(text)) if text else None
@@ -191,7 +193,8 @@ async def _phone_credentials(
     context: Context, number: str, registration: Registration
 ) -> schemas.PhoneCredentials | None:
     """Return a user name and password for this carrier's SIP proxy, None for customers of other carriers."""
-    phone, calls = context.parts.phone, context.node.calls
+    phone = context.parts.phone
+    calls = context.node.calls
     digits = calls.numbers.digits(number)
     holder = calls.numbering().holder_of(digits) if digits else None
     if phone is None or not digits or holder is None or holder.member_id != context.node.member_id:

@@ -69,7 +69,8 @@ async def get_challenge(request: web.Request) -> schemas.Challenge:
 async def post_subscription(request: web.Request) -> web.StreamResponse:
     """Stream notifications of calls to a phone number, for the user who has registered it at this carrier."""
     message = await read_json_body(request, schemas.SubscriptionRequest)
-    node, challenges = request.app[CONTEXT].node, request.app[CHALLENGES]
+    node = request.app[CONTEXT].node
+    challenges = request.app[CHALLENGES]
     digits = node.calls.numbers.digits(message.number)
     if not digits:
         raise FieldError("invalid international number", where="number", actual=message.number)
@@ -88,7 +89,8 @@ async def post_subscription(request: web.Request) -> web.StreamResponse:
 async def post_decision(request: web.Request) -> schemas.UserDecisionResult:
     """Receive a user's decision to accept or refuse a call. The SIP proxy gets it with the verdict on the call."""
     message = await read_json_body(request, schemas.UserDecisionRequest)
-    node, announcement_id = request.app[CONTEXT].node, bytes.fromhex(message.id)
+    node = request.app[CONTEXT].node
+    announcement_id = bytes.fromhex(message.id)
     digest = decision_digest(node.chain_id, announcement_id, is_refused=message.refused)
     await _check_user_signature(request, announcement_id, digest, message.signature, is_caller=False)
     in_time = await node.calls.request(UserSubscriptions.record_decision, announcement_id, message.refused)
@@ -98,10 +100,12 @@ async def post_decision(request: web.Request) -> schemas.UserDecisionResult:
 async def post_own_record(request: web.Request) -> web.Response:
     """Receive a user's own record of a call, compare it with the call, and have it signed and put on the chain."""
     message = await read_json_body(request, schemas.OwnRecordRequest)
-    context, announcement_id = request.app[CONTEXT], bytes.fromhex(message.id)
+    context = request.app[CONTEXT]
+    announcement_id = bytes.fromhex(message.id)
     node = context.node
     record = from_readable(message.record, CallRecord)
-    digest, is_caller = record_digest(node.chain_id, announcement_id, record), record.leg == Leg.ORIGINATING
+    digest = record_digest(node.chain_id, announcement_id, record)
+    is_caller = record.leg == Leg.ORIGINATING
     await _check_user_signature(request, announcement_id, digest, message.signature, is_caller=is_caller)
     call = await node.calls.request(UserSubscriptions.wait_for_end, announcement_id, is_caller)
     if call is None or call.end is None:

@@ -81,10 +81,12 @@ class SignedCheckpoints:
         BadSignature for notes that were not signed with ``key``; nothing is loaded then.
         """
         stored = decode(row, SavedCheckpoints)
-        published, cosigned = self._read_own_note(stored.published, key), self._read_own_note(stored.cosigned, key)
+        published = self._read_own_note(stored.published, key)
+        cosigned = self._read_own_note(stored.cosigned, key)
         self._published = published
         if self._count_cosignatures(cosigned):
-            self._cosigned, self._cosigned_ms = cosigned, stored.cosigned_ms
+            self._cosigned = cosigned
+            self._cosigned_ms = stored.cosigned_ms
 
     def newest_note(self, view: FinalBlock, key: LogKey) -> Note:
         """Return the signed checkpoint (note) of the final block, which is made at the first call for this block."""
@@ -102,7 +104,8 @@ class SignedCheckpoints:
         """
         if self._note_while_writing is not None:
             return self._note_while_writing
-        newest, cosigned = self.newest_note(view, key), self._cosigned
+        newest = self.newest_note(view, key)
+        cosigned = self._cosigned
         is_recent = 0 <= self._now_ms() - self._cosigned_ms <= COSIGNED_PREFERRED_MS
         # Without new blocks, the cosigned note of the last one is preferred, however old it is.
         is_preferred = cosigned is not None and (is_recent or _tree_size(cosigned) >= _tree_size(newest))
@@ -148,7 +151,8 @@ class SignedCheckpoints:
                 now_ms = self._now_ms()
                 stored = SavedCheckpoints(1, now_ms, cosigned.to_bytes(), self._note_while_writing.to_bytes())
                 await self._write_rows([(NOTES_ROW, encode(stored))])
-                self._cosigned, self._cosigned_ms = cosigned, now_ms
+                self._cosigned = cosigned
+                self._cosigned_ms = now_ms
             finally:
                 self._note_while_writing = None
             return _tree_size(cosigned), self._count_cosignatures(cosigned)

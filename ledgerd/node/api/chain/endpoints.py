@@ -72,7 +72,8 @@ async def get_transaction_statuses(request: web.Request) -> schemas.Promises:
         if not TX_ID.fullmatch(text):
             expected = "ids of 64 lower-case hex digits, separated by commas"
             raise EncodingError("invalid transaction id", where="tx_ids", expected=expected, actual=text)
-    node, tx_ids = context.node, [*map(bytes.fromhex, ids)]
+    node = context.node
+    tx_ids = [*map(bytes.fromhex, ids)]
     archived = views.archived_block_ids(node, tx_ids)
     # In a thread: each block may be in another file.
     bitmaps = await asyncio.to_thread(views.read_void_bitmaps, node.store, archived) if archived else {}

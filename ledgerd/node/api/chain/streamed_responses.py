@@ -119,7 +119,8 @@ async def get_export(request: web.Request) -> web.StreamResponse:
 async def get_archive(request: web.Request) -> web.StreamResponse:
     """Stream an archive file by its number. Raises NotFound while its blocks are not all final."""
     context = request.app[CONTEXT]
-    node, text = context.node, request.match_info["number"]
+    node = context.node
+    text = request.match_info["number"]
     if not text.isascii() or not text.isdigit() or len(text) > NUMBER_DIGITS_MAX:
         raise EncodingError("invalid archive number", where="number", expected="0 or more", actual=text)
     span = span_of_file(node.chain_id, int(text))

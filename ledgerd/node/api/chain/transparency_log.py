@@ -132,7 +132,8 @@ TILES: web.AppKey[MerkleTileReader] = web.AppKey("tiles", MerkleTileReader)
 def set_up(app: web.Application) -> None:
     """Add the checkpoints and tiles to ``app``, with the task that computes the Merkle tree over all block ids."""
     context = app[CONTEXT]
-    parts, node = context.parts, context.node
+    parts = context.parts
+    node = context.node
     app[NOTES] = notes = SignedCheckpoints(node.chain_id, parts.log_key, parts.witnesses, parts.now_ms, node.write_rows)
     if parts.log_key is not None:
         try:

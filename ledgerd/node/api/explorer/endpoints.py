@@ -71,7 +71,8 @@ def set_up(app: web.Application) -> None:
 
 
 async def _run_statistics(app: web.Application) -> AsyncIterator[None]:
-    chain_statistics, node = app[CHAIN_STATISTICS], app[CONTEXT].node
+    chain_statistics = app[CHAIN_STATISTICS]
+    node = app[CONTEXT].node
     tasks = [
         run_in_background(update_statistics(chain_statistics, lambda: node.engine.final.height)),
         run_in_background(keep_slot_history_updated(app[SLOT_HISTORY], node)),
@@ -84,7 +85,8 @@ async def _run_statistics(app: web.Application) -> AsyncIterator[None]:
 
 async def get_overview(request: web.Request) -> schemas.Overview:
     """Return the data of the explorer's first page."""
-    context, chain_statistics = request.app[CONTEXT], request.app[CHAIN_STATISTICS]
+    context = request.app[CONTEXT]
+    chain_statistics = request.app[CHAIN_STATISTICS]
     now_ms = context.parts.now_ms()
 
     def compute_figures() -> schemas.ChainTotals:
@@ -148,7 +150,9 @@ async def get_search(request: web.Request) -> schemas.Found:
 def _overview(context: Context, history: SlotHistory, totals: schemas.ChainTotals, now_ms: int) -> schemas.Overview:
     """Return the overview: the totals, and the latest blocks, producers, slots and node status."""
     node = context.node
-    status, engine, genesis = node.status(), node.engine, node.genesis
+    status = node.status()
+    engine = node.engine
+    genesis = node.genesis
     return schemas.Overview(
         now_ms=now_ms,
         chain=schemas.ChainSummary(
@@ -279,7 +283,8 @@ def _key_owner(node: Backend, key_id: bytes) -> str:
 def _block_view(context: Context, block: Block, first_transaction: int) -> schemas.NamedBlock:
     """Return the JSON of a block with the names of its producer and signers, without transactions."""
     node = context.node
-    carries, certified = block.sealed.certificate, _find_certificate(node, block)
+    carries = block.sealed.certificate
+    certified = _find_certificate(node, block)
     sets = _voting_sets(context, carries, certified)
     return schemas.NamedBlock(
         **asdict(views.block_view(node, block)) | {"transactions": []},
@@ -369,7 +374,8 @@ def _signers(certificate: Certificate | None, sets: dict[int, VotingSet]) -> sch
 
 def _totals_view(statistics: BlockStatistics, counted: CountedBlockRange, now_ms: int) -> schemas.ChainTotals:
     """Return the totals for the last hour, the last day and all counted blocks, and figures by minute and hour."""
-    minutes, hours = statistics.minutes(now_ms), statistics.hours(now_ms)
+    minutes = statistics.minutes(now_ms)
+    hours = statistics.hours(now_ms)
     return schemas.ChainTotals(
         counted=schemas.CountedBlocks(**counted._asdict()),
         records_last_minute=statistics.records_since(now_ms - MINUTE_MS),

@@ -32,7 +32,8 @@ class PageFile(NamedTuple):
 @cache
 def page_files() -> dict[str, PageFile]:
     """Return the files of the explorer's web page by path, such as ``settlement/review.js``."""
-    root, files = importlib.resources.files("ledgerd").joinpath("explorer"), {}
+    root = importlib.resources.files("ledgerd").joinpath("explorer")
+    files = {}
     for prefix, directory in [("", root), *((f"{entry.name}/", entry) for entry in root.iterdir() if entry.is_dir())]:
         for entry in directory.iterdir():
             content_type = CONTENT_TYPES.get("." + entry.name.rpartition(".")[2])

@@ -132,7 +132,8 @@ def _find_by_record_key(node: Backend, word: str) -> Iterator[schemas.Match]:
     if len(word) != 2 * KEY_BYTES or set(word) - HEX:
         return
     key = bytes.fromhex(word)
-    start, stop = record_keys_key(0), record_keys_key(_HIGHEST_MINUTE)
+    start = record_keys_key(0)
+    stop = record_keys_key(_HIGHEST_MINUTE)
     size = 0
     for number, (row_key, row) in enumerate(node.store.scan(start, stop, reverse=True)):
         size += len(row)
@@ -173,7 +174,8 @@ def _find_ids(store: Store, space: KeySpace, word: str, digits: int) -> Iterator
     """Yield the ids that begin with the hexadecimal digits of ``word``, at most RESULTS_MAX."""
     if not PREFIX_DIGITS_MIN <= len(word) <= digits or set(word) - HEX:
         return
-    lowest, highest = bytes.fromhex(word.ljust(digits, "0")), bytes.fromhex(word.ljust(digits, "f"))
+    lowest = bytes.fromhex(word.ljust(digits, "0"))
+    highest = bytes.fromhex(word.ljust(digits, "f"))
     rows = store.scan(space.value + lowest, space.value + highest + b"\0")
     for number, (row_key, _) in enumerate(rows):
         if number >= RESULTS_MAX:

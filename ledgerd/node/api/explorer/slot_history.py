@@ -57,7 +57,8 @@ class SlotHistory:
 
     def update(self) -> None:
         """Add the slot counts of all epochs that have ended since the last call of this method."""
-        last, head = self._last, self._engine.head
+        last = self._last
+        head = self._engine.head
         self._last = head
         ended: list[_EndedEpoch] = []
         block: BlockNode | None = head
@@ -106,8 +107,10 @@ class SlotHistory:
         idle chain needs no more blocks.
         """
         is_owed = is_last and last.position.awaits_votes
-        state, schedule = last.chain.state, last.schedule
-        end, size = schedule.first_slot + schedule.epoch_slots, len(schedule.order)
+        state = last.chain.state
+        schedule = last.schedule
+        end = schedule.first_slot + schedule.epoch_slots
+        size = len(schedule.order)
         counts = {}
         for seat, turn in zip(state.epoch.seats, state.turns.turns, strict=True):
             first = schedule.first_slot + [producer.key_id for producer in schedule.order].index(seat.key_id)

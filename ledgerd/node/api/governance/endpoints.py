@@ -46,7 +46,8 @@ async def get_members(request: web.Request) -> schemas.Members:
 async def get_member(request: web.Request) -> schemas.Member:
     """Return a member with its keys, candidacy and delegations."""
     node = request.app[CONTEXT].node
-    state, name = node.engine.head.chain.state, request.match_info["member_id"]
+    state = node.engine.head.chain.state
+    name = request.match_info["member_id"]
     if name not in state.members:
         raise NotFound("no such member", where="member_id", actual=name)
     view = member_view(state, name, *_delegation_sums(state))
@@ -62,7 +63,8 @@ async def get_member(request: web.Request) -> schemas.Member:
 async def get_keys(request: web.Request) -> schemas.Keys:
     """Return the keys of the chain, including revoked ones; ``?member_id=`` selects one member."""
     node = request.app[CONTEXT].node
-    state, member_id = node.engine.head.chain.state, request.query.get("member_id")
+    state = node.engine.head.chain.state
+    member_id = request.query.get("member_id")
     key_ids = [key_id for key_id, key in state.keys.items() if member_id is None or key.member_id == member_id]
     views = sorted((key_view(state, key_id) for key_id in key_ids), key=lambda v: (v.member_id, v.key_id))
     return schemas.Keys(at=block_position_view(node, node.engine.head), keys=views)
@@ -141,7 +143,8 @@ def state_proof(reader: ProofReader, key: StateKey) -> schemas.StateProof:
             hint="Retry once a block is final. Until then, the genesis file defines the state",
         )
     path = state_path(*key)
-    value, proof = view.tree.get(path), view.tree.prove(path)
+    value = view.tree.get(path)
+    proof = view.tree.prove(path)
     final = view.voting_proof()
     # The changes up to the voting set that made the final block final. A pending change is not needed for the proof.
     changes = reader.set_changes()[: final.voting.set_id]
@@ -162,7 +165,9 @@ def member_view(state: State, name: str, delegated: dict[str, int], received: di
 
     delegated, received: the weight that each member delegates, and that each candidate receives.
     """
-    member, candidate, struck = state.members[name], state.candidates.get(name), state.struck.get(name)
+    member = state.members[name]
+    candidate = state.candidates.get(name)
+    struck = state.struck.get(name)
     voting = state.voting
     uses = {part: schemas.AllowanceUse(*use) for part, use in allowance_uses(state, name, now_ms()).items()}
     return schemas.MemberSummary(
@@ -209,8 +214,10 @@ def _delegation_sums(state: State) -> tuple[dict[str, int], dict[str, int]]:
 def producers_view(node: Backend) -> schemas.Producers:
     """Return the producers with their slots, the voting set, its next change if one is pending, and ejected members."""
     head = node.engine.head
-    state, schedule = head.chain.state, head.schedule
-    voting, parameters = state.voting, state.parameters
+    state = head.chain.state
+    schedule = head.schedule
+    voting = state.voting
+    parameters = state.parameters
     next_slot = (schedule.epoch + 1) * schedule.epoch_slots
     pending = voting.pending
     return schemas.Producers(
@@ -296,7 +303,8 @@ def decisions_view(node: Backend) -> schemas.Decisions:
 def decision_view(node: Backend, open_decision: OpenDecision) -> schemas.OpenDecision:
     """Return a decision, who approves it, which producers' programs can apply it, and what it waits for."""
     engine = node.engine
-    state, decision = engine.head.chain.state, open_decision.decision
+    state = engine.head.chain.state
+    decision = open_decision.decision
     members = open_decision.consenting_members(state)
     able = engine.rule_changes.supporters(decision)
     names = {key.member_id for key_id in able if (key := state.keys.get(key_id)) is not None}

@@ -150,7 +150,8 @@ async def store_documents(
         parsed = await _parse_next(entries, parse)
         if not parsed:
             break
-        valid, invalid = results.kept_count, results.refused_count
+        valid = results.kept_count
+        invalid = results.refused_count
         if has_too_many_invalid(valid=valid, invalid=invalid):
             error = too_many_invalid_error(TooLarge, valid=valid, invalid=invalid)
             return problem_response(error, kept=valid, refused_count=invalid, refused=results.refused)

@@ -177,7 +177,8 @@ def parse_private_part(document: object) -> PrivatePart:
         field = document.get(name)
         if not isinstance(field, dict) or set(field) != _PRIVATE_FIELD_KEYS:
             raise FieldError("missing or invalid private field", where=where, expected='{"salt": HEX, "value": TEXT}')
-        salt, value = field["salt"], field["value"]
+        salt = field["salt"]
+        value = field["value"]
         if not isinstance(value, str) or (not value.isascii() and not can_encode_utf8(value)):
             raise FieldError("invalid string", where=f"{where}.value", expected="valid Unicode text")
         values[name] = value

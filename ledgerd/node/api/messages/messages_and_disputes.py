@@ -51,7 +51,8 @@ async def get_disputes(request: web.Request) -> schemas.DisputeSteps:
 
 
 async def _read_page(request: web.Request, prefix: bytes, read_row: RowReader[Row]) -> tuple[int, list[Row], bool]:
-    node, height = request.app[CONTEXT].node, request.app[CONTEXT].node.engine.final.height
+    node = request.app[CONTEXT].node
+    height = request.app[CONTEXT].node.engine.final.height
     count = min(number_in(request, "count", COUNT_MAX, least=1), COUNT_MAX)
     first = min(number_in(request, "from", 0), height + 1)
     member_id = request.query.get("member_id")
@@ -112,7 +113,8 @@ def _read_step_row(tx_id: str, height: int, row: bytes) -> schemas.DisputeStep:
 
 async def get_erasures(request: web.Request) -> schemas.ErasureList:
     """Return members' reports of erased private fields, the latest first; ``?before=``: only reports below a height."""
-    node, height = request.app[CONTEXT].node, request.app[CONTEXT].node.engine.final.height
+    node = request.app[CONTEXT].node
+    height = request.app[CONTEXT].node.engine.final.height
     before = min(number_in(request, "before", height + 1), height + 1)
     count = min(number_in(request, "count", COUNT_MAX, least=1), COUNT_MAX)
     member_id = request.query.get("member_id")
@@ -137,7 +139,8 @@ def find_erasures(
         if member_id not in (None, row.member_id):
             continue
         at = len(ERASURE_PREFIX)
-        height, tx_id = int.from_bytes(key[at : at + 8]), key[at + 8 :]
+        height = int.from_bytes(key[at : at + 8])
+        tx_id = key[at + 8 :]
         if len(erasures) >= count and erasures[-1].height != height:
             return erasures, True
         erasures.append(schemas.ErasureReport(tx_id=tx_id.hex(), height=height, **to_readable(row)))

@@ -47,15 +47,14 @@ def find_calls(vault: Vault, region: str, body: bytes, partner: str = "") -> byt
     search = parse_search(document, region)
     months = month_of(search.from_ms), month_of(min(search.until_ms, TIME_MS_MAX))
     if search.party:
-        calls, next_cursor = _records_after(calls_of_party(vault, search.party, region, months), after), None
+        calls = _records_after(calls_of_party(vault, search.party, region, months), after)
+        next_cursor = None
     else:
         before = _parse_cursor(after)
         indexed = vault.records_with_call_id(search.call_id)
         if indexed is not None:
-            calls, next_cursor = (
-                _with_cursors([record for record in indexed if before is None or record.number < before], months),
-                None,
-            )
+            calls = _with_cursors([record for record in indexed if before is None or record.number < before], months)
+            next_cursor = None
         else:
             calls, next_cursor = _newest_records(vault, months, before)
     results: list[dict[str, object]] = []

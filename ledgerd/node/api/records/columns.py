@@ -191,7 +191,9 @@ def transaction_rows(raw: bytes, item: BodyItem, position: int) -> Iterator[tupl
     transaction = decode_transaction(raw)
     if transaction.envelope.kind != Kind.RECORDS:
         return
-    tx_id, member_id, void = item.tx_id.hex(), transaction.envelope.member_id, item.void_bitmap
+    tx_id = item.tx_id.hex()
+    member_id = transaction.envelope.member_id
+    void = item.void_bitmap
     for index, encoded in enumerate(transaction.items):
         record = decode_record(encoded)
         yield (
@@ -248,7 +250,9 @@ def _energy_values(energy: LeanEnergy) -> tuple[Any, ...]:
 
 
 def _stream_values(stream: LeanStream) -> tuple[Any, ...]:
-    video, stalls, quality = stream.video, stream.stalls, stream.quality
+    video = stream.video
+    stalls = stream.stalls
+    quality = stream.quality
     # 0 means that a bit rate or height is unknown. It is stored as null, so that means of the column are right.
     rated = [version for version in video if version.kbps]
     seen_ms = sum(version.played_ms for version in rated)

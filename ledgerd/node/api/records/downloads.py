@@ -33,7 +33,8 @@ TEXT_COLUMNS: Final = ("carrier", "codec", "grid_zone")
 
 def _escape_formula(name: str) -> str:
     """Return the SQL for a column whose texts spreadsheets must not read as formulas."""
-    value, signs = EXPORTED_COLUMNS[name], ", ".join(f"'{sign}'" for sign in FORMULA_PREFIXES)
+    value = EXPORTED_COLUMNS[name]
+    signs = ", ".join(f"'{sign}'" for sign in FORMULA_PREFIXES)
     return f"CASE WHEN left({value}, 1) IN ({signs}) THEN '''' || {value} ELSE {value} END"
 
 

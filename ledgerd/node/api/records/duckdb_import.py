@@ -43,10 +43,12 @@ def read_rows_sql(path: Path) -> str:
 
 def encode_rows(height: int, items: Iterable[BodyItem], transactions: Iterable[bytes | None]) -> Iterator[bytes]:
     """Yield the rows of a block's records as CSV, some at a time. Raises StoreDamaged."""
-    plan, position = _native_plan(), height << BLOCK_BITS
+    plan = _native_plan()
+    position = height << BLOCK_BITS
     for group in _split(zip(items, transactions, strict=True)):
         raws = [raw for _, raw in group]
-        ids, bitmaps = [item.tx_id for item, _ in group], [item.void_bitmap for item, _ in group]
+        ids = [item.tx_id for item, _ in group]
+        bitmaps = [item.void_bitmap for item, _ in group]
         index = 0
         while index < len(group):
             if plan is not None:
@@ -65,13 +67,15 @@ def encode_rows(height: int, items: Iterable[BodyItem], transactions: Iterable[b
 
 def _split(pairs: Iterable[tuple[BodyItem, bytes | None]]) -> Iterator[list[tuple[BodyItem, bytes | None]]]:
     """Yield transactions in groups of about GROUP_BYTES."""
-    group, size = [], 0
+    group = []
+    size = 0
     for pair in pairs:
         group.append(pair)
         size += len(pair[1] or b"")
         if size >= GROUP_BYTES:
             yield group
-            group, size = [], 0
+            group = []
+            size = 0
     if group:
         yield group
 

@@ -93,7 +93,8 @@ class Figures:
         sums = dict(zip(_SUMS, values, strict=False))
         for name, value in sums.items():
             self.sums[name] += int(value)
-        scale, mos_values = tuple(values[len(_SUMS) :][:3]), values[len(_SUMS) + 3 :]
+        scale = tuple(values[len(_SUMS) :][:3])
+        mos_values = values[len(_SUMS) + 3 :]
         if scale[0] is None:
             return
         figures = dict(zip(_MOS, map(int, mos_values), strict=True)) | {"count": sums["records"]}
@@ -152,8 +153,11 @@ FIGURES_CACHE: web.AppKey[FiguresCache] = web.AppKey("figures", FiguresCache)
 
 async def get_figures(request: web.Request) -> schemas.FiguresAnswer:
     """Return the figures of the records that match the filters; ``?by=`` names groupings."""
-    filters, by = filters_of(request), _parse_groupings(request.query.get("by"))
-    table, queries, cache = request.app[TABLE], request.app[QUERIES], request.app[FIGURES_CACHE]
+    filters = filters_of(request)
+    by = _parse_groupings(request.query.get("by"))
+    table = request.app[TABLE]
+    queries = request.app[QUERIES]
+    cache = request.app[FIGURES_CACHE]
     await queries.catch_up()
     figures = await cache.get_or_compute(
         (filters.conditions, by, table.progress.from_height, table.progress.height),
@@ -184,7 +188,9 @@ def _parse_groupings(text: str | None) -> tuple[str, ...]:
 
 def compute_figures(session: Session, filters: Filters, by: Sequence[str]) -> ComputedFigures:
     """Return the figures of all matching records, and of each group. Raises StoreError."""
-    total, times, bins = Figures(), list[int](), dict[tuple[Any, ...], list[int]]()
+    total = Figures()
+    times = list[int]()
+    bins = dict[tuple[Any, ...], list[int]]()
     keys = "mos_bin", AGGREGATES["first_ms"], AGGREGATES["last_ms"]
     for mos_bin, first_ms, last_ms, *row in _read_sums(session, filters, keys, DAY_MS):
         total.add(row)

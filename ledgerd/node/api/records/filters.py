@@ -180,7 +180,8 @@ def _codec_filter(name: str, text: str) -> Condition:
 
 def _mos_method_filter(name: str, text: str) -> Condition:
     calls, streams = ([method.name.lower() for method in kind] for kind in (QualityMethod, StreamMethod))
-    lowered, names = text.lower(), [*dict.fromkeys([*calls, *streams]), "none"]
+    lowered = text.lower()
+    names = [*dict.fromkeys([*calls, *streams]), "none"]
     if lowered not in names:
         raise FieldError("unknown method", where=name, expected=suggest_name(text, names), actual=text[:TEXT_MAX])
     if lowered == "none":

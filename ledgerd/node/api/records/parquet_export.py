@@ -55,11 +55,13 @@ def find_part(session: Session, after: int, last: int, records_max: int) -> Part
     if 0 < after < dropped_height:
         what = f"the records up to block {dropped_height} are past the retention period"
         raise FieldError(what, where="after", hint="Delete the incomplete export and start again")
-    height, rows = last, 0
+    height = last
+    rows = 0
     for block_height, count in _block_sizes(session, after, last):
         if rows and rows + count > records_max:
             break
-        height, rows = block_height, rows + count
+        height = block_height
+        rows = rows + count
     else:
         height = last
     total = _records_up_to(session, last)
@@ -99,12 +101,14 @@ def write_part(
         for file in _files_between(session, after, last)
         if file.first_ms < filters.until_ms and file.last_ms >= filters.from_ms
     ]
-    source, where = session.source(files), filters.where(Condition(_heights_sql(after, last), ()))
+    source = session.source(files)
+    where = filters.where(Condition(_heights_sql(after, last), ()))
     listed = ", ".join(f'{value} AS "{name}"' for name, value in columns.items())
     # A closed partition has its late records at the end; segments are in order.
     order = "ORDER BY position" if any(file.is_closed for file in files) else ""
     if session.snapshot.progress.has_short_links:
-        source, order = complete_source(session, source, where), ""
+        source = complete_source(session, source, where)
+        order = ""
     select = f"SELECT {listed} FROM (SELECT *, {_CODEC_NAME} FROM {source} WHERE {where.sql}) {order}"
     return session.copy(select, options, where.parameters)
 

@@ -102,7 +102,8 @@ def parse_search(document: object, region: str) -> RecordSearch:
         if not isinstance(value, str) or not value.strip():
             raise FieldError("must be a non-empty string", where=name)
     terms = FindRequest(**{"since" if name == "from" else name: value for name, value in document.items()})
-    number, call_id = terms.number, terms.call_id.strip()
+    number = terms.number
+    call_id = terms.call_id.strip()
     if not (number or call_id):
         raise FieldError("a number or a call_id is required", where="number")
     from_ms = read_time_ms("from", terms.since) if terms.since else 0
@@ -129,7 +130,10 @@ class _SearchRun:
     def __init__(self, node: Backend, vault: Vault, table: RecordTable, region: str, partner: str) -> None:
         self._tag = account_tag(partner) if partner else b""
         self.looked_back_to_ms: int | None = None
-        self._node, self._vault, self._table, self._region = node, vault, table, region
+        self._node = node
+        self._vault = vault
+        self._table = table
+        self._region = region
         self._transaction = lru_cache(maxsize=8)(lambda tx_id: views.find_transaction(node, tx_id)[1])
 
     def find(self, search: RecordSearch) -> Iterator[tuple[bytes, int]]:
@@ -142,7 +146,8 @@ class _SearchRun:
         else:
             positions = self._positions_by_time(search)
         is_by_time = not search.party and indexed is None
-        looked_at, begins_ms = 0, 0
+        looked_at = 0
+        begins_ms = 0
         for tx_id, index in positions:
             try:
                 transaction: Transaction = self._transaction(tx_id)

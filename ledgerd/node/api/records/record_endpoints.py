@@ -35,7 +35,8 @@ QUERIES: web.AppKey[QueryRunner] = web.AppKey("record queries", QueryRunner)
 
 def set_up(app: web.Application) -> None:
     """Add the table of records to ``app``, with the task that updates it."""
-    node, parts = app[CONTEXT].node, app[CONTEXT].parts
+    node = app[CONTEXT].node
+    parts = app[CONTEXT].parts
     app[TABLE] = RecordTable(
         node.store,
         node.genesis,
@@ -49,7 +50,8 @@ def set_up(app: web.Application) -> None:
 
 
 async def _run_table(app: web.Application) -> AsyncIterator[None]:
-    table, parts = app[TABLE], app[CONTEXT].parts
+    table = app[TABLE]
+    parts = app[CONTEXT].parts
     upkeep = Upkeep(table, Retention(parts.records_retention_ms, parts.records_archive), parts.now_ms)
     task = run_in_background(keep_table_updated(table, upkeep)) if table.is_enabled else None
     yield

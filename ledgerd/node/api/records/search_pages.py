@@ -100,11 +100,13 @@ def read_page(session: Session, filters: Filters, *, order: Order, limit: int, p
     conditions = [Condition("position < ?", ((to_height + 1) << BLOCK_BITS,))]
     if after is not None:
         # The first comparison follows from the others, but lets DuckDB skip whole row groups.
-        sign, column = "<" if order.is_falling else ">", order.column
+        sign = "<" if order.is_falling else ">"
+        column = order.column
         at = after.value, after.value, after.position
         conditions.append(Condition(f"{column} {sign}= ? AND ({column} {sign} ? OR position {sign} ?)", at))
         if order.is_by_time:
-            later, earlier = max(filters.from_ms, after.value), min(filters.until_ms, after.value + 1)
+            later = max(filters.from_ms, after.value)
+            earlier = min(filters.until_ms, after.value + 1)
             filters = replace(filters, until_ms=earlier) if order.is_falling else replace(filters, from_ms=later)
     files = session.snapshot.between(filters.from_ms, filters.until_ms)
     keys = first_keys(session, files, filters.where(*conditions), order=order, count=limit + 1)
@@ -122,9 +124,12 @@ def first_keys(
     """
     column, direction, sign = order.column, *(("DESC", ">=") if order.is_falling else ("ASC", "<="))
     pending = sorted(files, key=lambda file: -file.last_ms if order.is_falling else file.first_ms)
-    keys, size = list[tuple[int, int]](), 1
+    keys = list[tuple[int, int]]()
+    size = 1
     while pending:
-        batch, pending, size = pending[:size], pending[size:], min(4 * size, FILE_BATCH_SIZE_MAX)
+        batch = pending[:size]
+        pending = pending[size:]
+        size = min(4 * size, FILE_BATCH_SIZE_MAX)
         bound = f"{column} {sign} {keys[-1][0]}" if len(keys) == count else "true"
         keys += session.rows(
             f"SELECT {column}, position FROM {session.source(batch)} WHERE {where.sql} AND {bound} "

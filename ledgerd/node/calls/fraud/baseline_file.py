@@ -72,7 +72,8 @@ def decode_baselines(data: bytes, home: str) -> Baselines:
     except (msgspec.DecodeError, IndexError) as error:
         raise EncodingError(f"invalid baseline file: {error}", where="fraud baseline") from None
     if (header.version, header.home) != (VERSION, home):
-        expected, actual = f"version {VERSION}, country {home}", f"version {header.version}, country {header.home}"
+        expected = f"version {VERSION}, country {home}"
+        actual = f"version {header.version}, country {header.home}"
         raise EncodingError(
             "the file was created by a different version or for a different country",
             where="fraud baseline",

@@ -60,8 +60,10 @@ class FalseAnswerDetector:
         """Process a call that has ended; return a finding if it shows likely fraud."""
         if not call.is_abroad:
             return ()
-        now_ms, country = call.ended_ms, self.countries[call.country]
-        count, known = country.today.add(1, now_ms, DAY_MS), country.known.add(1, now_ms, BASELINE_MS) - 1
+        now_ms = call.ended_ms
+        country = self.countries[call.country]
+        count = country.today.add(1, now_ms, DAY_MS)
+        known = country.known.add(1, now_ms, BASELINE_MS) - 1
         country.latest = add_example(country.latest, call.call_id)
         is_quick = 0 < call.answered_ms < call.begun_ms + QUICK_ANSWER_MS
         shares = (

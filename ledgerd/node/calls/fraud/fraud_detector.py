@@ -116,7 +116,8 @@ class FraudDetector:
         new: list[Finding] = []
         for finding in findings:
             key = finding.kind, finding.caller, "" if finding.caller else finding.callees
-            last_ms, self._reported[key] = self._reported.get(key, now_ms - DAY_MS), now_ms
+            last_ms = self._reported.get(key, now_ms - DAY_MS)
+            self._reported[key] = now_ms
             self._reported.move_to_end(key)
             drop_oldest(self._reported, REPORTED_MAX)
             if self._week.is_learned(now_ms) and now_ms >= last_ms + DAY_MS:

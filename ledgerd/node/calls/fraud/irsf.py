@@ -62,7 +62,8 @@ class IrsfDetector:
         """Process a call that was answered; return a finding if it shows likely fraud."""
         if not call.is_abroad or not call.caller:
             return ()
-        now_ms, pair = call.answered_ms, self.pairs[f"{call.line}>{call.country}"]
+        now_ms = call.answered_ms
+        pair = self.pairs[f"{call.line}>{call.country}"]
         pair.open += 1
         pair.latest = add_example(pair.latest, call.call_id)
         count = pair.answered.add(1, now_ms, HOUR_MS)
@@ -81,14 +82,16 @@ class IrsfDetector:
         """Process a call that has ended; return a finding if it shows likely fraud."""
         if not call.is_abroad or not call.caller or not call.answered_ms:
             return ()
-        now_ms, pair = call.ended_ms, self.pairs[f"{call.line}>{call.country}"]
+        now_ms = call.ended_ms
+        pair = self.pairs[f"{call.line}>{call.country}"]
         pair.open = max(0, pair.open - 1)
         talk_ms = pair.talk.add(call.talk_ms, now_ms, DAY_MS)
         expected_ms = self._week.expected_sum(pair.usual_talk, now_ms, DAY_MS) if talk_ms >= TALK_MS_MIN else talk_ms
         pair.usual_talk.add(call.talk_ms, now_ms, BASELINE_MS)
         if talk_ms < TALK_MS_MIN + 4 * expected_ms or pair.votes.value_at(now_ms, HOUR_MS) <= 0:
             return ()
-        hours, usual = round(talk_ms / HOUR_MS), expected_ms / HOUR_MS
+        hours = round(talk_ms / HOUR_MS)
+        usual = expected_ms / HOUR_MS
         return (Finding(LONG_CALLS, call.caller, pair.block, hours, usual, "hours of talk time in a day", pair.latest),)
 
     @staticmethod

@@ -48,7 +48,8 @@ class RobocallDetector:
         """
         if not call.caller:
             return ()
-        now_ms, line = call.ended_ms, self.lines[call.line]
+        now_ms = call.ended_ms
+        line = self.lines[call.line]
         count = line.over.add(1, now_ms, WINDOW_MS)
         if call.answered_ms:
             line.answered.add(1, now_ms, WINDOW_MS)
@@ -56,7 +57,8 @@ class RobocallDetector:
         expected = count
         if count >= CALLS_MIN:
             line.latest = add_example(line.latest, call.call_id)
-            answered, talk_ms = line.answered.value_at(now_ms, WINDOW_MS), line.talk.value_at(now_ms, WINDOW_MS)
+            answered = line.answered.value_at(now_ms, WINDOW_MS)
+            talk_ms = line.talk.value_at(now_ms, WINDOW_MS)
             are_short = talk_ms <= TALK_MS_MAX * max(answered, ANSWERED_SHARE_MIN * count)
             # To compute what is expected takes time.
             if are_short and answered <= ANSWERED_SHARE_MAX * count:

@@ -48,9 +48,12 @@ class WangiriDetector:
         """Process a call that has ended; return a finding if it shows likely fraud."""
         if not call.is_abroad or not call.answered_ms:
             return ()
-        now_ms, block = call.ended_ms, self.blocks[number_block_of(call.callee)]
+        now_ms = call.ended_ms
+        block = self.blocks[number_block_of(call.callee)]
         if now_ms - block.began_ms >= DAY_MS:
-            block.began_ms, block.over, block.talk_ms = now_ms, 0, 0
+            block.began_ms = now_ms
+            block.over = 0
+            block.talk_ms = 0
             block.callers.clear()
         block.over += 1
         block.talk_ms += call.talk_ms

@@ -59,7 +59,8 @@ class CallClient:
         self._identity = identity
         self._driver = driver
         self._peers: dict[PeerId, tuple[int, str]] = {}
-        self._state, self._key_id = EMPTY_STATE, b""
+        self._state = EMPTY_STATE
+        self._key_id = b""
         self._member_id: str | None = None
         self._changes = self._behind_blocks = 0
         self._subscriptions = count(1)
@@ -67,7 +68,8 @@ class CallClient:
     def connect(self, service: RpcObjects) -> None:
         """Use a call service that has just started, and send it the chain's state and this node's peers."""
         self.service = service
-        self._state, self._key_id = EMPTY_STATE, b""
+        self._state = EMPTY_STATE
+        self._key_id = b""
         self.actions.silent_updates = 0
         self.send_changes()
         for peer_id, peer in self._peers.items():
@@ -86,12 +88,16 @@ class CallClient:
 
     def send_changes(self) -> None:
         """Send the call service the changes on the chain; an empty update shows it that the node is running."""
-        state, key, rows = self._driver.engine.head.chain.state, self._identity.connection_key, []
+        state = self._driver.engine.head.chain.state
+        key = self._identity.connection_key
+        rows = []
         if state is not self._state:
             rows = changed_entry_rows(state_changes(self._state, state, UPDATED_KINDS))
         pem = b"" if key.key_id == self._key_id else key_for_process(key)
-        self._state, self._key_id = state, key.key_id
-        self._changes, self._member_id = self._driver.changes, self._identity.member_id
+        self._state = state
+        self._key_id = key.key_id
+        self._changes = self._driver.changes
+        self._member_id = self._identity.member_id
         self._behind_blocks = self._driver.sync.status().behind_blocks
         for start in range(0, len(rows) or 1, ROWS_MAX):
             some = rows[start : start + ROWS_MAX]

@@ -101,7 +101,8 @@ class CallMessenger:
         self._notices = NoticeStore(self._chain_id, self._node_key, lambda: node.state.members)
         self._own_id = node.key.key_id
         self._limits: dict[str, RateLimit] = {}
-        self._liveness, self._questions = NodeLiveness(), QuestionBatches()
+        self._liveness = NodeLiveness()
+        self._questions = QuestionBatches()
         self._has_questions = asyncio.Event()
         self._kept_alive_ms: dict[PeerId, int] = {}
         self._introduced_ms: dict[PeerId, int] = {}
@@ -120,7 +121,8 @@ class CallMessenger:
 
     def send_to_one(self, member_id: str, message: CallMessage) -> bool:
         """Send a message to one node of a member, preferably one that is alive; return False if none is reached."""
-        content, time_ms = encode_call_message(message), steady_ms()
+        content = encode_call_message(message)
+        time_ms = steady_ms()
         cards = self._cards.valid_certificates_of(member_id, wall_ms=now_ms())
         cards = [card for card in cards if self._routing.next_hops(card.key_id)]
         shuffle(cards)
@@ -134,7 +136,8 @@ class CallMessenger:
 
     def is_reachable(self, member_id: str) -> bool:
         """Return whether all nodes of a member are alive, so that its messages arrive."""
-        nodes, time_ms = self._nodes_of(member_id), steady_ms()
+        nodes = self._nodes_of(member_id)
+        time_ms = steady_ms()
         return (bool(nodes) or self._is_only_node(member_id)) and all(
             self._liveness.is_alive(node_id, now_ms=time_ms) and self._node.has_prompt_connection(node_id)
             for node_id in nodes
@@ -187,7 +190,8 @@ class CallMessenger:
         raw: at most 1 KiB. until_ms: by the wall clock, at most an hour from now. name: 16 evenly distributed bytes; a
         later notice with the same name replaces this one.
         """
-        key, time_ms = self._node.key, now_ms()
+        key = self._node.key
+        time_ms = now_ms()
         if len(raw) > limits.NOTICE_BYTES_MAX:
             raise FieldError(
                 "the message is too long", where="raw", expected=f"<= {limits.NOTICE_BYTES_MAX} bytes", actual=len(raw)
@@ -196,7 +200,8 @@ class CallMessenger:
             raise FieldError("must be within the next hour", where="until_ms", expected=f"> {time_ms}", actual=until_ms)
         if name is not None and len(name) != NAME_BYTES:
             raise FieldError("invalid name", where="name", expected=f"{NAME_BYTES} bytes", actual=len(name))
-        name, member_id = name or sha256(raw).digest()[:NAME_BYTES], self._member_of(key.key_id)
+        name = name or sha256(raw).digest()[:NAME_BYTES]
+        member_id = self._member_of(key.key_id)
         known = self._notices.find(member_id, name)
         from_ms = time_ms if known is None else max(time_ms, known.from_ms + 1)
         unsigned = Notice(key.key_id, name, from_ms, max(until_ms, from_ms), raw, bytes(64))
@@ -343,9 +348,11 @@ class CallMessenger:
 
     def _renew_key(self) -> None:
         """Make a new call key, and send its certificate to all peers, unless there is a key that other nodes accept."""
-        key, time_ms = self._node.key, now_ms()
+        key = self._node.key
+        time_ms = now_ms()
         self._own_id = key.key_id
-        known, member_id = self._cards.latest_certificate_of(key.key_id), self._member_of(key.key_id)
+        known = self._cards.latest_certificate_of(key.key_id)
+        member_id = self._member_of(key.key_id)
         is_replaced = known is not None and known != self._keys.card
         if not member_id or not (is_replaced or self._keys.needs_renewal(key, now_ms=time_ms)):
             return

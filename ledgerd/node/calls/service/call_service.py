@@ -70,7 +70,8 @@ class CallService:
             subscriptions=users.subscriptions,
         )
         users.subscriptions.decisions.send = lambda message: messenger.send(member_id() or "", message)
-        messenger.on_message, messenger.on_registration = self.verification.on_message, users.receive
+        messenger.on_message = self.verification.on_message
+        messenger.on_registration = users.receive
         messenger.on_questions = self.verification.responder.receive
         messenger.on_node_lost = self.verification.announcements.extend_expiry
         messenger.on_node_restarted = self._on_node_restarted
@@ -116,8 +117,11 @@ class CallService:
 
         These are saved again when ``stack`` is unwound.
         """
-        calls, users, data = self.verification, self.users, options.data
-        calls.numbers.option, calls.refused = options.region, frozenset(options.refuse_calls)
+        calls = self.verification
+        users = self.users
+        data = options.data
+        calls.numbers.option = options.region
+        calls.refused = frozenset(options.refuse_calls)
         calls.sensitive = parse_sensitive(options.sensitive, options.region)
         stack.callback(calls.stop_reporting_forged_calls)
         await calls.subscriptions.decisions.load(data)
@@ -170,7 +174,8 @@ class CallService:
 
     def figures(self) -> CallFigures:
         """Return the counters and current numbers, for metrics and status."""
-        calls, connections = self.verification, self.view.connections
+        calls = self.verification
+        connections = self.view.connections
         return CallFigures(
             calls.counters,
             len(calls.announcements),

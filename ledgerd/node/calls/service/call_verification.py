@@ -154,14 +154,17 @@ class CallVerification:
         identity: the headers ``Identity`` that the call has. is_withheld: no other carrier is told the caller's number.
         to_header: the URI in ``To``, which the signature names; empty if it is the callee.
         """
-        to, by, name = self.numbers.digits(callee), self.numbers.digits(caller), secrets.token_bytes(16)
+        to = self.numbers.digits(callee)
+        by = self.numbers.digits(caller)
+        name = secrets.token_bytes(16)
         if to is None and self.numbers.is_emergency(callee):
             return AnnouncementResult(b"", why="emergency calls are not announced")
         # What the fraud detection learns is on the disk.
         is_sensitive = any(self.sensitive.is_listed_party(f"+{digits}") for digits in (by, to) if digits)
         if self.fraud is not None and to and not is_sensitive:
             self.fraud.on_call_started(name, by or WITHHELD, to, call_id[:TEXT_MAX])
-        numbering, call_id_hash = self.numbering(), call_id_hash_of(call_id)
+        numbering = self.numbering()
+        call_id_hash = call_id_hash_of(call_id)
         if by and to and not came_by:
             self._notify_user_shown_as_caller(name, by, to, numbering)
         by = WITHHELD if is_withheld else by
@@ -245,7 +248,8 @@ class CallVerification:
         If the user has registered at a member that does not serve the number, that member comes first, and the member
         that serves the number second. Both are empty if no member serves the number.
         """
-        holder, user = numbering.holder_of(callee), self._locate_user(callee)
+        holder = numbering.holder_of(callee)
+        user = self._locate_user(callee)
         if holder is None:
             return "", ""
         if user is None or user.member_id == holder.member_id:
@@ -267,7 +271,8 @@ class CallVerification:
 
         asserted: the caller's number as the networks on the way assert it, if the phone shows another one.
         """
-        by, to = self.numbers.digits(caller), self.numbers.digits(callee)
+        by = self.numbers.digits(caller)
+        to = self.numbers.digits(callee)
         is_emergency = to is None and self.numbers.is_emergency(callee)
         other = self.numbers.digits(asserted) if asserted else None
         other = other if other and other != by else ""
@@ -287,7 +292,8 @@ class CallVerification:
 
     async def verdict(self, call: IncomingCall) -> VerdictResult:
         """Return the verdict on an incoming call. Waits some milliseconds if the verdict may still change."""
-        found, again_ms = self._assess(call), 0
+        found = self._assess(call)
+        again_ms = 0
         if found.pending_member:
             found, again_ms = await self.pending.wait_for_verdict(call)
         if self.signatures is not None and self._needs_signature(call, found):
@@ -322,11 +328,13 @@ class CallVerification:
         warnings, is_refused = self._warnings(self.numbering(), call.caller, call.callee)
         is_refused |= bool(call.callee) and VERDICT_NAMES[found.verdict] in self.refused
         if found.match is not None:
-            one, decisions = found.match.announcement_id, self.subscriptions.decisions
+            one = found.match.announcement_id
+            decisions = self.subscriptions.decisions
             if decisions.is_notified_elsewhere(one):
                 self._send_to_own_nodes(CallArrival(one, found.verdict, now_ms()))
             if self.subscriptions.on_call_arrived(one, call.callee, found.verdict, is_refused=is_refused):
-                is_refused, found = True, replace(found, why="the user rejected the call")
+                is_refused = True
+                found = replace(found, why="the user rejected the call")
             elif decisions.may_refuse(one) and self.arrived.is_ringing(one):
                 again_ms = again_ms or USER_POLL_INTERVAL_MS
         return VerdictResult(found, is_refused, warnings, again_ms)
@@ -343,7 +351,8 @@ class CallVerification:
 
     def _ask_caller_carrier(self, call: IncomingCall, found: Assessment, on_answer: OnAnswer) -> None:
         """Ask the caller's carrier about a call. If it confirms the call, that counts like an announcement."""
-        match, member_id = found.match, found.pending_member
+        match = found.match
+        member_id = found.pending_member
 
         def process(answer: NumberAnswer) -> None:
             if answer.announcement_id is not None and call.caller and call.callee:
@@ -373,7 +382,8 @@ class CallVerification:
 
         Both are done once for each call, however often a proxy asks about it.
         """
-        match, time_ms = found.match, steady_ms()
+        match = found.match
+        time_ms = steady_ms()
         key = call.call_id_hash + f"{found.verdict:d}{call.caller}>{call.callee}".encode()
         if self._counted.get(key) is None:
             self._counted.put(key, True, time_ms + COUNTED_MS)
@@ -409,7 +419,8 @@ class CallVerification:
     def on_call_ended(self, announcement_id: bytes, sip_code: int) -> bool:
         """Record that a call has ended, and report it to the caller's carrier; return False if it is unknown."""
         time_ms = steady_ms()
-        is_sent, is_here = self.sent.get(announcement_id) is not None, announcement_id in self.arrived
+        is_sent = self.sent.get(announcement_id) is not None
+        is_here = announcement_id in self.arrived
         mismatch = self.sent.on_call_ended(announcement_id, now_ms=time_ms)
         report = self.arrived.on_call_ended(announcement_id, sip_code, now_ms=time_ms, wall_ms=now_ms())
         if report is not None:

@@ -50,7 +50,8 @@ class FrameConnection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Process all frames that are complete."""
-        data, start = self._unread + data if self._unread else data, 0
+        data = self._unread + data if self._unread else data
+        start = 0
         while len(data) >= start + self.length_bytes and self.transport is not None:
             begin = start + self.length_bytes
             end = begin + int.from_bytes(data[start:begin])

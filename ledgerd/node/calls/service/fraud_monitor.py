@@ -63,7 +63,8 @@ class FraudMonitor:
         """secret: of this node alone, for keyed hashes of callers. region: of the carrier, ``GB``."""
         self._raise_alarm = raise_alarm
         self._home = region_country_code(region)
-        self._lock, self._writing = Lock(), Lock()
+        self._lock = Lock()
+        self._writing = Lock()
         self._events: list[_Event] = []
         self._begun: set[bytes] = set()
         """Handles of the calls whose beginning is in ``_events``, but whose end is not."""
@@ -114,7 +115,8 @@ class FraudMonitor:
             return
         findings: list[Finding] = []
         with self._lock:
-            events, self._events = self._events, []
+            events = self._events
+            self._events = []
             self._begun.clear()
             self._ended.clear()
             offset_ms = self._update_clock_offset_ms()

@@ -118,7 +118,8 @@ class IdentityVerifier:
             path = self._authorities.find_certificate_path(certificates, now_s)
             problem = find_signer_problem(path)
         except UntrustedCertificate as error:
-            path, problem = (), str(error)
+            path = ()
+            problem = str(error)
         if not problem and not is_signed_with(passport, path[0]):
             return False
         if problem or await self.is_revoked(path):

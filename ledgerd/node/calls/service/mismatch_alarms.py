@@ -43,8 +43,10 @@ class MismatchAlarms:
 
         has_all_reports: returns whether no report of a member was lost.
         """
-        self._raise_alarm, self._numbering = raise_alarm, numbering
-        self._has_all_reports, self._ask = has_all_reports, ask
+        self._raise_alarm = raise_alarm
+        self._numbering = numbering
+        self._has_all_reports = has_all_reports
+        self._ask = ask
         self._reporting: set[str] = set()
         """Members that have reported an arrival."""
         self._silent_ms: dict[str, int] = {}
@@ -61,7 +63,8 @@ class MismatchAlarms:
         """
         if mismatch is None:
             return
-        call, is_lost = mismatch.call, mismatch.kind == NOT_ARRIVED
+        call = mismatch.call
+        is_lost = mismatch.kind == NOT_ARRIVED
         if is_lost and not (self._has_all_reports(call.member_id) and self._has_all_reports(call.also_id)):
             return
         alarm = Alarm(
@@ -81,7 +84,8 @@ class MismatchAlarms:
 
     def _ask_before_alarm(self, alarm: Alarm) -> None:
         """Raise an alarm unless the carrier of the called number says that calls to it may arrive at other networks."""
-        held, is_settled = self._numbering().holder_of(alarm.callee), False
+        held = self._numbering().holder_of(alarm.callee)
+        is_settled = False
 
         def settle(answer: NumberAnswer | None = None) -> None:
             nonlocal is_settled
@@ -98,7 +102,8 @@ class MismatchAlarms:
 
         If the callee's carrier has never reported any arrival, there is at most one such alarm a minute.
         """
-        member_id, time_ms = alarm.member_id, steady_ms()
+        member_id = alarm.member_id
+        time_ms = steady_ms()
         if member_id not in self._reporting:
             if time_ms < self._silent_ms.get(member_id, -SILENT_MS) + SILENT_MS:
                 return

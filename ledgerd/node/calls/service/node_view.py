@@ -75,7 +75,8 @@ class NodeActions:
 
     def set_figures(self, figures: CallFigures) -> None:
         """Store the counters that the call service sends every second."""
-        self.figures, self.silent_updates = figures, 0
+        self.figures = figures
+        self.silent_updates = 0
 
 
 class NodeView:
@@ -110,7 +111,8 @@ class NodeView:
         if time_ms - self._updated_ms > PAUSE_MS:
             self._paused_until_ms = time_ms + RECOVERY_MS
         self._updated_ms = time_ms
-        self.member_id, self._behind_blocks = member_id, behind_blocks
+        self.member_id = member_id
+        self._behind_blocks = behind_blocks
         if key:
             self.key = key_from_process(key)
         if rows:

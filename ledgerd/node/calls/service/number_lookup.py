@@ -42,7 +42,8 @@ class NumberingCache:
         if not self._numbering.has_same_entries(state):
             if steady_ms() - self._changed_ms >= MOVED_MS:
                 # After several changes in a row, the one before the first counts.
-                self._before, self._changed_ms = self._numbering, steady_ms()
+                self._before = self._numbering
+                self._changed_ms = steady_ms()
             self._numbering = Numbering(state, self._before)
         elif self._before is not self._numbering and steady_ms() - self._changed_ms >= MOVED_MS:
             self._numbering = self._before = Numbering(state)
@@ -72,7 +73,8 @@ class NumberReader:
 
     def _served_region(self) -> str:
         """Return the country in which this carrier serves numbers, empty if there are several or none."""
-        ranges, member_id = self._numbering().ranges, self._member_id()
+        ranges = self._numbering().ranges
+        member_id = self._member_id()
         if self._served[0] is not ranges or self._served[1] != member_id:
             codes = {prefix[:CODE_DIGITS_MAX] for prefix, held in ranges.items() if held.member_id == member_id}
             countries = {country_of(code) for code in codes}

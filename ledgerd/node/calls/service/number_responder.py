@@ -95,7 +95,8 @@ class NumberResponder:
         asked = self._asked.pop(_call_key(caller, callee_tag_of(callee))) if len(self._asked) else None
         if asked is None:
             return None
-        sender, asked_ms = key_of(asked).decode(), time_of(asked)
+        sender = key_of(asked).decode()
+        asked_ms = time_of(asked)
         # Otherwise late announcements would use up the limit, and forged calls would pass.
         self.limits.refund(sender, caller)
         return steady_ms() - asked_ms
@@ -189,7 +190,8 @@ class NumberResponder:
     def _judge_call(
         self, sender: str, question: NumberQuestion, status: NumberStatus | None, *, is_late: bool
     ) -> NumberAnswer:
-        number, callee_tag = question.number, question.callee_tag
+        number = question.number
+        callee_tag = question.callee_tag
         if not self._serves(number):
             return NumberAnswer(ConfirmationStatus.UNKNOWN, None)
         if status is not None and question.announced_by in status.members:

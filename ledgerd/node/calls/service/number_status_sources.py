@@ -156,7 +156,8 @@ class NumberStatusDatabase:
             rows = database.execute(_SELECT.format(",".join("?" * len(names))), names).fetchall()
         found: dict[str, NumberStatus] = {}
         for number, status, member in rows:
-            key, entry = str(number).lstrip("+"), parse_status(str(status), str(member), where=str(self._path))
+            key = str(number).lstrip("+")
+            entry = parse_status(str(status), str(member), where=str(self._path))
             found[key] = found[key].merge(entry) if key in found else entry
         return found[max(found, key=len)] if found else None
 

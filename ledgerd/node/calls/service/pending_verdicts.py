@@ -81,7 +81,8 @@ class PendingVerdicts:
 
     def take_missed_denial(self) -> bool:
         """Return whether a call has passed since the last check because an answer was missing or not credible."""
-        has_missed, self._has_missed_denial = self._has_missed_denial, False
+        has_missed = self._has_missed_denial
+        self._has_missed_denial = False
         return has_missed
 
     def __len__(self) -> int:
@@ -106,7 +107,8 @@ class PendingVerdicts:
 
         0 means that the verdict is final, and the proxy need not ask again.
         """
-        inquiry, event = self._get_inquiry(call), asyncio.Event()
+        inquiry = self._get_inquiry(call)
+        event = asyncio.Event()
         inquiry.on_answer = wake = event.set
         with self._register_waiting(call.callee or "", event):
             try:
@@ -118,7 +120,8 @@ class PendingVerdicts:
             inquiry.on_answer = int
         if not found.may_be_denied:
             return found, 0
-        member_id, waited_ms = found.pending_member, steady_ms() - inquiry.began_ms
+        member_id = found.pending_member
+        waited_ms = steady_ms() - inquiry.began_ms
         if inquiry.statement is None:
             expected_ms = self._expected_ms(member_id) if waited_ms < OPEN_MS else 0
             self._has_missed_denial |= not expected_ms

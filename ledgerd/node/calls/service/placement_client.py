@@ -114,7 +114,8 @@ class PlacementClient:
 
     def _log_failure(self, service: str, error: Exception) -> None:
         """Log a failure once a minute for each service, without the request's URL, which has the called number."""
-        time_ms, key = steady_ms(), service.encode()
+        time_ms = steady_ms()
+        key = service.encode()
         self._logged.expire(time_ms)
         if self._logged.get(key) is None:
             self._logged.put(key, True, time_ms + LOG_MS)

@@ -63,7 +63,8 @@ class PlacementService:
     def __init__(self, verifier: IdentityVerifier, own_code: str) -> None:
         """own_code: the service provider code of this carrier, which may get the signatures; empty: nobody may."""
         self.placed = PassportStore()
-        self._verifier, self._own_code = verifier, own_code
+        self._verifier = verifier
+        self._own_code = own_code
         self._limits: dict[str, RateLimit] = {}
         app = web.Application(middlewares=[problem_middleware])
         app[BODY_MEMORY] = BodyMemory()
@@ -89,7 +90,9 @@ class PlacementService:
 
     async def _post_passport(self, request: web.Request) -> web.Response:
         """Store the signature of a call to the number in the path for a minute, until it is too old."""
-        code, callee, now_s = await self._carrier_of(request), _digits_in(request), time.time()
+        code = await self._carrier_of(request)
+        callee = _digits_in(request)
+        now_s = time.time()
         if not self._limits.setdefault(code, RateLimit(SIGNATURES_BURST_MAX, SIGNATURES_PER_S, 1_000)).take(
             now_ms=steady_ms()
         ):

@@ -143,8 +143,9 @@ class ProxyMonitor:
         """When an announcement was last late while the machine was busy."""
         self._gave_up_ms = -NEAR_MS
         """When a wait for announcements last took too long."""
-        self._pauses, self._stalls = _Backlog(), _Backlog()
-        """The backlog after all pauses of at least ``LATE_MS``, and after those of at least ``STALL_MS``."""
+        # The backlog after all pauses of at least ``LATE_MS``, and after those of at least ``STALL_MS``.
+        self._pauses = _Backlog()
+        self._stalls = _Backlog()
         self._long_pause_ms = self._request_ms = self._lost_ms = -LOST_MS
         """Times: the end of the last pause above ``GIVE_UP_MS``; the last request of a proxy that may give up; and
         when such a pause and such a request were last less than ``NEAR_MS`` apart."""
@@ -283,7 +284,8 @@ class ProxyMonitor:
         before = {backlog: (backlog.left_ms(), backlog.paused_ms) for backlog in (self._pauses, self._stalls)}
         while await self._may_deny(began_ms):
             backlog = self._backlog(began_ms)
-            backlog_ms, paused_ms = before[backlog][0], backlog.paused_ms - before[backlog][1]
+            backlog_ms = before[backlog][0]
+            paused_ms = backlog.paused_ms - before[backlog][1]
             backlog_ms += drained_ms if backlog_ms else 0
             wait_ms = max(backlog_ms + BACKLOG_FACTOR * paused_ms, self.load_wait_ms() + paused_ms)
             left_ms = began_ms + wait_ms - steady_ms()
@@ -315,11 +317,13 @@ class ProxyMonitor:
 
     async def wait_for_requests(self) -> None:
         """Wait until all requests that are in the sockets now have been processed."""
-        connections, rounds = BACKLOG_MAX, ROUNDS + (API_BACKLOG_MAX if self.is_api_used() else 0)
+        connections = BACKLOG_MAX
+        rounds = ROUNDS + (API_BACKLOG_MAX if self.is_api_used() else 0)
         while rounds:
             # The event loop accepts one connection in each of its rounds.
             if connections and self._sockets is not None and self._sockets.poll(0):
                 connections -= 1
             else:
-                connections, rounds = 0, rounds - 1
+                connections = 0
+                rounds = rounds - 1
             await asyncio.sleep(0)

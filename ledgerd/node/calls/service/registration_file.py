@@ -66,7 +66,8 @@ class RegistrationFile:
         try:
             while True:
                 await poll_until(has_changed, SAVE_S)
-                began_s, changes = perf_counter(), registrations.changes
+                began_s = perf_counter()
+                changes = registrations.changes
                 await self._save(registrations)
                 saved = changes
                 await asyncio.sleep(REST_FACTOR * (perf_counter() - began_s))
@@ -75,7 +76,8 @@ class RegistrationFile:
                 await self._save(registrations)
 
     async def _save(self, registrations: Registrations) -> None:
-        every, parts = list(registrations), []
+        every = list(registrations)
+        parts = []
         for first in range(0, len(every), BATCH_SIZE):
             nonce = os.urandom(NONCE_BYTES)
             encoded = msgspec.msgpack.encode(every[first : first + BATCH_SIZE])

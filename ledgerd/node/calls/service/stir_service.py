@@ -92,8 +92,10 @@ class StirService:
 
     async def _is_attested(self, call: IncomingCall) -> bool:
         assert self.verifier is not None
-        caller, callee = call.caller or "", call.callee or ""
-        passports, now_s = parse_passports(call.identity), time.time()
+        caller = call.caller or ""
+        callee = call.callee or ""
+        passports = parse_passports(call.identity)
+        now_s = time.time()
         chain = find_proof(passports, caller, callee, now_s)
         if not chain:
             chain = find_proof([*passports, *await self._stored_passports(callee)], caller, callee, now_s)

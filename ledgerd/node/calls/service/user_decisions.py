@@ -72,7 +72,8 @@ class UserDecisions:
 
     def receive(self, message: UserDecision) -> None:
         """Store a decision that a user has made at another node of this carrier."""
-        one, time_ms = message.announcement_id, steady_ms()
+        one = message.announcement_id
+        time_ms = steady_ms()
         self._notified.expire(time_ms)
         self._refused.expire(time_ms)
         self._update_undecided(message)

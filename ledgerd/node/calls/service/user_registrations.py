@@ -150,13 +150,16 @@ class UserRegistrations:
 
     def register(self, digits: str, address: str, life_ms: int) -> int:
         """Register a user of this carrier, as its proxy requests; return the time of expiry. Raises FieldError."""
-        carrier, member_id, from_ms = self._carrier_of(digits), self._member_id(), now_ms()
+        carrier = self._carrier_of(digits)
+        member_id = self._member_id()
+        from_ms = now_ms()
         if not member_id or carrier != member_id:
             actual = carrier or "nobody"
             raise FieldError(
                 "this carrier does not serve the number", where="number", expected=member_id, actual=actual
             )
-        nonce, until_ms = secrets.token_bytes(NONCE_BYTES), from_ms + life_ms
+        nonce = secrets.token_bytes(NONCE_BYTES)
+        until_ms = from_ms + life_ms
         chain_id = self.registrations.chain_id
         registration = make_registration(chain_id, digits, address, nonce=nonce, from_ms=from_ms, until_ms=until_ms)
         self._add(KeptRegistration(registration, carrier, member_id, from_ms))
@@ -291,7 +294,8 @@ class UserRegistrations:
 
     def share_called_numbers(self) -> None:
         """Send the numbers that ``on_call_arrived`` has queued to this member's other nodes."""
-        called, self._called = self._called, {}
+        called = self._called
+        self._called = {}
         for member_id, numbers in called.items():
             for at in range(0, len(numbers), CALLED_NUMBERS_MAX):
                 message = CalledNumbers(member_id, numbers[at : at + CALLED_NUMBERS_MAX])

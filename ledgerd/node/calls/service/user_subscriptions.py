@@ -223,7 +223,8 @@ class UserSubscriptions:
 
         what: the kind of action. at_once: how many may come at once; after that, ``count`` in ``per_ms``.
         """
-        time_ms, key = steady_ms(), f"{what} {digits}".encode()
+        time_ms = steady_ms()
+        key = f"{what} {digits}".encode()
         self._limits.expire(time_ms)
         limit = self._limits.get(key) or RateLimit(at_once, count, per_ms)
         self._limits.put(key, limit, time_ms + at_once * per_ms // count)
@@ -265,7 +266,8 @@ class UserSubscriptions:
         Returns False if nobody has registered with this number, if the user was notified of the call before, or if too
         many calls show the number.
         """
-        public_key, one = self._user_key(message.caller), _call_end_key(message.announcement_id, is_caller=True)
+        public_key = self._user_key(message.caller)
+        one = _call_end_key(message.announcement_id, is_caller=True)
         self._calls.expire(steady_ms())
         if public_key is None or self._calls.get(one) is not None:
             return False

@@ -57,7 +57,8 @@ class WebFetcher:
 
     def __init__(self, *, may_ask: Callable[[str], bool] = is_public, tls: ssl.SSLContext | None = None) -> None:
         """may_ask: returns whether documents may be fetched from an IP address."""
-        self._may_ask, self._tls = may_ask, tls
+        self._may_ask = may_ask
+        self._tls = tls
         self._session: aiohttp.ClientSession | None = None
 
     async def close(self) -> None:
@@ -103,9 +104,11 @@ class DocumentCache(Generic[T]):
 
     async def get(self, url: str, fetch: Callable[[str], Awaitable[T]]) -> T | None:
         """Return the cached document of a URL, or download it with ``fetch``; None if that fails with any error."""
-        time_ms, key = steady_ms(), url.encode("utf-8", "replace")
+        time_ms = steady_ms()
+        key = url.encode("utf-8", "replace")
         self._kept.expire(time_ms)
-        kept, task = self._kept.get(key), self._fetching.get(url)
+        kept = self._kept.get(key)
+        task = self._fetching.get(url)
         if (kept is None or time_ms >= kept[1]) and task is None and len(self._fetching) < FETCHES_MAX:
             task = self._fetching[url] = run_in_background(self._fetch(url, key, fetch))
             task.add_done_callback(lambda _task: self._fetching.pop(url, None))
@@ -119,9 +122,11 @@ class DocumentCache(Generic[T]):
         try:
             async with asyncio.timeout(FETCH_S):
                 found: T | None = await fetch(url)
-            renewed_ms, kept_ms = REFRESH_INTERVAL_MS, KEPT_MS
+            renewed_ms = REFRESH_INTERVAL_MS
+            kept_ms = KEPT_MS
         except Exception as error:  # noqa: BLE001 - a stranger has written the document
             self._on_failure(url, error)
             found = before[0] if before is not None else None
-            renewed_ms, kept_ms = RETRY_DELAY_MS, REFRESH_INTERVAL_MS if found is None else KEPT_MS
+            renewed_ms = RETRY_DELAY_MS
+            kept_ms = REFRESH_INTERVAL_MS if found is None else KEPT_MS
         self._kept.put(key, (found, steady_ms() + renewed_ms), steady_ms() + kept_ms)

@@ -225,7 +225,8 @@ class BlockStatistics:
         """Add the figures of a block; ``time_ms``: the time of its slot."""
         is_newest = self.first_height is None or time_ms >= self._newest_ms
         if self.first_height is None or height < self.first_height:
-            self.first_height, self.first_ms = height, time_ms
+            self.first_height = height
+            self.first_ms = time_ms
         self.all.add(figures)
         if is_newest:
             self._newest_ms = time_ms

@@ -183,13 +183,15 @@ def _read_transaction(raw: bytes, item: BodyItem, read: RecordFigures) -> None:
 
 async def update_statistics(statistics: ChainStatistics, final_height: Callable[[], int]) -> None:
     """Update the statistics after new final blocks, until cancelled; errors of the store are logged."""
-    log, height = get_log("statistics"), 0
+    log = get_log("statistics")
+    height = 0
 
     def has_new_block() -> bool:
         return final_height() != height
 
     while True:
-        began, height = time.perf_counter(), final_height()
+        began = time.perf_counter()
+        height = final_height()
         try:
             is_more = await asyncio.to_thread(statistics.count_next_blocks)
         except LedgerError as error:

@@ -88,7 +88,8 @@ class ClockMonitor:
         # Its own clock counts as well: with only two clocks it is unknown which one is wrong, and one must continue.
         off_ms = min(map(abs, _middle_numbers([*skews_ms, 0])))
         if off_ms <= self._allowed_ms:
-            self.is_off, self._far_since_ms = False, None
+            self.is_off = False
+            self._far_since_ms = None
         elif off_ms > self._refused_ms:
             self._far_since_ms = _start_of_condition(self._far_since_ms, now_ms)
             self.is_off = self.is_off or off_ms > FAR_MS or now_ms - self._far_since_ms >= SKEW_DURATION_MIN_MS

@@ -115,7 +115,8 @@ class SigningMonitor:
             return
         is_changed = signing.state != self._logged_state
         if is_changed:
-            self._logged_state, self._reminder = signing.state, Reminder()
+            self._logged_state = signing.state
+            self._reminder = Reminder()
         elif signing.state == SigningStatus.ALLOWED.value:
             return
         if not self._reminder.is_due(now_ms):

@@ -46,7 +46,8 @@ class PricedDestinations:
                 sum(hash(condition, action, {_TERMS}, CASE WHEN has_several_rates THEN from_ms END))
             FROM (SELECT *, count(*) OVER (PARTITION BY destination, prefix, condition) > 1 AS has_several_rates
                 FROM deck_row) GROUP BY ALL ORDER BY ALL""").fetchall()
-        self.codes, self.names = defaultdict[str, list[str]](list), defaultdict[str, list[str]](list)
+        self.codes = defaultdict[str, list[str]](list)
+        self.names = defaultdict[str, list[str]](list)
         self._by_rates = defaultdict[str, dict[int, tuple[str, str]]](dict)
         for name, prefix, has_rate, rates_hash in rows:
             self.codes[name_key(name)].append(prefix)
@@ -68,7 +69,8 @@ class CodeList:
 
     def __init__(self, loader: SheetLoader, source: NamedCodes) -> None:
         """Read the list. Raises ConfigError and UnusableSheetError."""
-        self._loader, self._source = loader, source
+        self._loader = loader
+        self._source = source
         self._rows = loader.read_codes(source.sheet)
         self._names = names_by_line(source.sheet, source.name_column)
         self._codes = defaultdict[str, dict[str, None]](dict)
@@ -81,8 +83,11 @@ class CodeList:
 
     def apply(self, main: Sheet) -> None:
         """Apply the list's dates and statuses to ``deck_row``, and ask about names that only one sheet has."""
-        loader, title, priced = self._loader, self._source.sheet.title, PricedDestinations(self._loader.db)
-        memberships, unpriced = list[Membership](), list[str]()
+        loader = self._loader
+        title = self._source.sheet.title
+        priced = PricedDestinations(self._loader.db)
+        memberships = list[Membership]()
+        unpriced = list[str]()
         for row in self._rows:
             name = self._names[row.line]
             source = priced.rates_for(row.prefix, name) if name_key(name) in priced.codes else None
@@ -110,9 +115,11 @@ def apply_code_changes(loader: SheetLoader, sheet: Sheet) -> None:
     if sheet.topic != "closed" and not says_what_changes:
         raise UnusableSheetError("it does not say whether its codes are added or closed")
     rows = loader.read_codes(sheet, status="closed" if sheet.topic == "closed" and sheet.status_column is None else "")
-    cells, priced = dict(sheet.lines()), PricedDestinations(loader.db)
+    cells = dict(sheet.lines())
+    priced = PricedDestinations(loader.db)
     added = {row.prefix for row in rows if row.action == "rate"}
-    memberships, earlier = list[Membership](), dict[str, Membership]()
+    memberships = list[Membership]()
+    earlier = dict[str, Membership]()
     for row in rows:
         name, old_name = ("" if at is None else cells[row.line][at] for at in (name_column, old_column))
         source = priced.rates_for(row.prefix, name or old_name)
@@ -166,7 +173,8 @@ def apply_rate_changes(loader: SheetLoader, sheet: Sheet) -> None:
 
 def names_by_line(sheet: Sheet, column: int) -> Mapping[int, str]:
     """Return the name for each row. An empty cell has the name above it, as merged cells do."""
-    names, name = {}, ""
+    names = {}
+    name = ""
     for line, row in sheet.lines():
         names[line] = name = row[column] or name
     return names

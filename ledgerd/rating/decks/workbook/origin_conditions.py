@@ -62,7 +62,8 @@ class ConditionChooser:
             for key, example, labels, dearest, lacks in rows
         ]
         self._origins = list(dict.fromkeys(origin for code in self._codes for origin in code.origins.values()))
-        self._groups, self._asked = groups, set[str]()
+        self._groups = groups
+        self._asked = set[str]()
 
     def apply(self) -> OriginConditions:
         """Replace the labels. Raises UnusableSheetError."""

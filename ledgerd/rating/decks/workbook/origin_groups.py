@@ -89,7 +89,9 @@ class OriginGroups:
     """
 
     def __init__(self, loader: SheetLoader, sheets: Sequence[Sheet], caller_digits: int) -> None:
-        self._loader, self._sheets, self._caller_digits = loader, sheets, caller_digits
+        self._loader = loader
+        self._sheets = sheets
+        self._caller_digits = caller_digits
         self._members: dict[Sheet, list[_Member]] = {}
         self._names = {
             sheet: {TITLE: {name_key(_plain(sheet.title))} - {""}}
@@ -100,11 +102,13 @@ class OriginGroups:
 
     def link(self, rates: Sheet) -> Link | None:
         """Return how a sheet of rates names the deck's groups; None if it does not."""
-        best, best_count = None, 0
+        best = None
+        best_count = 0
         columns = dict.fromkeys([*rates.origin_columns, *rates.text_columns])
         values = {column: set(map(name_key, rates.values(column))) - {""} for column in columns if self._sheets}
         for sheet, names in self._names.items():
-            pairs, count = {}, 0
+            pairs = {}
+            count = 0
             for column, own in values.items():
                 rank = {at: (len(own & theirs), _same_name(rates, column, sheet, at)) for at, theirs in names.items()}
                 other = max(rank, key=rank.__getitem__)
@@ -119,7 +123,8 @@ class OriginGroups:
                     pairs[column] = other
                     count += shared * (not _QUALIFIER.search(rates.words[column]))
             if count > best_count:
-                best, best_count = Link(sheet, pairs), count
+                best = Link(sheet, pairs)
+                best_count = count
         return best
 
     def origin_of_row(self, rates: Sheet, row: Sequence[str], link: Link | None) -> Origin | None:
@@ -211,7 +216,8 @@ class OriginGroups:
         )
 
     def _read_members(self, sheet: Sheet) -> Iterator[_Member]:
-        codes, closed_lines = defaultdict[int, set[str]](set), set[int]()
+        codes = defaultdict[int, set[str]](set)
+        closed_lines = set[int]()
         rows = self._loader.read_codes(sheet, are_callers=True) if sheet.code_columns else []
         for code in rows:
             if code.action == "rate":

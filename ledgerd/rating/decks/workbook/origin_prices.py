@@ -51,7 +51,8 @@ class OriginPrices:
     """
 
     def __init__(self, loader: SheetLoader, groups: OriginGroups) -> None:
-        self._loader, self._groups = loader, groups
+        self._loader = loader
+        self._groups = groups
         self.origins: list[Origin] = []
         self.has_surcharges = False
 
@@ -63,7 +64,9 @@ class OriginPrices:
 
     def read_labels(self, sheet: Sheet, link: Link | None) -> dict[int, str]:
         """Return the label of each row that has a price. Raises UnusableSheetError."""
-        columns, known, labels = sorted({*label_columns(sheet, link), *(link.pairs if link else ())}), {}, {}
+        columns = sorted({*label_columns(sheet, link), *(link.pairs if link else ())})
+        known = {}
+        labels = {}
         for line, row in sheet.lines():
             if sum(map(bool, row)) > 1:
                 if (key := tuple(row[column] for column in columns)) not in known:
@@ -139,8 +142,11 @@ class OriginPrices:
     def _add_prices(
         self, sheet: Sheet, price: _PriceColumn, labels: Mapping[int, str], named_in: Sequence[int]
     ) -> None:
-        loader, db = self._loader, self._loader.db
-        columns, without, added = dict(WITHOUT_ORIGINS), set(named_in), dict[str, Callable[[Sequence[str]], str]]()
+        loader = self._loader
+        db = self._loader.db
+        columns = dict(WITHOUT_ORIGINS)
+        without = set(named_in)
+        added = dict[str, Callable[[Sequence[str]], str]]()
         if price.is_surcharge:
             _check_is_per_minute(sheet, price)
         if price.column is not None:
@@ -198,7 +204,8 @@ class OriginPrices:
 
         A longer code of the main sheet would otherwise hide the price, because the longest prefix rates a call.
         """
-        loader, db = self._loader, self._loader.db
+        loader = self._loader
+        db = self._loader.db
         db.execute(f"""CREATE OR REPLACE TEMP TABLE general_code AS
                 SELECT prefix, arg_max(lower(destination), from_ms) AS name
                 FROM deck_row WHERE condition = '' GROUP BY 1;
@@ -243,10 +250,14 @@ class OriginPrices:
         general = spans_sql("(FROM deck_row WHERE condition = '')", "prefix")
         stated = stated_terms_sql(loaded, "own")
         if price.is_surcharge:
-            rate, first_rate = "general.rate + own.rate", "general.first_rate + own.rate"
-            stated, join = dict.fromkeys(stated, "FALSE") | {"fee": stated["fee"]}, "JOIN"
+            rate = "general.rate + own.rate"
+            first_rate = "general.first_rate + own.rate"
+            stated = dict.fromkeys(stated, "FALSE") | {"fee": stated["fee"]}
+            join = "JOIN"
         else:
-            rate, first_rate, join = "own.rate", "own.first_rate", "LEFT JOIN"
+            rate = "own.rate"
+            first_rate = "own.first_rate"
+            join = "LEFT JOIN"
             # A rate of its own also applies before the first general rate does.
             general = f"""(SELECT * REPLACE (
                 CASE WHEN action = 'rate' AND from_ms = min(from_ms) OVER (PARTITION BY prefix)

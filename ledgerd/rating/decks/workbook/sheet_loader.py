@@ -56,7 +56,10 @@ class SheetLoader:
     def __init__(
         self, db: DuckDBPyConnection, file: str, part: int, *, choices: DeckChoices, dates: DateOptions
     ) -> None:
-        self.db, self.part, self.choices, self.dates = db, part, choices, dates
+        self.db = db
+        self.part = part
+        self.choices = choices
+        self.dates = dates
         self.file = Path(file).name
         self._path = file
         self.guesses: list[Guess] = []
@@ -109,7 +112,8 @@ class SheetLoader:
         # The reader of rates knows every form of codes, dates and statuses, but needs a rate in each row.
         added = {_PLACEHOLDER_RATE: lambda row: "1" * any(row[column] for column in sheet.code_columns)}
         if status:
-            added[_STATUS], columns["status"] = (lambda _: status), _STATUS
+            added[_STATUS] = lambda _: status
+            columns["status"] = _STATUS
         elif sheet.status_column is not None and sheet.status_column not in sheet.fields.get("status", ()):
             columns["status"] = sheet.names[sheet.status_column]
         into = "caller_row" if are_callers else "code_row"
@@ -141,7 +145,8 @@ class SheetLoader:
             )
         self.db.execute(f"UPDATE {table} SET currency = ?", [min(currencies | self.currencies, default="")])
         self.notes += loaded.notes
-        unit, main_unit = loaded.reader.unit, self._main.reader.unit
+        unit = loaded.reader.unit
+        main_unit = self._main.reader.unit
         own, main = (f"(SELECT median(rate) FROM {name} WHERE rate > 0)" for name in (table, "deck_row"))
         query = f"SELECT {own} >= greatest({10**RATE_PLACES}, {UNIT_FACTOR} * {main})"
         if unit != main_unit or self.db.execute(query).fetchone() == (True,):
@@ -161,7 +166,8 @@ class SheetLoader:
 
     def prefers(self, other: str, *, to: str, key: str, subject: str = DECK_SHEET, is_default: bool = False) -> bool:
         """Return whether the user has chosen another reading to the usual one, and ask if they have chosen neither."""
-        usual_key, other_key = note_key(key), note_key(f"{key}: otherwise")
+        usual_key = note_key(key)
+        other_key = note_key(f"{key}: otherwise")
         # Of two answers, the later one counts.
         answers = [answer for answer in self.choices.confirm_note if answer in {usual_key, other_key}]
         if not answers:

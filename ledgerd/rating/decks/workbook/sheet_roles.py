@@ -73,7 +73,8 @@ def _find_named_codes(main: Sheet, candidates: Sequence[Sheet]) -> NamedCodes | 
     """Return the sheet that has codes for most of the main sheet's destinations, if that has none of its own."""
     if set(main.called_code_columns).difference(main.fields.get("country", ())):
         return None
-    best, best_rank = None, (0, 0)
+    best = None
+    best_rank = (0, 0)
     for priced_column in set(main.text_columns).difference(main.origin_columns):
         priced = {name_key(row[priced_column]) for row in main.sample} - {""}
         for sheet in candidates:
@@ -81,5 +82,6 @@ def _find_named_codes(main: Sheet, candidates: Sequence[Sheet]) -> NamedCodes | 
                 shared = len(priced.intersection(map(name_key, sheet.values(column))))
                 # Of a country and a destination, the destination has more different names.
                 if 2 * shared >= len(priced) and (rank := (shared, -priced_column)) > best_rank:
-                    best, best_rank = NamedCodes(sheet, column, priced_column), rank
+                    best = NamedCodes(sheet, column, priced_column)
+                    best_rank = rank
     return best

@@ -94,8 +94,11 @@ class Sheet:
     """A table of a deck, which may continue over several sheets with the same columns."""
 
     def __init__(self, db: DuckDBPyConnection, table: TableFile, folder: Path) -> None:
-        self._db, self._folder = db, folder
-        self.table, self.title, self.names = table, table.title, table.names
+        self._db = db
+        self._folder = folder
+        self.table = table
+        self.title = table.title
+        self.names = table.names
         self.topic = topic_of(table.title)
         self.is_local = is_local_title(table.title) and not table.others
         self.words = [split_column_name(name) for name in table.names]
@@ -198,8 +201,11 @@ class Sheet:
 
         added: by the name of each new column, a function that returns its cell for a row.
         """
-        kept, added = [column for column in range(len(self.names)) if column not in without], added or {}
-        names, rows, copies = (*(self.names[column] for column in kept), *added), self.rows(), list[TableFile]()
+        kept = [column for column in range(len(self.names)) if column not in without]
+        added = added or {}
+        names = (*(self.names[column] for column in kept), *added)
+        rows = self.rows()
+        copies = list[TableFile]()
         for part, count in count_rows_by_sheet(self._db, self.table):
             path = Path(tempfile.mkdtemp(dir=self._folder)) / "rows.csv"
             with path.open("w", encoding="utf-8", newline="") as out:
@@ -212,7 +218,8 @@ class Sheet:
 
     def without_rates(self) -> list[tuple[str, Path]]:
         """Return the title of each of its sheets, and a copy without the rows that have a code and a price."""
-        rows, texts = self.rows(), list[tuple[str, Path]]()
+        rows = self.rows()
+        texts = list[tuple[str, Path]]()
         for part, count in count_rows_by_sheet(self._db, self.table):
             path = Path(tempfile.mkdtemp(dir=self._folder)) / "text.csv"
             with path.open("w", encoding="utf-8", newline="") as out:
@@ -268,7 +275,8 @@ class Sheet:
 
 def open_sheets(db: DuckDBPyConnection, opened: TableFile, folder: Path) -> tuple[list[Sheet], list[tuple[str, Path]]]:
     """Return the tables of a deck, and the title and text of its other sheets. Raises ConfigError."""
-    tables, texts = [replace(opened, others=()), *opened.others], list[tuple[str, Path]]()
+    tables = [replace(opened, others=()), *opened.others]
+    texts = list[tuple[str, Path]]()
     for title, path in opened.unread_parts:
         is_ignored = len(tables) >= SHEETS_MAX or re.search(DECK_COLUMNS.other_sheets, title)
         if not is_ignored and (table := _open_further_table(path, folder)):

@@ -64,7 +64,8 @@ def _has_codes_or_prices(title: str, path: Path) -> bool:
         text = stream.read(TEXT_BYTES_MAX).decode(errors="replace")
     delimiter = max(",;\t", key=text.count)
     rows = [[cell.strip() for cell in row] for row in csv.reader(text.splitlines(), delimiter=delimiter)]
-    topic, count = topic_of(title), 0
+    topic = topic_of(title)
+    count = 0
     for row in rows:
         codes = [_digits(cell) for cell in row if CODES.fullmatch(cell)]
         countries = tuple(code for cell in row if codes and cell[:1].isalpha() for code in country_codes_of(cell))

@@ -82,11 +82,13 @@ def read_workbook(
         main = load_sheet(db, prepare_table(opened, folder), part, choices=choices, dates=dates)
         return WorkbookReading(main, main.reader.conditions)
     sheets, texts = open_sheets(db, opened, folder)
-    roles, has_earlier_files = assign_roles(sheets), has_deck_rows(db)
+    roles = assign_roles(sheets)
+    has_earlier_files = has_deck_rows(db)
     if has_earlier_files:
         db.execute("ALTER TABLE deck_row RENAME TO earlier_row")
     assigned = {roles.main, *roles.changes, *roles.groups, *roles.prices, *(roles.codes or ())[:1]}
-    attempt, reading = _Attempt(texts, {sheet: "" for sheet in sheets if sheet not in assigned}), None
+    attempt = _Attempt(texts, {sheet: "" for sheet in sheets if sheet not in assigned})
+    reading = None
     while reading is None:
         loader = SheetLoader(db, opened.name, part, choices=choices, dates=dates)
         try:
@@ -108,7 +110,9 @@ class _WorkbookReader:
     """Reads a file once. A sheet that turns out to be unusable must leave no trace, so it ends the attempt."""
 
     def __init__(self, loader: SheetLoader, roles: SheetRoles, attempt: _Attempt, caller_digits: int) -> None:
-        self._loader, self._roles, self._attempt = loader, roles, attempt
+        self._loader = loader
+        self._roles = roles
+        self._attempt = attempt
         self._changes, self._price_sheets, self._group_sheets = (
             [sheet for sheet in sheets if sheet not in attempt.unusable]
             for sheets in (roles.changes, roles.prices, roles.groups)
@@ -117,7 +121,8 @@ class _WorkbookReader:
         self._prices = OriginPrices(loader, self._groups)
 
     def read(self) -> WorkbookReading:
-        loader, db = self._loader, self._loader.db
+        loader = self._loader
+        db = self._loader.db
         main, further_columns = self._load_main()
         for sheet in self._changes:
             has_rates = sheet.price_columns and sheet.topic != "closed"
@@ -145,13 +150,20 @@ class _WorkbookReader:
 
     def _load_main(self) -> tuple[DeckSheet, Mapping[int, Origin]]:
         """Read the main sheet; also return its columns that have prices for origins, which are still to be added."""
-        loader, sheet, prices = self._loader, self._roles.main, self._prices
-        columns, without, added = dict[str, str](), set[int](), dict[str, Callable[[Sequence[str]], str]]()
+        loader = self._loader
+        sheet = self._roles.main
+        prices = self._prices
+        columns = dict[str, str]()
+        without = set[int]()
+        added = dict[str, Callable[[Sequence[str]], str]]()
         code_list = None if self._roles.codes is None else CodeList(loader, self._roles.codes)
         if code_list is not None and self._roles.codes is not None:
-            added[CODES_COLUMN], without = code_list.cell_for, set(sheet.called_code_columns)
+            added[CODES_COLUMN] = code_list.cell_for
+            without = set(sheet.called_code_columns)
             columns = {"prefix": CODES_COLUMN, "destination": sheet.names[self._roles.codes.priced_column]}
-        link, labels, by_origin = self._groups.link(sheet), dict[int, str](), dict[int, Origin]()
+        link = self._groups.link(sheet)
+        labels = dict[int, str]()
+        by_origin = dict[int, Origin]()
         names_origins = link is not None or (self._group_sheets and set(sheet.origin_columns) - set(sheet.code_columns))
         if self._refers_to_origin_sheet(label_columns(sheet, link)):
             without.update(label_columns(sheet, link))
@@ -163,7 +175,8 @@ class _WorkbookReader:
             others = {*sheet.fields.get("rate", ()), *sheet.fields.get("next_rate", ())}.difference(by_origin)
             first = next((at for at in by_origin if not SURCHARGE_WORDS.search(sheet.words[at])), None)
             if not others and first is not None:
-                columns["rate"], label = sheet.names[first], prices.label_of(by_origin.pop(first))
+                columns["rate"] = sheet.names[first]
+                label = prices.label_of(by_origin.pop(first))
                 labels = {line: label for line, _ in sheet.lines()}
             without.update(by_origin)
         table = sheet.rewritten(without=without, added=added) if without or added else sheet.table

@@ -94,13 +94,15 @@ class SheetPlan(msgspec.Struct):
 
 def plan_sheet(carrier: Carrier, sheet: Sheet) -> SheetPlan:
     """Return what a sheet would add, with the problems of all its rows. Raises LedgerError."""
-    plan, by_partner = SheetPlan(unused=sheet.unused), defaultdict[str, list[SheetRow]](list)
+    plan = SheetPlan(unused=sheet.unused)
+    by_partner = defaultdict[str, list[SheetRow]](list)
     for row in sheet.rows:
         with _noting_problem(plan, row.number):
             by_partner[short_name_of(row.cells)].append(row)
     order = find_date_order(row.cells.get("first_day", "") for row in sheet.rows)
     for partner, rows in by_partner.items():
-        problems_before, stated = len(plan.problems), _read_stated_terms(plan, rows, order)
+        problems_before = len(plan.problems)
+        stated = _read_stated_terms(plan, rows, order)
         if len(plan.problems) == problems_before:
             with _noting_problem(plan, rows[0].number):
                 plan.partners.append(_plan_partner(carrier, partner, stated))
@@ -209,7 +211,8 @@ def _read_present_terms(carrier: Carrier, partner: str) -> dict[str, str] | None
 def _plan_trunks(carrier: Carrier, plan: SheetPlan, by_partner: Mapping[str, Sequence[SheetRow]]) -> None:
     present = read_declared_trunks(carrier)
     rows = [(name, row) for name, own in by_partner.items() for row in own if TRUNK_SETTINGS & row.cells.keys()]
-    taken, planned = {*present, *(row.cells.get("name", "") for _, row in rows)}, dict[str, SheetTrunk]()
+    taken = {*present, *(row.cells.get("name", "") for _, row in rows)}
+    planned = dict[str, SheetTrunk]()
     for partner, row in rows:
         with _noting_problem(plan, row.number):
             trunk = parse_trunk_cells(partner, row.cells)

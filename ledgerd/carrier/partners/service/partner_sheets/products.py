@@ -37,7 +37,8 @@ def find_doubtful_products(carrier: Carrier, trunks: Mapping[int, TrunkDeclarati
     ranked = [name for name, _ in Counter(trunk.product for trunk in named.values()).most_common()]
     for row, trunk in sorted(named.items()):
         own = (each for each in tariffs if each.partner == trunk.partner and trunk.direction in {"", each.direction})
-        priced, product = sorted({each.product for each in own}), trunk.product
+        priced = sorted({each.product for each in own})
+        product = trunk.product
         others = [*sorted(known), *ranked[: ranked.index(product)]]
         if product not in known and (similar := _find_similar(product, others)):
             yield row, f"the product “{product}” may be a misspelling of “{similar}”"

@@ -121,7 +121,8 @@ def _read_rows(
     filled = [(number, cells) for number, cells in rows if any(cells)]
     if len(filled) > ROWS_MAX:
         raise InputError("too many rows", where=name, expected=f"at most {ROWS_MAX:,}", hint="Split the file")
-    sheet, unused = Sheet([], []), set[int]()
+    sheet = Sheet([], [])
+    unused = set[int]()
     for number, cells in filled:
         known = {setting: unescape_formula(cell) for setting, cell in zip(settings, cells, strict=False) if setting}
         row = SheetRow(number, {setting: cell for setting, cell in known.items() if cell})

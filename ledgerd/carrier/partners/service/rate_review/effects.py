@@ -73,21 +73,26 @@ class DeckEffects:
     """
 
     def __init__(self, draft: DraftRates, traffic: RecentTraffic) -> None:
-        self._draft, self._traffic = draft, traffic
+        self._draft = draft
+        self._traffic = traffic
         self._time_ms = _comparison_time(draft)
         self.called = Counter(traffic.prefixes)
         numbers = {*self.called, *draft.deck.price_list.sample_prefixes}
         self._before = _RatesAt(draft.before, numbers, self._time_ms)
         self._after = _RatesAt(draft.after, numbers, self._time_ms)
-        self.by_code, self._mishaps = Counter[str](), Counter[tuple[str, str]]()
+        self.by_code = Counter[str]()
+        self._mishaps = Counter[tuple[str, str]]()
         self.cost = self._price_traffic()
 
     def _price_traffic(self) -> TrafficCost:
-        traffic, weight = self._traffic, self._traffic.weight
+        traffic = self._traffic
+        weight = self._traffic.weight
         before_units = after_units = unpriced = 0
         for call in zip(traffic.prefixes, traffic.seconds, traffic.starts_ms, strict=True):
-            old, new = self._before.price(*call), self._after.price(*call)
-            old_units, new_units = weight * (old.units or 0), weight * (new.units or 0)
+            old = self._before.price(*call)
+            new = self._after.price(*call)
+            old_units = weight * (old.units or 0)
+            new_units = weight * (new.units or 0)
             before_units += old_units
             after_units += new_units
             unpriced += weight * (new.units is None)
@@ -95,7 +100,8 @@ class DeckEffects:
             self.by_code[changed_code] += new_units - old_units
             if old.rate and (mishap := _describe_mishap(old.rate, new.rate)):
                 self._mishaps[f"+{old.rate.prefix} {old.rate.destination}".strip(), mishap] += weight
-        before, after = format_total(before_units), format_total(after_units)
+        before = format_total(before_units)
+        after = format_total(after_units)
         difference = str(Decimal(after) - Decimal(before))
         calls = weight * len(traffic.prefixes)
         return TrafficCost(calls=calls, before=before, after=after, difference=difference, unpriced=unpriced)

@@ -34,7 +34,9 @@ DATED_CHANGES_MAX: Final = 100_000
 
 def build_preview(draft: DraftRates, traffic: RecentTraffic) -> DeckPreview:
     """Return how a deck was read and what it would change. Raises LedgerError."""
-    upload, deck, effects = draft.upload, draft.deck.price_list, DeckEffects(draft, traffic)
+    upload = draft.upload
+    deck = draft.deck.price_list
+    effects = DeckEffects(draft, traffic)
     changes, has_split_codes = _compare(draft, effects)
     remarks = [
         *deck.readings[0].remarks,
@@ -80,11 +82,14 @@ def _describe_columns(reading: FileReading) -> Iterator[DeckPart]:
 
 def _compare(draft: DraftRates, effects: DeckEffects) -> tuple[CodeChanges, bool]:
     """Return the changes, and whether a new code may take some of the recent calls to a shorter one."""
-    calendar, start_ms = Calendar(((0, draft.zone),)), draft.upload.from_ms
+    calendar = Calendar(((0, draft.zone),))
+    start_ms = draft.upload.from_ms
     # A deck that is loaded late is taken to have arrived on its first day.
     notice_day = calendar.day_of(min(now_ms(), start_ms))
     notice_end_ms = calendar.start_ms(notice_day + draft.notice_days)
-    counts, short_notice, has_split_codes = Counter[str](), 0, False
+    counts = Counter[str]()
+    short_notice = 0
+    has_split_codes = False
     largest = defaultdict[str, list[tuple[int, bool, int, Change]]](list)
     changed_at_start = set[str]()
     for position, change in enumerate(compare_rates(draft.before, draft.after, start_ms)):

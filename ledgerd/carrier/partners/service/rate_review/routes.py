@@ -84,7 +84,8 @@ def _review(service: CarrierService, partner: str, body: DeckPreviewRequest) -> 
                 drafts = OwnRates(service.carrier, partner).draft(request)
                 traffic = traffic_of(service, Tariff(partner, body.direction, body.product))
             else:
-                drafts, traffic = draft_first_rates(service.carrier, partner, body.terms, request), RecentTraffic()
+                drafts = draft_first_rates(service.carrier, partner, body.terms, request)
+                traffic = RecentTraffic()
             with drafts as (draft,):
                 questions = list(map(question_of_guess, draft.deck.price_list.questions))
                 return DeckReview(settings, questions, draft.mode_question, build_preview(draft, traffic))
@@ -106,7 +107,8 @@ async def post_preview(request: web.Request) -> DeckReview:
 
 async def get_traffic(request: web.Request) -> RecentTraffic:
     """Return the calls on which a deck's cost is estimated. The command reads a deck itself, whatever its size."""
-    service, direction = request.app[SERVICE], request.query.get("direction", OUTGOING)
+    service = request.app[SERVICE]
+    direction = request.query.get("direction", OUTGOING)
     service.tokens.require(request, READING_ROLE)
     if direction not in DIRECTIONS:
         raise FieldError("invalid direction", where="direction", expected=" or ".join(DIRECTIONS), actual=direction)

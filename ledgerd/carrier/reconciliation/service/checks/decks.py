@@ -99,14 +99,16 @@ def _about_partner(
     account = OwnRates(carrier, partner)
     schedule = account.read_schedule()
     for tariff in schedule.tariffs():
-        key, rates = deck_key(tariff.direction, tariff.product), schedule.rates(tariff)
+        key = deck_key(tariff.direction, tariff.product)
+        rates = schedule.rates(tariff)
         for subject, questions in asked[key].items():
             by_upload = {number: each for each in questions for number in rates.uploads if str(number) == each.upload}
             groups = _read_calls(tables, tariff, rates, span_ms, subject=subject) if by_upload else []
             if not (priced := _group_by_upload(groups, rates, by_upload)):
                 continue
             number = min(priced)
-            reading, start = by_upload[number].reading, format_start(rates.uploads[number].from_ms, account.zone())
+            reading = by_upload[number].reading
+            start = format_start(rates.uploads[number].from_ms, account.zone())
             others = "".join(f"If {other}, " for other in list(by_upload[number].alternatives)[:1]) or "Otherwise, "
             question = Question(
                 id=question_id("deck", partner, key, subject, sorted(by_upload)),
@@ -137,7 +139,8 @@ def _read_calls(
 
 def _group_by_upload(groups: Sequence[_Calls], rates: TariffRates, uploads: Collection[int]) -> dict[int, list[_Calls]]:
     """Return the calls that each of some uploads prices."""
-    by_prefix, priced = dict[str, list[Rate]](), defaultdict[int, list[_Calls]](list)
+    by_prefix = dict[str, list[Rate]]()
+    priced = defaultdict[int, list[_Calls]](list)
     for batch in in_batches({calls.prefix[:length] for calls in groups for length in rates.lengths}):
         by_prefix |= rates.read(batch)
     for calls in groups:

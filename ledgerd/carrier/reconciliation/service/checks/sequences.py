@@ -86,11 +86,13 @@ def _is_asked_as_days(facts: Facts, gap: NameGap) -> bool:
 
 
 def _read_files(facts: Facts) -> Iterator[NamedFile]:
-    counts, log = facts.router.store.sources.counts, facts.router.store.sources.files
+    counts = facts.router.store.sources.counts
+    log = facts.router.store.sources.files
     yield from (NamedFile(name, is_empty=is_empty) for name, is_empty in log.without_calls().items())
     named = {(file.number, file.source, file.name) for file in log.watched() if file.name}
     named |= {(file.number, file.source, file.name) for file in facts.files.values() if file.name}
-    spans, rows = counts.read_spans() if named else {}, Counter[int]()
+    spans = counts.read_spans() if named else {}
+    rows = Counter[int]()
     for count in counts.read_rows() if named else ():
         rows[count.file] += count.rows
     for number, source, name in sorted(named):

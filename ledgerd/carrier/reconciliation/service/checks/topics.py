@@ -23,7 +23,8 @@ async def find_unread_messages(facts: Facts) -> AsyncIterator[Finding]:
 
 def find_missing_messages(progress: TopicProgress) -> Iterator[Finding]:
     """Yield the findings of a topic. Each message counts as one call, which may be of any partner and day."""
-    topic, behind = f"Kafka topic {progress.topic}", [each for each in progress.partitions if each.unread]
+    topic = f"Kafka topic {progress.topic}"
+    behind = [each for each in progress.partitions if each.unread]
     unread = sum(each.unread for each in behind)
     if progress.error:
         text = f"an unknown number of unread messages in {topic} ({progress.error})"

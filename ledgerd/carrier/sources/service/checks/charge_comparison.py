@@ -158,7 +158,8 @@ def _find_doubts(stated: StatedCharges, comparison: ChargeComparison, figures: l
     calls = stated.step * max(
         sum(count for (_, own), count in differing.items() if own == direction) for _, direction in differing
     )
-    seconds, times = calls * sum(c.talk_ms for c in compared) // (1000 * len(compared)), [c.answer_ms for c in compared]
+    seconds = calls * sum(c.talk_ms for c in compared) // (1000 * len(compared))
+    times = [c.answer_ms for c in compared]
     return [
         CallDoubt(
             subject="charges",
@@ -188,7 +189,8 @@ def _compare_amounts(stated: Decimal, units: int) -> _Pair:
 
 def _billed_seconds(service: ChainHost, calls: Sequence[QuotedCall]) -> dict[QuotedCall, int]:
     """Return the duration of each call after the increments of its rate."""
-    groups, billed = defaultdict[tuple[Tariff, int], list[QuotedCall]](list), {}
+    groups = defaultdict[tuple[Tariff, int], list[QuotedCall]](list)
+    billed = {}
     for call in calls:
         groups[Tariff(call.partner, call.direction, call.product), call.answer_ms // DAY_MS].append(call)
     for (tariff, day), group in groups.items():

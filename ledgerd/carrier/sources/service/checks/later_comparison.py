@@ -106,7 +106,8 @@ def _read_held_setups(router: Router) -> set[int]:
 
 
 def _read_sides(service: ChainHost, setups_ms: Collection[int]) -> _Sides:
-    sides, margin_ms = defaultdict[tuple[int, int], list[tuple[int | None, QuotedCall]]](list), SHIFT_DAYS * DAY_MS
+    sides = defaultdict[tuple[int, int], list[tuple[int | None, QuotedCall]]](list)
+    margin_ms = SHIFT_DAYS * DAY_MS
     values = {
         "low": min(setups_ms) - margin_ms,
         "high": max(setups_ms) + margin_ms,

@@ -35,8 +35,10 @@ def note_moved_files(log: FileLog, watch: str, directory: Path, files: Sequence[
     Raises:
         StoreError: the log cannot be read or written.
     """
-    known, directory = {file.key: file for file in log.failed_files()}, directory.resolve()
-    new, read = list[FailedFile](), set[bytes]()
+    known = {file.key: file for file in log.failed_files()}
+    directory = directory.resolve()
+    new = list[FailedFile]()
+    read = set[bytes]()
     for file in files:
         with suppress(OSError):
             path = file.failed_path and directory / FAILED / file.failed_path.name

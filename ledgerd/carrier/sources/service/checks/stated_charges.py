@@ -22,7 +22,9 @@ _FIELD_PREFIX: Final = {INCOMING: "", OUTGOING: "supplier_"}
 
 def route_charges(sample: StatedSample, table: RoutingTable, region: str) -> StatedCharges:
     """Return each side of the calls with its partner, and with what the switch states for it."""
-    numbers, charges, unrouted = NumberReader(region), list[StatedCharge](), 0
+    numbers = NumberReader(region)
+    charges = list[StatedCharge]()
+    unrouted = 0
     waiting = list[UnpricedCharge]()
     prefixes = {"supplier_" if field.startswith("supplier_") else "" for field in sample.columns}
     for row in sample.rows:
@@ -55,7 +57,9 @@ def route_charges(sample: StatedSample, table: RoutingTable, region: str) -> Sta
 
 def _stated_for(row: StatedRow, prefix: str, direction: str, step: int) -> WaitingCharge | None:
     """Return a row's figures in the fields with a prefix; None if it has none."""
-    call, amount, billed_s = row.call, row.amounts.get(f"{prefix}charge", ""), row.billed_s.get(f"{prefix}billed")
+    call = row.call
+    amount = row.amounts.get(f"{prefix}charge", "")
+    billed_s = row.billed_s.get(f"{prefix}billed")
     if not amount and billed_s is None:
         return None
     return WaitingCharge(

@@ -27,11 +27,16 @@ class WatchObserver:
     """The service's ``FileObserver``. Methods block, and raise StoreError."""
 
     def __init__(self, router: Router, accounts: ChainHost, carrier: Carrier, region: str) -> None:
-        self._router, self._accounts, self._carrier, self._region = router, accounts, carrier, region
+        self._router = router
+        self._accounts = accounts
+        self._carrier = carrier
+        self._region = region
 
     def note_read(self, adapter: Adapter, name: str, summary: FileSummary) -> None:
         """Account for a file whose documents are stored."""
-        sources, number, doubts = self._router.store.sources, summary.export, summary.doubts
+        sources = self._router.store.sources
+        number = summary.export
+        doubts = summary.doubts
         mapping = adapter.name.partition("@")[0] if adapter.kind is DocumentKind.MAPPED else ""
         source = source_name(RowSource(int(adapter.kind), number, mapping))
         check = None

@@ -53,7 +53,8 @@ def skipped_as_reread(file: int, source: str, calls: Sequence[SourceCall]) -> li
     answered = [call for call in calls if talk_seconds(call)]
     if not answered:
         return []
-    setups_ms, seconds = [call.setup_ms for call in answered], sum(map(talk_seconds, answered))
+    setups_ms = [call.setup_ms for call in answered]
+    seconds = sum(map(talk_seconds, answered))
     span_ms = min(setups_ms) - SHIFT_MS_MAX, max(setups_ms) + SHIFT_MS_MAX
     return [SkippedRows(file, "reread", source, *span_ms, len(answered), seconds)]
 
@@ -62,11 +63,13 @@ class ImportedRows:
     """Keyed hashes of the imported rows, in the router's vault. Methods block, and raise StoreError."""
 
     def __init__(self, vault: Vault) -> None:
-        self._vault, self._key = vault, vault.content_hash(b"imported rows")
+        self._vault = vault
+        self._key = vault.content_hash(b"imported rows")
 
     def find_reread(self, rows: Sequence[RowDigest]) -> set[RowDigest]:
         """Return the rows that were imported before, but never as the same call."""
-        keys, readings = self._keys(rows), defaultdict[int, set[int]](set)
+        keys = self._keys(rows)
+        readings = defaultdict[int, set[int]](set)
         query = "SELECT cells, reading FROM imported_row WHERE cells IN (SELECT value FROM json_each(?))"
         with self._vault.read_connection() as db:
             for cells, reading in db.execute(query, (str([cells for cells, _ in keys]),)):

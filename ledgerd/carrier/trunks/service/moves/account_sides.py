@@ -71,8 +71,10 @@ class AccountSides:
     def __init__(self, runners: Mapping[str, ChainRunner], setups_ms: Collection[int]) -> None:
         self._clients: dict[str, AccountLog] = {}
         self._by_setup = defaultdict[int, list[AccountSide]](list)
-        self._amendments, self._day_keys = cache(self._read_amendments), cache(self._read_day_keys)
-        self._corrections, self._shifted_places = cache(self._read_corrections), cache(self._read_shifted_places)
+        self._amendments = cache(self._read_amendments)
+        self._day_keys = cache(self._read_day_keys)
+        self._corrections = cache(self._read_corrections)
+        self._shifted_places = cache(self._read_shifted_places)
         self.is_complete = True
         for name, runner in list(runners.items()) if setups_ms else ():
             if (follower := runner.settlement.follower) is None:
@@ -92,7 +94,8 @@ class AccountSides:
                 rows = snapshot.fetch_rows(_QUERY, span | {"setups": " ".join(map(str, setups_ms))})
         except (duckdb.Error, LedgerError):
             # That chain reports its own failure, and must not stop moves between others.
-            self.is_complete, rows = False, []
+            self.is_complete = False
+            rows = []
         for side in (AccountSide(chain, *row) for row in rows):
             self._by_setup[side.setup_ms].append(side)
 
@@ -154,7 +157,8 @@ class AccountSides:
         for side, shift_ms in shifts_ms:
             groups[side.chain, side.partner, shift_ms // MINUTE_MS].append(side)
         for (chain, partner, minutes), sides in groups.items():
-            client, setups_ms = self._client(chain), [side.setup_ms for side in sides]
+            client = self._client(chain)
+            setups_ms = [side.setup_ms for side in sides]
             assert isinstance(client, OwnAccountLog)
             shift = TimeShift(min(setups_ms), max(setups_ms) + 1, minutes, normalize_reason(reason), clean_actor(actor))
             client.add_shift(partner, shift, [side.place for side in sides])

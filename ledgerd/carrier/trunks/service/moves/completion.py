@@ -57,13 +57,17 @@ async def completing_moves(service: CarrierService) -> AsyncIterator[None]:
 
 
 async def _keep_completing(service: CarrierService, in_round: asyncio.Lock) -> None:
-    pause_s, gate = 0.0, service.move_gate
+    pause_s = 0.0
+    gate = service.move_gate
     while True:
-        checked, service.moves_checked = service.moves_checked, asyncio.Event()
+        checked = service.moves_checked
+        service.moves_checked = asyncio.Event()
         is_urgent = service.moves_due.is_set() or not gate.is_open
         pause_s = PAUSE_MIN_S if is_urgent else min(2 * pause_s + PAUSE_MIN_S, PAUSE_MAX_S)
         service.moves_due.clear()
-        closings, is_under_way, has_progressed = gate.closings, True, False
+        closings = gate.closings
+        is_under_way = True
+        has_progressed = False
         try:
             async with in_round:
                 await asyncio.to_thread(resume_interrupted, service)
@@ -109,7 +113,8 @@ async def _complete_all(service: CarrierService) -> list[_Progress]:
     def read(after: MoveKey, router: Router) -> list[OpenMove]:
         return router.store.moves.read_watched(after)
 
-    last, rounds = (0, b""), list[_Progress]()
+    last = (0, b"")
+    rounds = list[_Progress]()
     while True:
         async with service.moves_lock:
             if not (moves := await service.read_router(partial(read, last))):
@@ -187,7 +192,8 @@ def _advance(runners: Mapping[str, ChainRunner], moves: Sequence[OpenMove], prog
     # After the corrections were read, so that the legs have all on which a move's progress rests.
     own = runners.get(progress.table.own_chain)
     is_delayed = progress.delay_for(_find_outdated(own))
-    finished, covers = set(progress.finished), _read_covers(own)
+    finished = set(progress.finished)
+    covers = _read_covers(own)
     unfinished = _without_blocked([move for move in moves if move.key not in finished])
     progress.is_under_way = is_delayed or any(progress.is_imminent(move, covers) for move in unfinished)
 
@@ -251,7 +257,8 @@ def find_unexpected(runners: Mapping[str, ChainRunner], moves: Sequence[OpenMove
 
     That happens if a held call follows its trunk, or a CDR is sent again. Blocks; raises LedgerError.
     """
-    sides, unexpected = AccountSides(runners, {move.call.setup_ms for move in moves}), []
+    sides = AccountSides(runners, {move.call.setup_ms for move in moves})
+    unexpected = []
     for move in moves:
         if move.new_partner == partner or all(side.partner != partner for side in sides.with_times_of(move.call)):
             continue

@@ -29,7 +29,9 @@ class ErasedCalls:
     """Compares records with the present trunks by the names of their trunks."""
 
     def __init__(self, table: RoutingTable, hash_name: Callable[[str], str]) -> None:
-        self._rules, self._carrier, self._hash_name = table.references.matcher.rules, table.carrier, hash_name
+        self._rules = table.references.matcher.rules
+        self._carrier = table.carrier
+        self._hash_name = hash_name
         self._outline = cache(lambda rule: TrunkOutline.of(rule, hash_name))
 
     def may_differ(self, side: RecordedSide, other_sides: Sequence[RecordedSide], change: TrunkChange) -> bool:

@@ -100,7 +100,8 @@ class NewPartners:
         held = None
         for routed in self._held_by_setup[withdrawn.setup_ms]:
             if isinstance(call := self.router.sorter.join(routed.documents), SourceCall) and is_recorded(call):
-                held, documents = routed, routed.documents
+                held = routed
+                documents = routed.documents
                 break
         else:
             if (recovered := self._recovery.recover(raw, is_recorded, withdrawn.setup_ms)) is None:
@@ -137,7 +138,8 @@ class NewPartners:
     def _find_passage(
         self, withdrawn: WithdrawnCall, call: SourceCall, route: Route, stored: Sequence[CallRoute]
     ) -> Passage:
-        table, former = self.router.table, self.release.partner
+        table = self.router.table
+        former = self.release.partner
         ends = next((each for each in stored if each.partner == former), CallRoute(former)).ends
         if withdrawn.direction and withdrawn.direction not in ends:
             # The direction was corrected after the route was stored.
@@ -157,10 +159,12 @@ class NewPartners:
         former = self.release.partner
         routes = tuple(each for each in held.routes if each.partner != former)
         if first_half := _half_of_loop(route, new, records):
-            held.routes, held.sent = first_half, held.sent | {new, former}
+            held.routes = first_half
+            held.sent = held.sent | {new, former}
         elif routes != held.routes or all(side.partner != new for side in records):
             # If its other side is moving too, ``_hold_again`` has assumed that the new partner has this one.
-            held.routes, held.sent = routes, held.sent - {new} | ({former} - held.waits_for)
+            held.routes = routes
+            held.sent = held.sent - {new} | ({former} - held.waits_for)
         self.held.append(held)
 
     def _hold_again(

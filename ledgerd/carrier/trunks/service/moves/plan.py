@@ -46,7 +46,10 @@ class MovePlan:
     """
 
     def __init__(self, finder: NewPartners, sides: AccountSides) -> None:
-        self._finder, self._sides, self._release, self._router = finder, sides, finder.release, finder.router
+        self._finder = finder
+        self._sides = sides
+        self._release = finder.release
+        self._router = finder.router
         self._open = self._router.store.moves.find({call.setup_ms for call in self._release.calls})
         self.moves: list[OpenMove] = []
         self.cancelled: list[MoveKey] = []
@@ -56,7 +59,8 @@ class MovePlan:
         self.fates = Counter(map(self._add, self._release.calls))
 
     def _add(self, call: WithdrawnCall) -> Fate:
-        chain, partner = self._finder.chain, self._release.partner
+        chain = self._finder.chain
+        partner = self._release.partner
         if call.standing in {"returns", "elsewhere"} and not self._has_moved_out(call, chain, partner, call.place):
             return "unchanged"
         call_id = read_call_id(self._finder.vaults, call.record_key)
@@ -110,7 +114,8 @@ class MovePlan:
 
     def _has_moved_out(self, call: WithdrawnCall, chain: str, partner: str, place: str) -> bool:
         """Return whether a record was withdrawn because of its trunk, and not by a user."""
-        amendment, side = self._sides.amendment(chain, partner, place), WithdrawnSide.of(call, partner)
+        amendment = self._sides.amendment(chain, partner, place)
+        side = WithdrawnSide.of(call, partner)
         if amendment.talk_ms != 0 or chain == self._router.table.own_chain:
             return bool(amendment.moved_talk_ms)
         return partner in self._router.store.earlier.delivered.withdrawn_from(side.setup_ms, side.seconds)
@@ -144,7 +149,8 @@ class MovePlan:
         """Open a move for a call's other side if this change leaves it wrong. That stops its partners' signatures."""
         if (direction := _OTHER_SIDE.get(call.direction)) is None:
             return
-        owner, other = known.owners.get(direction, ""), replace(call, direction=direction)
+        owner = known.owners.get(direction, "")
+        other = replace(call, direction=direction)
         move = self._move_of(other, known, None)
         holders = [side for side in self._holders(move, known) if self._sides.corrected_ms(side) != 0]
         if len(holders) != 1 or not owner or not (holder := holders[0]).direction:
@@ -163,9 +169,11 @@ class MovePlan:
 
         is_turned: the record was withdrawn from the other side, so this one may never have been in an account.
         """
-        holders, earlier = self._holders(move, known), self._open.get(move.key)
+        holders = self._holders(move, known)
+        earlier = self._open.get(move.key)
         if len(holders) == 1:
-            holder, corrected_ms = holders[0], self._sides.corrected_ms(holders[0])
+            holder = holders[0]
+            corrected_ms = self._sides.corrected_ms(holders[0])
             if corrected_ms == 0:
                 return "unchanged"
             shift_ms = move.shift_ms if holder.shift_ms is None else holder.shift_ms

@@ -162,7 +162,8 @@ def read_slots(
     counts: the records of every quarter. A query costs as much as a thousand records, so quiet ones share one.
     Blocks; raises StoreError.
     """
-    runs, size = list[list[int]](), 0
+    runs = list[list[int]]()
+    size = 0
     for slot_ms in sorted(counts, reverse=True):
         size += counts[slot_ms]
         if slot_ms in slots_ms:
@@ -203,7 +204,9 @@ def read_records(
     runner: ChainRunner, partner: str, sides: Sequence[RecordedSide]
 ) -> Iterator[tuple[RecordedSide, Mapping[str, bytes], CallRoute | None]]:
     """Yield each side with those of its private fields that were not erased, and its stored route."""
-    running, agent, follower = runner.running, runner.agent, runner.settlement.follower
+    running = runner.running
+    agent = runner.agent
+    follower = runner.settlement.follower
     if running is None or agent is None or follower is None:
         raise StoreError("the chain is not running", where=runner.chain.name)
     keys = {place: at.record_key for place, at in locate_records(running, (side.place for side in sides)).items()}
@@ -214,7 +217,8 @@ def read_records(
         }
     with vaults_of(runner, agent.vault, partner) as vaults:
         for first in range(0, len(sides), _BATCH_SIZE):
-            batch, stored = sides[first : first + _BATCH_SIZE], dict[bytes, tuple[str, dict[str, bytes]]]()
+            batch = sides[first : first + _BATCH_SIZE]
+            stored = dict[bytes, tuple[str, dict[str, bytes]]]()
             for vault in vaults:
                 wanted = {keys[side.place] for side in batch if side.place in keys} - stored.keys()
                 stored |= vault.routes_and_values(list(wanted))

@@ -38,7 +38,8 @@ async def release_calls(
         async with service.paused_router() as router:
             with ExitStack() as stack:
                 vaults = await asyncio.to_thread(stack.enter_context, vaults_of(runner, agent.vault, release.partner))
-                facts, carrier = [chain._replace(is_ready=True) for chain in service.chain_facts()], service.carrier
+                facts = [chain._replace(is_ready=True) for chain in service.chain_facts()]
+                carrier = service.carrier
                 finder = await asyncio.to_thread(
                     NewPartners,
                     router,
@@ -69,7 +70,8 @@ async def release_calls(
 
 async def _search_accounts(service: CarrierService, release: Release) -> AccountSides:
     """Return the records of the calls in all accounts. If any has moved before, it may still be on its way."""
-    setups_ms, clock = {call.setup_ms for call in release.calls}, asyncio.get_running_loop().time
+    setups_ms = {call.setup_ms for call in release.calls}
+    clock = asyncio.get_running_loop().time
     has_moved = any(call.standing in {"returns", "elsewhere"} for call in release.calls)
     # Even if a move names no new partner, its call may have followed its trunk since.
     is_under_way = has_moved and bool(await service.read_router(lambda router: router.store.moves.find(setups_ms)))

@@ -26,7 +26,8 @@ def open_reroutings(service: CarrierService) -> OpenReroutings:
 
 def resume_interrupted(service: CarrierService) -> None:
     """Take the remaining steps of each such decision. One that fails stays open. Blocks; raises StoreError."""
-    decisions, log = open_reroutings(service), get_log("service")
+    decisions = open_reroutings(service)
+    log = get_log("service")
     followers = {name: runner.settlement.follower for name, runner in dict(service.chains).items()}
     if (own := followers.get(service.carrier.own_chain.name)) is None:
         return

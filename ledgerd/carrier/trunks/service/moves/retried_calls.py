@@ -19,7 +19,8 @@ class RetriedCalls:
 
     def __init__(self, service: CarrierService, runners: Collection[ChainRunner]) -> None:
         """Read them. Blocks; raises StoreError."""
-        adapters, table = service.router.adapters.by_kind, service.router.table
+        adapters = service.router.adapters.by_kind
+        table = service.router.table
         found = [service.dead_calls.find(runner.chain.spool, adapters, table) for runner in runners]
         self._open = {(call.partner, call.time_ms) for calls in found for call in calls.open if call.is_routed}
         self._last_ms: dict[int, int] = {}

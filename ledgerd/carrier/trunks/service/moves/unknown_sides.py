@@ -31,7 +31,9 @@ class UnknownSides:
         read_called: Callable[[Sequence[RecordedSide]], Mapping[RecordedSide, bytes]],
     ) -> None:
         """read_called: returns the last digits of each record's called number; none if it was erased."""
-        self._table, self._by_call, self._read_called = table, by_call, read_called
+        self._table = table
+        self._by_call = by_call
+        self._read_called = read_called
 
     @cached_property
     def _called(self) -> Mapping[RecordedSide, bytes]:
@@ -50,7 +52,8 @@ class UnknownSides:
         """Return whether a partner may be at the other side of a record's call, and have no record of it."""
         if len(matched.trunks) != 1 or len(self._by_call[side.call]) > 1:
             return False
-        rule, other = matched.trunks[0].rule, OUTGOING if side.direction == INCOMING else INCOMING
+        rule = matched.trunks[0].rule
+        other = OUTGOING if side.direction == INCOMING else INCOMING
         # The other side of a single leg, or of a file that was imported for one partner, has a CDR of its own.
         if rule.partner != side.partner or rule.name.startswith(f"{IMPORTED}_") or leg_direction(cdr.parse()):
             return False
@@ -59,7 +62,8 @@ class UnknownSides:
 
     def _pair(self, side: RecordedSide, direction: str) -> bool:
         """Take a record from another CDR as a call's other side; return False if none fits."""
-        second, reach = side.setup_ms // 1000, START_TOLERANCE_MS // 1000
+        second = side.setup_ms // 1000
+        reach = START_TOLERANCE_MS // 1000
         called = self._called[side]
         for records in (self._unpaired[direction, called, near] for near in range(second - reach, second + reach + 1)):
             for other in records:

@@ -35,22 +35,27 @@ def find_unread(
     starts_ms = [change.from_ms for change in changes if change.takeovers or change.alterations]
     if not starts_ms:
         return
-    router, first_day, closed = service.router, min(starts_ms) // DAY_MS, set(service.closed)
+    router = service.router
+    first_day = min(starts_ms) // DAY_MS
+    closed = set(service.closed)
     unread = [count for runner in runners.values() for count in read_dropped(runner, first_day)]
     if not (unread or stopped or closed):
         return
-    delivered, carrier = router.store.past_counts.read(first_day, DELIVERED), router.table.carrier
+    delivered = router.store.past_counts.read(first_day, DELIVERED)
+    carrier = router.table.carrier
     busy_days = {(count.partner, count.day) for count in (*delivered, *unread)}
     unread += [count for count in delivered if count.chain in stopped or count.chain in closed]
     # A removal is only a notice, so it must not take the place of an earlier change that stops the closing.
     removals_first = sorted(changes, key=is_removal, reverse=True)
     for count in (count for count in unread if count.calls > 0):
-        is_stopped, latest = count.chain in stopped, dict[str, TrunkChange]()
+        is_stopped = count.chain in stopped
+        latest = dict[str, TrunkChange]()
         for change in removals_first:
             latest |= dict.fromkeys(_find_takers(change, count, carrier, is_stopped=is_stopped), change)
             if not is_stopped and _may_alter(change, count, carrier, busy_days):
                 latest[count.partner] = change
-        span, size = (count.day * DAY_MS, (count.day + 1) * DAY_MS), Size(count.calls, count.seconds)
+        span = (count.day * DAY_MS, (count.day + 1) * DAY_MS)
+        size = Size(count.calls, count.seconds)
         for partner, change in latest.items():
             kind: ItemKind = "waiting" if is_stopped else "uncomparable"
             yield change, Finding(kind, partner, *span, size, stops_closing=not is_removal(change))
@@ -58,7 +63,8 @@ def find_unread(
 
 def find_uncounted(service: CarrierService, changes: Sequence[TrunkChange]) -> Iterator[tuple[TrunkChange, Finding]]:
     """Yield one call for all that a partner may have or lack, among those that have neither a record nor a count."""
-    lost_ms, carrier = service.router.store.past_counts.complete_since_ms, service.router.table.carrier
+    lost_ms = service.router.store.past_counts.complete_since_ms
+    carrier = service.router.table.carrier
     closed = {partner for chain in dict(service.closed).values() for partner in chain.partners}
     for change in changes if lost_ms else ():
         spans: list[tuple[ItemKind, str, int]] = [

@@ -28,7 +28,8 @@ async def wait_for_moving_calls(request: web.Request, handler: Handler) -> web.S
         return await handler(request)
     gate = request.app[SERVICE].move_gate
     while await gate.wait():
-        closings, response = gate.closings, await handler(request)
+        closings = gate.closings
+        response = await handler(request)
         # A move may have begun while the accounts were read.
         if closings == gate.closings or response.prepared:
             return response

@@ -409,7 +409,8 @@ class _MediaStatistics(Values):
         )
         if not has_mos_or_inputs(average):
             return None
-        worst, best = self.mos_milli(f"min{direction}mes"), self.mos_milli(f"max{direction}mes")
+        worst = self.mos_milli(f"min{direction}mes")
+        best = self.mos_milli(f"max{direction}mes")
         return SourceQuality(
             observer=observer,
             samples=1,
@@ -422,7 +423,8 @@ class _MediaStatistics(Values):
 
     def _loss_ppm(self, lost_name: str, count_name: str, *, is_received: bool) -> int | None:
         """Return the packet loss of one direction in parts per million, None if unknown."""
-        lost, count = self.optional_number(lost_name, U32_MAX), self.optional_number(count_name, COUNTER_MAX)
+        lost = self.optional_number(lost_name, U32_MAX)
+        count = self.optional_number(count_name, COUNTER_MAX)
         if lost is None or count is None:
             return None
         expected = count + lost if is_received else count

@@ -190,7 +190,8 @@ def read_cdr(cluster: str, trunks: CarrierTrunks, document: bytes) -> SourceCall
     fields.check_type(1, "a CDR")
     setup_ms, answer_ms, end_ms = _times(fields)
     sip_code, q850_cause, released_by = _find_ending(fields, answered=bool(answer_ms))
-    caller_leg, callee_leg = _caller_leg(fields), fields.identifier("destLegIdentifier")
+    caller_leg = _caller_leg(fields)
+    callee_leg = fields.identifier("destLegIdentifier")
     return SourceCall(
         call_id=_call_id(fields, cluster),
         from_tag=f"{caller_leg}-{callee_leg}-{setup_ms // 1000}-{end_ms // 1000}",
@@ -275,7 +276,8 @@ def _cause(fields: CucmRow, name: str) -> int:
 
 def _find_ending(fields: CucmRow, *, answered: bool) -> tuple[int, int, ReleasedBy]:
     """Return SIP code, Q.850 cause, and who ended the call: CUCM sets the cause only for the side that hung up."""
-    caller_cause, callee_cause = _cause(fields, "origCause_value"), _cause(fields, "destCause_value")
+    caller_cause = _cause(fields, "origCause_value")
+    callee_cause = _cause(fields, "destCause_value")
     value = callee_cause or caller_cause
     cause = q850_of_clearing_cause(value)
     if CALL_SPLIT in (caller_cause, callee_cause) or (value and cause not in PARTY_CAUSES):
@@ -349,7 +351,8 @@ def _quality(fields: CucmRow, latency_ways: int) -> SourceQuality | None:
     )
     if not has_mos_or_inputs(average):
         return None
-    worst, best = mos_milli("MLQKmn"), mos_milli("MLQKmx")
+    worst = mos_milli("MLQKmn")
+    best = mos_milli("MLQKmx")
     return SourceQuality(
         observer=Observer.UNKNOWN,
         samples=1,

@@ -203,10 +203,12 @@ def _read_cdr(
     if not answer_ms and variables.text("hangup_cause") in LOST_CAUSES:
         notes.append(ANSWERED_ELSEWHERE)
     sip_code = 200 if answer_ms else failure_code(variables)
-    received, sent = _counters(channel, "in"), _counters(channel, "out")
+    received = _counters(channel, "in")
+    sent = _counters(channel, "out")
     of_caller, of_callee = (received, sent) if channel.is_inbound else (sent, received)
     quality = _quality(channel)
-    to_uri, number = variables.text("sip_to_uri"), channel.profile.text("destination_number")
+    to_uri = variables.text("sip_to_uri")
+    number = channel.profile.text("destination_number")
     request_uri = variables.text("sip_req_uri")
     return SourceCall(
         call_id=variables.required("sip_call_id", "uuid"),
@@ -267,7 +269,8 @@ def _outgoing_caller(channel: Channel) -> str:
     A gateway has its own user name in ``From`` unless ``caller-id-in-from`` is set, and sends the caller ID in another
     header. The user name may itself be a number, so a gateway's ``From`` counts only if the caller ID is not public.
     """
-    variables, profile = channel.variables, channel.profile
+    variables = channel.variables
+    profile = channel.profile
     number = variables.text(*CALLER_ID_VARIABLES) or profile.text("caller_id_number")
     if number == profile.text("destination_number"):
         number = profile.text("ani") or number
@@ -290,7 +293,8 @@ def _incoming_caller(channel: Channel) -> str:
     """
     variables = channel.variables
     shown = _party(variables.text("sip_from_uri"), channel.profile.text("caller_id_number"))
-    user, realm = variables.text("sip_auth_username"), variables.text("sip_auth_realm")
+    user = variables.text("sip_auth_username")
+    realm = variables.text("sip_auth_realm")
     if user and realm:
         account = f"sip:{user}@{realm}"
         return account if normalize_party(shown) == ANONYMOUS or normalize_party(account)[:1] == "+" else shown

@@ -172,7 +172,9 @@ def parse_xml(document: bytes) -> tuple[dict[str, Any], bool]:
 def _parse_elements(text: bytes) -> tuple[dict[str, Any], list[str], expat.ExpatError | None]:
     """Return the elements up to the first error, the names of those that are still open, and the error."""
     found: dict[str, Any] = {}
-    path, parents, parts = list[str](), [found], list[str]()
+    path = list[str]()
+    parents = [found]
+    parts = list[str]()
 
     def start(name: str, _: object) -> None:
         members: dict[str, Any] = {}

@@ -127,10 +127,12 @@ def q850_of_channel(variables: Values, sip_code: int) -> int:
 
 def released_by(variables: Values, sip_code: int, *, is_inbound: bool) -> ReleasedBy:
     """Return who hung up. If FreeSWITCH sent the BYE, that is the party on the other leg, or the network."""
-    remote, other = ReleasedBy.CALLER, ReleasedBy.CALLEE
+    remote = ReleasedBy.CALLER
+    other = ReleasedBy.CALLEE
     if not is_inbound:
         remote, other = other, remote
-    disposition, cause = variables.text("sip_hangup_disposition"), variables.text("hangup_cause")
+    disposition = variables.text("sip_hangup_disposition")
+    cause = variables.text("hangup_cause")
     if disposition == "recv_bye":
         return remote
     if disposition == "send_bye":

@@ -154,7 +154,8 @@ def _read_invite(fields: Fields, code: int, raw: str) -> Source:
 
 def _read_refused_reinvite(fields: Fields, raw: str) -> SourcePart:
     """Return the ``SourcePart`` for a rejected re-INVITE. It has no figures, so the call's record does not change."""
-    call_id, from_tag = _call_id(fields), fields.required("from_tag")
+    call_id = _call_id(fields)
+    from_tag = fields.required("from_tag")
     call = SourceCall(platform=NAME, call_id=call_id, raw=raw, from_tag=from_tag, to_tag=_text(fields, "to_tag"))
     return SourcePart(NAME, ("call-id", call_id), PartRole.QUALITY, call, (), None, raw)
 
@@ -223,10 +224,8 @@ def _time_and_precision(fields: Fields) -> tuple[int, int]:
             "missing value", where="time", expected="seconds since 1970, with acc_time_mode 0, 1 or 2", actual=found
         )
     if ":" in text:
-        expected, hint = (
-            "seconds since 1970",
-            "Set acc_time_mode to 2, because formatted dates do not include a time zone",
-        )
+        expected = "seconds since 1970"
+        hint = "Set acc_time_mode to 2, because formatted dates do not include a time zone"
         raise FieldError("unsupported time format", where="time", expected=expected, actual=text, hint=hint)
     return decimal_seconds_to_ms(text, "time"), 1 if "." in text else 1000
 

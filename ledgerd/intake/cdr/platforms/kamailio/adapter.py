@@ -161,7 +161,8 @@ class _Checker:
         self._extra_fields = extra_fields
         if _IS_NATIVE:
             native = PostChecker((*FIELDS, Field(ATTEMPT_FIELD), *extra_fields))
-            self.is_ordinary, self.split_array = native.is_ordinary, native.split_array
+            self.is_ordinary = native.is_ordinary
+            self.split_array = native.split_array
 
 
 _CHECKER: Final = _Checker()
@@ -273,7 +274,8 @@ def _make_call(
         values = add_kamailio_cfg_names(values)
     text = values.get
     setup_ms, answer_ms, end_ms, sip_code = _times(values)
-    from_tag, to_tag = _required(values, "from_tag"), text("to_tag", "")
+    from_tag = _required(values, "from_tag")
+    to_tag = text("to_tag", "")
     caller_packets, caller_octets = _counters(values, "packets_a", "octets_a")
     callee_packets, callee_octets = _counters(values, "packets_b", "octets_b")
     call = SourceCall(
@@ -371,7 +373,8 @@ def _times(values: Mapping[str, str]) -> tuple[int, int, int, int]:
 
     ``start_time`` is when the dialog was confirmed, or when it was created if it never was confirmed.
     """
-    start_ms, end_ms = _time(values, "start_time"), _time(values, "end_time")
+    start_ms = _time(values, "start_time")
+    end_ms = _time(values, "end_time")
     sip_code = _integer(values, "sip_code", 699) or 0
     if 0 < sip_code < 100:
         raise FieldError("invalid SIP status", where="sip_code", expected="100 to 699", actual=sip_code)
@@ -442,7 +445,8 @@ def _qualities(values: Mapping[str, str], method: QualityMethod) -> tuple[Source
         average = _reading(values, average_names)
         if average is not None:
             samples = _integer(values, samples_name, U32_MAX)
-            lowest, highest = _reading(values, lowest_names), _reading(values, highest_names)
+            lowest = _reading(values, lowest_names)
+            highest = _reading(values, highest_names)
             found.append(SourceQuality(observer, samples, average, lowest, highest, method))
     return tuple(found)
 
@@ -460,7 +464,8 @@ def _reading(values: Mapping[str, str], names: Sequence[str]) -> SourceQualityRe
             return None
         raise FieldError("invalid MOS", where=mos_name, expected="1.0 to 5.0", actual=mos)
     try:
-        loss_ppm, jitter_us = _LOSS_PPM[text(loss_name, "")], _JITTER_US[text(jitter_name, "")]
+        loss_ppm = _LOSS_PPM[text(loss_name, "")]
+        jitter_us = _JITTER_US[text(jitter_name, "")]
     except KeyError:
         loss_ppm = _scaled(values, loss_name, LOSS_PERCENT_MAX, PPM_PER_PERCENT)
         jitter_us = _scaled(values, jitter_name, JITTER_MS_MAX, US_PER_MS)

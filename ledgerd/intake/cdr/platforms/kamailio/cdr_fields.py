@@ -49,7 +49,10 @@ is_usual_time: Final = re.compile(r"[12][0-9]{9}(?:\.[0-9]{1,9})?", re.ASCII).fu
 """Matches seconds since 1970 with ten digits. Such texts can be compared without converting them to numbers."""
 
 # Module constants, because looking up a member of an enum takes longer than everything else in find_released_by.
-_UNKNOWN, _CALLER, _CALLEE, _NETWORK = ReleasedBy.UNKNOWN, ReleasedBy.CALLER, ReleasedBy.CALLEE, ReleasedBy.NETWORK
+_UNKNOWN = ReleasedBy.UNKNOWN
+_CALLER = ReleasedBy.CALLER
+_CALLEE = ReleasedBy.CALLEE
+_NETWORK = ReleasedBy.NETWORK
 
 
 @lru_cache(CACHE_SIZE)

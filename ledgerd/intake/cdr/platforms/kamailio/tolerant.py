@@ -177,7 +177,8 @@ def _shorten(document: dict[str, Any], core: frozenset[str], notes: list[str]) -
     if len(raw) <= PRIVATE_TEXT_MAX:
         return members.keys(), raw
     sizes = {name: len(name) + len(bytes(value)) for name, value in members.items() if name not in core}
-    length, left_out = len(raw), set()
+    length = len(raw)
+    left_out = set()
     for name in sorted(sizes, key=lambda name: (-sizes[name], name)):
         if length <= PRIVATE_TEXT_MAX:
             break

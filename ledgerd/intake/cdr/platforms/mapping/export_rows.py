@@ -126,7 +126,9 @@ def parse_export_row(raw: str) -> SourceCall:
 
 def make_export_call(reading: RowReading, details: RowDetails, address: str, raw: str) -> SourceCall:
     """Return the call of a row. address: where it came from, as written. Raises FieldError."""
-    setup_ms, answer_ms, end_ms = reading.setup_ms, reading.answer_ms or 0, reading.end_ms
+    setup_ms = reading.setup_ms
+    answer_ms = reading.answer_ms or 0
+    end_ms = reading.end_ms
     if not 0 < setup_ms <= (answer_ms or setup_ms) <= end_ms <= TIME_MS_MAX:
         setup_ms, answer_ms, end_ms = _ordered_times(reading)
     # The difference of two times in whole seconds is less exact than the duration that the switch has measured.

@@ -76,7 +76,8 @@ def make_mapped_call(mapping: CdrMapping, row: object, raw: str) -> SourceCall:
     if not call_id or (is_placeholder(call_id) and is_placeholder(from_tag)):
         expected = "a unique call identifier"
         raise FieldError("missing value", where=sources["call_id"].name, expected=expected, actual=call_id)
-    codec, added = _codec(mapping, values), Values(row if isinstance(row, dict) else {}, notes)
+    codec = _codec(mapping, values)
+    added = Values(row if isinstance(row, dict) else {}, notes)
     delay = mapping.post_dial.get("call")
     call = SourceCall(
         call_id=call_id,
@@ -254,7 +255,8 @@ def _quality(table: QualitySource, values: RowValues, band: AudioBand) -> Source
     average = SourceQualityReading(mean, amount("rtt", U32_MAX), amount("jitter", U32_MAX), amount("loss", 1_000_000))
     if not has_mos_or_inputs(average):
         return None
-    worst, best = amount("mos_min", 5000, MOS_MILLI_MIN), amount("mos_max", 5000, MOS_MILLI_MIN)
+    worst = amount("mos_min", 5000, MOS_MILLI_MIN)
+    best = amount("mos_max", 5000, MOS_MILLI_MIN)
     counts = {name: amount(name, U32_MAX) for name in COUNTERS}
     return SourceQuality(
         observer=table.observer,

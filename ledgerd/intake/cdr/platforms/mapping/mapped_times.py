@@ -84,7 +84,8 @@ def find_times(mapping: CdrMapping, values: RowValues, order: DateOrder = "") ->
     setup, answer, end = (moments.get(name, []) for name in ("setup", "answer", "end"))
     if answered == "false":
         # Some platforms leave the values of the previous call in these columns.
-        answer, durations = [], durations._replace(talk=None)
+        answer = []
+        durations = durations._replace(talk=None)
     elif durations.ringing is not None:
         setup, answer, durations = _derive_from_ringing(setup, answer, durations, is_answered=answered == "true")
     if durations.duration is None and durations.ringing is not None and not answer and not durations.talk:
@@ -209,7 +210,8 @@ def _read_time(
         return values.read_optional(
             clock.source, lambda: _read_time(clock, values, order, order_by_id, is_optional=False)
         )
-    text, source = values.text(clock.source), clock.source
+    text = values.text(clock.source)
+    source = clock.source
     if not text.strip("0-/.:T Z") or (text[0].isalpha() and text.lower() in NO_FIGURE):
         return None
     if order_by_id and (written := parse_date(text, clock.source.name, order_by_id)):
@@ -227,7 +229,8 @@ def _possible_times(
     """Return all possible moments of each time in a row, and the precision of the times."""
     found: dict[str, list[int]] = {}
     begun: CallStart | None = None
-    step_ms, is_any_skipped = 1, False
+    step_ms = 1
+    is_any_skipped = False
     for name in TIMES:
         time = written.get(name)
         if time is None:
@@ -238,7 +241,8 @@ def _possible_times(
             begun = find_start(
                 time.time, clock.zone, field, start_time_in_identifier(values.identifier(clock.epoch_in)), time.step_ms
             )
-            found[name], is_skipped = list(begun.setup_ms), begun.is_skipped
+            found[name] = list(begun.setup_ms)
+            is_skipped = begun.is_skipped
         else:
             found[name], is_skipped = possible_later_times(
                 begun, time.time, clock.zone, field, has_duration=has_duration, next_day=clock.next_day

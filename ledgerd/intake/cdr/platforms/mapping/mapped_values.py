@@ -67,7 +67,8 @@ class RowValues:
     def __init__(self, row: object, mapping: CdrMapping, notes: list[str]) -> None:
         self._row = NamedRow(row, is_json=mapping.is_json)
         self._mapping = mapping
-        self._whole, self._days = columns_with_format(row, WHOLE), columns_with_format(row, DAYS)
+        self._whole = columns_with_format(row, WHOLE)
+        self._days = columns_with_format(row, DAYS)
         self.notes = notes
 
     def text(self, source: ColumnSource, read: Callable[[str, str], str] = lambda text, _: clean_cell(text)) -> str:
@@ -174,11 +175,9 @@ class RowValues:
             expected = "hours:minutes:seconds, e.g. 0:05:36"
             raise FieldError("invalid duration", where=quantity.source.name, expected=expected, actual=mask_text(text))
         elif quantity.is_span and _FEW_MARKS.fullmatch(text):
-            what, expected, hint = (
-                "ambiguous duration: could be hours or minutes",
-                "e.g. 0:05:36",
-                'Set unit = "h:m:s" to read it as minutes and seconds',
-            )
+            what = "ambiguous duration: could be hours or minutes"
+            expected = "e.g. 0:05:36"
+            hint = 'Set unit = "h:m:s" to read it as minutes and seconds'
             raise FieldError(what, where=quantity.source.name, expected=expected, actual=mask_text(text), hint=hint)
         else:
             unit = "%" if text[-1:] == "%" and quantity.unit == PERCENT else quantity.unit
@@ -239,7 +238,8 @@ class RowValues:
             return None
         if any(isinstance(self._row.find(name), ExactNumber) for name in source.columns):
             return format(Decimal(text), "f")
-        comma, thousands = self._mapping.decimal_comma, self._mapping.thousands
+        comma = self._mapping.decimal_comma
+        thousands = self._mapping.thousands
         if not self._whole.isdisjoint(source.columns):
             thousands = "," if "," in text else "."
         number = parse_number(text, comma=comma, thousands=thousands)

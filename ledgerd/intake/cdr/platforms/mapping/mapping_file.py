@@ -280,7 +280,8 @@ class _MappingParser(TomlTables):
 
     def parse(self, name: str) -> CdrMapping:
         """Return the parsed mapping under this name. Raises ConfigError."""
-        table, call = self._table, self._subtable("call", FIELDS)
+        table = self._table
+        call = self._subtable("call", FIELDS)
         is_json = self.choice(table, "format", ("csv", "json"), "csv", "format") == "json"
         columns = tuple(self.texts(table.get("columns", []), "columns"))
         header = self.flag(table, "header", default=not columns)
@@ -446,7 +447,8 @@ class _MappingParser(TomlTables):
         return TimeSource(source, form, zone, next_day, epoch_in, is_fallback=is_fallback)
 
     def _duration_source(self, field: str, value: Any) -> QuantitySource:
-        key, table = f"call.{field}", value if isinstance(value, dict) else {}
+        key = f"call.{field}"
+        table = value if isinstance(value, dict) else {}
         is_sum = self.flag(table, "sum", default=False, key=key)
         is_check_only = self.flag(table, "check_only", default=False, key=key)
         if is_check_only and field != "talk":
@@ -495,7 +497,8 @@ class _MappingParser(TomlTables):
         for name in MEASURES:
             if name not in table:
                 continue
-            value, where = table[name], f"{key}.{name}"
+            value = table[name]
+            where = f"{key}.{name}"
             if units := _MEASURE_UNITS.get(name):
                 quantities[name] = self._quantity_source(name, value, where, units, next(iter(units)))
             elif name in COUNTERS:

@@ -34,7 +34,9 @@ class CodecValues(NamedTuple):
         return f"{'estimated' if self.is_estimate else 'calculated'} by {_MODELS[self.band]} ({self.source})"
 
 
-_NARROW, _WIDE, _FULL = AudioBand.NARROWBAND, AudioBand.WIDEBAND, AudioBand.FULLBAND
+_NARROW = AudioBand.NARROWBAND
+_WIDE = AudioBand.WIDEBAND
+_FULL = AudioBand.FULLBAND
 _MODELS: Final = {_NARROW: "G.107", _WIDE: "G.107.1", _FULL: "G.107.2"}
 
 

@@ -148,7 +148,8 @@ def _describe_dead_air(heard: Heard, *, is_one_way: bool) -> str:
 
 
 def _rate_direction(heard: Heard, codec: str) -> SourceQuality:
-    values, loss_ppm = find_values(codec, heard.bit_rate), heard.missing_ppm
+    values = find_values(codec, heard.bit_rate)
+    loss_ppm = heard.missing_ppm
     row = (find_codecs(codec) or [CODECS[0]])[0]._replace(packet_us=heard.packet_us or PACKET_US_DEFAULT)
     network = Network(heard.rtt_us, min(heard.jitter_us, emodel.ONE_WAY_US_MAX), loss_ppm)
     one_way_us = min(total_us(delay_budget(row, network)), emodel.ONE_WAY_US_MAX)
@@ -166,7 +167,8 @@ def _rate_direction(heard: Heard, codec: str) -> SourceQuality:
     )
     if heard.reports:
         return quality
-    expected, lost = heard.expected + heard.dead_packets, heard.lost + heard.dead_packets
+    expected = heard.expected + heard.dead_packets
+    lost = heard.lost + heard.dead_packets
     events = min(max(heard.loss_events + heard.outages, 1), lost, expected - lost + 1)
     return replace(
         quality, packets_expected=expected, packets_lost=lost, packets_discarded=heard.discarded, loss_events=events
@@ -187,7 +189,8 @@ def rate_r_milli(values: CodecValues, heard: Heard, one_way_us: int) -> int:
     else:
         r_milli = emodel.r_milli_unclamped(*inputs, emodel.RANDOM_MILLI, one_way_us=one_way_us)
     # The wider models stay above MOS 1 even if nothing arrives, which the chain's limits do not allow.
-    best_milli, floor_milli = emodel.MOS_MILLI_MAX, emodel.MOS_MILLI_MIN
+    best_milli = emodel.MOS_MILLI_MAX
+    floor_milli = emodel.MOS_MILLI_MIN
     limit_milli = min(
         floor_milli + (best_milli - floor_milli) * (PPM - heard.missing_ppm) // PPM,
         MOS_MILLI_MAX[values.band] - mos_lost_to_delay_milli(one_way_us),

@@ -247,7 +247,8 @@ def pack_report(document: object) -> bytes | None:
             report = _decode_report(document)
         else:
             report = msgspec.convert(document, _HomerReport, strict=False)
-        sent, blocks = report.sender_information, report.report_blocks[:31]
+        sent = report.sender_information
+        blocks = report.report_blocks[:31]
         found = (
             b""
             if sent is None
@@ -300,7 +301,9 @@ def _reports_in_packet(data: bytes) -> Iterator[RtcpReport]:
     """Yield the reports in a packet, which may have several. Stops at the first part that is not valid RTCP."""
     while len(data) >= _HEADER.size:
         first, kind, words, ssrc = _HEADER.unpack_from(data)
-        size, count, at = 4 * (words + 1), first & 31, _HEADER.size
+        size = 4 * (words + 1)
+        count = first & 31
+        at = _HEADER.size
         if first >> 6 != 2 or size > len(data):
             return
         if kind in {SENDER_REPORT, RECEIVER_REPORT}:

@@ -77,7 +77,8 @@ def read_metrics(document: bytes) -> SourcePart:
     """Parse a quality report. ``call-id`` is required. Raises FieldError naming the field."""
     fields, raw = decode_fields(document)
     call_id = fields.identifier("call-id")
-    tag, side = fields.text("tag"), fields.text("observer").lower()
+    tag = fields.text("tag")
+    side = fields.text("observer").lower()
     if side not in _OBSERVERS:
         fields.note_left_out("observer", "caller or callee")
     metrics = _block_values(fields)
@@ -227,7 +228,8 @@ def decode_block(text: str) -> dict[str, int | None]:
         raise FieldError("invalid VoIP metrics block", where="block", expected=f"{BLOCK.size} bytes", actual=found)
     block_type, _, words, _ssrc, *values = BLOCK.unpack(data)
     if (block_type, words) != (BLOCK_TYPE, BLOCK_WORDS):
-        expected, actual = f"type {BLOCK_TYPE}, length {BLOCK_WORDS}", f"type {block_type}, length {words}"
+        expected = f"type {BLOCK_TYPE}, length {BLOCK_WORDS}"
+        actual = f"type {block_type}, length {words}"
         raise FieldError("invalid VoIP metrics block", where="block", expected=expected, actual=actual)
     del values[-4]  # the reserved octet after rx_config
     return dict(zip(BOUNDS, values, strict=True))

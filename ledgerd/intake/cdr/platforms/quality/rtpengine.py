@@ -184,7 +184,8 @@ def _read_side(
     earlier: the figures of its SSRCs that the answer does not attribute to it.
     """
     ssrcs: dict[int, Fields] = {}
-    codec, packets = "", 0
+    codec = ""
+    packets = 0
     octets: int | None = 0
     audio = [media for media in fields.members("medias") if media.text("type") in {"", "audio"}]
     for media in audio:

@@ -27,7 +27,8 @@ EDGE_PACKETS: Final = 5
 LATE_START_US: Final = 1_000_000
 """By how much the audio of both directions may be shorter than the talk time."""
 
-_CALLER, _CALLEE = Observer.CALLER, Observer.CALLEE
+_CALLER = Observer.CALLER
+_CALLEE = Observer.CALLEE
 _SIDE_ROUND_TRIP: Final = re.compile(r'rtt_leg_avg_([ab])(?:=|":")([0-9]{1,9})\b', re.ASCII)
 
 
@@ -64,7 +65,8 @@ def find_side_gains(call: SourceCall, ringing_ms: int | None) -> SideGains | Non
             by_callee = quality
     if by_caller is None or by_callee is None:
         return None
-    one, other = by_caller.average, by_callee.average
+    one = by_caller.average
+    other = by_callee.average
     if one.loss_ppm == 0 == other.loss_ppm and one.mos_milli >= GOOD_MILLI <= other.mos_milli:
         return _AS_RECORDED
     if by_caller.method not in METHODS or by_callee.method not in METHODS or not call.answer_ms:
@@ -77,7 +79,9 @@ def _rate_sides(
     call: SourceCall, by_caller: SourceQuality, by_callee: SourceQuality, *, ringing_ms: int | None, call_milli: int
 ) -> SideGains | None:
     """Return the gains of an impaired call, by the formula with which rtpengine rated it."""
-    backward, forward, codec = by_caller.average, by_callee.average, _codec_of(call)
+    backward = by_caller.average
+    forward = by_callee.average
+    codec = _codec_of(call)
     sent = _count_sent(call, (codec and codec.packet_us) or PACKET_US_DEFAULT, ringing_ms)
     to_callee = _locate_loss(forward.loss_ppm, call.caller_packets, sent)
     to_caller = _locate_loss(backward.loss_ppm, call.callee_packets, sent)

@@ -186,10 +186,8 @@ def read_report(document: bytes) -> SourcePart:
         raise FieldError("invalid voice quality report", where="document", expected=expected)
     join = ("call-id", _call_id(report.names))
     notes: list[str] = []
-    local, remote = (
-        _VoiceMetrics(report.local, notes, "LocalMetrics."),
-        _VoiceMetrics(report.remote, notes, "RemoteMetrics."),
-    )
+    local = _VoiceMetrics(report.local, notes, "LocalMetrics.")
+    remote = _VoiceMetrics(report.remote, notes, "RemoteMetrics.")
     # A report on a part of the call must not replace one on the whole call. So it gets no number of reports, which
     # makes its figures the last choice, and its levels are left out.
     is_whole = report.kind == WHOLE or report.is_end
@@ -237,7 +235,8 @@ def _observers(names: Mapping[str, str]) -> tuple[Observer, Observer]:
     compared.
     """
     caller = _uri_of(names.get("origid") or names.get("fromid") or "")
-    local, remote = _uri_of(names.get("localid", "")), _uri_of(names.get("remoteid", ""))
+    local = _uri_of(names.get("localid", ""))
+    remote = _uri_of(names.get("remoteid", ""))
     if caller not in {local, remote}:
         caller, local, remote = (uri.partition("@")[0] for uri in (caller, local, remote))
     if caller and caller == local != remote:
@@ -331,7 +330,8 @@ def _quality(
     band = band_of(*metrics.codec())
     # An R factor above the maximum of its audio band is on another, unknown scale, and is left out.
     r_max = R_MILLI_MAX[band] // 1000
-    mos_cq, mos_lq = metrics.mos_milli("QualityEst.MOSCQ"), metrics.mos_milli("QualityEst.MOSLQ")
+    mos_cq = metrics.mos_milli("QualityEst.MOSCQ")
+    mos_lq = metrics.mos_milli("QualityEst.MOSLQ")
     if mos_cq and mos_lq and mos_lq <= MOS_MILLI_MAX[band] < mos_cq:
         mos_cq = None
     return make_quality(

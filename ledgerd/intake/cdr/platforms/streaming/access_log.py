@@ -66,12 +66,14 @@ def _is_cmcd(text: str) -> bool:
 
     CMCD has only known keys and keys of vendors, and at least one known key.
     """
-    at, is_any_known = 0, False
+    at = 0
+    is_any_known = False
     while at < len(text):
         key = _KEY.match(text, at)
         if key is None or (key[1] not in KEYS and "-" not in key[1]):
             return False
-        at, is_any_known = key.end(), is_any_known or key[1] in KEYS
+        at = key.end()
+        is_any_known = is_any_known or key[1] in KEYS
     return is_any_known and ("=" in text or text in KEYS)
 
 
@@ -183,7 +185,8 @@ def _parse_cloudfront(cells: list[str]) -> SegmentRequest | None:
     cmcd = cmcd_in_query("?" + cells[11]) if len(cells) > 11 else ""
     if not cmcd:
         return None
-    at_ms, is_delivered = parse_utc_ms(f"{cells[0]} {cells[1]}", "time"), _is_delivered(cells[5], cells[8])
+    at_ms = parse_utc_ms(f"{cells[0]} {cells[1]}", "time")
+    is_delivered = _is_delivered(cells[5], cells[8])
     return SegmentRequest(at_ms, _parse_octets(cells[3]), cells[4], cmcd, is_delivered)
 
 
@@ -222,7 +225,8 @@ def _cmcd_in_json_log_line(values: Mapping[str, str]) -> str:
 
     If the URL has CMCD, and request headers or separate fields as well, all of it is joined.
     """
-    in_query, others = "", []
+    in_query = ""
+    others = []
     for name, text in values.items():
         if "refer" in name or not ("=" in text or "%3" in text or text == "bs"):
             # The URL of a referrer may contain the CMCD of another request.

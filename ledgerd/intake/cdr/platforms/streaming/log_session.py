@@ -215,7 +215,8 @@ def _reconstruct_playback(pieces: Sequence[tuple[int, Segment]]) -> SessionTotal
         asked_ms = min(at_ms, done_ms + max(0, ahead_ms - piece.buffered_ms))
         left_ms = piece.buffered_ms - (at_ms - asked_ms)
         dry_ms = max(0, -left_ms) if piece.says & RequestFlag.BUFFER else 0
-        done_ms, ahead_ms = at_ms, max(0, left_ms) + piece.piece_ms
+        done_ms = at_ms
+        ahead_ms = max(0, left_ms) + piece.piece_ms
     # Some requests do not contain the bitrate.
     rates = [piece.kbps for _, piece in pieces if piece.kbps]
     return SessionTotals(

@@ -248,5 +248,6 @@ class StreamingLogReader:
 
     def _end_sessions(self) -> list[FoundDocument]:
         found = [FoundDocument(gatherer.to_document(), None, line) for line, gatherer in self._sessions.values()]
-        self._sessions, self._bytes = {}, 0
+        self._sessions = {}
+        self._bytes = 0
         return found

@@ -74,7 +74,8 @@ def _startup_and_stalls(fields: Fields) -> tuple[int, list[int]]:
     """Return the startup delay, and the lengths of all stalls after it."""
     part = fields.member("I23")
     pairs = part.value("stalling") if part else None
-    startup_ms, stalls_ms = 0, []
+    startup_ms = 0
+    stalls_ms = []
     for index, pair in enumerate(pairs if isinstance(pairs, list) else ()):
         place, length = (parse_scaled_number(str(value), 3) for value in pair) if _is_pair(pair) else (None, None)
         if part and (place is None or length is None or place < 0 or not 0 <= length <= SPAN_MS_MAX):

@@ -174,7 +174,8 @@ def _own_stalls(fields: Fields) -> Stalls | None:
             fields.note_left_out("stalls", "the duration of each stall in seconds, e.g. [1.2, 0.4]")
         return None
     sums = Fields(value, "stalls", fields.notes)
-    many, total_ms = read_count(sums, "count"), duration_ms(sums, "time", "duration")
+    many = read_count(sums, "count")
+    total_ms = duration_ms(sums, "time", "duration")
     if many is None or (many and total_ms is None):
         return None
     total_ms = total_ms or 0 if many else 0
@@ -232,7 +233,8 @@ def _times(fields: Fields, playback: Playback, begun_ms: int) -> tuple[int, int,
 
 def _clock_offset_ms(fields: Fields) -> int:
     """Return how many milliseconds the server's clock is ahead of the viewer's; 0 if the document does not show it."""
-    sent_ms, received_ms = _time_ms(fields, "sent"), _time_ms(fields, "received")
+    sent_ms = _time_ms(fields, "sent")
+    received_ms = _time_ms(fields, "received")
     return 0 if sent_ms is None or received_ms is None else received_ms - sent_ms
 
 

@@ -116,7 +116,8 @@ def _stalls(stats: Fields, states: Sequence[_PlayerStatePeriod]) -> Stalls | Non
     first_ms = next((state.begin_ms for state in states if state.name == "playing"), None)
     if first_ms is not None:
         return sum_stalls([s.end_ms - s.begin_ms for s in states if s.name == "buffering" and s.begin_ms >= first_ms])
-    buffering_ms, many = duration_ms(stats, "bufferingTime"), read_count(stats, "stallsDetected")
+    buffering_ms = duration_ms(stats, "bufferingTime")
+    many = read_count(stats, "stallsDetected")
     if buffering_ms is None or many is None:
         return None
     total_ms = max(0, buffering_ms - (duration_ms(stats, "loadLatency") or 0)) if many else 0

@@ -121,7 +121,8 @@ class Catalogue:
     def pinned(self) -> Iterator[Snapshot]:
         """Yield the current table, and keep its files on disk meanwhile."""
         with self._lock:
-            version, snapshot = self._version, self.snapshot
+            version = self._version
+            snapshot = self.snapshot
             self._readers[version] += 1
         try:
             yield snapshot
@@ -143,7 +144,8 @@ class Catalogue:
                 self._commit({file.name}, [replace(current, **changes)], {})
 
     def _commit(self, removed: set[str], added: Sequence[TableFile], changes: dict[str, Any]) -> None:
-        progress, files_mac = replace(self.snapshot.progress, **changes), self._files_mac
+        progress = replace(self.snapshot.progress, **changes)
+        files_mac = self._files_mac
         # The entries come from memory: those on disk may have been edited since they were authenticated.
         for file in [*(file for file in (self.snapshot.files if removed else ()) if file.name in removed), *added]:
             files_mac ^= self._entry_mac(_encode(file))
@@ -152,7 +154,8 @@ class Catalogue:
             self._db.executemany("INSERT INTO file VALUES (?, ?)", [(file.name, _encode(file)) for file in added])
             entry = _encode(progress)
             self._db.execute("REPLACE INTO progress VALUES (0, ?, ?)", [entry, self._mac(entry, files_mac)])
-        self._files_mac, self.snapshot = files_mac, self.snapshot.changed(progress, removed, added)
+        self.snapshot = self.snapshot.changed(progress, removed, added)
+        self._files_mac = files_mac
         self._version += 1
         unlisted = removed - {file.name for file in added}
         self._garbage |= dict.fromkeys(unlisted, self._version)

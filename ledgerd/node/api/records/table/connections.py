@@ -116,7 +116,8 @@ class Session:
     def end(self, *, has_failed: bool) -> DuckDBPyConnection | None:
         """Delete the temporary files; return the connection, which is not interrupted after this."""
         with self._lock:
-            db, self._db = self._db, None
+            db = self._db
+            self._db = None
         if has_failed and self._placed:
             unlisted = self._placed - {file.name for file in self.catalogue.snapshot.files}
             self._drafts += [self.catalogue.directory / name for name in unlisted]
@@ -132,7 +133,8 @@ class Connections:
     """A pool of connections to one table. Thread-safe."""
 
     def __init__(self, catalogue: Catalogue, store: Store) -> None:
-        self._catalogue, self._store = catalogue, store
+        self._catalogue = catalogue
+        self._store = store
         self._lock = threading.Lock()
         self._idle: list[tuple[DuckDBPyConnection, float]] = []
         self._sessions: set[Session] = set()
@@ -147,7 +149,8 @@ class Connections:
                 if self._is_closed:
                     raise TimeLimitExceeded
                 self._sessions.add(session)
-            timer, has_failed = threading.Timer(deadline_s - time.monotonic(), session.interrupt), True
+            timer = threading.Timer(deadline_s - time.monotonic(), session.interrupt)
+            has_failed = True
             try:
                 if deadline_s < math.inf:
                     timer.start()

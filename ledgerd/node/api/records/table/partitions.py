@@ -72,7 +72,8 @@ class FinalBlocks:
 
     def read_batch(self, csv: Path, *, after: int, rows_max: int, last: int | None = None) -> Batch:
         """Read the blocks above ``after``, up to the one that reaches ``rows_max`` or ``last``. Raises StoreError."""
-        batch, last = Batch(csv, after), min(last or after + STEP_BLOCKS, after + STEP_BLOCKS)
+        batch = Batch(csv, after)
+        last = min(last or after + STEP_BLOCKS, after + STEP_BLOCKS)
         with csv.open("wb") as file:
             while batch.rows < min(rows_max, STEP_RECORDS) and batch.height < last:
                 block_id = read_final_id(self.store, batch.height + 1)
@@ -83,7 +84,9 @@ class FinalBlocks:
                     raise StoreDamaged("a final block is missing", where=f"height {batch.height + 1}")
                 if batch.block_id and self._day_ms(block) != batch.day_ms:
                     break
-                batch.height, batch.block_id, batch.day_ms = batch.height + 1, block_id, self._day_ms(block)
+                batch.day_ms = self._day_ms(block)
+                batch.height = batch.height + 1
+                batch.block_id = block_id
                 totals = block.sealed.header.totals
                 if totals.records + totals.void:
                     bodies = self.store.bodies(item.tx_id for item in block.body)
@@ -151,7 +154,8 @@ def merge_small_segments(session: Session) -> bool:
 
 def close_partition(session: Session) -> bool:
     """Close the oldest complete partition; return whether there was one. Raises StoreError."""
-    segments, progress = session.snapshot.segments(), session.snapshot.progress
+    segments = session.snapshot.segments()
+    progress = session.snapshot.progress
     if not segments or segments[0].partition_height == progress.open_height:
         return False
     members = [file for file in segments if file.partition_height == segments[0].partition_height]
@@ -197,7 +201,8 @@ def _replace_segments(session: Session, segments: Sequence[RecordFile], draft: P
 
 def rebuild_file(session: Session, blocks: FinalBlocks, file: RecordFile) -> None:
     """Write a damaged file again from the chain. Raises StoreError."""
-    height, drafts = file.first_height - 1, []
+    height = file.first_height - 1
+    drafts = []
     while height < file.last_height:
         batch = blocks.read_batch(session.draft(".csv"), after=height, rows_max=STEP_RECORDS, last=file.last_height)
         if batch.height == height:

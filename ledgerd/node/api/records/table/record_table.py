@@ -68,7 +68,9 @@ class RecordTable:
         """
         self.blocks = FinalBlocks(store, genesis)
         self.is_enabled = is_enabled
-        self._directory, self._is_temporary, self._secret = directory, directory is None, secret
+        self._directory = directory
+        self._is_temporary = directory is None
+        self._secret = secret
         joined = read_joined_snapshot(store)
         unseen_height = 0 if joined is None else joined.height
         self._start = Progress(
@@ -95,7 +97,8 @@ class RecordTable:
         if self._open is None:
             return 0
         catalogue = self._open.catalogue
-        names, snapshot = catalogue.suspects | catalogue.damaged, catalogue.snapshot
+        names = catalogue.suspects | catalogue.damaged
+        snapshot = catalogue.snapshot
         files = [file for file in snapshot.files if file.name in names] if names else []
         summed_height = snapshot.progress.summed_height
         return max((file.last_height if isinstance(file, RecordFile) else summed_height for file in files), default=0)
@@ -114,7 +117,8 @@ class RecordTable:
         with self._appending:
             if self.is_closed or self.is_empty:
                 return False
-            pool, final = self._opened().connections, read_final_point(self.blocks.store)
+            pool = self._opened().connections
+            final = read_final_point(self.blocks.store)
             if self.has_new_blocks():
                 self._append()
             # Only now: opening a connection costs more than adding a few records.
@@ -228,7 +232,8 @@ class RecordTable:
             open_height, open_rows = (progress.open_height, progress.open_rows) if is_same_day else (0, 0)
             added = []
             if batch.rows:
-                open_height, open_rows = open_height or batch.heights[0], open_rows + batch.rows
+                open_height = open_height or batch.heights[0]
+                open_rows = open_rows + batch.rows
                 added.append(write_segment(session, batch, open_height))
             if open_rows >= partitions.PARTITION_RECORDS:
                 open_height = open_rows = 0

@@ -39,7 +39,8 @@ def complete_records(session: Session, records: list[FoundRecord]) -> list[Found
 
 def complete_source(session: Session, source: str, where: Condition) -> str:
     """Return a source with the whole rows of the blocks that have matching records, in order. Raises StoreError."""
-    query, store = f"SELECT DISTINCT position >> {BLOCK_BITS} FROM {source} WHERE {where.sql} ORDER BY 1", session.store
+    query = f"SELECT DISTINCT position >> {BLOCK_BITS} FROM {source} WHERE {where.sql} ORDER BY 1"
+    store = session.store
     with (path := session.draft(".csv")).open("wb") as file:
         for (height,) in session.rows(query, where.parameters):
             if (block_id := read_final_id(store, height)) is None or (block := read_block(store, block_id)) is None:

@@ -80,7 +80,9 @@ def sums_sql(session: Session, filters: Filters, width_ms: int) -> Iterator[Cond
 
     width_ms: no row spans more than this.
     """
-    snapshot, from_ms, until_ms = session.snapshot, filters.from_ms, filters.until_ms
+    snapshot = session.snapshot
+    from_ms = filters.from_ms
+    until_ms = filters.until_ms
     summed_height = snapshot.progress.summed_height
     if filters.dimensions is None or width_ms < HOUR_MS:
         summed_height = 0
@@ -112,7 +114,8 @@ def _split(from_ms: int, until_ms: int, widths: Sequence[int]) -> Iterator[tuple
         yield 0, from_ms, until_ms
         return
     width, *narrower = widths
-    begin_ms, end_ms = -(-from_ms // width) * width, until_ms // width * width
+    begin_ms = -(-from_ms // width) * width
+    end_ms = until_ms // width * width
     if begin_ms >= end_ms:
         yield from _split(from_ms, until_ms, narrower)
         return
@@ -129,7 +132,9 @@ def _overlapping(files: Sequence[SumsFile], width_ms: int, from_ms: int, until_m
 
 def add_sums(session: Session) -> bool:
     """Sum the next records if enough have arrived, or their partition is closed; return whether some were."""
-    summed_height, files, rows = session.snapshot.progress.summed_height, [], 0
+    summed_height = session.snapshot.progress.summed_height
+    files = []
+    rows = 0
     for file in session.snapshot.above(summed_height)[:FILE_BATCH_SIZE]:
         if rows < PARTITION_RECORDS:
             files.append(file)
@@ -150,7 +155,8 @@ def compact_sums(session: Session) -> bool:
         new = [file for file in files if not file.is_compacted]
         if not new:
             continue
-        first_ms, last_ms = min(file.first_ms for file in new), max(file.last_ms for file in new)
+        first_ms = min(file.first_ms for file in new)
+        last_ms = max(file.last_ms for file in new)
         rewritten = sum(file.rows for file in _overlapping(files, width_ms, first_ms, last_ms + 1))
         if len(new) >= FILE_BATCH_SIZE or sum(file.rows for file in new) >= max(
             NEW_ROWS_MIN, rewritten // REWRITES_MAX
@@ -163,7 +169,8 @@ def compact_sums(session: Session) -> bool:
 def _compact(session: Session, new: Sequence[SumsFile], compacted: Sequence[SumsFile]) -> None:
     width_ms = new[0].width_ms
     span_ms = PERIODS_PER_FILE * width_ms
-    removed, added = list(new), []
+    removed = list(new)
+    added = []
     # In small row groups by time, so that each of the following queries reads only its share.
     pending = session.copy(
         f"{_sum_by_period(session.verified_source(new), width_ms)} ORDER BY start_ms",
@@ -186,10 +193,12 @@ def sums_without(session: Session, dropped: Sequence[RecordFile]) -> tuple[list[
 
     The hours of the dropped calls are summed again, because later partitions may have late records of them.
     """
-    snapshot, last_ms = session.snapshot, max(file.last_ms for file in dropped)
+    snapshot = session.snapshot
+    last_ms = max(file.last_ms for file in dropped)
     summed_height = snapshot.progress.summed_height
     hour_end_ms, day_end_ms = ((last_ms // width + 1) * width for width in (HOUR_MS, DAY_MS))
-    removed, added = list[SumsFile](), list[SumsFile]()
+    removed = list[SumsFile]()
+    added = list[SumsFile]()
     for width_ms, end_ms in ((HOUR_MS, hour_end_ms), (DAY_MS, day_end_ms)):
         for file in _overlapping(snapshot.sums, width_ms, 0, end_ms):
             removed.append(file)

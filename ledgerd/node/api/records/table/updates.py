@@ -49,7 +49,8 @@ class Workers:
             await asyncio.sleep(max(pause_s, cpu_s / self._current_share() - cpu_s))
 
     def _current_share(self) -> float:
-        now_s, (began_s, others_before_s) = time.monotonic(), self._window
+        now_s = time.monotonic()
+        began_s, others_before_s = self._window
         if now_s - began_s >= WINDOW_S:
             others_s = time.process_time() - sum(map(time.clock_gettime, self._clocks))
             self._share = share_beside((others_s - others_before_s) / (now_s - began_s))

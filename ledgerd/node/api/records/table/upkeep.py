@@ -61,7 +61,9 @@ class Upkeep:
     def __init__(
         self, table: RecordTable, retention: Retention | None = None, now_ms: Callable[[], int] = clock.now_ms
     ) -> None:
-        self._table, self._retention, self._now_ms = table, retention or Retention(), now_ms
+        self._table = table
+        self._retention = retention or Retention()
+        self._now_ms = now_ms
         self._jobs: list[Callable[[Session], bool]] = [
             self._verify_suspect,
             self._repair_sums,
@@ -113,7 +115,8 @@ class Upkeep:
         return bool(files)
 
     def _repair_sums(self, session: Session) -> bool:
-        catalogue, sums = session.catalogue, session.snapshot.sums
+        catalogue = session.catalogue
+        sums = session.snapshot.sums
         if not catalogue.damaged or not any(file.name in catalogue.damaged for file in sums):
             return False
         get_log("records").warning("record table: rebuilding", error="the table's totals do not match the chain")
@@ -139,7 +142,8 @@ class Upkeep:
     def _scrub(self, session: Session) -> bool:
         if time.monotonic() < self._scrub_at_s:
             return False
-        catalogue, due_ms = session.catalogue, clock.now_ms() - SCRUB_INTERVAL_MS
+        catalogue = session.catalogue
+        due_ms = clock.now_ms() - SCRUB_INTERVAL_MS
         due = (file for file in session.snapshot.files if file.identity.verified_ms <= due_ms)
         file = next((file for file in due if file.name not in catalogue.damaged), None)
         if file is None:
@@ -162,8 +166,10 @@ class Upkeep:
         """Return the partitions of the whole days that are old enough, closed, and archived if there is an archive."""
         if self._retention.keep_ms is None:
             return []
-        last_day_ms, archive_id = self._now_ms() - self._retention.keep_ms - DAY_MS, self._retention.archive_id
-        expired, kept_day_ms = [], math.inf
+        last_day_ms = self._now_ms() - self._retention.keep_ms - DAY_MS
+        archive_id = self._retention.archive_id
+        expired = []
+        kept_day_ms = math.inf
         for file in snapshot.records:
             if file.day_ms > last_day_ms or not file.is_closed or (archive_id and file.archive_id != archive_id):
                 kept_day_ms = file.day_ms
@@ -173,7 +179,8 @@ class Upkeep:
 
     def archive_step(self) -> bool:
         """Copy the oldest closed partition that the archive lacks; return whether there was one. Raises StoreError."""
-        archive, archive_id = self._retention.archive, self._retention.archive_id
+        archive = self._retention.archive
+        archive_id = self._retention.archive_id
         if archive is None or self._table.is_empty:
             return False
         catalogue = self._table.catalogue()
