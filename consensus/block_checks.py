@@ -158,7 +158,15 @@ class BlockValidator:
         seen = RecordsOnBranch(self._index, self._tree.overlays(parent))
         time_ms = block_time_ms(self._genesis, header.slot)
         begin = parent.state_before_child(header.slot, finality)
-        chain = apply_block(parent.chain, begin, block, transactions, time_ms, seen, self._pending.read_items)
+        chain = apply_block(
+            parent=parent.chain,
+            begin=begin,
+            block=block,
+            transactions=transactions,
+            time_ms=time_ms,
+            seen=seen,
+            read_items=self._pending.read_items,
+        )
         return parent.make_child(block, chain, finality, schedule, seen.overlay)
 
     def _transaction(self, index: int, tx_id: bytes, parent: BlockNode) -> CheckedTransaction:

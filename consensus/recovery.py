@@ -91,15 +91,17 @@ def make_final_point(position: ChainPosition, voting: Sequence[VotingSet], below
     votables = list(below)
     sets = {s.set_id: s for group in (voting, *(v.voting for v in votables)) for s in group}
     return FinalPoint(
-        chain.height,
-        chain.block_id,
-        chain.slot + 1,
-        chain.history.size,
-        list(chain.history.subtrees),
-        *position.finality.justified,
-        *position.finality.final,
-        position.last_records_height,
-        [s.set_id for s in voting],
-        [VotableBlockRow(*v.link.source, *v.link.target, [s.set_id for s in v.voting]) for v in votables],
-        [VotingSetRow(set_id, list(s.producers)) for set_id, s in sorted(sets.items())],
+        height=chain.height,
+        block_id=chain.block_id,
+        slot_after=chain.slot + 1,
+        history_size=chain.history.size,
+        history=list(chain.history.subtrees),
+        justified_height=position.finality.justified.height,
+        justified_id=position.finality.justified.block_id,
+        branch_final_height=position.finality.final.height,
+        branch_final_id=position.finality.final.block_id,
+        last_records_height=position.last_records_height,
+        set_ids=[s.set_id for s in voting],
+        below=[VotableBlockRow(*v.link.source, *v.link.target, [s.set_id for s in v.voting]) for v in votables],
+        sets=[VotingSetRow(set_id, list(s.producers)) for set_id, s in sorted(sets.items())],
     )

@@ -243,7 +243,15 @@ class SigningPermissions:
         keys = state.keys.items() if is_waiting else ()
         nodes = [key_id for key_id, key in keys if key.roles & Role.NODE and key.standing is not KeyStatus.REVOKED]
         heartbeat_slots = state.parameters.heartbeat_slots
-        return ChainStatus(slot, head.height, final.height, final.slot, head.next_voting, nodes, heartbeat_slots)
+        return ChainStatus(
+            slot=slot,
+            head_height=head.height,
+            final_height=final.height,
+            final_slot=final.slot,
+            sets=head.next_voting,
+            node_keys=nodes,
+            heartbeat_slots=heartbeat_slots,
+        )
 
     def _read_recent_signatures(self, store: Store) -> None:
         """Remember the signatures in the last final blocks."""

@@ -63,7 +63,7 @@ class Totals(Wire, frozen=True):
     """Ascending by (method, kind), one each."""
 
 
-EMPTY_TOTALS = Totals(0, 0, 0, 0, 0, 0, 0, 0, [])
+EMPTY_TOTALS = Totals(records=0, void=0, talk_ms=0, octets=0, device_mj=0, network_mj=0, server_mj=0, co2_ug=0, mos=[])
 
 
 class Header(Wire, frozen=True):
@@ -234,7 +234,17 @@ def sum_totals(totals: Sequence[Totals]) -> Totals:
                 found[1] += m.sum_milli
                 found[2] = min(found[2], m.minimum_milli)
     rated = [MosTotal(method, kind, *mos[method, kind]) for method, kind in sorted(mos)]
-    return Totals(records, void, talk, octets, device, network, server, co2, rated)
+    return Totals(
+        records=records,
+        void=void,
+        talk_ms=talk,
+        octets=octets,
+        device_mj=device,
+        network_mj=network,
+        server_mj=server,
+        co2_ug=co2,
+        mos=rated,
+    )
 
 
 def totals_of(records: Sequence[CallRecord]) -> Totals:
@@ -265,13 +275,13 @@ def totals_of(records: Sequence[CallRecord]) -> Totals:
             else:
                 found.append(quality.mean.mos_milli)
     return Totals(
-        len(records),
-        0,
-        talk,
-        octets,
-        device,
-        network,
-        server,
-        co2,
-        [MosTotal(int(m), int(k), len(v), sum(v), min(v)) for (m, k), v in sorted(mos.items())],
+        records=len(records),
+        void=0,
+        talk_ms=talk,
+        octets=octets,
+        device_mj=device,
+        network_mj=network,
+        server_mj=server,
+        co2_ug=co2,
+        mos=[MosTotal(int(m), int(k), len(v), sum(v), min(v)) for (m, k), v in sorted(mos.items())],
     )

@@ -110,7 +110,15 @@ def make_transaction(
 ) -> Transaction:
     """Return a signed transaction of encoded items."""
     envelope = Envelope(
-        1, chain_id, kind, member_id, key.key_id, created_ms, expires_ms, len(items), merkle.root_of(items)
+        version=1,
+        chain_id=chain_id,
+        kind=kind,
+        member_id=member_id,
+        key_id=key.key_id,
+        created_ms=created_ms,
+        expires_ms=expires_ms,
+        item_count=len(items),
+        items_root=merkle.root_of(items),
     )
     return Transaction(envelope, key.sign(tx_id_of(envelope)), items)
 

@@ -379,9 +379,15 @@ class Sync:
         if header.height > peer.status.head_height or read_if_available(self._chain.has_block, peer.status.head_id):
             old = peer.status
             peer.status = Status(
-                header.height, block_id_of(header), header.slot, old.justified_height, old.final_height, old.final_id,
-                old.member_id, old.agent,
-            )  # fmt: skip
+                head_height=header.height,
+                head_id=block_id_of(header),
+                head_slot=header.slot,
+                justified_height=old.justified_height,
+                final_height=old.final_height,
+                final_id=old.final_id,
+                member_id=old.member_id,
+                agent=old.agent,
+            )
         peer.unknown_since_ms = now_ms - limits.SYNC_GRACE_MS
         self._continue_download(now_ms)
 

@@ -181,16 +181,16 @@ def _rate_by_emodel(codec: Codec, method: QualityMethod, network: Network) -> Qu
     r_milli = start_milli - delay_milli - ie_eff_milli
     mos_milli = emodel.mos_milli(r_milli) if scale is None else emodel_wide.mos_milli(scale, r_milli)
     return QualityRating(
-        method,
-        BANDS[codec.band],
-        max(0, r_milli),
-        mos_milli,
-        start_milli,
-        delay_milli,
-        ie_milli,
-        ie_eff_milli - ie_milli,
-        budget,
-        [],
+        method=method,
+        band=BANDS[codec.band],
+        r_milli=max(0, r_milli),
+        mos_milli=mos_milli,
+        start_milli=start_milli,
+        delay_milli=delay_milli,
+        codec_milli=ie_milli,
+        loss_milli=ie_eff_milli - ie_milli,
+        budget=budget,
+        remarks=[],
     )
 
 
@@ -204,7 +204,18 @@ def _rate_by_rtpengine_10(network: Network) -> QualityRating:
     remarks = ["This formula ignores the codec and uses the round-trip time as the delay.", _whole_percents(percent)]
     band = AudioBand.NARROWBAND
     method = QualityMethod.RTPENGINE_10
-    return QualityRating(method, band, r_milli, mos_milli, 93_200, delay_milli, 0, loss_milli, [], remarks)
+    return QualityRating(
+        method=method,
+        band=band,
+        r_milli=r_milli,
+        mos_milli=mos_milli,
+        start_milli=93_200,
+        delay_milli=delay_milli,
+        codec_milli=0,
+        loss_milli=loss_milli,
+        budget=[],
+        remarks=remarks,
+    )
 
 
 def _rate_by_rtpengine_13(codec: Codec, network: Network) -> QualityRating:
@@ -222,19 +233,19 @@ def _rate_by_rtpengine_13(codec: Codec, network: Network) -> QualityRating:
     elif percent * _PPM_PER_PERCENT > rtpengine13_mos.FALLING_LOSS_PPM_MAX:
         remarks.append("At this loss rate the formula's MOS rises as loss increases, so the result is meaningless.")
     return QualityRating(
-        QualityMethod.RTPENGINE_13,
-        AudioBand.FULLBAND if fullband else AudioBand.NARROWBAND,
-        max(0, r_milli),
-        rtpengine13_mos.mos_milli(*seen, fullband=fullband),
-        start_milli + codec_milli,
-        start_milli - without_loss_milli,
-        codec_milli,
-        without_loss_milli - r_milli,
-        [
+        method=QualityMethod.RTPENGINE_13,
+        band=AudioBand.FULLBAND if fullband else AudioBand.NARROWBAND,
+        r_milli=max(0, r_milli),
+        mos_milli=rtpengine13_mos.mos_milli(*seen, fullband=fullband),
+        start_milli=start_milli + codec_milli,
+        delay_milli=start_milli - without_loss_milli,
+        codec_milli=codec_milli,
+        loss_milli=without_loss_milli - r_milli,
+        budget=[
             delay.DelayPart("network, half the round trip", network.rtt_us // 2),
             delay.DelayPart("jitter, whole milliseconds", network.jitter_us // 1000 * 1000),
         ],
-        remarks,
+        remarks=remarks,
     )
 
 
@@ -252,7 +263,18 @@ def _rate_by_freeswitch(network: Network) -> QualityRating:
         remarks.append("FreeSWITCH resets its counter when flaws outnumber packets, so the result is meaningless.")
     method = QualityMethod.FREESWITCH
     band = AudioBand.NARROWBAND
-    return QualityRating(method, band, r_milli, mos_milli, 100_000, 0, 0, 100_000 - r_milli, [], remarks)
+    return QualityRating(
+        method=method,
+        band=band,
+        r_milli=r_milli,
+        mos_milli=mos_milli,
+        start_milli=100_000,
+        delay_milli=0,
+        codec_milli=0,
+        loss_milli=100_000 - r_milli,
+        budget=[],
+        remarks=remarks,
+    )
 
 
 def _rate_by_simplified(network: Network) -> QualityRating:
@@ -264,7 +286,18 @@ def _rate_by_simplified(network: Network) -> QualityRating:
     remarks = ["This formula ignores the codec and uses the round-trip time as the delay."]
     method = QualityMethod.SIMPLIFIED
     band = AudioBand.NARROWBAND
-    return QualityRating(method, band, r_milli, mos_milli, start_milli, delay_milli, 0, loss_milli, [], remarks)
+    return QualityRating(
+        method=method,
+        band=band,
+        r_milli=r_milli,
+        mos_milli=mos_milli,
+        start_milli=start_milli,
+        delay_milli=delay_milli,
+        codec_milli=0,
+        loss_milli=loss_milli,
+        budget=[],
+        remarks=remarks,
+    )
 
 
 def _whole_percents(percent: int) -> str:

@@ -208,16 +208,16 @@ def _new_dispute(
         )
     due_ms = context.time_ms + rules.answer_days * DAY_MS
     return DisputeState(
-        context.tx_id,
-        member_index,
-        member_index,
-        opening.reason,
-        opening.statement,
-        document,
-        DisputeStage.WAITING,
-        context.time_ms,
-        due_ms,
-        rules,
+        dispute_id=context.tx_id,
+        opened_by=member_index,
+        said_by=member_index,
+        reason=opening.reason,
+        statement=opening.statement,
+        document=document,
+        stage=DisputeStage.WAITING,
+        changed_ms=context.time_ms,
+        due_ms=due_ms,
+        rules=rules,
     )
 
 

@@ -387,19 +387,19 @@ def make_header(
 ) -> Header:
     """Return the header of a new block on ``parent`` with the body of ``builder``."""
     return Header(
-        builder.state_after().protocol.version,
-        parent.chain_id,
-        parent.height + 1,
-        slot,
-        parent.block_id,
-        producer_key_id,
-        parent.state.rule_set,
-        len(builder.body),
-        body_root(builder.body),
-        builder.totals(),
-        builder.state_after().tree.root,
-        parent.history.root(),
-        certificate_hash(certificate),
+        version=builder.state_after().protocol.version,
+        chain_id=parent.chain_id,
+        height=parent.height + 1,
+        slot=slot,
+        parent_id=parent.block_id,
+        producer_key_id=producer_key_id,
+        rule_set=parent.state.rule_set,
+        tx_count=len(builder.body),
+        tx_root=body_root(builder.body),
+        totals=builder.totals(),
+        state_root=builder.state_after().tree.root,
+        history_root=parent.history.root(),
+        qc_hash=certificate_hash(certificate),
     )
 
 

@@ -175,17 +175,17 @@ def check_transaction(
         payload = read_payload(envelope.kind, transaction.items, chain_id, is_valid, version=rules.version)
         created = envelope.created_ms
         return CheckedTransaction(
-            tx_id,
-            envelope,
-            len(raw),
-            EMPTY_TOTALS,
-            (),
-            False,
-            created,
-            created,
-            rules.rule_set_id,
-            rules.version,
-            shorten_payload(envelope.kind, payload),
+            tx_id=tx_id,
+            envelope=envelope,
+            size=len(raw),
+            totals=EMPTY_TOTALS,
+            minutes=(),
+            has_repeats=False,
+            first_end_ms=created,
+            last_end_ms=created,
+            rule_set=rules.rule_set_id,
+            version=rules.version,
+            payload=shorten_payload(envelope.kind, payload),
         )
     return _check_transaction_of_records(envelope, tx_id, len(raw), transaction.items, rules)
 
@@ -241,16 +241,16 @@ def _make_checked_transaction(
 ) -> CheckedTransaction:
     sums, mos, minutes, has_repeats, first_end_ms, last_end_ms, is_urgent = summary
     return CheckedTransaction(
-        tx_id,
-        envelope,
-        size,
-        Totals(envelope.item_count, 0, *sums, [MosTotal(*one) for one in mos]),
-        tuple([RecordKeysOfMinute(*one) for one in minutes]),
-        has_repeats,
-        first_end_ms,
-        last_end_ms,
-        rules.rule_set_id,
-        rules.version,
+        tx_id=tx_id,
+        envelope=envelope,
+        size=size,
+        totals=Totals(envelope.item_count, 0, *sums, [MosTotal(*one) for one in mos]),
+        minutes=tuple([RecordKeysOfMinute(*one) for one in minutes]),
+        has_repeats=has_repeats,
+        first_end_ms=first_end_ms,
+        last_end_ms=last_end_ms,
+        rule_set=rules.rule_set_id,
+        version=rules.version,
         is_urgent=is_urgent,
     )
 
@@ -277,7 +277,15 @@ def begin_check(
         return None
     look = start_record_check if in_thread else partial(partial, check_records_in_c)
     summary = look(plan, raw, begin, count, root=envelope.items_root, key_prefix=record_key_prefix(envelope.member_id))
-    return RunningCheck(rules, envelope, TxId(tagged_hash("tx", encoded)), len(raw), public_key, signature, summary)
+    return RunningCheck(
+        rules=rules,
+        envelope=envelope,
+        tx_id=TxId(tagged_hash("tx", encoded)),
+        size=len(raw),
+        public_key=public_key,
+        signature=signature,
+        summary=summary,
+    )
 
 
 def check_together(
@@ -350,16 +358,16 @@ def _check_transaction_of_records(
         ends_ms += [record.end_ms for record in records]
         is_urgent = len(items) == len(records) and are_all_emergency(records)
     return CheckedTransaction(
-        tx_id,
-        envelope,
-        size,
-        sum_totals(totals),
-        tuple(RecordKeysOfMinute(minute, *map(frozenset, group)) for minute, group in sorted(groups.items())),
-        len(set(keys)) != len(keys),
-        min(ends_ms),
-        max(ends_ms),
-        rules.rule_set_id,
-        rules.version,
+        tx_id=tx_id,
+        envelope=envelope,
+        size=size,
+        totals=sum_totals(totals),
+        minutes=tuple(RecordKeysOfMinute(minute, *map(frozenset, group)) for minute, group in sorted(groups.items())),
+        has_repeats=len(set(keys)) != len(keys),
+        first_end_ms=min(ends_ms),
+        last_end_ms=max(ends_ms),
+        rule_set=rules.rule_set_id,
+        version=rules.version,
         is_urgent=is_urgent,
     )
 

@@ -80,13 +80,13 @@ def make_decision(state: dict[str, Any], request: RuleChangeRequest) -> Decision
     epoch_ms = parameters.epoch_slots * parameters.slot_ms
     first_epoch = state["epoch"] + -(-request.after_ms // epoch_ms)
     decision = Decision(
-        protocol["decisions"] + 1,
-        version,
-        changed if changed != parameters else None,
-        pin,
-        first_epoch,
-        first_epoch + max(1, request.open_ms // epoch_ms),
-        _change_written_rules(written_rules_of(state), request),
+        number=protocol["decisions"] + 1,
+        version=version,
+        parameters=changed if changed != parameters else None,
+        rules=pin,
+        first_epoch=first_epoch,
+        last_epoch=first_epoch + max(1, request.open_ms // epoch_ms),
+        written=_change_written_rules(written_rules_of(state), request),
     )
     changes = decision.parameters, pin, decision.written
     if changes == (None, None, None) and decision.version == protocol["version"]:

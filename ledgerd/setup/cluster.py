@@ -113,7 +113,18 @@ def make_cluster(
         node_key, submit_key, govern_key = (key.public_key for key in keys[member])
         endpoint = f"ws://{listen[member]}"
         stands = member not in observers
-        founders.append(Founder(member, 100, node_key, submit_key, govern_key, endpoint, zones[member], stands))
+        founders.append(
+            Founder(
+                member_id=member,
+                weight=100,
+                node=node_key,
+                submit=submit_key,
+                govern=govern_key,
+                endpoint=endpoint,
+                grid_zone=zones[member],
+                stands=stands,
+            )
+        )
     genesis = make_genesis(name, founders, genesis_time_ms=genesis_time_ms, parameters=parameters)
     nodes = []
     for i, member in enumerate(member_ids):

@@ -79,13 +79,13 @@ def make_genesis(
     """Return the validated genesis of a new chain. Raises ConfigError naming the invalid value."""
     ordered = sorted(founders, key=lambda founder: founder.member_id)
     genesis = Genesis(
-        version,
-        name,
-        genesis_time_ms,
-        parameters,
-        [_make_member(founder) for founder in ordered],
-        [Delegation(f.member_id, f.member_id, f.weight) for f in ordered if f.stands],
-        default_rule_set_pin(parameters.carbon_basis, version),
+        version=version,
+        name=name,
+        genesis_time_ms=genesis_time_ms,
+        parameters=parameters,
+        members=[_make_member(founder) for founder in ordered],
+        delegations=[Delegation(f.member_id, f.member_id, f.weight) for f in ordered if f.stands],
+        rules=default_rule_set_pin(parameters.carbon_basis, version),
     )
     try:
         # Decode it again, to check types and limits as every node does when it reads the file.

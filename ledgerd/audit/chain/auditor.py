@@ -136,7 +136,15 @@ class ChainAuditor:
         time_ms = block_time_ms(self.genesis, header.slot)
         begin = parent.state_before_child(header.slot, finality)
         # [REJECT] Bounds, void records, counts, totals and roots are what the contents give
-        chain = apply_block(parent.chain, begin, block, transactions, time_ms, counted, self._read_items)
+        chain = apply_block(
+            parent=parent.chain,
+            begin=begin,
+            block=block,
+            transactions=transactions,
+            time_ms=time_ms,
+            seen=counted,
+            read_items=self._read_items,
+        )
         self._check_signature(sealed, schedule)
         # [REJECT] It is stored under its own id
         if raw.stated_id is not None and raw.stated_id != chain.block_id:
@@ -158,14 +166,14 @@ class ChainAuditor:
             del self._votables[height]
         election = parent.election_before(header.slot)
         return VerifiedBlock(
-            chain.height,
-            chain.block_id,
-            [tx.tx_id for tx in transactions],
-            header.totals,
-            counted.overlay,
-            election is not None,
-            election.struck if election else [],
-            chain.state.voting.set_id,
+            height=chain.height,
+            block_id=chain.block_id,
+            tx_ids=[tx.tx_id for tx in transactions],
+            totals=header.totals,
+            overlay=counted.overlay,
+            is_election=election is not None,
+            struck=election.struck if election else [],
+            set_id=chain.state.voting.set_id,
         )
 
     def verify_finality(self, proof: RawFinality) -> Certificate | None:

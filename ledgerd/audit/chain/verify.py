@@ -80,7 +80,13 @@ def verify_chain(
         _check_can_continue(resume.saved, source, known)
     auditor = ChainAuditor(genesis, rules_of, resume.index() if resume is not None else None)
     run = _AuditRun(
-        source, auditor, AuditReport(source.name, chain_id_of(genesis)), known, on_progress, on_block, resume
+        source=source,
+        auditor=auditor,
+        report=AuditReport(source.name, chain_id_of(genesis)),
+        known=known,
+        on_progress=on_progress,
+        on_block=on_block,
+        resume=resume,
     )
     run.report.head_id = auditor.chain.block_id
     # An audit makes millions of objects without cycles: garbage collection would take a tenth of the time.

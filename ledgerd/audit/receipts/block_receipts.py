@@ -68,7 +68,9 @@ def make_receipt_template(
     reader: ProofReader, view: FinalBlock, genesis: Genesis, block: Block, position: int, transaction: Transaction
 ) -> ReceiptTemplate:
     """Return the common part of the receipts of a transaction. Raises StoreDamaged."""
-    fields = receipt_fields(reader, view, genesis, block, position, transaction, 0)
+    fields = receipt_fields(
+        reader=reader, view=view, genesis=genesis, block=block, position=position, transaction=transaction, index=0
+    )
     return ReceiptTemplate(write_file(fields), block.body[position].void_bitmap)
 
 

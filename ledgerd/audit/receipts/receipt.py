@@ -125,7 +125,9 @@ def make_receipt(
         raise StoreDamaged("the transaction is missing", where=tx_id.hex())
     transaction = decode(raw, Transaction)
     _check_has_record(transaction, tx_id, index)
-    fields = receipt_fields(reader, view, genesis, block, position, transaction, index)
+    fields = receipt_fields(
+        reader=reader, view=view, genesis=genesis, block=block, position=position, transaction=transaction, index=index
+    )
     other_keys = [key for key_id in key_ids if (key := _proven_key(view, key_id)) is not None]
     if other_keys:
         fields["other_keys"] = other_keys
@@ -235,19 +237,19 @@ def verify_receipt(data: bytes, genesis: Genesis) -> ReceiptFacts:
         file, revealed = read_file(data)
     further_keys = () if file.other_keys is UNSET else file.other_keys
     return ReceiptFacts(
-        trusted.chain_id,
-        record,
-        member_id,
-        bytes.fromhex(file.tx_id),
-        file.index,
-        bool(file.void),
-        file.height,
-        bytes.fromhex(proven.block_id),
-        file.block_ms,
-        proven.final_height,
-        proven.set_id,
-        tuple(map(private_field_of, revealed or ())),
-        (_key_entry(member_id, file.key), *(_key_entry(key.member_id, key) for key in further_keys)),
+        chain_id=trusted.chain_id,
+        record=record,
+        member_id=member_id,
+        tx_id=bytes.fromhex(file.tx_id),
+        index=file.index,
+        void=bool(file.void),
+        height=file.height,
+        block_id=bytes.fromhex(proven.block_id),
+        block_ms=file.block_ms,
+        final_height=proven.final_height,
+        set_id=proven.set_id,
+        revealed=tuple(map(private_field_of, revealed or ())),
+        keys=(_key_entry(member_id, file.key), *(_key_entry(key.member_id, key) for key in further_keys)),
     )
 
 

@@ -213,7 +213,15 @@ class Chain:
         body = decode(raw_body, BODY, "body")
         transactions = self.check_transactions(body, raws)
         parent = self.height, self.slot
-        begin_block(self.state, schedule, election, header.slot, parent, final, self.awaits_votes)
+        begin_block(
+            state=self.state,
+            schedule=schedule,
+            election=election,
+            slot=header.slot,
+            parent=parent,
+            final=final,
+            awaits_votes=self.awaits_votes,
+        )
         time_ms = self.genesis.genesis_time_ms + header.slot * self.genesis.parameters.slot_ms
         block = BlockApplier(self.state, self.height + 1, time_ms, self.index)
         for index, (item, transaction) in enumerate(zip(body, transactions, strict=True)):

@@ -235,7 +235,16 @@ def _parse_common(text: str, field: str, order: DateOrder, mark: str, other: Dat
     microsecond = int((fraction or "").ljust(6, "0")[:6])
     try:
         zone = parse_offset(parts["zone"])
-        time = datetime(year, month, day, hour, int(parts["minute"]), int(second or 0), microsecond, tzinfo=zone)
+        time = datetime(
+            year,
+            month,
+            day,
+            hour=hour,
+            minute=int(parts["minute"]),
+            second=int(second or 0),
+            microsecond=microsecond,
+            tzinfo=zone,
+        )
     except (ValueError, OverflowError) as error:
         raise FieldError(
             f"invalid date: {error}", where=field, expected="a date from 1970 to 2099", actual=mask_text(text)

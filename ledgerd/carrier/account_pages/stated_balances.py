@@ -78,7 +78,17 @@ def read_stated_balances(settlement: AccountLog, partner: str = "") -> list[Stat
                 is_agreed = recorded.agreed is not None and (agreed is not None or sent[2] is None)
                 is_pending = digests[1] not in {digests[0], recorded.agreed} and (theirs or sent[1] is None)
                 to_agree = digests[1].hex() if digests[1] is not None and is_pending else ""
-                balances.append(StatedBalance(name, format_period(days), ours, theirs, agreed, is_agreed, to_agree))
+                balances.append(
+                    StatedBalance(
+                        partner=name,
+                        period=format_period(days),
+                        ours=ours,
+                        theirs=theirs,
+                        agreed=agreed,
+                        is_agreed=is_agreed,
+                        to_agree=to_agree,
+                    )
+                )
     return sorted(balances, key=lambda balance: (balance.period, balance.partner), reverse=True)
 
 

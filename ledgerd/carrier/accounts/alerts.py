@@ -143,7 +143,16 @@ def send_difference_alerts(
         calls = format_count(one.calls, "call")
         differ = "differs" if one.calls == 1 else "differ"
         text = f"{one.partner}: {calls} on {one.day} {differ} by {worth}. The limit is {limit}."
-        alert = DifferenceAlert(text, member_id, one.partner, one.day, one.amount, one.currency, one.calls, str(limit))
+        alert = DifferenceAlert(
+            text=text,
+            member=member_id,
+            partner=one.partner,
+            day=one.day,
+            amount=one.amount,
+            currency=one.currency,
+            calls=one.calls,
+            limit=str(limit),
+        )
         alerts.send("difference limit exceeded", alert, name, one.amount)
 
 

@@ -119,7 +119,19 @@ class RestoredCalls:
                 continue
             if (key := _find_record_key(client, place)) is None:
                 continue
-            record = RecordToMatch(partner, agreement, True, place, key, 0, start_ms, None, 0, None, None)
+            record = RecordToMatch(
+                partner=partner,
+                agreement=agreement,
+                is_ours=True,
+                place=place,
+                record_key=key,
+                leg=0,
+                start_ms=start_ms,
+                answer_ms=None,
+                talk_ms=0,
+                call_key=None,
+                number_key=None,
+            )
             if self._look_up_numbers(agreed, [record])[0].prefix:
                 self._found.add(place)
                 self._unknown_interval_s = INTERVAL_S

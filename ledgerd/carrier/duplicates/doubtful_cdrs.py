@@ -194,8 +194,18 @@ class Claims:
         fate = Fate.ADD_SIDE if has_other_side else Fate.DROP
         key, content = name_of(self._cdrs[index])
         return [
-            DoubtfulSide(key, content, side, self._writer, *earlier, suspect.rank, fate, hashes)
-            for side, earlier in suspect.sides
+            DoubtfulSide(
+                key=key,
+                content=content,
+                side=side,
+                writer=self._writer,
+                earlier_key=earlier_key,
+                earlier_content=earlier_content,
+                rank=suspect.rank,
+                fate=fate,
+                documents=hashes,
+            )
+            for side, (earlier_key, earlier_content) in suspect.sides
         ]
 
     def save(

@@ -45,7 +45,15 @@ class SubjectRecords:
         trunks = len(SeenTrunks(vault).names_with(finder)) if SeenTrunks.exist_in(vault) else 0
         trunks = max(trunks, len(find_routed_trunks(vault, finder)))
         spellings = [each for each in found if erasure.has_data_of(each)]
-        return cls(vault, party, region, spellings, search, trunks, is_on_hold)
+        return cls(
+            vault=vault,
+            party=party,
+            region=region,
+            spellings=spellings,
+            search=search,
+            trunks=trunks,
+            is_on_hold=is_on_hold,
+        )
 
     @property
     def mentions(self) -> list[int]:

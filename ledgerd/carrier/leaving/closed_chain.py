@@ -172,7 +172,16 @@ def open_closed_chain(files: ChainFiles) -> Iterator[ClosedChain]:
         links = tuple(settlement.key_store.read_reference_keys())
         linking = {agent.vault: replace(agent.linking, links=links) for agent in files.agents}
         agents = [_StoppedAgent(one, linking.get(one.directory, PartnerReferences((), links))) for one in vaults]
-        yield ClosedChain(node, submit_key, settlement, partners, folder, vaults, agents, left_behind)
+        yield ClosedChain(
+            node=node,
+            submit_key=submit_key,
+            settlement=settlement,
+            partners=partners,
+            folder=folder,
+            vaults=vaults,
+            agents=agents,
+            left_behind=left_behind,
+        )
 
 
 def _open_vaults(stack: ExitStack, files: ChainFiles, secret: bytes) -> tuple[list[Vault], list[str]]:

@@ -527,7 +527,9 @@ class ChainRunner:
         if option == "--listen":
             return self._host.listen
         if option != "--api":
-            return await serve_app(stack, app, address, option, tls, limits, clients)
+            return await serve_app(
+                stack=stack, app=app, address=address, option=option, tls=tls, limits=limits, clients=clients
+            )
         if CONTEXT in app and (writer := app[CONTEXT].writer) is not None:
             app[CDR_INTAKE] = lambda partner: RoutedIntake(self.chain.name, writer, lambda: self._host.router, partner)
         drain_on_shutdown(app, STOP_SECONDS)

@@ -256,7 +256,22 @@ def _draft_gaps(account: AccountState, draft: Draft) -> Iterator[Gap]:
 def _new_review(partner: str, days: Days, zone: str, made_by: str, digest: str) -> StatementReview:
     first, last = map(format_day, days)
     return StatementReview(
-        partner, format_period(days), first, last, zone, "draft", made_by, digest, [], [], [], [], [], [], [], []
+        partner=partner,
+        period=format_period(days),
+        first_day=first,
+        last_day=last,
+        time_zone=zone,
+        state="draft",
+        made_by=made_by,
+        digest=digest,
+        lines=[],
+        payments=[],
+        our_lines=[],
+        our_payments=[],
+        differences=[],
+        gaps=[],
+        obstacles=[],
+        signatures=[],
     )
 
 

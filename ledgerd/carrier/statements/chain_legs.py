@@ -58,10 +58,18 @@ class Billed(NamedTuple):
         """Return None for a leg that is not billed."""
         if leg.billed_talk_ms <= 0 and not leg.units:
             return None
-        return cls._make((
-            leg.start_ms, leg.answer_ms, leg.talk_ms, leg.billed_talk_ms, leg.is_corrected, leg.direction,
-            leg.product or "", leg.destination or "", leg.currency or "", leg.units,
-        ))  # fmt: skip
+        return cls(
+            start=leg.start_ms,
+            answer=leg.answer_ms,
+            recorded_duration=leg.talk_ms,
+            duration=leg.billed_talk_ms,
+            correction=leg.is_corrected,
+            direction=leg.direction,
+            product=leg.product or "",
+            destination=leg.destination or "",
+            currency=leg.currency or "",
+            price=leg.units,
+        )
 
 
 class StoredLeg(NamedTuple):

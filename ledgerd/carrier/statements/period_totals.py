@@ -75,7 +75,16 @@ class _PartnerBooks:
         if not periods:
             return entries
         drafts = (
-            BilledPeriod(self._partner, periods[0], "", currency, 0, 0, now_ms() // DAY_MS, earlier_costs=costs)
+            BilledPeriod(
+                partner=self._partner,
+                days=periods[0],
+                digest="",
+                currency=currency,
+                revenue=0,
+                cost=0,
+                booked_day=now_ms() // DAY_MS,
+                earlier_costs=costs,
+            )
             for currency, costs in earlier_costs.items()
         )
         span = (periods[0][0], periods[-1][1])

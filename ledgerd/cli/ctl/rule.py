@@ -139,5 +139,13 @@ def drop(
 ) -> None:
     """Propose removing a rule."""
     signer = at.signer(key)
-    wish = RuleChangeRequest(0, "keep", (), after_days * DAY_MS, 30 * DAY_MS, (), (name,))
+    wish = RuleChangeRequest(
+        version=0,
+        rules="keep",
+        parameters=(),
+        after_ms=after_days * DAY_MS,
+        open_ms=30 * DAY_MS,
+        written=(),
+        dropped=(name,),
+    )
     approve_decision(signer, make_decision(signer.get("/v1/decisions"), wish), as_json=at.as_json)

@@ -126,16 +126,16 @@ def run(
     hook = read_webhook(webhook_file, webhook_format) if webhook_file is not None else None
     given = parse_amount(tolerance, "--tolerance")
     settings = SettleSettings(
-        retry_until_answered(at.open),
-        at.folder,
-        agents,
-        wait * 1000,
-        listen,
-        limit,
-        hook,
-        balances or None,
-        given,
-        agreement_key,
+        settlement=retry_until_answered(at.open),
+        folder=at.folder,
+        agents=agents,
+        wait_ms=wait * 1000,
+        metrics=listen,
+        alert_over=limit,
+        webhook=hook,
+        balances=balances or None,
+        tolerance=given,
+        govern_key=agreement_key,
     )
     raise typer.Exit(run_settle(settings))
 

@@ -84,7 +84,17 @@ def verify(
         )
         refuse_unused_options("old blocks are fetched from the node", {"--archive": archive})
         subcommands.consistency(target, since, genesis, save_checkpoint, json_file)
-    subcommands.chain(target, genesis, since, save_checkpoint, json_file, jobs, dask, resume, archive)
+    subcommands.chain(
+        path_or_url=target,
+        genesis=genesis,
+        since=since,
+        save_checkpoint=save_checkpoint,
+        json_file=json_file,
+        jobs=jobs,
+        dask=dask,
+        resume=resume,
+        archive=archive,
+    )
 
 
 add_ca_file_option(app)

@@ -323,7 +323,17 @@ class LineCheck:
                 Reason("rounding", amount - amount_ours, "the total and the individual lines are rounded separately"),
             )
             checked.append(
-                CheckedLines((), "Rounding", None, 0, None, 0, amount, amount_ours, reasons * (amount != amount_ours))
+                CheckedLines(
+                    lines=(),
+                    name="Rounding",
+                    calls=None,
+                    calls_ours=0,
+                    seconds=None,
+                    seconds_ours=0,
+                    amount=amount,
+                    amount_ours=amount_ours,
+                    reasons=reasons * (amount != amount_ours),
+                )
             )
         return checked
 

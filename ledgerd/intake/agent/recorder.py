@@ -222,7 +222,13 @@ class Recorder:
                 role = DocumentRole(outcome.role)
                 batch.new.append(
                     NewDocument(
-                        outcome.call, role, frame.kind, frame.time_ms, outcome.due_ms, frame.document, frame.slip
+                        call=outcome.call,
+                        role=role,
+                        kind=frame.kind,
+                        taken_ms=frame.time_ms,
+                        due_ms=outcome.due_ms,
+                        document=frame.document,
+                        slip=frame.slip,
                     )
                 )
 

@@ -122,13 +122,13 @@ def _make_client_properties(properties: Mapping[str, str], where: str) -> Client
     mechanism = _read_choice(values, "sasl.mechanism", MECHANISMS, where) if protocol.startswith("SASL") else "PLAIN"
     username, password = _read_login(values, where) if protocol.startswith("SASL") else ("", "")
     return ClientProperties(
-        protocol,
-        mechanism,
-        username,
-        password,
-        _make_tls_context(values, where) if protocol.endswith("SSL") else None,
-        values.get("group.id", ""),
-        values.get("client.id", ""),
+        protocol=protocol,
+        mechanism=mechanism,
+        username=username,
+        password=password,
+        tls=_make_tls_context(values, where) if protocol.endswith("SSL") else None,
+        group=values.get("group.id", ""),
+        client=values.get("client.id", ""),
     )
 
 

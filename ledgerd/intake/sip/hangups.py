@@ -147,7 +147,15 @@ def _read_bye(leg: Leg, hops: list[Transaction], side: Side, path: Sequence[Tran
         wait_ms = timers.UNCONFIRMED_MS if is_probable else timers.GUESS_MS
         doubt = Doubt.UNCONFIRMED_BYE
     is_from_party = any(_is_party(hop.client, path) for hop in responded)
-    return Hangup(first.time_ms, side, wait_ms, doubt, first.reason, is_accepted, is_from_party)
+    return Hangup(
+        time_ms=first.time_ms,
+        side=side,
+        wait_ms=wait_ms,
+        doubt=doubt,
+        reason=first.reason,
+        is_accepted=is_accepted,
+        is_from_party=is_from_party,
+    )
 
 
 def _is_party(endpoint: Endpoint, path: Sequence[Transaction]) -> bool:

@@ -232,7 +232,18 @@ class MessageParser:
         via = parsed.get(b"via", b"")[: VIAS_MAX * BRANCH_BYTES] or bytes(BRANCH_BYTES)
         from_tag = parsed.get(b"from", "")
         to_tag = parsed.get(b"to", "")
-        return Message(method, code, uri, call_id, from_tag, to_tag, sequence[0], via, headers, body)
+        return Message(
+            method=method,
+            code=code,
+            uri=uri,
+            call_id=call_id,
+            from_tag=from_tag,
+            to_tag=to_tag,
+            cseq=sequence[0],
+            via=via,
+            headers=headers,
+            body=body,
+        )
 
 
 def branch_checksum(branch: bytes) -> bytes:

@@ -160,7 +160,15 @@ def find_or_add(transactions: list[Transaction], message: Message, envelope: Env
     if len(transactions) >= limit:
         del transactions[min(range(len(transactions)), key=lambda index: _significance(transactions[index], index))]
     transactions.append(
-        Transaction(message.cseq, message.via, client, server, from_server, to_server, envelope.time_ms)
+        Transaction(
+            cseq=message.cseq,
+            via=message.via,
+            client=client,
+            server=server,
+            from_server=from_server,
+            to_server=to_server,
+            time_ms=envelope.time_ms,
+        )
     )
     return transactions[-1]
 

@@ -35,7 +35,16 @@ REASON_CHARACTERS_MAX: Final = 200
 _SHREDDING: Final = """number, kind, what, reason, time_ms, state = 'done', records,
     (SELECT COUNT(*) FROM kept_back AS k WHERE k.shredding = shredding.number)
     + (SELECT COUNT(*) FROM due_erasure AS d WHERE d.shredding = shredding.number AND d.due_ms IS NULL)"""
-_REQUESTED: Final = LoggedErasure(BY_REQUEST, "subject", "", "requested by the caller or callee", 0, True, 0, 0)
+_REQUESTED: Final = LoggedErasure(
+    number=BY_REQUEST,
+    kind="subject",
+    what="",
+    reason="requested by the caller or callee",
+    time_ms=0,
+    is_done=True,
+    records=0,
+    held=0,
+)
 """Shown as the reason for erased fields if a caller or callee has requested the erasure. It is the same for all
 requests, so that a record does not tell whose request it was."""
 
@@ -262,4 +271,13 @@ def check_reason(text: str) -> None:
 
 def _logged_erasure(row: Sequence[Any] | sqlite3.Row) -> LoggedErasure:
     number, kind, what, reason, time_ms, is_done, records, held = row
-    return LoggedErasure(number, kind, what, reason, time_ms, bool(is_done), records, held)
+    return LoggedErasure(
+        number=number,
+        kind=kind,
+        what=what,
+        reason=reason,
+        time_ms=time_ms,
+        is_done=bool(is_done),
+        records=records,
+        held=held,
+    )

@@ -54,14 +54,14 @@ def make_app(node: Backend, parts: ApiParts) -> web.Application:
         ]
     )
     app[CONTEXT] = Context(
-        node,
-        ProofReader(node.store, node.genesis),
-        parts,
-        Tokens(parts.tokens, parts.now_ms),
-        writer,
-        ingest,
-        Metrics(node),
-        None if parts.profile is None else OrdinaryCdrBuilder(parts.profile),
+        node=node,
+        reader=ProofReader(node.store, node.genesis),
+        parts=parts,
+        tokens=Tokens(parts.tokens, parts.now_ms),
+        writer=writer,
+        ingest=ingest,
+        metrics=Metrics(node),
+        cdr_builder=None if parts.profile is None else OrdinaryCdrBuilder(parts.profile),
     )
     app[BODY_MEMORY] = BodyMemory()
     app[streamed_responses.EXPORT_SLOTS] = asyncio.Semaphore(streamed_responses.EXPORTS_MAX)

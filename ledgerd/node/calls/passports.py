@@ -112,13 +112,13 @@ def _parse_passport_chain(text: str) -> Iterator[Passport]:
     if is_forwarded != (claims.div is not None):
         return
     yield Passport(
-        claims.orig.tn,
-        claims.dest.tn,
-        claims.div.tn if claims.div is not None else "",
-        not is_forwarded and claims.attest == _FULL,
-        claims.iat,
-        head.x5u,
-        f"{head_text}.{claims_text}.{signature}",
+        caller=claims.orig.tn,
+        callees=claims.dest.tn,
+        forwarded_from=claims.div.tn if claims.div is not None else "",
+        is_full=not is_forwarded and claims.attest == _FULL,
+        signed_s=claims.iat,
+        certificate_url=head.x5u,
+        token=f"{head_text}.{claims_text}.{signature}",
     )
     if head.ppt == "div-o":
         yield from _parse_passport_chain(claims.opt)

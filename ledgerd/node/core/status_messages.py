@@ -52,14 +52,14 @@ class LocalChainView:
         head = self._engine.head
         final = self._engine.final
         return Status(
-            head.height,
-            head.block_id,
-            max(head.slot, 0),
-            head.justified_height,
-            final.height,
-            final.block_id,
-            self._member_id() or NO_MEMBER_ID,
-            f"ledgerd/{program_version()}",
+            head_height=head.height,
+            head_id=head.block_id,
+            head_slot=max(head.slot, 0),
+            justified_height=head.justified_height,
+            final_height=final.height,
+            final_id=final.block_id,
+            member_id=self._member_id() or NO_MEMBER_ID,
+            agent=f"ledgerd/{program_version()}",
         )
 
     def has_block(self, block_id: bytes) -> bool:

@@ -60,7 +60,15 @@ class TrunkAssignments:
         tables = {partner: table_of(trunks) for partner, trunks in assigned.items()}
         matcher = parse_all_trunks(self._member_id, tables, {}).matcher
         seen = [
-            SeenTrunk(trunk.field, trunk.value, trunk.direction, count, 0, 0, find_owner(matcher, trunk))
+            SeenTrunk(
+                field=trunk.field,
+                value=trunk.value,
+                direction=trunk.direction,
+                calls=count,
+                first_ms=0,
+                last_ms=0,
+                partner=find_owner(matcher, trunk),
+            )
             for trunk, count in calls.most_common(TRUNKS_MAX)
         ]
         return TrunkList(assigned, without_numbers(seen, may_see_numbers=True))

@@ -336,9 +336,27 @@ async def running_node(
             _maintain_vault(stack, config, node, vault)
         stack.enter_context(serve_backups(BackupParts("node", config.data, store, vault, config.agent_spool)))
         access = api, app[LOCAL_API], tls.api
-        agent, agent_listen = await _start_agent(stack, config, node, vault, access, start_agent, extensions)
+        agent, agent_listen = await _start_agent(
+            stack=stack,
+            config=config,
+            node=node,
+            vault=vault,
+            access=access,
+            start_agent=start_agent,
+            extensions=extensions,
+        )
         save_spool_path(config.data, config.agent_spool)
-        yield RunningNode(node, api, listen, apply_config, index_damage, public_api, calls, agent, agent_listen)
+        yield RunningNode(
+            node=node,
+            api=api,
+            listen=listen,
+            apply_config=apply_config,
+            index_damage=index_damage,
+            public_api=public_api,
+            calls=calls,
+            agent=agent,
+            agent_listen=agent_listen,
+        )
 
 
 def _read_node_key(path: Path, member_secret: bytes | None, *, is_dev: bool) -> PrivateKey:
@@ -481,7 +499,9 @@ def _with_api_tls(api_tls: ApiTls) -> ServeApp:
         clients: ClientLimits | None = None,
     ) -> Address:
         context = api_tls.context if option == "--api" else tls
-        return await serve_app(stack, app, address, option, context, limits, clients)
+        return await serve_app(
+            stack=stack, app=app, address=address, option=option, tls=context, limits=limits, clients=clients
+        )
 
     return serve
 
@@ -648,4 +668,12 @@ async def _serve_api(
         return api, None
     clients = ClientLimits(config.trusted_proxies)
     public = make_public_app(app, clients)
-    return api, await serve(stack, public, config.public_api, "--public-api", None, FOR_CUSTOMERS, clients)
+    return api, await serve(
+        stack=stack,
+        app=public,
+        address=config.public_api,
+        option="--public-api",
+        tls=None,
+        limits=FOR_CUSTOMERS,
+        clients=clients,
+    )

@@ -554,15 +554,16 @@ class Node:
     def _peer_info(self, peer: AuthenticatedPeer, is_producer: bool) -> PeerInfo:
         last_status = self.sync.peer_status(peer.key_id)
         return PeerInfo(
-            peer.key_id,
-            peer.member_id,
-            peer.endpoint,
-            is_producer,
-            last_status.head_height if last_status else None,
-            last_status.final_height if last_status else None,
-            last_status.agent if last_status else "",
-            self.driver.transport is not None and self.driver.transport.is_open_plaintext(peer.key_id),
-            self._link_report(peer.key_id),
+            key_id=peer.key_id,
+            member_id=peer.member_id,
+            endpoint=peer.endpoint,
+            is_producer=is_producer,
+            head_height=last_status.head_height if last_status else None,
+            final_height=last_status.final_height if last_status else None,
+            agent=last_status.agent if last_status else "",
+            is_open_plaintext=self.driver.transport is not None
+            and self.driver.transport.is_open_plaintext(peer.key_id),
+            link=self._link_report(peer.key_id),
         )
 
     @property

@@ -385,7 +385,13 @@ class Simulation:
         self._count_totals()
         end_ms = self.clock.now_ms - GENESIS_MS
         return Report(
-            self.plan, violation, max(self.watch.final), settle_slots, end_ms, self.watch.seen, self.transcript
+            plan=self.plan,
+            violation=violation,
+            final_height=max(self.watch.final),
+            settle_slots=settle_slots,
+            end_ms=end_ms,
+            seen=self.watch.seen,
+            transcript=self.transcript,
         )
 
     def _count_totals(self) -> None:

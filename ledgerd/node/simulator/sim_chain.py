@@ -194,7 +194,15 @@ def make_genesis(
         carbon_basis="lifecycle",
     )
     delegations = [Delegation(name, name, MEMBER_WEIGHT) for name in names]
-    return Genesis(version, "simulated", GENESIS_MS, parameters, founders, delegations, RuleSetPin([], []))
+    return Genesis(
+        version=version,
+        name="simulated",
+        genesis_time_ms=GENESIS_MS,
+        parameters=parameters,
+        members=founders,
+        delegations=delegations,
+        rules=RuleSetPin([], []),
+    )
 
 
 @cache
@@ -308,23 +316,23 @@ def make_record(call: int, now_ms: int) -> CallRecord:
     """Return the record of the simulated call with the number ``call``, which ended at ``now_ms``."""
     setup_ms = GENESIS_MS - 60_000 + call * 7
     return CallRecord(
-        1,
-        Service.VOICE,
-        Leg.ORIGINATING,
-        ZERO32,
-        sha256(b"call %d" % call).digest()[:16],
-        setup_ms,
-        setup_ms + 10,
-        max(now_ms, setup_ms + 20),
-        200,
-        16,
-        ReleasedBy.CALLER,
-        0,
-        call % 1000,
-        call % 1000,
-        160 * (call % 1000),
-        160 * (call % 1000),
-        None,
-        None,
-        None,
+        version=1,
+        service=Service.VOICE,
+        leg=Leg.ORIGINATING,
+        party_commitment=ZERO32,
+        call_commitment=sha256(b"call %d" % call).digest()[:16],
+        setup_ms=setup_ms,
+        answer_ms=setup_ms + 10,
+        end_ms=max(now_ms, setup_ms + 20),
+        sip_code=200,
+        q850_cause=16,
+        released_by=ReleasedBy.CALLER,
+        codec=0,
+        packets_sent=call % 1000,
+        packets_received=call % 1000,
+        octets_sent=160 * (call % 1000),
+        octets_received=160 * (call % 1000),
+        quality=None,
+        levels=None,
+        energy=None,
     )

@@ -142,7 +142,16 @@ def statement_salt(secret: bytes, details: StatementDetails | None) -> bytes:
 
 def default_billing(currency: str) -> BillingTerms:
     """Return the billing terms of an agreement that states none."""
-    return BillingTerms(bytes(32), "month", "UTC", [currency, currency], "half-up", 0, 0, None)
+    return BillingTerms(
+        salt=bytes(32),
+        cycle="month",
+        zone="UTC",
+        currencies=[currency, currency],
+        rounding="half-up",
+        threshold_ppm=0,
+        threshold=0,
+        notice_days=None,
+    )
 
 
 def clean_actor(name: str) -> str:

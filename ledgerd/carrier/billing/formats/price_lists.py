@@ -214,4 +214,15 @@ def _make_price_row(row: tuple[Any, ...]) -> PriceRow:
         # Sorted, so that their order cannot encode anything else.
         more[-1] = CALLERS_FROM + ",".join(sorted(set(more[-1].removeprefix(CALLERS_FROM).split(","))))
     kind = ConditionalPriceRow if more else PriceRow
-    return kind(prefix, from_ms, until, rate, fee, minimum_s, increment_s, name, *more)
+    conditions = dict(zip(("first_rate", "least", "condition"), more, strict=False))
+    return kind(
+        prefix=prefix,
+        from_ms=from_ms,
+        until_ms=until,
+        rate=rate,
+        fee=fee,
+        minimum_s=minimum_s,
+        increment_s=increment_s,
+        destination=name,
+        **conditions,
+    )

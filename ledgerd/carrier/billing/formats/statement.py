@@ -133,7 +133,15 @@ def new_period(
     if not first <= last < first + DAYS_MAX:
         raise FieldError("invalid statement period", where="last_day", expected=f"1 to {DAYS_MAX} days", actual=last)
     pair = pair_of(made_by, partner)
-    return StatementPeriod(chain_id, list(pair), agreement, 0 if pair[0] == made_by else 1, first, last, currency)
+    return StatementPeriod(
+        chain_id=chain_id,
+        members=list(pair),
+        agreement=agreement,
+        made_by=0 if pair[0] == made_by else 1,
+        first_day=first,
+        last_day=last,
+        currency=currency,
+    )
 
 
 def statement_digest(statement: Statement) -> bytes:

@@ -161,13 +161,13 @@ def _make_hashed_called_number(called: CallDestination) -> HashedCalledNumber:
     minutes = [token >> 1 for token in unpack_from(f">{len(data) // TOKEN_BYTES}Q", data)]
     number = short_token(bytes.fromhex(called.number)) if called.number else None
     return HashedCalledNumber(
-        called.prefix,
-        number,
-        called.first_minute,
-        minutes,
-        called.source == "partner",
-        called.trunk,
-        called.is_recognised,
+        prefix=called.prefix,
+        number=number,
+        first_minute=called.first_minute,
+        minutes=minutes,
+        is_from_partner=called.source == "partner",
+        trunk=called.trunk,
+        is_recognised=called.is_recognised,
         is_to_partner=called.source == "own",
         is_unassigned=called.is_unassigned,
         trunk_direction=called.trunk_direction,

@@ -152,6 +152,20 @@ def _read_quality_by_column(
             DayQuality(format_period((day, day)), count, total // count) for day, count, total, *_ in sums if count > 0
         ]
         if calls > 0:
-            counts = (min(max(count, 0), calls) for count in special)
-            found.append(CallQuality(by, who, name, scale, calls, mos // calls, poor, daily, *counts))
+            one_way, dead_air, whole_call = (min(max(count, 0), calls) for count in special)
+            found.append(
+                CallQuality(
+                    by=by,
+                    partner=who,
+                    name=name,
+                    scale=scale,
+                    calls=calls,
+                    mos_milli=mos // calls,
+                    poor=poor,
+                    days=daily,
+                    one_way=one_way,
+                    dead_air=dead_air,
+                    whole_call=whole_call,
+                )
+            )
     return sorted(found, key=lambda one: (-one.calls, one.partner, one.name))[:GROUPS_MAX]

@@ -217,7 +217,15 @@ def _read_called(callee: bytes, setup_ms: int, duration_ms: int) -> _Called:
     digits = callee[1:].decode("utf-8", "surrogatepass")
     shown = shown_digits(digits)
     block = crc32(callee[1 : 1 + shown])
-    return _Called(callee, setup_ms, duration_ms, digits, shown, block, transit_key_of(setup_ms, duration_ms, block))
+    return _Called(
+        callee=callee,
+        setup_ms=setup_ms,
+        talk_ms=duration_ms,
+        digits=digits,
+        shown_digits=shown,
+        block=block,
+        transit_key=transit_key_of(setup_ms, duration_ms, block),
+    )
 
 
 @lru_cache(maxsize=4_096)

@@ -238,7 +238,16 @@ class RecordsToMatchReader:
                         partner_by_index[index] = key.partner
                         place = f"{tx_id}/{index}"
                         found.append(
-                            _make_record(key, agreement, is_ours, place, keys[index], linked[index], hashes, height)
+                            _make_record(
+                                key=key,
+                                agreement=agreement,
+                                is_ours=is_ours,
+                                place=place,
+                                record_key=keys[index],
+                                record=linked[index],
+                                hashes=hashes,
+                                height=height,
+                            )
                         )
         for index, assignments in self._reassigned.get(tx_id, {}).items():
             partners = {partner_by_index.get(index)}
@@ -253,7 +262,14 @@ class RecordsToMatchReader:
                     partner_by_index[index] = partner
                     key = _DayKey(partner, 0, 0, b"")
                     made = _make_record(
-                        key, agreement, is_ours, f"{tx_id}/{index}", keys[index], call, _NO_HASHES, height
+                        key=key,
+                        agreement=agreement,
+                        is_ours=is_ours,
+                        place=f"{tx_id}/{index}",
+                        record_key=keys[index],
+                        record=call,
+                        hashes=_NO_HASHES,
+                        height=height,
                     )
                     found.append(made._replace(number_key=number_key or None))
         if is_ours:
@@ -335,12 +351,40 @@ def _make_record(
     mos_milli, mos_scale = mos_of(record.quality)
     is_timed_out = record.answer_ms > 0 and record.q850_cause == TIMER_EXPIRED
     transit_key = short_token(record.call_commitment) if is_ours else None
-    return RecordToMatch._make((
-        key.partner, agreement, is_ours, place, record_key, record.leg, record.setup_ms, record.answer_ms or None,
-        talk_ms(record), call >> 1 or None, number >> 1 or None, announced >> 1 or None, origin, mos_milli, mos_scale,
-        is_timed_out, False, transit_key, height, key.key_number, key.link_number, "", None,
-        record.end_ms - record.setup_ms, record.sip_code, is_delivered(record), *energy_of(record.energy), False,
-    ))  # fmt: skip
+    energy_mj, co2_ug, energy_method, server_mj = energy_of(record.energy)
+    return RecordToMatch(
+        partner=key.partner,
+        agreement=agreement,
+        is_ours=is_ours,
+        place=place,
+        record_key=record_key,
+        leg=record.leg,
+        start_ms=record.setup_ms,
+        answer_ms=record.answer_ms or None,
+        talk_ms=talk_ms(record),
+        call_key=call >> 1 or None,
+        number_key=number >> 1 or None,
+        announced_key=announced >> 1 or None,
+        origin=origin,
+        mos_milli=mos_milli,
+        mos_scale=mos_scale,
+        is_timed_out=is_timed_out,
+        is_stream=False,
+        transit_key=transit_key,
+        height=height,
+        key_number=key.key_number,
+        link_number=key.link_number,
+        settled_direction="",
+        shift_ms=None,
+        span_ms=record.end_ms - record.setup_ms,
+        sip_code=record.sip_code,
+        is_delivered=is_delivered(record),
+        energy_mj=energy_mj,
+        co2_ug=co2_ug,
+        energy_method=energy_method,
+        server_mj=server_mj,
+        is_in_quality=False,
+    )
 
 
 def energy_of(energy: Energy | None) -> tuple[int, int, str, int]:
@@ -375,7 +419,18 @@ def _make_record_without_partner(place: str, key: bytes, record: CallRecord) -> 
     """Convert one of our records that names no partner. Such records are only counted, by day and kind."""
     is_stream = isinstance(record, StreamRecord)
     return RecordToMatch(
-        "", 0, True, place, key, record.leg, record.setup_ms, None, talk_ms(record), None, None, is_stream=is_stream
+        partner="",
+        agreement=0,
+        is_ours=True,
+        place=place,
+        record_key=key,
+        leg=record.leg,
+        start_ms=record.setup_ms,
+        answer_ms=None,
+        talk_ms=talk_ms(record),
+        call_key=None,
+        number_key=None,
+        is_stream=is_stream,
     )
 
 

@@ -158,8 +158,20 @@ def read_month_balances(tables: DatabaseReader, day: int, partner: str = "") -> 
     )
     found = []
     for name, month, currency, calls, differing, apart, unpriced, *charged in rows:
-        balances = make_balances(currency, list(map(to_call_units, charged)))
-        found.append(MonthBalance(name, month, currency, calls, differing, _format_amount(apart), *balances, unpriced))
+        ours, theirs = make_balances(currency, list(map(to_call_units, charged)))
+        found.append(
+            MonthBalance(
+                partner=name,
+                month=month,
+                currency=currency,
+                calls=calls,
+                differing=differing,
+                apart=_format_amount(apart),
+                ours=ours,
+                theirs=theirs,
+                unpriced=unpriced,
+            )
+        )
     return found
 
 
@@ -179,7 +191,15 @@ def read_top_differences(
         )
         found.append(
             [
-                TopDifference(who, each, currency, calls, differing, _format_amount(apart), unpriced)
+                TopDifference(
+                    partner=who,
+                    name=each,
+                    currency=currency,
+                    calls=calls,
+                    differing=differing,
+                    apart=_format_amount(apart),
+                    unpriced=unpriced,
+                )
                 for who, each, currency, calls, differing, apart, unpriced in rows
             ]
         )

@@ -200,7 +200,15 @@ class Inviter:
             name = name.lstrip("-")[:64] or "private"
             genesis = make_genesis(name, founders, genesis_time_ms=now_ms, parameters=invitation.parameters)
         nonce = secrets.token_bytes(16)
-        return Offer(invitation.kind, nonce, invitation.inviter, guests, genesis, invitation.members, peers)
+        return Offer(
+            kind=invitation.kind,
+            nonce=nonce,
+            inviter=invitation.inviter,
+            guests=guests,
+            genesis=genesis,
+            members=invitation.members,
+            peers=peers,
+        )
 
     def _new(self, kind: Kind, shared_name: str, names: Sequence[str], keys: ChainKeys, expires_ms: int) -> Invitation:
         inviter = identity_of(self.carrier, keys)

@@ -92,14 +92,14 @@ class BrowserSubmitter(TransactionSubmitter):
         created_ms = now_ms()
         key_id = key_id_of(self._public_key)
         envelope = Envelope(
-            1,
-            self.chain_id,
-            kind,
-            self.member_id,
-            key_id,
-            created_ms,
-            created_ms + lifetime_ms,
-            1,
-            merkle.root_of(items),
+            version=1,
+            chain_id=self.chain_id,
+            kind=kind,
+            member_id=self.member_id,
+            key_id=key_id,
+            created_ms=created_ms,
+            expires_ms=created_ms + lifetime_ms,
+            item_count=1,
+            items_root=merkle.root_of(items),
         )
         return Transaction(envelope, self.sign_value("tx", envelope).signature, items)

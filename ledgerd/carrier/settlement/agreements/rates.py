@@ -180,7 +180,20 @@ def draft_notice(
     elif not (applied.problem or applied.changes):
         applied = applied._replace(problem="the file contains the same rates as the agreement")
     return DraftNotice(
-        Notice(terms, SentNotice("", settlement.member_id, 0, sent_ms, notice, deck.rows, applied)), rates, notes
+        Notice(
+            terms,
+            SentNotice(
+                id="",
+                sender=settlement.member_id,
+                height=0,
+                sent_ms=sent_ms,
+                notice=notice,
+                before=deck.rows,
+                applied=applied,
+            ),
+        ),
+        rates,
+        notes,
     )
 
 

@@ -176,7 +176,15 @@ class LiveMatcher:
             if settled[-1].why is not None and ours.call_key is not None and ours.call_key == theirs.call_key:
                 opened += [msgspec.structs.replace(leg, standing=PAIRED) for leg in (ours, theirs)]
         closed = [*unpaired, *(leg for pair in pairs for leg in pair if leg.id <= last_id)]
-        return StepResults(records, legs, duplicates, opened, closed, settled, unpaired)
+        return StepResults(
+            records=records,
+            legs=legs,
+            duplicates=duplicates,
+            opened=opened,
+            closed=closed,
+            settled=settled,
+            unpaired=unpaired,
+        )
 
     def _pair(self, fresh: Sequence[CallLeg], earlier: Sequence[CallLeg], time_ms: int) -> list[LegPair]:
         """Return the pairs that new records make. earlier: the stored records that share a Call-ID with one of them."""
@@ -208,11 +216,21 @@ class LiveMatcher:
         terms = self._terms.get((partner, link_number)) or PartnerTerms(partner, link_number)
         records = [
             RecordToMatch(
-                partner, leg.agreement, True, leg.place, bytes.fromhex(leg.record_key or ""), 0, leg.start_ms,
-                leg.answer_ms, leg.talk_ms, None, None, key_number=link_number,
+                partner=partner,
+                agreement=leg.agreement,
+                is_ours=True,
+                place=leg.place,
+                record_key=bytes.fromhex(leg.record_key or ""),
+                leg=0,
+                start_ms=leg.start_ms,
+                answer_ms=leg.answer_ms,
+                talk_ms=leg.talk_ms,
+                call_key=None,
+                number_key=None,
+                key_number=link_number,
             )
             for leg in legs
-        ]  # fmt: skip
+        ]
         return [
             msgspec.structs.replace(
                 leg,
@@ -232,12 +250,27 @@ class LiveMatcher:
         """Return new records as corrected, our own with numbers and prices."""
         legs = [
             CallLeg(
-                number, one.partner, one.agreement, one.is_ours, one.place, one.start_ms, one.answer_ms, one.talk_ms,
-                one.call_key, one.number_key, one.announced_key, one.origin, one.is_timed_out, one.transit_key,
-                time_ms, one.height or height, one.shift_ms is not None, link_number=one.link_number,
+                id=number,
+                partner=one.partner,
+                agreement=one.agreement,
+                is_ours=one.is_ours,
+                place=one.place,
+                start_ms=one.start_ms,
+                answer_ms=one.answer_ms,
+                talk_ms=one.talk_ms,
+                call_key=one.call_key,
+                number_key=one.number_key,
+                announced_key=one.announced_key,
+                origin=one.origin,
+                is_timed_out=one.is_timed_out,
+                transit_key=one.transit_key,
+                final_ms=time_ms,
+                height=one.height or height,
+                is_corrected=one.shift_ms is not None,
+                link_number=one.link_number,
             )
             for number, one in enumerate(records, last_id + 1)
-        ]  # fmt: skip
+        ]
         for leg, record in zip(legs, records, strict=True):
             if leg.partner in self._amendments:
                 _amend(leg, self._amendments[leg.partner].get((leg.is_ours, leg.place)), record.recorded_ms)
@@ -346,12 +379,33 @@ class LiveMatcher:
             theirs.is_corrected and their_height >= our_height
         )
         return SettledCall(
-            ours.partner, "matched" if why is None else "differs", why, ours.direction, ours.start_ms, ours.prefix,
-            destination if ours.destination is None else ours.destination, ours.talk_ms, theirs.talk_ms, ours.units,
-            units, _currency(terms, ours.direction), ours.place, theirs.place, agreement, time_ms, ours.trunk,
-            theirs.start_ms - ours.start_ms, ours.height, theirs.height, bool(is_corrected), ours.transit_key,
-            ours.product, ours.id, ours.facts, ours.call_id,
-        )  # fmt: skip
+            partner=ours.partner,
+            outcome="matched" if why is None else "differs",
+            why=why,
+            direction=ours.direction,
+            start_ms=ours.start_ms,
+            prefix=ours.prefix,
+            destination=destination if ours.destination is None else ours.destination,
+            talk_ms_ours=ours.talk_ms,
+            talk_ms_theirs=theirs.talk_ms,
+            units_ours=ours.units,
+            units_theirs=units,
+            currency=_currency(terms, ours.direction),
+            record_ours=ours.place,
+            record_theirs=theirs.place,
+            agreement=agreement,
+            found_ms=time_ms,
+            trunk=ours.trunk,
+            shift_ms=theirs.start_ms - ours.start_ms,
+            height_ours=ours.height,
+            height_theirs=theirs.height,
+            is_corrected=bool(is_corrected),
+            transit_key=ours.transit_key,
+            product=ours.product,
+            id=ours.id,
+            facts=ours.facts,
+            call_id=ours.call_id,
+        )
 
 
 def _scores_of(results: StepResults) -> Iterator[Score]:
@@ -400,12 +454,33 @@ def _make_duplicate(leg: CallLeg) -> SettledCall:
     # Failures on two trunks of one supplier look alike here, but are two attempts in its answer ratio.
     is_attempt = leg.is_ours and leg.answer_ms is None and not leg.is_corrected
     return SettledCall(
-        leg.partner, "duplicate", None, leg.direction, leg.start_ms, leg.prefix, leg.destination, our_talk_ms,
-        their_talk_ms, None, None, leg.currency, our_place, their_place, leg.agreement, leg.final_ms, leg.trunk, 0,
-        None, None, is_corrected=False, transit_key=leg.transit_key if is_attempt else None, product=leg.product,
-        id=leg.id if is_attempt else None, facts=leg.facts if is_attempt else None,
+        partner=leg.partner,
+        outcome="duplicate",
+        why=None,
+        direction=leg.direction,
+        start_ms=leg.start_ms,
+        prefix=leg.prefix,
+        destination=leg.destination,
+        talk_ms_ours=our_talk_ms,
+        talk_ms_theirs=their_talk_ms,
+        units_ours=None,
+        units_theirs=None,
+        currency=leg.currency,
+        record_ours=our_place,
+        record_theirs=their_place,
+        agreement=leg.agreement,
+        found_ms=leg.final_ms,
+        trunk=leg.trunk,
+        shift_ms=0,
+        height_ours=None,
+        height_theirs=None,
+        is_corrected=False,
+        transit_key=leg.transit_key if is_attempt else None,
+        product=leg.product,
+        id=leg.id if is_attempt else None,
+        facts=leg.facts if is_attempt else None,
         call_id=leg.call_id if is_attempt else None,
-    )  # fmt: skip
+    )
 
 
 def _by_partner(legs: Sequence[CallLeg]) -> defaultdict[str, list[CallLeg]]:

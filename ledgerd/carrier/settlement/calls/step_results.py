@@ -98,11 +98,20 @@ class StepResults(NamedTuple):
         """Write the results. The caller has begun a transaction."""
         seen = [
             _SeenRecord(
-                one.partner, one.is_ours, one.place, one.call_key, one.number_key, one.start_ms, one.answer_ms,
-                one.talk_ms, one.origin, index in self.duplicates, one.shift_ms,
+                partner=one.partner,
+                is_ours=one.is_ours,
+                place=one.place,
+                call_key=one.call_key,
+                number_key=one.number_key,
+                start_ms=one.start_ms,
+                answer_ms=one.answer_ms,
+                talk_ms=one.talk_ms,
+                origin=one.origin,
+                is_duplicate=index in self.duplicates,
+                shift_ms=one.shift_ms,
             )
             for index, one in enumerate(self.records)
-        ]  # fmt: skip
+        ]
         _insert(tables, "seen", _SeenRecord, seen)
         delete_records(tables.db, [leg.id for leg in self.closed])
         if self.unpaired:

@@ -125,15 +125,15 @@ def verify_evidence(evidence: Evidence, genesis: Genesis) -> VerifiedEvidence:
     if statement is not None and statement_digest(statement) != dispute.statement:
         raise InvalidProof("the statement differs from the disputed one", where="statement")
     return VerifiedEvidence(
-        chain_id,
-        (pair[0], pair[1]),
-        dispute,
-        claim,
-        offer,
-        [_verify_comment(one, evidence.dispute_id, genesis) for one in evidence.said],
-        terms,
-        statement,
-        _verify_calls(evidence, genesis, (pair[0], pair[1]), calls),
+        chain_id=chain_id,
+        pair=(pair[0], pair[1]),
+        dispute=dispute,
+        claim=claim,
+        offer=offer,
+        said=[_verify_comment(one, evidence.dispute_id, genesis) for one in evidence.said],
+        terms=terms,
+        statement=statement,
+        calls=_verify_calls(evidence, genesis, (pair[0], pair[1]), calls),
     )
 
 

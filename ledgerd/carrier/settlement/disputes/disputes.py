@@ -210,7 +210,17 @@ def open_dispute(
             account.history.find_disputable(days)
             or send_draft(settlement, account, days, Approval(actor=actor), []).digest
         )
-    claim = Claim(None, why, statement, whole, claimed, len(calls), [], [], words)
+    claim = Claim(
+        dispute_id=None,
+        reason=why,
+        statement=statement,
+        whole=whole,
+        amount=claimed,
+        count=len(calls),
+        calls=[],
+        more=[],
+        words=words,
+    )
     letter = _send_claim(settlement, partner, claim, calls)
     settlement.send_messages(partner, [signed_step(letter, "open", actor)])
     opened = settlement.submit_dispute_step(
@@ -373,22 +383,22 @@ def summarize_dispute(own: str, case: DisputeCase) -> Dispute:
     claim = case.claim
     first, last = ("", "") if case.days is None else (format_period((day, day)) for day in case.days)
     return Dispute(
-        state.dispute_id.hex(),
-        case.partner,
-        case.opener,
-        reason_name(state.reason),
-        first,
-        last,
-        case.currency,
-        state.stage.name.lower(),
-        [step.name.lower() for step in allowed_steps(state, member_index(own, case.partner))],
-        state.due_ms,
-        outcome_if_unanswered(state),
-        None if claim is None else format_amount(claim.amount),
-        None if case.standing is None else format_amount(case.standing.amount),
-        None if case.result is None else format_amount(case.result),
-        0 if claim is None else claim.count,
-        [
+        id=state.dispute_id.hex(),
+        partner=case.partner,
+        opened_by=case.opener,
+        reason=reason_name(state.reason),
+        first_day=first,
+        last_day=last,
+        currency=case.currency,
+        stage=state.stage.name.lower(),
+        turn=[step.name.lower() for step in allowed_steps(state, member_index(own, case.partner))],
+        due_ms=state.due_ms,
+        unanswered=outcome_if_unanswered(state),
+        claimed=None if claim is None else format_amount(claim.amount),
+        standing=None if case.standing is None else format_amount(case.standing.amount),
+        result=None if case.result is None else format_amount(case.result),
+        calls=0 if claim is None else claim.count,
+        course=[
             DisputeStepSummary(
                 event.time_ms,
                 event.member_id,

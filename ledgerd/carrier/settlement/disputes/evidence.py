@@ -130,23 +130,33 @@ def make_evidence(
     terms = [found.offered.terms for found in mail.offers if entry and found.offered.offer.terms == entry.terms]
     sent = mail.statements.get(case.state.statement)
     return Evidence(
-        1,
-        case.state.dispute_id,
-        [json.dumps(settlement.signer.get(f"/v1/state?key={kind}/{'/'.join(case.pair)}")) for kind in STATE_ENTRIES],
-        _download_transaction(settlement, case.state.dispute_id),
-        [_download_message(settlement, tx_id) for tx_id in _message_ids(settlement, case)],
-        [
+        version=1,
+        dispute_id=case.state.dispute_id,
+        entries=[
+            json.dumps(settlement.signer.get(f"/v1/state?key={kind}/{'/'.join(case.pair)}")) for kind in STATE_ENTRIES
+        ],
+        opening=_download_transaction(settlement, case.state.dispute_id),
+        letters=[_download_message(settlement, tx_id) for tx_id in _message_ids(settlement, case)],
+        said=[
             _download_signed_message(settlement, tx_id)
             for tx_id, one in mail.others.items()
             if one.contents.said is not None and one.contents.said.dispute_id == case.state.dispute_id
         ],
-        terms[-1] if terms else None,
-        case.statement,
-        receipts,
-        _find_day_reference_keys(settlement.key_store.read_reference_keys(), case.partner, receipts),
-        []
+        terms=terms[-1] if terms else None,
+        statement=case.statement,
+        receipts=receipts,
+        days=_find_day_reference_keys(settlement.key_store.read_reference_keys(), case.partner, receipts),
+        places=[]
         if sent is None
-        else prove_claimed_calls(tables, settlement.member_id, case.partner, mail, sent, calls, settlement.folder),
+        else prove_claimed_calls(
+            tables=tables,
+            own=settlement.member_id,
+            partner=case.partner,
+            mail=mail,
+            sent=sent,
+            calls=calls,
+            directory=settlement.folder,
+        ),
     )
 
 

@@ -152,7 +152,16 @@ def _restore_state(
     due_ms = last["time_ms"] + rules[-1].answer_days * DAY_MS if stage < DisputeStage.REFERRED else None
     name = bytes.fromhex(first["dispute_id"])
     return DisputeState(
-        name, opener, opener, claim.reason, claim.statement, document, stage, last["time_ms"], due_ms, rules[-1]
+        dispute_id=name,
+        opened_by=opener,
+        said_by=opener,
+        reason=claim.reason,
+        statement=claim.statement,
+        document=document,
+        stage=stage,
+        changed_ms=last["time_ms"],
+        due_ms=due_ms,
+        rules=rules[-1],
     )
 
 
@@ -241,15 +250,15 @@ def _make_case(
     if claim is not None and claim.calls and (details := mail.details.get(state.statement)) is not None:
         currency = details.currencies[claim.calls[0].charged_by]
     return DisputeCase(
-        partner,
-        pair,
-        state,
-        None if sent is None else sent.statement,
-        claim,
-        claims[-1] if claims else claim,
-        awards[-1] if awards else None,
-        course,
-        currency,
+        partner=partner,
+        pair=pair,
+        state=state,
+        statement=None if sent is None else sent.statement,
+        claim=claim,
+        standing=claims[-1] if claims else claim,
+        award=awards[-1] if awards else None,
+        course=course,
+        currency=currency,
     )
 
 
@@ -298,7 +307,14 @@ def _make_event(step: dict[str, Any], mail: Correspondence, first: Claim | None,
         and message.height <= step["height"]
     ]
     return DisputeEvent(
-        step["time_ms"], sender, name, claim, award, words, step["height"], actors[-1] if actors else ""
+        time_ms=step["time_ms"],
+        member_id=sender,
+        step=name,
+        claim=claim,
+        award=award,
+        words=words,
+        height=step["height"],
+        actor=actors[-1] if actors else "",
     )
 
 

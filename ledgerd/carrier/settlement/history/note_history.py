@@ -42,8 +42,18 @@ class NoteCase(NamedTuple):
         if self.answer is None or self.answer.step != "accept":
             return None
         note = self.note
-        days = note.first_day, note.last_day
-        return Entry(*days, int(Cause.NOTE), self.note_id, note.to, note.currency, 0, 0, note.amount, 0)
+        return Entry(
+            first_day=note.first_day,
+            last_day=note.last_day,
+            causes=int(Cause.NOTE),
+            reference=self.note_id,
+            charged_by=note.to,
+            currency=note.currency,
+            calls=0,
+            seconds=0,
+            amount=note.amount,
+            unpriced=0,
+        )
 
     def allowed_steps(self, member: str) -> list[str]:
         """Return the steps that a carrier may take."""

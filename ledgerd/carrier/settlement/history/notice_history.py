@@ -86,7 +86,17 @@ def _apply_all(own: str, tariff: Tariff, terms: PartnerTerms, mail: Corresponden
                 applied = AppliedNotice(deck, deck, [], "the notice is incomplete")
             else:
                 applied = apply_notice(deck, notice, rates, sent_ms=message.time_ms, notice_days=notice_days_of(terms))
-            history.append(SentNotice(tx_id.hex(), sender, message.height, message.time_ms, notice, deck, applied))
+            history.append(
+                SentNotice(
+                    id=tx_id.hex(),
+                    sender=sender,
+                    height=message.height,
+                    sent_ms=message.time_ms,
+                    notice=notice,
+                    before=deck,
+                    applied=applied,
+                )
+            )
         deck = history[-1].applied.rows
     if deck:
         _histories[key] = history

@@ -168,7 +168,17 @@ def describe_pending_answer(own: str, pending: PendingAnswer, case: DisputeCase,
         f"respond by {until:%Y-%m-%d %H:%M:%S} UTC, {whose} {what} will be {outcome}."
     )
     due = f"{until:%Y-%m-%dT%H:%M:%SZ}"
-    return DisputeAlert(text, own, pending.partner, name, reason, amount, currency, due, unanswered=outcome)
+    return DisputeAlert(
+        text=text,
+        member=own,
+        partner=pending.partner,
+        dispute=name,
+        reason=reason,
+        amount=amount,
+        currency=currency,
+        until=due,
+        unanswered=outcome,
+    )
 
 
 def describe_change(own: str, change: DisputeChange, case: DisputeCase) -> DisputeAlert:
@@ -192,7 +202,17 @@ def describe_change(own: str, change: DisputeChange, case: DisputeCase) -> Dispu
         text += f" If neither carrier acts by {until:%Y-%m-%d %H:%M:%S} UTC, the claim will be dropped."
         ends = f"{until:%Y-%m-%dT%H:%M:%SZ}"
     stage = state.stage.name.lower()
-    return DisputeAlert(text, own, change.partner, name, reason, amount, currency, ends, stage=stage)
+    return DisputeAlert(
+        text=text,
+        member=own,
+        partner=change.partner,
+        dispute=name,
+        reason=reason,
+        amount=amount,
+        currency=currency,
+        until=ends,
+        stage=stage,
+    )
 
 
 def _describe_stage(change: DisputeChange, offer: str, worth: str) -> str:

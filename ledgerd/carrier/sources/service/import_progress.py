@@ -199,7 +199,17 @@ class ImportProgress:
         file.skipped = self._skipped_rows + report.too_old + report.too_new + report.excluded
         skipped = list(self._skipped)
         if (old := report.too_old_answered).calls:
-            skipped.append(SkippedRows(file.number, "too_old", "", 0, report.too_old_until_ms, old.calls, old.seconds))
+            skipped.append(
+                SkippedRows(
+                    file=file.number,
+                    reason="too_old",
+                    source="",
+                    from_ms=0,
+                    until_ms=report.too_old_until_ms,
+                    calls=old.calls,
+                    seconds=old.seconds,
+                )
+            )
         stopped = [
             each.id for each in log.runs() if each.digest == run.digest and not (self.path.parent / each.id).exists()
         ]

@@ -88,4 +88,12 @@ def count_unpaired(vault: Vault, from_ms: int, until_ms: int) -> list[LegCount]:
 
 
 def _count_of(leg: SingleLeg) -> LegCount:
-    return LegCount(leg.end_ms // DAY_MS, leg.direction, leg.partner, 1, leg.seconds, leg.setup_ms, leg.setup_ms)
+    return LegCount(
+        day=leg.end_ms // DAY_MS,
+        direction=leg.direction,
+        partner=leg.partner,
+        calls=1,
+        seconds=leg.seconds,
+        first_setup_ms=leg.setup_ms,
+        last_setup_ms=leg.setup_ms,
+    )

@@ -146,7 +146,15 @@ class PendingDocuments:
 
     def _decrypt(self, rows: Sequence[tuple[int, bytes, int, int, int, bytes, bytes]]) -> list[PendingDocument]:
         return [
-            PendingDocument(number, call, DocumentRole(role), kind, taken_ms, document, slip)
+            PendingDocument(
+                number=number,
+                call=call,
+                role=DocumentRole(role),
+                kind=kind,
+                taken_ms=taken_ms,
+                document=document,
+                slip=slip,
+            )
             for number, call, role, stored_kind, taken_ms, name, body in rows
             for kind, document, slip in [detach_slip(stored_kind, self._vault.decrypt_with_member_secret(body, name))]
         ]

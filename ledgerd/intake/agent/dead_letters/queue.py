@@ -135,7 +135,18 @@ def dead_letter_event(
     """Return the event that adds a dead letter."""
     # If the documents are lost, there is only the reason.
     id_ = letter_id(data or reason.encode(), slip)
-    return QueueEvent("dead", id_, time_ms, stage, reason, *_text_or_base64(data), kind, slip.decode())
+    text, encoded = _text_or_base64(data)
+    return QueueEvent(
+        event="dead",
+        id=id_,
+        time_ms=time_ms,
+        stage=stage,
+        reason=reason,
+        document=text,
+        document_base64=encoded,
+        kind=kind,
+        slip=slip.decode(),
+    )
 
 
 def corrected_document_event(id_: str, data: bytes, *, time_ms: int) -> QueueEvent:

@@ -181,13 +181,13 @@ class Signer:
             expires_ms=expires_ms,
         )
         return SignedTransaction(
-            tx_id_of(transaction.envelope),
-            encode(transaction),
-            now_ms,
-            expires_ms,
-            min(item.taken_ms for item in items),
-            tuple(item.record_key for item in items),
-            bytes(item.kind for item in items),
+            tx_id=tx_id_of(transaction.envelope),
+            raw=encode(transaction),
+            created_ms=now_ms,
+            expires_ms=expires_ms,
+            taken_ms=min(item.taken_ms for item in items),
+            keys=tuple(item.record_key for item in items),
+            kinds=bytes(item.kind for item in items),
         )
 
 

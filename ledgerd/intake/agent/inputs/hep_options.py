@@ -49,7 +49,15 @@ def parse_hep_settings(name: str, table: Mapping[str, Any]) -> HepSettings:
         senders = parse_networks("127.0.0.0/8,::1", where=where)
     legs = parse_choice("all", "received", "sent")(table.get("legs", "all"), where=f"{where}.legs")
     headers = _parse_header_names(table.get("correlation_headers", []), where=f"{where}.correlation_headers")
-    return HepSettings(name, address.host, address.port, senders, key.encode(), legs, headers)
+    return HepSettings(
+        name=name,
+        host=address.host,
+        port=address.port,
+        senders=senders,
+        key=key.encode(),
+        legs=legs,
+        correlation_headers=headers,
+    )
 
 
 def _parse_header_names(value: object, *, where: str) -> tuple[str, ...]:

@@ -97,14 +97,16 @@ def _parse_chunks(data: bytes) -> HepPacket:
     seconds = get(_SECONDS)
     microseconds = get(_MICROSECONDS)
     return HepPacket(
-        get(_PROTOCOL, b"\0")[0],
-        _u32(seconds)[0] * 1000 + (_u32(microseconds)[0] // 1000 if microseconds else 0) if seconds else 0,
-        Endpoint(get(_SOURCE[0]) or get(_SOURCE[1], b""), _u16(get(_SOURCE_PORT, b"\0\0"))[0]),
-        Endpoint(get(_DESTINATION[0]) or get(_DESTINATION[1], b""), _u16(get(_DESTINATION_PORT, b"\0\0"))[0]),
-        payload,
-        get(_CORRELATION, b""),
-        get(_KEY, b""),
-        _TCP in get(_TRANSPORT, b""),
+        protocol=get(_PROTOCOL, b"\0")[0],
+        time_ms=_u32(seconds)[0] * 1000 + (_u32(microseconds)[0] // 1000 if microseconds else 0) if seconds else 0,
+        source=Endpoint(get(_SOURCE[0]) or get(_SOURCE[1], b""), _u16(get(_SOURCE_PORT, b"\0\0"))[0]),
+        destination=Endpoint(
+            get(_DESTINATION[0]) or get(_DESTINATION[1], b""), _u16(get(_DESTINATION_PORT, b"\0\0"))[0]
+        ),
+        payload=payload,
+        correlation=get(_CORRELATION, b""),
+        key=get(_KEY, b""),
+        is_stream=_TCP in get(_TRANSPORT, b""),
     )
 
 

@@ -96,7 +96,15 @@ def _invites(call: ReleasedCall) -> list[Transaction]:
         invite.parties = parties
         invite.offer = offer
         if call.answer_ms:
-            response = Response(call.sip_code, call.answer_ms, call.to_tag, call.sip_reason, "", answer, call.session_s)
+            response = Response(
+                code=call.sip_code,
+                time_ms=call.answer_ms,
+                tag=call.to_tag,
+                phrase=call.sip_reason,
+                reason="",
+                audio=answer,
+                session_s=call.session_s,
+            )
             invite.answers = (response,)
         elif call.sip_code:
             invite.failure = Response(call.sip_code, call.end_ms, call.to_tag, call.sip_reason, call.reason)

@@ -54,7 +54,15 @@ class Frame(msgspec.Struct, frozen=True, gc=False):
     def with_reading(self, reading: bytes) -> Frame:
         """Return the frame with its parsed document or, if ``reading`` begins with PREPARED, a worker's result."""
         if reading.startswith(PREPARED):
-            return Frame(self.sequence, self.time_ms, self.kind, self.document, b"", self.slip, reading[1:])
+            return Frame(
+                sequence=self.sequence,
+                time_ms=self.time_ms,
+                kind=self.kind,
+                document=self.document,
+                reading=b"",
+                slip=self.slip,
+                prepared=reading[1:],
+            )
         return Frame(self.sequence, self.time_ms, self.kind, self.document, reading, self.slip) if reading else self
 
 

@@ -187,7 +187,15 @@ def read_request(mapping: CdrMapping, document: bytes) -> Source:
     call_id, begun = _call_id_and_time(request)
     if status == START:
         # A gateway's Start contains nothing to record. It only waits for the Stop, whose call includes it.
-        return SourcePart(NAME, ("call-id", call_id), PartRole.QUALITY, None, (), None, "")
+        return SourcePart(
+            platform=NAME,
+            join=("call-id", call_id),
+            role=PartRole.QUALITY,
+            call=None,
+            qualities=(),
+            levels=None,
+            raw="",
+        )
     call = _read_gateway(mapping, request, {"call_id": call_id, "begun": begun})
     if not call.answer_ms and leg_direction(request.attributes) == OUTGOING:
         # The outgoing legs of a call share its identifier, but each counts against its own supplier.

@@ -245,13 +245,13 @@ class CallEndpoints:
             to_header=restore_plus(call.to),
         )
         return AnnounceResponse(
-            result.announcement_id.hex() if result.announcement_id else None,
-            result.call_handle.hex() or None,
-            result.member_id or None,
-            result.why,
-            [_warning_view(warning) for warning in result.warnings] if result.warnings else [],
-            result.is_refused,
-            result.identity or msgspec.UNSET,
+            id=result.announcement_id.hex() if result.announcement_id else None,
+            call=result.call_handle.hex() or None,
+            told=result.member_id or None,
+            why=result.why,
+            warnings=[_warning_view(warning) for warning in result.warnings] if result.warnings else [],
+            refused=result.is_refused,
+            identity=result.identity or msgspec.UNSET,
             date=formatdate(usegmt=True) if result.identity else msgspec.UNSET,
         )
 
@@ -307,13 +307,13 @@ def _verdict_response(result: VerdictResult) -> VerdictResponse:
     assessment = result.assessment
     match = result.assessment.match
     return VerdictResponse(
-        VERDICT_NAMES[assessment.verdict],
-        match.announcement_id.hex() if match is not None else None,
-        match.member_id if match is not None else None,
-        [_warning_view(warning) for warning in result.warnings] if result.warnings else [],
-        result.is_refused,
-        assessment.why,
-        result.again_ms,
+        verdict=VERDICT_NAMES[assessment.verdict],
+        id=match.announcement_id.hex() if match is not None else None,
+        member_id=match.member_id if match is not None else None,
+        warnings=[_warning_view(warning) for warning in result.warnings] if result.warnings else [],
+        refused=result.is_refused,
+        why=assessment.why,
+        again_ms=result.again_ms,
     )
 
 

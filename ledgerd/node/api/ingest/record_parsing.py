@@ -63,7 +63,15 @@ def parse_json_record(document: object, *, node: Backend, content_hash: ContentH
             actual=record.party_commitment,
         )
     item = encode(record)
-    incoming = _check_record(record, item, private, content_hash(b"record/" + item), (), node, now_ms)
+    incoming = _check_record(
+        record=record,
+        item=item,
+        private=private,
+        content=content_hash(b"record/" + item),
+        warnings=(),
+        node=node,
+        now_ms=now_ms,
+    )
     route = cast("dict[str, object]", document).get("route")
     return incoming if route is None else replace(incoming, routes=_parse_route(route))
 
@@ -131,7 +139,15 @@ def parse_kamailio_record(
 
     def check(built: BuiltRecord) -> IncomingRecord:
         record, private, warnings = built
-        return _check_record(record, encode(record), private, content, tuple(warnings), node, now_ms)
+        return _check_record(
+            record=record,
+            item=encode(record),
+            private=private,
+            content=content,
+            warnings=tuple(warnings),
+            node=node,
+            now_ms=now_ms,
+        )
 
     def after_conflict(earlier: bytes) -> IncomingRecord | None:
         with suppress(LedgerError):
@@ -241,4 +257,12 @@ def _check_record(
     except TooLate as error:
         refusal = error
     assert node.member_id is not None
-    return IncomingRecord(record, item, record_key_of(node.member_id, record), content, private, warnings, refusal)
+    return IncomingRecord(
+        record=record,
+        item=item,
+        record_key=record_key_of(node.member_id, record),
+        content=content,
+        private=private,
+        warnings=warnings,
+        refusal=refusal,
+    )

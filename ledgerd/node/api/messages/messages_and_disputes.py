@@ -56,7 +56,9 @@ async def _read_page(request: web.Request, prefix: bytes, read_row: RowReader[Ro
     count = min(number_in(request, "count", COUNT_MAX, least=1), COUNT_MAX)
     first = min(number_in(request, "from", 0), height + 1)
     member_id = request.query.get("member_id")
-    rows, is_more = await asyncio.to_thread(find_rows, node.store, prefix, read_row, member_id, first, count)
+    rows, is_more = await asyncio.to_thread(
+        find_rows, node.store, prefix=prefix, read_row=read_row, member_id=member_id, first=first, count=count
+    )
     return height, rows, is_more
 
 

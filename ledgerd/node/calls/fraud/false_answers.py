@@ -76,5 +76,15 @@ class FalseAnswerDetector:
                 hits = share.today.value_at(now_ms, DAY_MS)
                 usual = share.usual.value_at(now_ms, BASELINE_MS) / (known + 1) * count
                 what = f"of {round(count)} calls in a day {how}"
-                found.append(Finding(FALSE_ANSWERS, "", call.country, round(hits), usual, what, country.latest))
+                found.append(
+                    Finding(
+                        kind=FALSE_ANSWERS,
+                        caller="",
+                        callees=call.country,
+                        seen=round(hits),
+                        usual=usual,
+                        what=what,
+                        calls=country.latest,
+                    )
+                )
         return found

@@ -87,7 +87,13 @@ class FraudDetector:
         self._week.count_call(now_ms)
         country = country_code_of(callee)
         self._open[call_handle] = ObservedCall(
-            call_id or call_handle.hex(), caller, callee, self._line_of(caller), country, country != self._home, now_ms
+            call_id=call_id or call_handle.hex(),
+            caller=caller,
+            callee=callee,
+            line=self._line_of(caller),
+            country=country,
+            is_abroad=country != self._home,
+            begun_ms=now_ms,
         )
         drop_oldest(self._open, OPEN_MAX)
 

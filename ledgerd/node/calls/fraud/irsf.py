@@ -76,7 +76,17 @@ class IrsfDetector:
         if not is_one_block or surprise(count, expected) < SURPRISE_MIN:
             return ()
         what = "answered calls in an hour, several at once"
-        return (Finding(DEAR_NUMBERS, call.caller, pair.block, round(count), expected, what, pair.latest),)
+        return (
+            Finding(
+                kind=DEAR_NUMBERS,
+                caller=call.caller,
+                callees=pair.block,
+                seen=round(count),
+                usual=expected,
+                what=what,
+                calls=pair.latest,
+            ),
+        )
 
     def on_call_ended(self, call: ObservedCall) -> Sequence[Finding]:
         """Process a call that has ended; return a finding if it shows likely fraud."""
@@ -92,7 +102,17 @@ class IrsfDetector:
             return ()
         hours = round(talk_ms / HOUR_MS)
         usual = expected_ms / HOUR_MS
-        return (Finding(LONG_CALLS, call.caller, pair.block, hours, usual, "hours of talk time in a day", pair.latest),)
+        return (
+            Finding(
+                kind=LONG_CALLS,
+                caller=call.caller,
+                callees=pair.block,
+                seen=hours,
+                usual=usual,
+                what="hours of talk time in a day",
+                calls=pair.latest,
+            ),
+        )
 
     @staticmethod
     def _update_main_block(pair: CustomerCountryCallStatistics, block: str, now_ms: int) -> None:

@@ -67,4 +67,14 @@ class RobocallDetector:
         if count <= expected or surprise(count, expected) < SURPRISE_MIN:
             return ()
         what = "calls in half an hour, most of them unanswered or very short"
-        return (Finding(COLD_CALLS, call.caller, "", round(count), expected, what, line.latest),)
+        return (
+            Finding(
+                kind=COLD_CALLS,
+                caller=call.caller,
+                callees="",
+                seen=round(count),
+                usual=expected,
+                what=what,
+                calls=line.latest,
+            ),
+        )

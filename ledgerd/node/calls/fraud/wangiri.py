@@ -69,4 +69,14 @@ class WangiriDetector:
         if surprise(count, expected) < SURPRISE_MIN:
             return ()
         what = "customers called in a day"
-        return (Finding(CALL_BACKS, "", number_block_of(call.callee), count, expected, what, block.latest),)
+        return (
+            Finding(
+                kind=CALL_BACKS,
+                caller="",
+                callees=number_block_of(call.callee),
+                seen=count,
+                usual=expected,
+                what=what,
+                calls=block.latest,
+            ),
+        )

@@ -276,7 +276,15 @@ class CallVerification:
         is_emergency = to is None and self.numbers.is_emergency(callee)
         other = self.numbers.digits(asserted) if asserted else None
         other = other if other and other != by else ""
-        return IncomingCall(by, to, call_id_hash_of(call_id), announcement_id, is_emergency, other, identity)
+        return IncomingCall(
+            caller=by,
+            callee=to,
+            call_id_hash=call_id_hash_of(call_id),
+            announcement_id=announcement_id,
+            is_emergency=is_emergency,
+            asserted=other,
+            identity=identity,
+        )
 
     def immediate_verdict(self, call: IncomingCall) -> VerdictResult | None:
         """Return the verdict on a call that arrives, or None if ``verdict`` has to wait for a message or a user."""

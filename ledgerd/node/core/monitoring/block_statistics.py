@@ -180,18 +180,18 @@ _SUMS: Final = (
 def block_figures_of(totals: Totals, transactions: int, read: RecordFigures) -> BlockFigures:
     """Return the figures of one block: ``totals`` are from its header, ``read`` from a sample of its records."""
     return BlockFigures(
-        1,
-        transactions,
-        totals.records,
-        totals.void,
-        totals.talk_ms,
-        totals.octets,
-        totals.device_mj,
-        totals.network_mj,
-        totals.server_mj,
-        totals.co2_ug,
-        {(m.method, m.kind): (m.count, m.sum_milli, m.minimum_milli) for m in totals.mos},
-        read,
+        blocks=1,
+        transactions=transactions,
+        records=totals.records,
+        void=totals.void,
+        talk_ms=totals.talk_ms,
+        octets=totals.octets,
+        device_mj=totals.device_mj,
+        network_mj=totals.network_mj,
+        server_mj=totals.server_mj,
+        co2_ug=totals.co2_ug,
+        mos={(m.method, m.kind): (m.count, m.sum_milli, m.minimum_milli) for m in totals.mos},
+        read=read,
     )
 
 

@@ -118,7 +118,15 @@ def _read_sides(service: ChainHost, setups_ms: Collection[int]) -> _Sides:
         with suppress(StoreError):
             rows = query_calls(follower, chain, _QUERY, values) if (follower := runner.settlement.follower) else []
             for setup_ms, call_id, partner, direction, product, prefix, origin, answer_ms, talk_ms in rows:
-                call = QuotedCall(partner, direction, product, prefix or "", _caller_with(origin), answer_ms, talk_ms)
+                call = QuotedCall(
+                    partner=partner,
+                    direction=direction,
+                    product=product,
+                    called=prefix or "",
+                    caller=_caller_with(origin),
+                    answer_ms=answer_ms,
+                    talk_ms=talk_ms,
+                )
                 sides[setup_ms, (talk_ms + 999) // 1000].append((call_id, call))
     return sides
 

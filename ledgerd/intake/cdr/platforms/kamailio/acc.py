@@ -149,7 +149,15 @@ def _read_invite(fields: Fields, code: int, raw: str) -> Source:
     )
     if not answered:
         return as_attempt(call, fields.optional_number(ATTEMPT_FIELD, ATTEMPTS_MAX))
-    return SourcePart(NAME, ("call-id", call.call_id), PartRole.BEGIN, call, (), None, raw)
+    return SourcePart(
+        platform=NAME,
+        join=("call-id", call.call_id),
+        role=PartRole.BEGIN,
+        call=call,
+        qualities=(),
+        levels=None,
+        raw=raw,
+    )
 
 
 def _read_refused_reinvite(fields: Fields, raw: str) -> SourcePart:
@@ -157,7 +165,9 @@ def _read_refused_reinvite(fields: Fields, raw: str) -> SourcePart:
     call_id = _call_id(fields)
     from_tag = fields.required("from_tag")
     call = SourceCall(platform=NAME, call_id=call_id, raw=raw, from_tag=from_tag, to_tag=_text(fields, "to_tag"))
-    return SourcePart(NAME, ("call-id", call_id), PartRole.QUALITY, call, (), None, raw)
+    return SourcePart(
+        platform=NAME, join=("call-id", call_id), role=PartRole.QUALITY, call=call, qualities=(), levels=None, raw=raw
+    )
 
 
 def _call_id(fields: Fields) -> str:
@@ -210,7 +220,9 @@ def _read_bye(fields: Fields, code: int, raw: str) -> SourcePart:
         time_step_ms=step_ms,
         notes=tuple(fields.notes),
     )
-    return SourcePart(NAME, ("call-id", call.call_id), PartRole.END, call, (), None, raw)
+    return SourcePart(
+        platform=NAME, join=("call-id", call.call_id), role=PartRole.END, call=call, qualities=(), levels=None, raw=raw
+    )
 
 
 def _time_and_precision(fields: Fields) -> tuple[int, int]:

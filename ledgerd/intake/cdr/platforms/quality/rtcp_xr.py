@@ -122,7 +122,17 @@ def read_metrics(document: bytes) -> SourcePart:
         raise FieldError("the report contains no measurements", where="document", expected=expected)
     notes = tuple(fields.notes)
     join = ("call-id", call_id)
-    return SourcePart(NAME, join, PartRole.QUALITY, call, qualities, levels, raw, stage=stage, notes=notes)
+    return SourcePart(
+        platform=NAME,
+        join=join,
+        role=PartRole.QUALITY,
+        call=call,
+        qualities=qualities,
+        levels=levels,
+        raw=raw,
+        stage=stage,
+        notes=notes,
+    )
 
 
 def _stream_of(fields: Fields) -> int:

@@ -116,7 +116,16 @@ def read_rtpengine_response(method: QualityMethod, document: bytes) -> SourcePar
         replace(quality, samples=min(quality.samples or 0, U32_MAX), method=method) for quality in measured
     )
     notes = tuple(fields.notes)
-    return SourcePart(NAME, ("call-id", call_id), PartRole.QUALITY, call, qualities, None, raw, notes=notes)
+    return SourcePart(
+        platform=NAME,
+        join=("call-id", call_id),
+        role=PartRole.QUALITY,
+        call=call,
+        qualities=qualities,
+        levels=None,
+        raw=raw,
+        notes=notes,
+    )
 
 
 def _make_call(call_id: str, raw: str, caller: _CallSide | None, callee: _CallSide | None) -> SourceCall:
@@ -215,7 +224,9 @@ def _read_side(
         # RTCP that shares the port of RTP also shares its counter.
         packets -= reports
     tag = "" if name.startswith("<untagged ") else fields.text("tag") or name
-    return _CallSide(tag, fields.text("label"), codec, packets, octets, heard, relayed)
+    return _CallSide(
+        tag=tag, label=fields.text("label"), codec=codec, packets=packets, octets=octets, heard=heard, relayed=relayed
+    )
 
 
 def _read_relayed_side(audio: Fields, sources: Sequence[Fields], *, has_reports: bool) -> RelayedSide:

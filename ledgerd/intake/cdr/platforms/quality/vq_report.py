@@ -193,7 +193,9 @@ def read_report(document: bytes) -> SourcePart:
     is_whole = report.kind == WHOLE or report.is_end
     stage = ReportStage(report.is_end, local.stop_ms() or remote.stop_ms())
     if not (local.is_speech() and remote.is_speech()):
-        return SourcePart(NAME, join, PartRole.QUALITY, None, (), None, text, stage=stage)
+        return SourcePart(
+            platform=NAME, join=join, role=PartRole.QUALITY, call=None, qualities=(), levels=None, raw=text, stage=stage
+        )
     here, there = _observers(report.names)
     samples = 1 if is_whole else None
     found = (_quality(local, here, samples, stage), _quality(remote, there, samples, stage, is_relayed=True))
@@ -209,7 +211,17 @@ def read_report(document: bytes) -> SourcePart:
             expected="a MOS, an R factor or another supported metric",
         )
     levels = levels if is_whole else None
-    return SourcePart(NAME, join, PartRole.QUALITY, None, qualities, levels, text, stage=stage, notes=tuple(notes))
+    return SourcePart(
+        platform=NAME,
+        join=join,
+        role=PartRole.QUALITY,
+        call=None,
+        qualities=qualities,
+        levels=levels,
+        raw=text,
+        stage=stage,
+        notes=tuple(notes),
+    )
 
 
 def _decode_body(document: bytes) -> str:

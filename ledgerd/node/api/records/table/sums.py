@@ -234,4 +234,14 @@ def _write(session: Session, source: str, width_ms: int, *, is_compacted: bool =
     if not rows:
         return []
     name = f"sums/{secrets.token_hex(8)}.parquet"
-    return [SumsFile(name, session.place(draft, name), rows, first_ms, last_ms, width_ms, is_compacted)]
+    return [
+        SumsFile(
+            name=name,
+            identity=session.place(draft, name),
+            rows=rows,
+            first_ms=first_ms,
+            last_ms=last_ms,
+            width_ms=width_ms,
+            is_compacted=is_compacted,
+        )
+    ]
