@@ -148,7 +148,7 @@ class ReceivedRecordKeys:
 
 def row_sort_number(minute: int, height: int) -> int:
     """Return a number by which the rows of one day's record keys sort: first by block height, then by minute."""
-    return height << _MINUTE_BITS | minute % DAY_MINUTES
+    return (height << _MINUTE_BITS) | minute % DAY_MINUTES
 
 
 def verify_day(store: Store, name: bytes, places: Iterable[int], expected: DailyRecordDigest) -> None:

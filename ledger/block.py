@@ -188,7 +188,7 @@ def is_void(bitmap: bytes, index: int) -> bool:
 
     A bitmap may be shorter than the list of records: records beyond its end are no duplicates.
     """
-    return index >> 3 < len(bitmap) and bool(bitmap[index >> 3] >> (index & 7) & 1)
+    return index >> 3 < len(bitmap) and bool((bitmap[index >> 3] >> (index & 7)) & 1)
 
 
 def void_bitmap(indexes: Collection[int], count: int) -> bytes:
@@ -203,7 +203,7 @@ def void_bitmap(indexes: Collection[int], count: int) -> bytes:
 
 def bitmap_indexes(bitmap: bytes) -> list[int]:
     """Return the positions of the set bits of a bitmap, ascending."""
-    return [8 * i + b for i, byte in enumerate(bitmap) for b in range(8) if byte >> b & 1]
+    return [8 * i + b for i, byte in enumerate(bitmap) for b in range(8) if (byte >> b) & 1]
 
 
 def add_totals(a: Totals, b: Totals) -> Totals:

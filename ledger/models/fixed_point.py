@@ -20,7 +20,7 @@ _WORKING_BITS: Final = 62
 
 def _roots() -> tuple[int, ...]:
     """Return 2^(1/2), 2^(1/4), 2^(1/8) ..., one for each bit of a fraction, with ``_WORKING_BITS`` fractional bits."""
-    roots = [isqrt(2 << 2 * _WORKING_BITS)]
+    roots = [isqrt(2 << (2 * _WORKING_BITS))]
     while len(roots) < FRACTION_BITS:
         roots.append(isqrt(roots[-1] << _WORKING_BITS))
     return tuple(roots)
@@ -42,14 +42,14 @@ def log2(numerator: int, denominator: int = ONE) -> int:
     whole = numerator.bit_length() - denominator.bit_length()
     if numerator << max(-whole, 0) < denominator << max(whole, 0):
         whole -= 1
-    rest = (numerator << _WORKING_BITS + max(-whole, 0)) // (denominator << max(whole, 0))
+    rest = (numerator << (_WORKING_BITS + max(-whole, 0))) // (denominator << max(whole, 0))
     result = whole
     for _ in range(FRACTION_BITS):
         # The logarithm's next bit tells whether the square of what is left reaches 2.
-        rest = rest * rest >> _WORKING_BITS
-        is_over = rest >> _WORKING_BITS + 1
+        rest = (rest * rest) >> _WORKING_BITS
+        is_over = rest >> (_WORKING_BITS + 1)
         rest >>= is_over
-        result = result << 1 | is_over
+        result = (result << 1) | is_over
     return result
 
 
@@ -59,10 +59,10 @@ def exp2(exponent: int) -> int:
     fraction = exponent & ONE - 1
     power = 1 << _WORKING_BITS
     for place, root in enumerate(_ROOTS, 1):
-        if fraction >> FRACTION_BITS - place & 1:
-            power = power * root >> _WORKING_BITS
+        if (fraction >> (FRACTION_BITS - place)) & 1:
+            power = (power * root) >> _WORKING_BITS
     return (
-        power << whole >> _WORKING_BITS - FRACTION_BITS
+        (power << whole) >> (_WORKING_BITS - FRACTION_BITS)
         if whole >= 0
-        else power >> _WORKING_BITS - FRACTION_BITS - whole
+        else power >> (_WORKING_BITS - FRACTION_BITS - whole)
     )

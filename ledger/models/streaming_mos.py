@@ -154,7 +154,7 @@ def rate_in_python(stream: Stream, startup_ms: int) -> SessionMos | None:
     )
     left = stall_factor(stream.stalls.count, stream.stalls.total_ms + startup_ms, shown_ms)
     mos, stalling = (
-        MOS_MICRO_MIN + ((best - MOS_MICRO_MIN) * left >> FRACTION_BITS) for best in (coding, MOS_MICRO_MAX)
+        MOS_MICRO_MIN + (((best - MOS_MICRO_MIN) * left) >> FRACTION_BITS) for best in (coding, MOS_MICRO_MAX)
     )
     return SessionMos(
         _milli(mos), None if heard is None else _milli(heard), _milli(video), _milli(coding), _milli(stalling)
@@ -209,10 +209,10 @@ def _coding_mos_micro(kbps: int, coded_px: int, fps_milli: int) -> int:
     logarithm, here computed as a power.
     """
     pixels_milli = coded_px * fps_milli
-    product = kbps * ((kbps * kbps * 1000 << FRACTION_BITS) + _A4 * pixels_milli)
-    plenty = _A3 + (log2(product, pixels_milli << FRACTION_BITS) * _LN2 >> FRACTION_BITS)
-    exponent = (_Q3_A1 * ONE // _LN2) - (_Q3_A2 * log2(plenty) >> FRACTION_BITS)
-    return min(MOS_MICRO_MAX, max(MOS_MICRO_MIN, _Q1_MICRO - (_Q2_MICRO * exp2(exponent) >> FRACTION_BITS)))
+    product = kbps * (((kbps * kbps * 1000) << FRACTION_BITS) + _A4 * pixels_milli)
+    plenty = _A3 + ((log2(product, pixels_milli << FRACTION_BITS) * _LN2) >> FRACTION_BITS)
+    exponent = (_Q3_A1 * ONE // _LN2) - ((_Q3_A2 * log2(plenty)) >> FRACTION_BITS)
+    return min(MOS_MICRO_MAX, max(MOS_MICRO_MIN, _Q1_MICRO - ((_Q2_MICRO * exp2(exponent)) >> FRACTION_BITS)))
 
 
 def _upscaling_impairment_milli(coded_px: int, screen_px: int) -> int:
@@ -220,7 +220,7 @@ def _upscaling_impairment_milli(coded_px: int, screen_px: int) -> int:
     if screen_px <= coded_px:
         return 0
     growth = log2(32 * (screen_px - coded_px) + 100 * coded_px, 100 * coded_px)
-    return min(_SCALE_MAX_MILLI, _U1_MILLI * _LOG10_OF_2 * growth >> 2 * FRACTION_BITS)
+    return min(_SCALE_MAX_MILLI, (_U1_MILLI * _LOG10_OF_2 * growth) >> (2 * FRACTION_BITS))
 
 
 def _jerkiness_milli(left_milli: int, fps_milli: int) -> int:
@@ -260,7 +260,7 @@ def audio_mos_micro(codec: AudioCodec, kbps: int) -> int | None:
     if codec not in _SOUND or not kbps:
         return None
     decay, rest_milli = _SOUND[codec]
-    impairment = (_SCALE_MAX_MILLI * exp2(-(decay * kbps * ONE // _LN2)) >> FRACTION_BITS) + rest_milli
+    impairment = ((_SCALE_MAX_MILLI * exp2(-(decay * kbps * ONE // _LN2))) >> FRACTION_BITS) + rest_milli
     return _mos_micro_of(max(0, _SCALE_MAX_MILLI - impairment))
 
 
@@ -290,4 +290,4 @@ def stall_factor(stalls: int, waited_ms: int, shown_ms: int) -> int:
     span_ms = max(shown_ms, _SPAN_MS)
     exponent = _STALL * stalls * _SPAN_MS // span_ms + _WAIT_WEIGHT * waited_ms // shown_ms
     patience = min(ONE, max(0, 2 * ONE - _WAIT_PENALTY_PER_MS * waited_ms * _SPAN_MS // span_ms))
-    return exp2(-(exponent * ONE // _LN2)) * patience >> FRACTION_BITS
+    return (exp2(-(exponent * ONE // _LN2)) * patience) >> FRACTION_BITS

@@ -144,7 +144,7 @@ class StateTree:
         node = self._top
         shift = DEPTH_MAX - 1
         while isinstance(node, _Inner):
-            bit = bits >> shift & 1
+            bit = (bits >> shift) & 1
             way.append((node, bit))
             node = node.right if bit else node.left
             shift -= 1
@@ -219,7 +219,7 @@ def _common_bits(a: bytes, b: bytes) -> int:
 
 def _bit(path: bytes, depth: int) -> int:
     """Return the bit of ``path`` that decides between left and right at ``depth``."""
-    return path[depth >> 3] >> (7 - (depth & 7)) & 1
+    return (path[depth >> 3] >> (7 - (depth & 7))) & 1
 
 
 def _check_path(path: bytes) -> None:

@@ -109,14 +109,14 @@ def _lacks_page(data: bytes, start: int) -> bool:
 
 
 def _masked(checksum: int) -> int:
-    return ((checksum >> 15 | checksum << 17) + _MASK) & 0xFFFFFFFF
+    return (((checksum >> 15) | (checksum << 17)) + _MASK) & 0xFFFFFFFF
 
 
 def _crc32c_table() -> tuple[int, ...]:
     values = []
     for value in range(256):
         for _ in range(8):
-            value = value >> 1 ^ (0x82F63B78 if value & 1 else 0)  # noqa: PLW2901 - bit by bit
+            value = (value >> 1) ^ (0x82F63B78 if value & 1 else 0)  # noqa: PLW2901 - bit by bit
         values.append(value)
     return tuple(values)
 
@@ -128,5 +128,5 @@ def _crc32c(data: bytes) -> int:
     """Return the CRC-32C, which the standard library does not have."""
     value = 0xFFFFFFFF
     for octet in data:
-        value = value >> 8 ^ _TABLE[(value ^ octet) & 0xFF]
+        value = (value >> 8) ^ _TABLE[(value ^ octet) & 0xFF]
     return value ^ 0xFFFFFFFF

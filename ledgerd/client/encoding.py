@@ -91,6 +91,6 @@ def state_root(key: Sequence[Any], value: Any, siblings: Sequence[bytes]) -> byt
     path = hash_of("state", key)
     root = sha256(b"\0" + path + encode(value)).digest()
     for depth in range(len(siblings) - 1, -1, -1):
-        is_right = path[depth // 8] >> (7 - depth % 8) & 1
+        is_right = (path[depth // 8] >> (7 - depth % 8)) & 1
         root = _node_hash(siblings[depth], root) if is_right else _node_hash(root, siblings[depth])
     return root

@@ -174,7 +174,7 @@ class PrivatePart:
 
 def _split_index(leaves: Sequence[bytes]) -> int:
     """Return how many leaves are in the left half of a Merkle tree: the largest power of two below their number."""
-    return 1 << (len(leaves) - 1).bit_length() - 1
+    return 1 << ((len(leaves) - 1).bit_length() - 1)
 
 
 def _merkle_root(leaves: Sequence[bytes]) -> bytes:

@@ -156,7 +156,7 @@ def _check_block(file: ReceiptFile, header: Header, genesis: Genesis) -> None:
     _check_path("tx_path", item, (file.tx_index, header.tx_count), file.tx_path, header.tx_root)
     if len(bitmap) not in {0, (file.envelope.item_count + 7) // 8}:
         raise InvalidReceipt("the length does not match the transaction", where="void_bitmap")
-    _check_equal("void", file.void, int.from_bytes(bitmap, "little") >> file.index & 1)
+    _check_equal("void", file.void, (int.from_bytes(bitmap, "little") >> file.index) & 1)
     _check_equal("header.chain_id", header.chain_id, genesis.chain_id)
     _check_equal("height", file.height, header.height)
     _check_equal("block_ms", file.block_ms, genesis.genesis_time_ms + header.slot * genesis.slot_ms)
@@ -228,7 +228,7 @@ def _check_quorum(part: SignedPart, producers: tuple[Producer, ...], digest: byt
     """Check that exactly a quorum of ``producers`` has signed ``digest``: the smallest number above two thirds."""
     bits = int.from_bytes(part.signers, "little")
     count = len(producers)
-    signers = [producer for rank, producer in enumerate(producers) if bits >> rank & 1]
+    signers = [producer for rank, producer in enumerate(producers) if (bits >> rank) & 1]
     if len(part.signers) != (count + 7) // 8 or bits >> count:
         raise InvalidReceipt("the bitmap does not match the voting set", where=f"{where}.signers")
     if len(signers) != 2 * count // 3 + 1 or len(part.signatures) != len(signers):

@@ -98,7 +98,7 @@ def _history_before(store: Store, base: AuditStartRow, chain_id: bytes) -> merkl
     subtrees = []
     begin = 0
     for bit in range(size.bit_length() - 1, -1, -1):
-        if size >> bit & 1:
+        if (size >> bit) & 1:
             subtrees += tree.subtree_roots(begin >> bit, 1, 1 << bit)
             begin += 1 << bit
     history = merkle.Frontier(size, tuple(subtrees))

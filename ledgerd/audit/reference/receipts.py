@@ -134,7 +134,7 @@ def check_block(receipt: Any, header: Any, chain_id: bytes) -> None:
     check_path("tx_path", item, (receipt.tx_index, header.tx_count), receipt.tx_path, header.tx_root)
     if len(bitmap) not in {0, (receipt.envelope.item_count + 7) // 8}:
         raise Refused("void_bitmap", "the length does not match the transaction")
-    expect("void", receipt.void, int.from_bytes(bitmap, "little") >> receipt.index & 1)
+    expect("void", receipt.void, (int.from_bytes(bitmap, "little") >> receipt.index) & 1)
     expect("header.chain_id", header.chain_id, chain_id)
     expect("height", receipt.height, header.height)
 

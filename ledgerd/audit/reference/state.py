@@ -52,7 +52,7 @@ def _branch(left: Any, right: Any) -> Any:
 
 
 def _bit(path: bytes, depth: int) -> int:
-    return path[depth // 8] >> 7 - depth % 8 & 1
+    return (path[depth // 8] >> (7 - depth % 8)) & 1
 
 
 def set_tree_entry(node: Any, path: bytes, entry: Any, depth: int = 0) -> Any:

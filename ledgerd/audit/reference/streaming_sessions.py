@@ -112,7 +112,7 @@ def _log2(a: int, b: int) -> int:
     r = (a << 62) // b
     bits = 0
     for _ in range(32):
-        r = r * r >> 62
+        r = (r * r) >> 62
         bits = 2 * bits + (r >= 2**63)
         if r >= 2**63:
             r //= 2
@@ -127,8 +127,8 @@ def _root_of_two(k: int) -> int:
 def _exp2(x: int) -> int:
     p = 2**62
     for k in range(1, 33):
-        if x >> 32 - k & 1:
-            p = p * _root_of_two(k) >> 62
+        if (x >> (32 - k)) & 1:
+            p = (p * _root_of_two(k)) >> 62
     shift = (x >> 32) - 30
     return p << shift if shift >= 0 else p >> -shift
 
@@ -160,13 +160,13 @@ def _picture_mos(shown: Any, screen_px: int, is_handheld: bool) -> int:
     p = shown.width_px * shown.height_px
     f = shown.fps_milli or 25_000
     y = _to_fixed("41.2475074001") + (
-        LN_2 * _log2(k * (2**32 * 1000 * k * k + _to_fixed("0.13183165961") * p * f), 2**32 * p * f) >> 32
+        (LN_2 * _log2(k * (2**32 * 1000 * k * k + _to_fixed("0.13183165961") * p * f), 2**32 * p * f)) >> 32
     )
-    x = 2**32 * _to_fixed("48.713308714") // LN_2 - (_to_fixed("12.1796689882") * _log2(y, 2**32) >> 32)
-    c = _clamp_mos(4_660_000 - (70_000 * _exp2(x) >> 32))
+    x = 2**32 * _to_fixed("48.713308714") // LN_2 - ((_to_fixed("12.1796689882") * _log2(y, 2**32)) >> 32)
+    c = _clamp_mos(4_660_000 - ((70_000 * _exp2(x)) >> 32))
     s = 0
     if screen_px > p:
-        s = min(100_000, 72_610 * LG_2 * _log2(32 * (screen_px - p) + 100 * p, 100 * p) >> 64)
+        s = min(100_000, (72_610 * LG_2 * _log2(32 * (screen_px - p) + 100 * p, 100 * p)) >> 64)
     left = max(0, _r_of_mos(c) - s)
     if f < 24_000:
         left -= left * (30_980_000 - 1_290 * f) // (64_650_000 + 1_000 * f)
@@ -182,7 +182,7 @@ def _sound_mos(stream: Any) -> int | None:
         return None
     slope, rest = SOUNDS[stream.audio_codec]
     faded = _exp2(-(_to_fixed(slope) * stream.audio_kbps * 2**32 // LN_2))
-    return _mos_of_r(max(0, 100_000 - ((100_000 * faded >> 32) + rest)))
+    return _mos_of_r(max(0, 100_000 - (((100_000 * faded) >> 32) + rest)))
 
 
 def score_streaming_session(call: Any) -> dict[str, int | None] | None:
@@ -207,13 +207,13 @@ def score_streaming_session(call: Any) -> dict[str, int | None] | None:
     m = max(total_ms, 300_000)
     x = _to_fixed("0.10693372") * stream.stalls.count * 300_000 // m + _to_fixed("0.52685222") * w // total_ms
     h = min(max(2 * 2**32 - _to_fixed("0.0000322752526667") * w * 300_000 // m, 0), 2**32)
-    e = _exp2(-(x * 2**32 // LN_2)) * h >> 32
+    e = (_exp2(-(x * 2**32 // LN_2)) * h) >> 32
     return {
-        "mos_milli": divide_rounded(MICRO + ((coding - MICRO) * e >> 32), 1000),
+        "mos_milli": divide_rounded(MICRO + (((coding - MICRO) * e) >> 32), 1000),
         "audio_milli": None if a is None else divide_rounded(a, 1000),
         "video_milli": divide_rounded(
             divide_rounded(sum(t * v for t, v in zip(played_ms, pictures, strict=True)), total_ms), 1000
         ),
         "coding_milli": divide_rounded(coding, 1000),
-        "stalling_milli": divide_rounded(MICRO + (4 * MICRO * e >> 32), 1000),
+        "stalling_milli": divide_rounded(MICRO + ((4 * MICRO * e) >> 32), 1000),
     }

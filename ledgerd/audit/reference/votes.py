@@ -51,7 +51,7 @@ def check_certificate(certificate: Any, sets: list[VotingSet], chain_id: bytes) 
         bits = int.from_bytes(part.signers, "little")
         if len(part.signers) != (len(producers) + 7) // 8 or bits >> len(producers):
             raise Refused("parts.signers", "the bitmap does not match the voting set")
-        signers = [producer for rank, producer in enumerate(producers) if bits >> rank & 1]
+        signers = [producer for rank, producer in enumerate(producers) if (bits >> rank) & 1]
         if len(signers) != quorum_of(producers) or len(part.signatures) != len(signers):
             raise Refused("parts.signers", "the number of signers and signatures must equal the quorum")
         for producer, signature in zip(signers, part.signatures, strict=True):

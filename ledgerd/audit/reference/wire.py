@@ -125,7 +125,7 @@ class Reader:
         if code in OTHERS:
             self.take(OTHERS[code])
         elif code in {0xC7, 0xC8, 0xC9}:
-            self.take(1 + int.from_bytes(self.take(1 << code - 0xC7)))
+            self.take(1 + int.from_bytes(self.take(1 << (code - 0xC7))))
         elif code in {0xDE, 0xDF}:
             self.take(2 if code == 0xDE else 4)
         return object, None

@@ -54,7 +54,7 @@ class Tile:
     @property
     def leaves_per_hash(self) -> int:
         """Return the number of leaves that each hash of the tile covers."""
-        return 1 << 8 * self.level
+        return 1 << (8 * self.level)
 
     def is_in(self, size: int) -> bool:
         """Return whether a tree of ``size`` leaves has this tile."""

@@ -240,7 +240,7 @@ class DeliveredCalls:
 
 
 def _keys_of_slot(slot: int) -> tuple[int, int]:
-    return first_key_at(slot << NUMBER_SLOT_BITS), first_key_at(slot + 1 << NUMBER_SLOT_BITS)
+    return first_key_at(slot << NUMBER_SLOT_BITS), first_key_at((slot + 1) << NUMBER_SLOT_BITS)
 
 
 def _have_platforms_sent_copies(db: sqlite3.Connection, sightings: Iterable[Sighting]) -> bool:

@@ -116,7 +116,7 @@ class PairedCalls:
             yield from self._judge(day) if paired is None else paired
 
     def _judge(self, day: int) -> list[PairedDay]:
-        slots = range(day * DAY_MS >> NUMBER_SLOT_BITS, ((day + 1) * DAY_MS - 1 >> NUMBER_SLOT_BITS) + 1)
+        slots = range((day * DAY_MS) >> NUMBER_SLOT_BITS, (((day + 1) * DAY_MS - 1) >> NUMBER_SLOT_BITS) + 1)
         # Each slot is counted at most once, so this ends even while calls keep arriving.
         remaining = slots
         while remaining := self.count_some(remaining):
@@ -160,7 +160,7 @@ class _SlotCounter:
         for day in _days_of(slot):
             values = {
                 "first": first_key_at(max(slot << NUMBER_SLOT_BITS, day * DAY_MS)),
-                "end": first_key_at(min(slot + 1 << NUMBER_SLOT_BITS, (day + 1) * DAY_MS)),
+                "end": first_key_at(min((slot + 1) << NUMBER_SLOT_BITS, (day + 1) * DAY_MS)),
                 "undone": pack_source(UNDONE),
             }
             copies = self._second_calls(values)
@@ -194,7 +194,7 @@ class _SlotCounter:
 
 
 def _days_of(slot: int) -> set[int]:
-    return {(slot << NUMBER_SLOT_BITS) // DAY_MS, ((slot + 1 << NUMBER_SLOT_BITS) - 1) // DAY_MS}
+    return {(slot << NUMBER_SLOT_BITS) // DAY_MS, (((slot + 1) << NUMBER_SLOT_BITS) - 1) // DAY_MS}
 
 
 def _read_sides(db: sqlite3.Connection, delivery: int) -> list[_Side]:

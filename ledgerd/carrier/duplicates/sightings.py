@@ -118,19 +118,19 @@ def pack_sighting(sighting: Sighting, platforms: Sequence[int], *, has_long_iden
     """
     cdr = sighting.cdr
     origin = None
-    identity = cdr.called << CALLED_SHIFT | cdr.caller << CALLER_SHIFT | cdr.ring_s << RING_SHIFT | cdr.identity
+    identity = (cdr.called << CALLED_SHIFT) | (cdr.caller << CALLER_SHIFT) | (cdr.ring_s << RING_SHIFT) | cdr.identity
     flags = _KNOWN_SOURCE_FLAG | cdr.call_id_form | cdr.is_attempt * _ATTEMPT_FLAG
     flags |= cdr.has_whole_minutes * _MINUTES_FLAG | cdr.is_ported * _PORTED_FLAG
     flags |= platforms.index(cdr.platform) << _PLATFORM_SHIFT
     if cdr.source != PLATFORM or sighting.originals:
         originals = [_ORIGINAL.pack(direction == INCOMING, *name) for direction, name in sighting.originals.items()]
         origin = b"".join([pack_source(cdr.source), *originals])
-    offset = flags << KEY_SLOT_BITS | cdr.offset_ms
+    offset = (flags << KEY_SLOT_BITS) | cdr.offset_ms
     outcome = cdr.outcome
     if cdr.more_identity:
         identity |= _SPLIT_OUTCOME_FLAG
         outcome = (cdr.more_identity - BYTE_VALUES // 2) * BYTE_VALUES + outcome % BYTE_VALUES
-    trunks = cdr.last_identity << TRUNKS_BITS | cdr.trunks if has_long_identity else cdr.trunks
+    trunks = (cdr.last_identity << TRUNKS_BITS) | cdr.trunks if has_long_identity else cdr.trunks
     trunks |= cdr.lrn << _LRN_SHIFT
     return cdr.key, offset, cdr.talk_ms, identity, outcome, sighting.name[1], trunks, origin
 
@@ -143,7 +143,7 @@ def unpack_sighting(columns: Columns, platforms: Sequence[int]) -> Sighting:
     if origin or flags & _KNOWN_SOURCE_FLAG:
         source = int.from_bytes(origin[:SOURCE_BYTES], signed=True) if origin else PLATFORM
     else:
-        is_export = parties >> IDENTITY_BITS & 1
+        is_export = (parties >> IDENTITY_BITS) & 1
         source = UNKNOWN_SOURCE if not parties else UNNAMED_EXPORT if is_export else PLATFORM
     is_outcome_split = flags & _KNOWN_SOURCE_FLAG and identity & _SPLIT_OUTCOME_FLAG
     cdr = Fingerprint(

@@ -74,7 +74,7 @@ class ZoneCopyFinder:
         self._writer = writer
         self._share_a_partner = share_a_partner
         self._slots = {slot for other, slots in nearby.slots_by_writer.items() if other != writer for slot in slots}
-        self._spans = {slot << NUMBER_SLOT_BITS >> COMMON_TIME_BITS for slot in self._slots}
+        self._spans = {(slot << NUMBER_SLOT_BITS) >> COMMON_TIME_BITS for slot in self._slots}
 
     def find_shifts(self, indexes: Sequence[int], recent: ZoneComparisons) -> set[int]:
         """Return the shifts at which the source repeats another, and add this step's comparisons to ``recent``."""

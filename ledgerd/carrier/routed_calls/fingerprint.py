@@ -88,7 +88,7 @@ class Fingerprint(msgspec.Struct, frozen=True, array_like=True, gc=False):
     @property
     def setup_ms(self) -> int:
         """The setup time."""
-        return (self.key >> CALL_ID_BITS << KEY_SLOT_BITS) + self.offset_ms
+        return ((self.key >> CALL_ID_BITS) << KEY_SLOT_BITS) + self.offset_ms
 
     @property
     def answer_ms(self) -> int:
@@ -163,12 +163,12 @@ def source_of(writer: int) -> int:
 
 def layout_of(source: int) -> int:
     """Return a number that is equal for exports with the same columns, and otherwise only for the same source."""
-    return source >> FILE_BITS << FILE_BITS if source >= PRESETS.stop else source
+    return (source >> FILE_BITS) << FILE_BITS if source >= PRESETS.stop else source
 
 
 def first_key_at(time_ms: int) -> int:
     """Return the lowest key of the slot that contains a time."""
-    return time_ms >> KEY_SLOT_BITS << CALL_ID_BITS
+    return (time_ms >> KEY_SLOT_BITS) << CALL_ID_BITS
 
 
 def slots_around(cdr: Fingerprint) -> range:

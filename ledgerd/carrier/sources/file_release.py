@@ -244,7 +244,7 @@ class FileRelease:
 
     def _doubtful_copy(self, claim: DoubtfulSide, talk_ms: int) -> DroppedCopy:
         """Return the side of a possible duplicate. Only its slot of time and its call's duration are known."""
-        middle_ms = (claim.key >> CALL_ID_BITS << KEY_SLOT_BITS) + _KEY_SLOT_MS // 2
+        middle_ms = ((claim.key >> CALL_ID_BITS) << KEY_SLOT_BITS) + _KEY_SLOT_MS // 2
         return DroppedCopy(
             file=self._file,
             original_key=claim.earlier_key,

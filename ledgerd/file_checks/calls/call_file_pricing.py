@@ -379,4 +379,4 @@ def columns_of_role(role: str) -> Iterator[None]:
 
 def _default_memory_mib() -> int:
     """Return the default memory for DuckDB: at most half of the machine's."""
-    return min(MEMORY_MIB, os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") >> 21)
+    return min(MEMORY_MIB, (os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")) >> 21)

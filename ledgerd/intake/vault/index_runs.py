@@ -72,7 +72,7 @@ class Run:
     def find(self, marks: Sequence[bytes], numbers: Sequence[int]) -> list[tuple[int, bytes]]:
         """Return the position and mark of every entry with one of ``marks``; ``numbers`` are the marks as integers."""
         matches = []
-        homes = [number * self.home_pages >> _MARK_BITS for number in numbers]
+        homes = [(number * self.home_pages) >> _MARK_BITS for number in numbers]
         handle = _open(self.path)
         try:
             while marks:
@@ -182,7 +182,7 @@ class _PagePacker:
         while start < len(pending) or (is_last and self.pages < self._home_pages):
             end = len(pending)
             if self.pages + 1 < self._home_pages:
-                next_home = -(-(self.pages + 1 << _MARK_BITS) // self._home_pages)
+                next_home = -(-((self.pages + 1) << _MARK_BITS) // self._home_pages)
                 end = bisect_left(pending, next_home.to_bytes(MARK_BYTES), start)
             is_continued = end - start > _CAPACITY
             if end == len(pending) and not (is_continued or is_last):

@@ -105,7 +105,7 @@ class MessageDecryptor:
     def decrypt(self, number: int, text: bytes, *, now_ms: int) -> DecryptedMessage:
         """Decrypt a message; ``number``: from ``MessageEncryptor.encrypt``. Raises UndecryptableError."""
         below = self._highest - number
-        if below >= WINDOW or (below >= 0 and self._seen >> below & 1):
+        if below >= WINDOW or (below >= 0 and (self._seen >> below) & 1):
             raise UndecryptableError(DropReason.REPLAYED)
         try:
             padded = self._cipher.decrypt(number.to_bytes(NONCE_BYTES), text, None)

@@ -135,7 +135,7 @@ class CaptureFile:
         if number >= len(interfaces) or captured > size - 32:
             raise self._damage("invalid packet")
         link_type, ticks_per_s, offset_us = interfaces[number]
-        time_us = (high << 32 | low) * MICROSECONDS // ticks_per_s + offset_us
+        time_us = ((high << 32) | low) * MICROSECONDS // ticks_per_s + offset_us
         return time_us, link_type, self._buffer[at + 28 : at + 28 + captured]
 
     def _interface(self, order: str, size: int) -> _Interface:

@@ -49,7 +49,7 @@ COMFORT_NOISE: Final = 13
 DYNAMIC_TYPE_MIN: Final = 96
 MARKER: Final = 0x80
 
-_WINDOW: Final = (1 << MISORDER_MAX + 1) - 1
+_WINDOW: Final = (1 << (MISORDER_MAX + 1)) - 1
 _HEADER: Final = struct.Struct(">BBHII").unpack_from
 _RTCP_TYPES: Final = range(192, 224)
 _NO_TICKS: Final = 1 << 32
@@ -127,7 +127,7 @@ class RtpStream:
     def has(self, sequence: int) -> bool | None:
         """Return whether a recent packet was received; None if the sequence number is not a recent one."""
         back = (self.highest - sequence) & 0xFFFF
-        return bool(self._seen >> back & 1) if back < MISORDER_MAX else None
+        return bool((self._seen >> back) & 1) if back < MISORDER_MAX else None
 
     def is_replayed_by(self, sequence: int, time_us: int) -> bool:
         """Return whether a packet repeats the beginning of this stream, too late to be a duplicate."""
@@ -159,15 +159,15 @@ class RtpStream:
             self.slices.append(part)
         if step == 1:
             self.highest = sequence
-            self._seen = (self._seen << 1 | 1) & _WINDOW
+            self._seen = ((self._seen << 1) | 1) & _WINDOW
         elif (back := 0x1_0000 - step) < MISORDER_MAX:
             # A late packet closes a gap, shortens it, or splits it in two.
-            part.loss_events += 1 - (self._seen >> back - 1 & 1) - (self._seen >> back + 1 & 1)
+            part.loss_events += 1 - ((self._seen >> (back - 1)) & 1) - ((self._seen >> (back + 1)) & 1)
             part.lost -= 1
             self._seen |= 1 << back
         else:
             self.highest = sequence
-            self._seen = (self._seen << min(step, MISORDER_MAX + 1) | 1) & _WINDOW
+            self._seen = ((self._seen << min(step, MISORDER_MAX + 1)) | 1) & _WINDOW
             if is_after_gap:
                 part.lost_before = step - 1
             else:

@@ -60,7 +60,7 @@ _ORDER: Final = sorted(range(len(NAMES)), key=NAMES.__getitem__)
 def decompress(data: bytes) -> bytes:
     """Return the decompressed private part. Raises ValueError for invalid data."""
     present = int.from_bytes(data[_PRESENT_AT:_LENGTH_AT], "little")
-    places = [place for place in _ORDER if present >> place & 1]
+    places = [place for place in _ORDER if (present >> place) & 1]
     at = _DIGITS_AT + int.from_bytes(data[_LENGTH_AT:_DIGITS_AT])
     values = hexlify(data[_DIGITS_AT:at]).translate(_SIGNS).split(_END)
     # Behind the last value there is nothing, or half a byte that fills the last one.

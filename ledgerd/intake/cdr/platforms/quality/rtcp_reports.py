@@ -199,9 +199,9 @@ def _ntp_time(seconds: int, fraction: int) -> int:
     fraction in 1/2^32 s. Asterisk writes seconds since 1970, and a fraction in microseconds.
     """
     if seconds >= UNIX_EPOCH_S:
-        return seconds << 32 | fraction
+        return (seconds << 32) | fraction
     # The middle of the microsecond is used, because the remaining digits were cut off.
-    return seconds + UNIX_EPOCH_S << 32 | (2 * fraction + 1 << 31) // 1_000_000
+    return ((seconds + UNIX_EPOCH_S) << 32) | ((2 * fraction + 1) << 31) // 1_000_000
 
 
 class _HomerSenderInformation(msgspec.Struct, gc=False):
@@ -260,11 +260,11 @@ def pack_report(document: object) -> bytes | None:
             )
         )
         for block in blocks:
-            loss = block.fraction_lost << 24 | block.packets_lost & 0xFFFFFF
+            loss = (block.fraction_lost << 24) | block.packets_lost & 0xFFFFFF
             rest = block.highest_seq_no, block.ia_jitter, block.lsr, block.dlsr
             found += _BLOCK.pack(block.source_ssrc, loss, *rest)
         kind = RECEIVER_REPORT if sent is None else SENDER_REPORT
-        return _HEADER.pack(2 << 6 | len(blocks), kind, (len(found) + 4) // 4, report.ssrc) + found
+        return _HEADER.pack((2 << 6) | len(blocks), kind, (len(found) + 4) // 4, report.ssrc) + found
     except (msgspec.MsgspecError, UnicodeError, RecursionError, struct.error):
         return None
 
@@ -319,5 +319,5 @@ def _reports_in_packet(data: bytes) -> Iterator[RtcpReport]:
                 ReportBlock(source, loss >> 24, signed_packets_lost(loss & 0xFFFFFF), *rest)
                 for source, loss, *rest in _BLOCK.iter_unpack(data[at : at + count * _BLOCK.size])
             )
-            yield RtcpReport(ssrc, sent[0] >> 16 & U32_MAX, sent[1], sent[2], blocks)
+            yield RtcpReport(ssrc, (sent[0] >> 16) & U32_MAX, sent[1], sent[2], blocks)
         data = data[size:]
