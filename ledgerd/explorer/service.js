@@ -30,10 +30,35 @@ import { mountExchangeRates } from "./traffic/exchange_rates.js";
 import { mountTraffic } from "./traffic/traffic.js";
 
 const RETRY_MS = 3_000;
-const TITLES = new Map([["rates", "Rates"], ["payments", "Payments"], ["account", "Statement of account"], ["closing", "Closing"], ["traffic", "Traffic"], ["transit", "Traffic"], ["exchange-rates", "Exchange rates"], ["energy", "Energy"], ["add-partner", "Add partner"], ["add-partners", "Add partners from a spreadsheet"], ["selling-deck", "One deck for many customers"], ["invite", "Invite or join"], ["trunks", "Trunks"], ["import", "Import"], ["reconciliation", "Reconciliation"], ["erasure", "Erasure"], ["team", "Team"], ["settings", "Terms"], ["details", "Company details"], ["ledger", "Ledger"]]);
+const TITLES = new Map([
+  ["rates", "Rates"],
+  ["payments", "Payments"],
+  ["account", "Statement of account"],
+  ["closing", "Closing"],
+  ["traffic", "Traffic"],
+  ["transit", "Traffic"],
+  ["exchange-rates", "Exchange rates"],
+  ["energy", "Energy"],
+  ["add-partner", "Add partner"],
+  ["add-partners", "Add partners from a spreadsheet"],
+  ["selling-deck", "One deck for many customers"],
+  ["invite", "Invite or join"],
+  ["trunks", "Trunks"],
+  ["import", "Import"],
+  ["reconciliation", "Reconciliation"],
+  ["erasure", "Erasure"],
+  ["team", "Team"],
+  ["settings", "Terms"],
+  ["details", "Company details"],
+  ["ledger", "Ledger"],
+]);
 /** The pages that are among a partner's if the address names one. */
 const PARTNER_PAGES = ["Statement of account", "Payments", "Rates", "Trunks", "Terms", "Company details", "Traffic"];
-const KINDS = { own: "Your calls with all partners that do not run ledgerd", private: "Private chain", shared: "Shared chain" };
+const KINDS = {
+  own: "Your calls with all partners that do not run ledgerd",
+  private: "Private chain",
+  shared: "Shared chain",
+};
 
 /** @type {any} */
 const main = document.querySelector("main");
@@ -43,16 +68,32 @@ let requests = new AbortController();
 function mountLedger(page, { chains }) {
   const running = chains.filter((chain) => chain.state === "running" && !chain.view_of);
   if (running.length === 1) location.replace(`chains/${running[0].name}/`);
-  setContent(page, pageHeading("Ledger"), section("Chains", null, listing("Chains", [["Chain"], ["Kind", "long"], ["Partners", "long"]],
-    running.map((chain) => [h("a", { href: `chains/${chain.name}/` }, chain.name), KINDS[chain.kind], chain.partners.join(", ")]), "The first chain is created when you add a partner.")));
+  setContent(
+    page,
+    pageHeading("Ledger"),
+    section(
+      "Chains",
+      null,
+      listing(
+        "Chains",
+        [["Chain"], ["Kind", "long"], ["Partners", "long"]],
+        running.map((chain) => [
+          h("a", { href: `chains/${chain.name}/` }, chain.name),
+          KINDS[chain.kind],
+          chain.partners.join(", "),
+        ]),
+        "The first chain is created when you add a partner.",
+      ),
+    ),
+  );
 }
 
 async function show() {
   requests.abort();
-  const { signal } = requests = new AbortController();
+  const { signal } = (requests = new AbortController());
   const { path, query } = parseHash(location.hash);
   const { partner } = query;
-  const title = path === "settings" && !partner ? "Settings" : TITLES.get(path) ?? "Partners";
+  const title = path === "settings" && !partner ? "Settings" : (TITLES.get(path) ?? "Partners");
   const isOfPartner = Boolean(partner) && PARTNER_PAGES.includes(title);
   document.title = `${title} · ledgerd`;
   showServiceMenu(isOfPartner ? "Partners" : title);
@@ -63,10 +104,23 @@ async function show() {
     const shared = status.chains.flatMap((chain) => (chain.kind === "own" ? [] : chain.partners));
     const unshared = partners.filter((name) => !shared.includes(name));
     const mayEdit = session?.roles.includes("settle") ?? true;
-    if (title === "Trunks") await mountTrunks(page, { path: "v1/trunks", own: status.member, partners, mayEdit, unshared, query });
+    if (title === "Trunks")
+      await mountTrunks(page, { path: "v1/trunks", own: status.member, partners, mayEdit, unshared, query });
     else if (title === "Payments") await mountPayments(page, { partner: partner ?? "", mayEdit }, signal);
     else if (title === "Statement of account") await mountAccount(page, { query, mayEdit }, signal);
-    else if (title === "Closing") mountClosing(page, { own: status.member, partners, chains: status.chains, mayEdit, lastDay: query.until, gap: status.tasks.find((task) => task.kind === "restore")?.text }, signal);
+    else if (title === "Closing")
+      mountClosing(
+        page,
+        {
+          own: status.member,
+          partners,
+          chains: status.chains,
+          mayEdit,
+          lastDay: query.until,
+          gap: status.tasks.find((task) => task.kind === "restore")?.text,
+        },
+        signal,
+      );
     else if (title === "Invite or join") mountInvitations(page, mayEdit, signal);
     else if (title === "Reconciliation") await mountReconciliation(page, status, signal);
     else if (title === "Traffic") await mountTraffic(page, query, signal);
@@ -88,7 +142,17 @@ async function show() {
     signal.throwIfAborted();
     showAccount({ status, session });
     const chain = isOfPartner && chainOf(status.chains, partner, ["Rates", "Terms"].includes(title));
-    setContent(main, chain ? partnerHeader(chain, partner, title === "Traffic" ? `${query.customer ? "Incoming" : "Outgoing"} attempts` : title) : null, page);
+    setContent(
+      main,
+      chain
+        ? partnerHeader(
+            chain,
+            partner,
+            title === "Traffic" ? `${query.customer ? "Incoming" : "Outgoing"} attempts` : title,
+          )
+        : null,
+      page,
+    );
   } catch (error) {
     if (signal.aborted) return;
     if (isAboutToken(error)) showSignIn(main, "Sign in", error);
@@ -98,6 +162,11 @@ async function show() {
 }
 
 // Sorting, grouping or filtering the traffic keeps its table in view.
-addEventListener("hashchange", ({ oldURL, newURL }) => show().then(() =>
-  main.querySelector("h1")?.focus({ preventScroll: [oldURL, newURL].every((address) => address.includes("#/traffic")) })));
+addEventListener("hashchange", ({ oldURL, newURL }) =>
+  show().then(() =>
+    main
+      .querySelector("h1")
+      ?.focus({ preventScroll: [oldURL, newURL].every((address) => address.includes("#/traffic")) }),
+  ),
+);
 show();

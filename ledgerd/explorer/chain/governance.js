@@ -18,50 +18,111 @@ export async function showGovernance(main, { query }, signal) {
   const { protocol, votes, written } = governance;
   const counter = shareCounter(signal);
   const isOtherRuleSet = query.rule_set && query.rule_set !== governance.rule_set;
-  setContent(main, pageHeading("Governance"), h("div", { class: "governance" },
-    isOtherRuleSet && h("p", { class: "banner" }, "That block was validated under other rules than those in force, which are shown here."),
-    panel("Open votes", votes.length ? votes.map((vote) => voteView(vote, governance.member_id)) : h("p", { class: "empty-note" }, "There are no open votes."),
-      votes.length > 0 && h("p", { class: "note" }, "To approve a vote, a member signs its ID with the governance key, on the command line.")),
-    panel("Written rules", written.length ? written.map((rule) => ruleView(rule, counter.count)) : h("p", { class: "empty-note" }, "The members have not adopted any rules of their own.")),
-    counter.view,
-    panel("Built-in rules", factList(
-      ["Protocol version", protocol.version],
-      ["Last decision", protocol.height ? link(`block/${protocol.height}`, `block ${f.count(protocol.height)}`) : "none since genesis"],
-      ["Rule set", fullId(governance.rule_set)],
-    ), governance.built_in.map(moduleView)),
-    members));
+  setContent(
+    main,
+    pageHeading("Governance"),
+    h(
+      "div",
+      { class: "governance" },
+      isOtherRuleSet &&
+        h(
+          "p",
+          { class: "banner" },
+          "That block was validated under other rules than those in force, which are shown here.",
+        ),
+      panel(
+        "Open votes",
+        votes.length
+          ? votes.map((vote) => voteView(vote, governance.member_id))
+          : h("p", { class: "empty-note" }, "There are no open votes."),
+        votes.length > 0 &&
+          h(
+            "p",
+            { class: "note" },
+            "To approve a vote, a member signs its ID with the governance key, on the command line.",
+          ),
+      ),
+      panel(
+        "Written rules",
+        written.length
+          ? written.map((rule) => ruleView(rule, counter.count))
+          : h("p", { class: "empty-note" }, "The members have not adopted any rules of their own."),
+      ),
+      counter.view,
+      panel(
+        "Built-in rules",
+        factList(
+          ["Protocol version", protocol.version],
+          [
+            "Last decision",
+            protocol.height
+              ? link(`block/${protocol.height}`, `block ${f.count(protocol.height)}`)
+              : "none since genesis",
+          ],
+          ["Rule set", fullId(governance.rule_set)],
+        ),
+        governance.built_in.map(moduleView),
+      ),
+      members,
+    ),
+  );
   return "Governance";
 }
 
 function voteView(vote, ownMember) {
-  return h("article", null,
-    h("h3", null, `${vote.kind === "decision" ? "Decision" : "Proposal"} `, h("code", null, shortId(vote.vote_id)), " ",
-      vote.awaits.includes(ownMember) && h("span", { class: "tag bad" }, "awaits your approval")),
+  return h(
+    "article",
+    null,
+    h(
+      "h3",
+      null,
+      `${vote.kind === "decision" ? "Decision" : "Proposal"} `,
+      h("code", null, shortId(vote.vote_id)),
+      " ",
+      vote.awaits.includes(ownMember) && h("span", { class: "tag bad" }, "awaits your approval"),
+    ),
     factList(
       ["Changes", paragraphs(vote.changes)],
       ["In words", vote.explanation.length ? paragraphs(vote.explanation) : null],
       ["Proposed by", vote.proposer],
-      ["Approved by", [vote.approved_by.join(", "), muted(` · weight ${f.count(vote.weight)}, ${f.count(vote.weight_needed)} needed`)]],
+      [
+        "Approved by",
+        [
+          vote.approved_by.join(", "),
+          muted(` · weight ${f.count(vote.weight)}, ${f.count(vote.weight_needed)} needed`),
+        ],
+      ],
       ["Waiting for", vote.waiting_for],
       ["Not before", vote.earliest_ms === null ? null : localAndUtcTime(vote.earliest_ms)],
       ["Lapses", localAndUtcTime(vote.lapses_ms)],
       ["Would cancel", vote.cancels.length ? h("code", null, vote.cancels.map(shortId).join(", ")) : "no other vote"],
-    ));
+    ),
+  );
 }
 
 function ruleView(rule, count) {
-  return h("article", null,
+  return h(
+    "article",
+    null,
     h("h3", null, rule.name),
     h("p", null, `${rule.words}.`),
     h("p", null, h("code", null, rule.text)),
     rule.consequences.map((sentence) => h("p", { class: "soft" }, sentence)),
-    h("button", { type: "button", "aria-label": `Show shares for ${rule.name}`, onclick: () => count(rule.text) }, "Show shares"));
+    h(
+      "button",
+      { type: "button", "aria-label": `Show shares for ${rule.name}`, onclick: () => count(rule.text) },
+      "Show shares",
+    ),
+  );
 }
 
 function moduleView({ module, version, rules, parameters }) {
   const settings = Object.entries(parameters).map(([name, value]) => `${name} = ${f.count(value)}`);
-  return h("details", null,
+  return h(
+    "details",
+    null,
     h("summary", null, `${module}, version ${version}: ${f.plural(Object.keys(rules).length, "rule")}`),
     factList(...Object.entries(rules)),
-    settings.length > 0 && h("p", { class: "note" }, `Parameters: ${settings.join("; ")}`));
+    settings.length > 0 && h("p", { class: "note" }, `Parameters: ${settings.join("; ")}`),
+  );
 }

@@ -10,7 +10,13 @@ const EXAMPLES_MAX = 3;
 
 /** Return the panel, and a function that counts a rule in it. @param {AbortSignal} pageSignal */
 export function shareCounter(pageSignal) {
-  const input = h("input", { name: "rule", required: true, placeholder: "not has(mos) or mos < 3.6", autocomplete: "off", spellcheck: "false" });
+  const input = h("input", {
+    name: "rule",
+    required: true,
+    placeholder: "not has(mos) or mos < 3.6",
+    autocomplete: "off",
+    spellcheck: "false",
+  });
   const progress = h("p", { class: "note", role: "status" });
   const result = h("div");
   let requests = new AbortController();
@@ -25,7 +31,9 @@ export function shareCounter(pageSignal) {
     setContent(result);
     setContent(progress, "Counting…");
     try {
-      const counted = await countChain(rule, signal, (part) => setContent(progress, `Counting: block ${f.count(part.to_height)} of ${f.count(part.final_height)}`));
+      const counted = await countChain(rule, signal, (part) =>
+        setContent(progress, `Counting: block ${f.count(part.to_height)} of ${f.count(part.final_height)}`),
+      );
       setContent(progress, `Counted up to block ${f.count(counted.to_height)}, without duplicates. Months are in UTC.`);
       setContent(result, sharesView(counted));
     } catch (error) {
@@ -39,8 +47,12 @@ export function shareCounter(pageSignal) {
     event.preventDefault();
     count(input.value);
   };
-  const view = panel("Shares of answered calls",
-    h("form", { onsubmit }, field("Condition", input), h("button", { type: "submit" }, "Count")), progress, result);
+  const view = panel(
+    "Shares of answered calls",
+    h("form", { onsubmit }, field("Condition", input), h("button", { type: "submit" }, "Count")),
+    progress,
+    result,
+  );
   return { view, count };
 }
 
@@ -77,16 +89,31 @@ function sharesView({ words, rule, from_height: fromHeight, shares }) {
   const unanswered = shares.reduce((sum, share) => sum + share.matched_unanswered, 0);
   const columns = [["Member"], ["Month"], ["Answered", "n"], ["Matched", "n"], ["Share", "share-cell"], ["Examples"]];
   const rows = shares.map(({ member_id: member, month, answered, matched, examples }) => [
-    link(`member/${member}`, member), month, f.count(answered), f.count(matched),
+    link(`member/${member}`, member),
+    month,
+    f.count(answered),
+    f.count(matched),
     [f.percent(matched, answered, 2), shareBar(answered ? matched / answered : 0)],
     examples.map((record, place) => [place ? ", " : "", link(`record/${record}`, `call ${place + 1}`)]),
   ]);
   return [
-    fromHeight > 1 && h("p", { class: "banner" }, `This node joined from a snapshot, so calls before block ${f.count(fromHeight)} are not counted.`),
+    fromHeight > 1 &&
+      h(
+        "p",
+        { class: "banner" },
+        `This node joined from a snapshot, so calls before block ${f.count(fromHeight)} are not counted.`,
+      ),
     h("p", null, `A call is counted if ${words}.`),
     h("p", null, h("code", null, rule)),
-    rows.length ? table("Shares by member and month", columns, rows, { hidden: true }) : h("p", { class: "empty-note" }, "There are no final records yet."),
-    unanswered > 0 && h("p", { class: "note" }, `Unanswered calls that match, which are not part of any share: ${f.count(unanswered)}`),
-    h("p", { class: "note" }, "These figures show what members reported, not what callers heard. An audit of the chain gives the same figures without trusting this node."),
+    rows.length
+      ? table("Shares by member and month", columns, rows, { hidden: true })
+      : h("p", { class: "empty-note" }, "There are no final records yet."),
+    unanswered > 0 &&
+      h("p", { class: "note" }, `Unanswered calls that match, which are not part of any share: ${f.count(unanswered)}`),
+    h(
+      "p",
+      { class: "note" },
+      "These figures show what members reported, not what callers heard. An audit of the chain gives the same figures without trusting this node.",
+    ),
   ];
 }

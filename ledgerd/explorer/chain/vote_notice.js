@@ -8,6 +8,14 @@ import * as f from "../lib/format.js";
 export async function showVoteNotice(place, signal) {
   const { member_id: member, votes } = await fetchJson("v1/governance", { signal });
   const { length } = votes.filter((vote) => vote.awaits.includes(member));
-  setContent(place, length > 0 && h("p", { class: "banner" },
-    `${f.plural(length, "vote")} ${length === 1 ? "awaits" : "await"} the approval of ${member}. `, link("governance", "Review")));
+  setContent(
+    place,
+    length > 0 &&
+      h(
+        "p",
+        { class: "banner" },
+        `${f.plural(length, "vote")} ${length === 1 ? "awaits" : "await"} the approval of ${member}. `,
+        link("governance", "Review"),
+      ),
+  );
 }

@@ -17,7 +17,14 @@ import { errorText } from "../settlement/settlement_api.js";
 const EDGE_MS = 3_600_000;
 
 /** @param {File} file @returns {CallFile} */
-export const callFile = (file) => ({ name: file.name, upload: uploadedFile(file), report: null, request: null, error: "", isOutdated: false });
+export const callFile = (file) => ({
+  name: file.name,
+  upload: uploadedFile(file),
+  report: null,
+  request: null,
+  error: "",
+  isOutdated: false,
+});
 
 /** @param {CallFile} file */
 export const isImported = ({ report }) => Boolean(report?.is_imported);
@@ -43,18 +50,24 @@ export async function readFile(/** @type {CallFile} */ file, request, show) {
 
 /** Import a file as it was previewed. If it had no profile then, it must not get the one that another file has saved since. */
 export const importFile = (/** @type {CallFile} */ file, show) =>
-  readFile(file, { ...file.request, is_preview: false, ...(file.report.source.is_known ? {} : { saved_profile: "replace" }) }, show);
+  readFile(
+    file,
+    { ...file.request, is_preview: false, ...(file.report.source.is_known ? {} : { saved_profile: "replace" }) },
+    show,
+  );
 
 /** Return the function that shows in a form how far one of some files has been read. */
 export function showProgress(form, file, files) {
   const show = progressBar(form);
-  const place = files.length > 1 ? `Keep this page open. File ${files.indexOf(file) + 1} of ${files.length}, ${file.name}: ` : "";
+  const place =
+    files.length > 1 ? `Keep this page open. File ${files.indexOf(file) + 1} of ${files.length}, ${file.name}: ` : "";
   return ({ step, percent }) => show({ step: place + step, percent });
 }
 
 /** Return the groups of files that can share their settings: they have the same columns, and got the same saved settings. */
 export function groupAlike(/** @type {CallFile[]} */ files) {
-  const keyOf = ({ report }, index) => (report?.source.layout ? JSON.stringify([report.source.layout, report.choices]) : index);
+  const keyOf = ({ report }, index) =>
+    report?.source.layout ? JSON.stringify([report.source.layout, report.choices]) : index;
   return [...Map.groupBy(files, keyOf).values()];
 }
 
@@ -63,7 +76,9 @@ export function findParallel(/** @type {CallFile[]} */ files) {
   const sorted = files.toSorted((a, b) => a.report.first_ms - b.report.first_ms);
   const overlapMs = (earlier, later) => Math.min(earlier.report.last_ms, later.report.last_ms) - later.report.first_ms;
   for (const [index, later] of sorted.entries()) {
-    const earlier = sorted.slice(0, index).find((file) => overlapMs(file, later) > Math.min(EDGE_MS, (later.report.last_ms - later.report.first_ms) / 2));
+    const earlier = sorted
+      .slice(0, index)
+      .find((file) => overlapMs(file, later) > Math.min(EDGE_MS, (later.report.last_ms - later.report.first_ms) / 2));
     if (earlier) return [earlier, later];
   }
   return [];

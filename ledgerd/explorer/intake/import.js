@@ -30,17 +30,41 @@ export function mountImport(page, carrier) {
     groups.push(group);
     return group;
   };
-  const form = signingForm("Add call files", () => {},
-    h("p", { class: "soft" }, "Drop all your switch's CDR files or call exports here at once, with calls of up to a year ago. You will see a preview first. " +
-      "Importing a file twice changes nothing."),
-    h("div", { class: "fields-grid wide" }, field("Call files", h("input", { type: "file", name: "file", multiple: true }))));
-  acceptFiles(form, (dropped) => runForm(form, async () => {
-    const files = dropped.map(callFile).toSorted((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
-    for (const file of files) await readFile(file, { ...FIRST_REQUEST, is_preview: true }, showProgress(form, file, files));
-    const forms = groupAlike(files).map((alike) => addGroup(alike, FIRST_REQUEST).form);
-    previews.prepend(...forms);
-    forms[0]?.scrollIntoView();
-  }));
-  setContent(page, pageHeading("Import calls"), carrier.mayEdit ? form : readOnlyNote(), previews, sources.element,
-    h("datalist", { id: "partners" }, carrier.partners.map((value) => h("option", { value }, displayName(value)))));
+  const form = signingForm(
+    "Add call files",
+    () => {},
+    h(
+      "p",
+      { class: "soft" },
+      "Drop all your switch's CDR files or call exports here at once, with calls of up to a year ago. You will see a preview first. " +
+        "Importing a file twice changes nothing.",
+    ),
+    h(
+      "div",
+      { class: "fields-grid wide" },
+      field("Call files", h("input", { type: "file", name: "file", multiple: true })),
+    ),
+  );
+  acceptFiles(form, (dropped) =>
+    runForm(form, async () => {
+      const files = dropped.map(callFile).toSorted((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
+      for (const file of files)
+        await readFile(file, { ...FIRST_REQUEST, is_preview: true }, showProgress(form, file, files));
+      const forms = groupAlike(files).map((alike) => addGroup(alike, FIRST_REQUEST).form);
+      previews.prepend(...forms);
+      forms[0]?.scrollIntoView();
+    }),
+  );
+  setContent(
+    page,
+    pageHeading("Import calls"),
+    carrier.mayEdit ? form : readOnlyNote(),
+    previews,
+    sources.element,
+    h(
+      "datalist",
+      { id: "partners" },
+      carrier.partners.map((value) => h("option", { value }, displayName(value))),
+    ),
+  );
 }

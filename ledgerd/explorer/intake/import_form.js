@@ -3,9 +3,28 @@
 import { setZone } from "../lib/controls.js";
 import { ask, h, setContent } from "../lib/dom.js";
 import { runForm, signingForm } from "../settlement/forms.js";
-import { hasQuestions, importFile, isCurrent, isImported, isReady, isSettled, readFile, showProgress } from "./call_files.js";
+import {
+  hasQuestions,
+  importFile,
+  isCurrent,
+  isImported,
+  isReady,
+  isSettled,
+  readFile,
+  showProgress,
+} from "./call_files.js";
 import { clearColumnsOnNewSwitch, columnFields } from "./file_columns.js";
-import { failures, figures, fileDetails, fileTable, firstCalls, importSummary, risksOf, rowOutcomes, warnings } from "./import_reports.js";
+import {
+  failures,
+  figures,
+  fileDetails,
+  fileTable,
+  firstCalls,
+  importSummary,
+  risksOf,
+  rowOutcomes,
+  warnings,
+} from "./import_reports.js";
 import { askedSettings, requestOf, settingFields } from "./import_settings.js";
 
 /** @typedef {import("./call_files.js").CallFile} CallFile */
@@ -58,14 +77,16 @@ export function importForm(files, request, { carrier, onImported, addGroup }) {
   }
 
   function answer(choices, report) {
-    const changes = Object.entries(choices).filter(([name, value]) => JSON.stringify(value) !== JSON.stringify(report.choices[name]));
+    const changes = Object.entries(choices).filter(
+      ([name, value]) => JSON.stringify(value) !== JSON.stringify(report.choices[name]),
+    );
     preview({ ...entered(), choices: { ...entered().choices, ...Object.fromEntries(changes) } });
   }
 
   async function importReady() {
     if (content.disabled) return;
     const risks = risksOf(files);
-    if (risks.length && !await ask(risks.join(" "), "Import anyway")) return;
+    if (risks.length && !(await ask(risks.join(" "), "Import anyway"))) return;
     clearTimeout(timer);
     content.disabled = true;
     addEventListener("beforeunload", warnOfLeaving);
@@ -92,7 +113,8 @@ export function importForm(files, request, { carrier, onImported, addGroup }) {
     if (content.disabled || !shown || !hasQuestions(shown) || shown.report.source.layout !== source.layout) return;
     await preview({ ...entered(), saved_profile: "use" });
     // The service does not apply the zone to a file that may be another switch's.
-    if (shown && hasQuestions(shown) && form.elements.timezone?.value === "" && choices.timezone) setZone(form.elements.timezone, choices.timezone);
+    if (shown && hasQuestions(shown) && form.elements.timezone?.value === "" && choices.timezone)
+      setZone(form.elements.timezone, choices.timezone);
   }
 
   function draw() {
@@ -105,7 +127,8 @@ export function importForm(files, request, { carrier, onImported, addGroup }) {
     setContent(content, view());
     // Removing a field that has the focus reports a change, although its value has just been previewed.
     clearTimeout(timer);
-    for (const fold of content.querySelectorAll("[data-fold]")) if (openFolds.includes(fold.getAttribute("data-fold"))) fold.setAttribute("open", "");
+    for (const fold of content.querySelectorAll("[data-fold]"))
+      if (openFolds.includes(fold.getAttribute("data-fold"))) fold.setAttribute("open", "");
     if (focusedName) form.elements[focusedName]?.focus({ preventScroll: true });
   }
 
@@ -113,26 +136,71 @@ export function importForm(files, request, { carrier, onImported, addGroup }) {
     const isSingle = files.length === 1;
     const readyCount = files.filter(isReady).length;
     for (const name of shown ? askedSettings(shown.report) : []) asked.add(name);
-    const settings = shown && settingFields(shown.report, request, { asked, hasReread: pending().some((file) => file.report?.reread), fileCount: pending().length });
-    const importLabel = isSingle ? "Import" : readyCount === pending().length && readyCount > 1 ? `Import ${readyCount} files` : `Import ${readyCount} of ${files.length} files`;
+    const settings =
+      shown &&
+      settingFields(shown.report, request, {
+        asked,
+        hasReread: pending().some((file) => file.report?.reread),
+        fileCount: pending().length,
+      });
+    const importLabel = isSingle
+      ? "Import"
+      : readyCount === pending().length && readyCount > 1
+        ? `Import ${readyCount} files`
+        : `Import ${readyCount} of ${files.length} files`;
     return [
-      importSummary(files), failures(files), shown && hasQuestions(shown) ? questionsView(shown) : null, settings?.shown,
-      isSingle ? [rowOutcomes(files[0]), isSettled(files[0]) ? figures(files[0].report, carrier) : null] : fileTable(files, carrier, separate),
+      importSummary(files),
+      failures(files),
+      shown && hasQuestions(shown) ? questionsView(shown) : null,
+      settings?.shown,
+      isSingle
+        ? [rowOutcomes(files[0]), isSettled(files[0]) ? figures(files[0].report, carrier) : null]
+        : fileTable(files, carrier, separate),
       warnings(files),
-      readyCount ? h("p", { class: "filter-end" }, h("button", { type: "button", class: "primary", onclick: importReady }, importLabel)) : null,
-      shown?.report.sample.length ? [h("h3", null, isSingle ? "First calls" : `First calls of ${shown.name}`), firstCalls(shown.report)] : null,
+      readyCount
+        ? h(
+            "p",
+            { class: "filter-end" },
+            h("button", { type: "button", class: "primary", onclick: importReady }, importLabel),
+          )
+        : null,
+      shown?.report.sample.length
+        ? [h("h3", null, isSingle ? "First calls" : `First calls of ${shown.name}`), firstCalls(shown.report)]
+        : null,
       isSingle ? pending().map(fileDetails) : filesFold(),
       shown ? [settings?.folded, columnFields(shown.report)] : null,
-      pending().length ? h("p", { class: "filter-end" }, h("button", null, "Update the preview")) : null];
+      pending().length ? h("p", { class: "filter-end" }, h("button", null, "Update the preview")) : null,
+    ];
   }
 
   const questionsView = ({ name, report }) => [
-    pending().length > 1 ? h("p", { class: "soft" }, `This is asked about ${name}. Your answer applies to all ${pending().length} files.`) : null,
-    report.questions.map(({ text, answers }) => h("p", { class: "banner" }, text,
-      answers.map(({ label, choices }) => [" ", h("button", { type: "button", onclick: () => answer(choices, report) }, label)])))];
+    pending().length > 1
+      ? h("p", { class: "soft" }, `This is asked about ${name}. Your answer applies to all ${pending().length} files.`)
+      : null,
+    report.questions.map(({ text, answers }) =>
+      h(
+        "p",
+        { class: "banner" },
+        text,
+        answers.map(({ label, choices }) => [
+          " ",
+          h("button", { type: "button", onclick: () => answer(choices, report) }, label),
+        ]),
+      ),
+    ),
+  ];
 
-  const filesFold = () => (files.some(isReady) ? h("details", { "data-fold": "files" }, h("summary", null, "How each file was read"),
-    files.filter(isReady).map((file) => [h("h3", null, file.name), figures(file.report, carrier), fileDetails(file)])) : null);
+  const filesFold = () =>
+    files.some(isReady)
+      ? h(
+          "details",
+          { "data-fold": "files" },
+          h("summary", null, "How each file was read"),
+          files
+            .filter(isReady)
+            .map((file) => [h("h3", null, file.name), figures(file.report, carrier), fileDetails(file)]),
+        )
+      : null;
 
   // Below the preview, the progress would be out of sight.
   content.before(form.querySelector("[data-status]"));
@@ -144,10 +212,13 @@ export function importForm(files, request, { carrier, onImported, addGroup }) {
     content.querySelector("button.primary")?.remove();
   });
   form.addEventListener("change", ({ target }) => {
-    const isAnswered = [...content.querySelectorAll(".asked [name]")].every((control) => /** @type {HTMLInputElement} */ (control).value);
+    const isAnswered = [...content.querySelectorAll(".asked [name]")].every(
+      (control) => /** @type {HTMLInputElement} */ (control).value,
+    );
     // A question with buttons is answered last, and a preview would disable them under the pointer.
     const awaitsButton = content.querySelector(".banner button") !== null;
-    if (target.closest(".asked") && isAnswered && !awaitsButton) timer = setTimeout(() => preview(entered()), TYPING_PAUSE_MS);
+    if (target.closest(".asked") && isAnswered && !awaitsButton)
+      timer = setTimeout(() => preview(entered()), TYPING_PAUSE_MS);
   });
   draw();
   return { form, adoptAnswers };

@@ -15,19 +15,37 @@ const [DEFAULT_DAYS, LEVELS] = [35, 3];
 const HOURS = [...Array(24).keys()];
 const COUNTS = ["Read", "Recorded", "Repeated", "Rejected", "Held", "Skipped", "Other"];
 /** @type {Record<string, string>} */
-const STATES = { importing: "Importing", interrupted: "Interrupted", finished: "Finished", read: "Read", undoing: "Undoing", undone: "Undone" };
+const STATES = {
+  importing: "Importing",
+  interrupted: "Interrupted",
+  finished: "Finished",
+  read: "Read",
+  undoing: "Undoing",
+  undone: "Undone",
+};
 
 /** Return the list, which keeps itself up to date while it is shown, and a function that refreshes it at once. */
 export function sourceList(/** @type {boolean} */ mayEdit, /** @type {(files: any[]) => void} */ onListed) {
-  const [content, month] = [h("div"), select("month", [["", `Last ${DEFAULT_DAYS} days`], ...lastMonths().map((name) => [name, name])], "")];
-  const element = h("section", { class: "sources" }, h("h2", null, "Sources"), h("div", { class: "filter-row" }, field("Calendar", month)), content);
+  const [content, month] = [
+    h("div"),
+    select("month", [["", `Last ${DEFAULT_DAYS} days`], ...lastMonths().map((name) => [name, name])], ""),
+  ];
+  const element = h(
+    "section",
+    { class: "sources" },
+    h("h2", null, "Sources"),
+    h("div", { class: "filter-row" }, field("Calendar", month)),
+    content,
+  );
   let [shown, timer] = ["", 0];
   async function refresh() {
     const [from, until] = spanOf(month.value);
     let isBusy = false;
     try {
       const listed = await fetchJson(`${PATH}?from_ms=${from}&until_ms=${until}`);
-      isBusy = listed.files.some((file) => ["importing", "undoing"].includes(file.state) || Date.now() - file.changed_ms < IDLE_POLL_MS);
+      isBusy = listed.files.some(
+        (file) => ["importing", "undoing"].includes(file.state) || Date.now() - file.changed_ms < IDLE_POLL_MS,
+      );
       onListed(listed.files);
       const text = JSON.stringify([from, listed]);
       if (text !== shown) {
@@ -60,16 +78,38 @@ function listView({ sources, files, questions }, view) {
     names.length ? null : h("p", { class: "panel empty-note" }, "No calls have arrived yet."),
     names.map((name) => {
       const [source, own] = [sources.find((each) => each.name === name), files.filter((file) => file.source === name)];
-      const gaps = questions.filter((question) => question.source === name && question.kind === "silent_days" && question.stops_closing);
-      return h("section", { class: "panel", "aria-label": name || "New files" }, h("h3", null, name || "New files"),
-        source ? [h("p", { class: "soft" }, totalsText(source)), source.notes.map((note) => h("p", { class: "soft" }, note)), calendar(source, gaps, view)] : null,
-        own.length ? fileList(own, view) : null);
+      const gaps = questions.filter(
+        (question) => question.source === name && question.kind === "silent_days" && question.stops_closing,
+      );
+      return h(
+        "section",
+        { class: "panel", "aria-label": name || "New files" },
+        h("h3", null, name || "New files"),
+        source
+          ? [
+              h("p", { class: "soft" }, totalsText(source)),
+              source.notes.map((note) => h("p", { class: "soft" }, note)),
+              calendar(source, gaps, view),
+            ]
+          : null,
+        own.length ? fileList(own, view) : null,
+      );
     }),
-    files.length ? h("p", { class: "soft" }, "Held rows are waiting for a trunk, a partner or rates. Other rows have no partner, or are parts of a call that is counted in another row.") : null];
+    files.length
+      ? h(
+          "p",
+          { class: "soft" },
+          "Held rows are waiting for a trunk, a partner or rates. Other rows have no partner, or are parts of a call that is counted in another row.",
+        )
+      : null,
+  ];
 }
 
 function totalsText({ rows, read_ms: readMs }) {
-  const parts = COUNTS.slice(1, -1).map((name) => name.toLowerCase()).filter((name) => rows[name]).map((name) => `${f.count(rows[name])} ${name}`);
+  const parts = COUNTS.slice(1, -1)
+    .map((name) => name.toLowerCase())
+    .filter((name) => rows[name])
+    .map((name) => `${f.count(rows[name])} ${name}`);
   if (rows.other) parts.push(`${f.count(rows.other)} without a partner, or part of another row's call`);
   return `${f.plural(rows.read, "row")} read${parts.length ? `: ${parts.join(", ")}` : ""}.${readMs ? ` The last was read at ${utcMinute(readMs)}.` : ""}`;
 }
@@ -82,23 +122,45 @@ const DECISIONS = {
 
 function questionView(question, { mayEdit, refresh }) {
   const size = `About ${f.plural(question.size.calls, "call")}${question.worth ? `, worth about ${money(question.worth.amount, question.worth.currency)}` : ""}`;
-  const [subject, ifStopped] = DECISIONS[question.kind] ?? ["Calls may be missing", "Periods can then be closed without them."];
+  const [subject, ifStopped] = DECISIONS[question.kind] ?? [
+    "Calls may be missing",
+    "Periods can then be closed without them.",
+  ];
   const title = question.stops_closing ? subject : `Notice: ${subject.toLowerCase()}`;
   const effect = question.stops_closing ? ifStopped : "This notice is then removed.";
   const decide = async (/** @type {object} */ body, /** @type {string} */ prompt) => {
-    if (!await ask(prompt, "Confirm")) return;
+    if (!(await ask(prompt, "Confirm"))) return;
     await runForm(form, async () => {
       await fetchJson(`${PATH}/questions/${question.id}/confirmation`, { body });
       await refresh();
     });
   };
-  const retire = () => decide({ is_retired: true }, "Stop expecting calls from this source until it sends another? Periods can then be closed without them.");
-  const stopComparing = () => decide({ is_permanent: true }, "Stop comparing this switch's charges, for all partners and all later files? This cannot be undone.");
-  const form = signingForm(title, () => decide({}, `Confirm that ${question.finding}? ${effect}`),
+  const retire = () =>
+    decide(
+      { is_retired: true },
+      "Stop expecting calls from this source until it sends another? Periods can then be closed without them.",
+    );
+  const stopComparing = () =>
+    decide(
+      { is_permanent: true },
+      "Stop comparing this switch's charges, for all partners and all later files? This cannot be undone.",
+    );
+  const form = signingForm(
+    title,
+    () => decide({}, `Confirm that ${question.finding}? ${effect}`),
     h("p", { class: question.stops_closing ? "banner warn" : "banner" }, `${question.text} ${size}.`),
-    mayEdit && question.can_confirm ? h("p", { class: "filter-end" }, h("button", null, capitalised(question.finding)),
-      question.can_retire ? h("button", { type: "button", onclick: retire }, "The source is no longer used") : null,
-      question.can_confirm_permanently ? h("button", { type: "button", onclick: stopComparing }, "Stop comparing this source") : null) : null);
+    mayEdit && question.can_confirm
+      ? h(
+          "p",
+          { class: "filter-end" },
+          h("button", null, capitalised(question.finding)),
+          question.can_retire ? h("button", { type: "button", onclick: retire }, "The source is no longer used") : null,
+          question.can_confirm_permanently
+            ? h("button", { type: "button", onclick: stopComparing }, "Stop comparing this source")
+            : null,
+        )
+      : null,
+  );
   return form;
 }
 
@@ -110,32 +172,57 @@ function calendar({ name, hours }, gaps, { from, until }) {
   const cell = (dayMs, hour) => {
     const [ms, calls] = [dayMs + hour * HOUR_MS, hours[f.utcDay(dayMs)]?.[hour] ?? 0];
     const isMissing = gaps.some((gap) => gap.from_ms < ms + HOUR_MS && ms < gap.until_ms);
-    return h("i", { class: isMissing ? "missing" : `level-${Math.ceil(LEVELS * calls / (busiest || 1))}`, title: `${f.utcHour(ms)} UTC: ${f.plural(calls, "call")}` });
+    return h("i", {
+      class: isMissing ? "missing" : `level-${Math.ceil((LEVELS * calls) / (busiest || 1))}`,
+      title: `${f.utcHour(ms)} UTC: ${f.plural(calls, "call")}`,
+    });
   };
   const covered = Object.values(hours).flat().filter(Boolean).length;
   return [
-    h("div", { class: "hour-calendar", role: "img", "aria-label": `${name} has calls in ${f.plural(covered, "hour")} of these days` },
-      HOURS.map((hour) => h("span", null, hour % 6 ? "" : String(hour).padStart(2, "0"))), h("span"),
-      days.map((dayMs) => [HOURS.map((hour) => cell(dayMs, hour)), h("span", null, f.utcDay(dayMs).slice(8))])),
-    h("p", { class: "soft" }, `Calls by hour in UTC, from ${f.dayName(from)} to ${f.dayName(until - DAY_MS)}.${gaps.length ? " Red hours may lack calls." : ""}`)];
+    h(
+      "div",
+      {
+        class: "hour-calendar",
+        role: "img",
+        "aria-label": `${name} has calls in ${f.plural(covered, "hour")} of these days`,
+      },
+      HOURS.map((hour) => h("span", null, hour % 6 ? "" : String(hour).padStart(2, "0"))),
+      h("span"),
+      days.map((dayMs) => [HOURS.map((hour) => cell(dayMs, hour)), h("span", null, f.utcDay(dayMs).slice(8))]),
+    ),
+    h(
+      "p",
+      { class: "soft" },
+      `Calls by hour in UTC, from ${f.dayName(from)} to ${f.dayName(until - DAY_MS)}.${gaps.length ? " Red hours may lack calls." : ""}`,
+    ),
+  ];
 }
 
 function fileList(files, { mayEdit, refresh }) {
-  const undoOf = (file) => undoButton({
-    subject: `the import of ${file.name || file.id}`,
-    effect: "Its calls are withdrawn, and its held and rejected rows are dropped. Closed periods get an adjustment, and partners that " +
-      "run ledgerd get a correction. You can then import the file again with other settings.",
-    fields: reasonField,
-    undo: ({ reason }) => fetchJson(`${PATH}/files/${file.id}/undo`, { body: { reason } }),
-    onDone: refresh,
-  });
+  const undoOf = (file) =>
+    undoButton({
+      subject: `the import of ${file.name || file.id}`,
+      effect:
+        "Its calls are withdrawn, and its held and rejected rows are dropped. Closed periods get an adjustment, and partners that " +
+        "run ledgerd get a correction. You can then import the file again with other settings.",
+      fields: reasonField,
+      undo: ({ reason }) => fetchJson(`${PATH}/files/${file.id}/undo`, { body: { reason } }),
+      onDone: refresh,
+    });
   const rows = files.map((file) => [
-    [file.name || file.id, file.until_ms ? h("div", { class: "soft" }, `${f.utcHour(file.from_ms)} to ${f.utcHour(file.until_ms)}`) : null],
+    [
+      file.name || file.id,
+      file.until_ms ? h("div", { class: "soft" }, `${f.utcHour(file.from_ms)} to ${f.utcHour(file.until_ms)}`) : null,
+    ],
     [STATES[file.state], detailOf(file) ? h("div", { class: "soft" }, detailOf(file)) : null],
     ...COUNTS.map((name) => f.count(file.rows[name.toLowerCase()])),
-    mayEdit && file.id && !file.state.startsWith("undo") ? undoOf(file) : ""]);
+    mayEdit && file.id && !file.state.startsWith("undo") ? undoOf(file) : "",
+  ]);
   return longListing("Files", [["File"], ["State"], ...COUNTS.map((name) => [name, "n"]), ["Action"]], rows, "");
 }
 
-const detailOf = ({ state, problem, withdrawn, unfound }) => problem || (state !== "undone" ? ""
-  : `${f.plural(withdrawn, "record")} withdrawn${unfound ? `; ${f.count(unfound)} not found in any account` : ""}`);
+const detailOf = ({ state, problem, withdrawn, unfound }) =>
+  problem ||
+  (state !== "undone"
+    ? ""
+    : `${f.plural(withdrawn, "record")} withdrawn${unfound ? `; ${f.count(unfound)} not found in any account` : ""}`);

@@ -37,16 +37,30 @@ const DATE_UNITS = {
 
 /** Return the zones by region. Each is labelled with its city, so that typing the city selects it. */
 function cityGroups() {
-  const zones = Intl.supportedValuesOf("timeZone").map((zone) => CURRENT_NAMES[zone] ?? zone)
+  const zones = Intl.supportedValuesOf("timeZone")
+    .map((zone) => CURRENT_NAMES[zone] ?? zone)
     .filter((zone) => zone.includes("/") && !zone.startsWith("Etc/"));
   const cityOf = (zone) => zone.split("/").slice(1).reverse().join(", ").replaceAll("_", " ");
-  return [...Map.groupBy(zones, (zone) => zone.split("/")[0])].map(([region, members]) => h("optgroup", { label: region },
-    members.sort((a, b) => cityOf(a).localeCompare(cityOf(b))).map((zone) => h("option", { value: zone }, cityOf(zone)))));
+  return [...Map.groupBy(zones, (zone) => zone.split("/")[0])].map(([region, members]) =>
+    h(
+      "optgroup",
+      { label: region },
+      members
+        .sort((a, b) => cityOf(a).localeCompare(cityOf(b)))
+        .map((zone) => h("option", { value: zone }, cityOf(zone))),
+    ),
+  );
 }
 
 /** The time zone database inverts the sign: Etc/GMT-1 is an hour ahead of UTC. */
-const offsetGroup = () => h("optgroup", { label: "Without summer time" }, OFFSET_HOURS.map((hours) =>
-  h("option", { value: `Etc/GMT${hours > 0 ? "-" : "+"}${Math.abs(hours)}` }, `UTC${hours > 0 ? "+" : ""}${hours}`)));
+const offsetGroup = () =>
+  h(
+    "optgroup",
+    { label: "Without summer time" },
+    OFFSET_HOURS.map((hours) =>
+      h("option", { value: `Etc/GMT${hours > 0 ? "-" : "+"}${Math.abs(hours)}` }, `UTC${hours > 0 ? "+" : ""}${hours}`),
+    ),
+  );
 
 /**
  * Select a zone in a `zoneSelect`. Setting `value` would lose a zone that the list lacks, such as US/Eastern.
@@ -54,7 +68,8 @@ const offsetGroup = () => h("optgroup", { label: "Without summer time" }, OFFSET
  * @param {string} zone
  */
 export function setZone(control, zone) {
-  if (![...control.options].some((option) => option.value === zone)) control.prepend(h("option", { value: zone }, zone));
+  if (![...control.options].some((option) => option.value === zone))
+    control.prepend(h("option", { value: zone }, zone));
   for (const option of control.options) option.defaultSelected = option.value === zone;
   control.value = zone;
 }
@@ -67,8 +82,14 @@ export function setZone(control, zone) {
  * @returns {HTMLSelectElement}
  */
 export function zoneSelect(name, { value, blank, ...attributes } = {}) {
-  const control = h("select", { name, ...attributes },
-    blank ? h("option", { value: "" }, blank) : null, h("option", { value: "UTC" }, "UTC"), cityGroups(), offsetGroup());
+  const control = h(
+    "select",
+    { name, ...attributes },
+    blank ? h("option", { value: "" }, blank) : null,
+    h("option", { value: "UTC" }, "UTC"),
+    cityGroups(),
+    offsetGroup(),
+  );
   setZone(control, value || (blank ? "" : "UTC"));
   return control;
 }
@@ -79,7 +100,8 @@ export function zoneSelect(name, { value, blank, ...attributes } = {}) {
  * @param {{unit?: keyof DATE_UNITS, [attribute: string]: unknown}} options
  * @returns {HTMLInputElement}
  */
-export const dateInput = (name, { unit = "day", ...attributes } = {}) => h("input", { name, autocomplete: "off", ...DATE_UNITS[unit], ...attributes });
+export const dateInput = (name, { unit = "day", ...attributes } = {}) =>
+  h("input", { name, autocomplete: "off", ...DATE_UNITS[unit], ...attributes });
 
 /**
  * @typedef {object} Undo
@@ -91,11 +113,21 @@ export const dateInput = (name, { unit = "day", ...attributes } = {}) => h("inpu
  */
 
 /** Return the field for the reason of an undo. */
-export const reasonField = () => h("label", null, h("span", null, "Reason"),
-  h("input", { name: "reason", autocomplete: "off", required: true, maxlength: 200, pattern: ".*\\S.*" }));
+export const reasonField = () =>
+  h(
+    "label",
+    null,
+    h("span", null, "Reason"),
+    h("input", { name: "reason", autocomplete: "off", required: true, maxlength: 200, pattern: ".*\\S.*" }),
+  );
 
 /** Return a button that undoes something, after a dialog that states the effect. @param {Undo} options */
-export const undoButton = (options) => h("button", { type: "button", "aria-label": `Undo ${options.subject}`, onclick: () => showUndoDialog(options) }, "Undo");
+export const undoButton = (options) =>
+  h(
+    "button",
+    { type: "button", "aria-label": `Undo ${options.subject}`, onclick: () => showUndoDialog(options) },
+    "Undo",
+  );
 
 /** @param {Undo} options */
 function showUndoDialog({ subject, effect, fields, undo, onDone }) {
@@ -124,8 +156,19 @@ function showUndoDialog({ subject, effect, fields, undo, onDone }) {
     removeEventListener("hashchange", close);
     dialog.remove();
   };
-  const dialog = h("dialog", { class: "undo", "aria-label": `Undo ${subject}`, onclose }, h("form", { onsubmit },
-    h("h2", null, `Undo ${subject}?`), h("p", null, effect), fields?.(), problem, h("p", { class: "answers" }, cancel, confirm)));
+  const dialog = h(
+    "dialog",
+    { class: "undo", "aria-label": `Undo ${subject}`, onclose },
+    h(
+      "form",
+      { onsubmit },
+      h("h2", null, `Undo ${subject}?`),
+      h("p", null, effect),
+      fields?.(),
+      problem,
+      h("p", { class: "answers" }, cancel, confirm),
+    ),
+  );
   addEventListener("hashchange", close);
   document.body.append(dialog);
   dialog.showModal();

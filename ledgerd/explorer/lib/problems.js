@@ -18,7 +18,8 @@ const spelledOut = (field) => field[0].toUpperCase() + field.slice(1).replaceAll
  */
 export function problemHint(problem, labelOf = () => undefined) {
   const words = problem.hint_parts?.map(({ text = "", field, value }) =>
-    (field ? `“${labelOf(field) ?? spelledOut(field)}${value ? `: ${value}` : ""}”` : text));
+    field ? `“${labelOf(field) ?? spelledOut(field)}${value ? `: ${value}` : ""}”` : text,
+  );
   return words?.join("") ?? problem.hint ?? "";
 }
 
@@ -29,6 +30,6 @@ export function problemHint(problem, labelOf = () => undefined) {
 export function problemText(problem, labelOf = () => undefined) {
   const { detail = "", field = "", reason, summary } = problem;
   if (!summary) return detail;
-  const where = reason ? labelOf(field) ?? spelledOut(field) : field;
+  const where = reason ? (labelOf(field) ?? spelledOut(field)) : field;
   return [where ? `${where}: ${summary}` : summary, problemHint(problem, labelOf)].filter(Boolean).join(". ");
 }

@@ -5,13 +5,26 @@ import { h, setContent } from "./dom.js";
 import { signOut } from "./sign_in.js";
 
 const MENU = [
-  ["Partners", ""], ["Closing", "closing"], ["Traffic", "traffic"], ["Rates", "rates"], ["Payments", "payments"], ["Trunks", "trunks"],
-  ["Import", "import"], ["Settings", "settings"],
+  ["Partners", ""],
+  ["Closing", "closing"],
+  ["Traffic", "traffic"],
+  ["Rates", "rates"],
+  ["Payments", "payments"],
+  ["Trunks", "trunks"],
+  ["Import", "import"],
+  ["Settings", "settings"],
 ];
 /** The entry of each page that has none of its own, unless it is Partners. */
 const ENTRIES = new Map([
-  ["Reconciliation", "Closing"], ["One deck for many customers", "Rates"], ["Company details", "Settings"], ["Team", "Settings"], ["Exchange rates", "Settings"],
-  ["Energy", "Settings"], ["Invite or join", "Settings"], ["Erasure", "Settings"], ["Ledger", "Settings"],
+  ["Reconciliation", "Closing"],
+  ["One deck for many customers", "Rates"],
+  ["Company details", "Settings"],
+  ["Team", "Settings"],
+  ["Exchange rates", "Settings"],
+  ["Energy", "Settings"],
+  ["Invite or join", "Settings"],
+  ["Erasure", "Settings"],
+  ["Ledger", "Settings"],
 ]);
 
 /** @param {string} selector @returns {any} */
@@ -19,10 +32,14 @@ const element = (selector) => document.querySelector(selector);
 
 /** Show the menu, with the entry for a page marked. @param {string} page its title */
 export function showServiceMenu(page) {
-  const current = MENU.some(([title]) => title === page) ? page : ENTRIES.get(page) ?? "Partners";
+  const current = MENU.some(([title]) => title === page) ? page : (ENTRIES.get(page) ?? "Partners");
   const menu = element("nav.tabs");
   // Replacing the links would take the focus from the one that was just chosen.
-  if (menu.firstElementChild?.textContent !== MENU[0][0]) setContent(menu, MENU.map(([title, path]) => h("a", { href: `${serviceUrl()}#/${path}` }, title)));
+  if (menu.firstElementChild?.textContent !== MENU[0][0])
+    setContent(
+      menu,
+      MENU.map(([title, path]) => h("a", { href: `${serviceUrl()}#/${path}` }, title)),
+    );
   menu.classList.add("service");
   for (const link of menu.children) link.ariaCurrent = link.textContent === current ? "page" : null;
 }
@@ -38,12 +55,14 @@ const SHORT_NAME = /(?<![\p{L}\d_./@“'=-]|trunk )([\d-]*[a-z][a-z\d-]*)(?![\p{
 
 /** Return a sentence with display names instead of partners' short names. Content that is not text is returned as it is. */
 export function withDisplayNames(text, names = titles) {
-  return typeof text !== "string" ? text : text.replace(SHORT_NAME, (whole, word, stop) => {
-    const title = names.get(word);
-    // The word may be part of a display name that the text already has.
-    if (!title || title.includes(word) && text.includes(title)) return whole;
-    return title.endsWith(".") ? title : title + stop;
-  });
+  return typeof text !== "string"
+    ? text
+    : text.replace(SHORT_NAME, (whole, word, stop) => {
+        const title = names.get(word);
+        // The word may be part of a display name that the text already has.
+        if (!title || (title.includes(word) && text.includes(title))) return whole;
+        return title.endsWith(".") ? title : title + stop;
+      });
 }
 
 /** Return the state of the service and its chains, and the user's name and roles, which are null unless signed in. */
@@ -56,8 +75,13 @@ export async function readService(signal) {
 
 /** Show who is signed in. @param {{status: any, session: any}} service */
 export function showAccount({ status: { member }, session }) {
-  setContent(element("#account"), h("span", null, session ? ["Signed in as ", h("strong", null, session.name), ` for ${member}`] : member),
-    session && !session.is_single_sign_on ? h("button", { type: "button", class: "plain", onclick: signOut }, "Sign out") : null);
+  setContent(
+    element("#account"),
+    h("span", null, session ? ["Signed in as ", h("strong", null, session.name), ` for ${member}`] : member),
+    session && !session.is_single_sign_on
+      ? h("button", { type: "button", class: "plain", onclick: signOut }, "Sign out")
+      : null,
+  );
 }
 
 /** @type {{status: any, session: any} | null} */
@@ -73,7 +97,13 @@ export async function knownService(signal) {
 /** Give a chain's page the header of the service. Its search and state move to the pages of the ledger. */
 export function adoptServiceHeader() {
   const tools = h("div", { class: "ledger-tools" }, element("#search"), element("#live"), element("#theme"));
-  element("main").before(h("div", { id: "ledger-pages", class: "wrap" }, h("div", { class: "sections" }, h("nav", { "aria-label": "Ledger" }), tools)));
+  element("main").before(
+    h(
+      "div",
+      { id: "ledger-pages", class: "wrap" },
+      h("div", { class: "sections" }, h("nav", { "aria-label": "Ledger" }), tools),
+    ),
+  );
   element(".top .wrap").append(h("p", { id: "account" }));
   Object.assign(element(".brand"), { href: `${serviceUrl()}#/`, ariaLabel: null });
 }

@@ -6,13 +6,18 @@ import { h, notify, setContent } from "./dom.js";
 
 export const ADMIN_ROLES = ["settle", "private", "submit"];
 export const LEVELS = [
-  ["settle-read", "View accounts"], ["settle", "View and change accounts"], ["settle private", "Change accounts, and see numbers"],
-  [ADMIN_ROLES.join(" "), "Administrator"], ["cdr", "Submit CDRs (for a platform)"],
+  ["settle-read", "View accounts"],
+  ["settle", "View and change accounts"],
+  ["settle private", "Change accounts, and see numbers"],
+  [ADMIN_ROLES.join(" "), "Administrator"],
+  ["cdr", "Submit CDRs (for a platform)"],
 ];
 
 /** Return the token that some roles need, as the Team page names it. A node on its own has no such page. @param {string} roles */
-export const tokenWith = (roles) => (isServed() ? `a token with the permissions “${Object.fromEntries(LEVELS)[roles]}”`
-  : `a token with the ${roles.replace(" ", " and ")} role${roles.includes(" ") ? "s" : ""}`);
+export const tokenWith = (roles) =>
+  isServed()
+    ? `a token with the permissions “${Object.fromEntries(LEVELS)[roles]}”`
+    : `a token with the ${roles.replace(" ", " and ")} role${roles.includes(" ") ? "s" : ""}`;
 
 const sessionPath = () => `${serviceUrl()}v1/session`;
 
@@ -29,28 +34,57 @@ export const isAboutToken = (error) => error instanceof ApiError && [401, 403].i
  * @param {any} error why the node refused the request
  */
 export function showSignIn(main, title, error) {
-  const problem = (savedToken() || error.status === 403) && error.message.replace(/^Authorization: /, "").replace(/^./, (first) => first.toUpperCase());
+  const problem =
+    (savedToken() || error.status === 403) &&
+    error.message.replace(/^Authorization: /, "").replace(/^./, (first) => first.toUpperCase());
   const input = h("input", {
-    name: "token", type: "password", placeholder: "lt_…", autocomplete: "off", required: true, "aria-invalid": problem ? "true" : null, "aria-describedby": "token-note",
+    name: "token",
+    type: "password",
+    placeholder: "lt_…",
+    autocomplete: "off",
+    required: true,
+    "aria-invalid": problem ? "true" : null,
+    "aria-describedby": "token-note",
   });
   const onsubmit = async (event) => {
     event.preventDefault();
     const token = input.value.trim();
     // If the token is refused, the view's own request shows why.
-    const hasSession = isServed() && await fetchAnswer(sessionPath(), { method: "POST", token }).catch(() => null);
+    const hasSession = isServed() && (await fetchAnswer(sessionPath(), { method: "POST", token }).catch(() => null));
     saveToken(hasSession ? "" : token);
     reloadPage();
   };
-  setContent(main, pageHeading(title), h("form", { class: "panel own token", "aria-label": "Sign in", onsubmit },
-    problem ? h("p", { class: "warn", role: "alert" }, problem) : h("p", null, "This data is confidential. Sign in with your access token."),
-    h("div", { class: "other" }, h("label", null, h("span", null, "Token"), input), h("button", { class: "primary" }, "Sign in")),
-    h("p", { class: "note", id: "token-note" }, "You can get a token from your operator. The Settlement pages " +
-      `require at least ${tokenWith("settle-read")}. You stay signed in ${isServed() ? "for 12 hours, or until you sign out" : "until you sign out or close this tab"}.`)));
+  setContent(
+    main,
+    pageHeading(title),
+    h(
+      "form",
+      { class: "panel own token", "aria-label": "Sign in", onsubmit },
+      problem
+        ? h("p", { class: "warn", role: "alert" }, problem)
+        : h("p", null, "This data is confidential. Sign in with your access token."),
+      h(
+        "div",
+        { class: "other" },
+        h("label", null, h("span", null, "Token"), input),
+        h("button", { class: "primary" }, "Sign in"),
+      ),
+      h(
+        "p",
+        { class: "note", id: "token-note" },
+        "You can get a token from your operator. The Settlement pages " +
+          `require at least ${tokenWith("settle-read")}. You stay signed in ${isServed() ? "for 12 hours, or until you sign out" : "until you sign out or close this tab"}.`,
+      ),
+    ),
+  );
 }
 
 export async function signOut() {
   saveToken("");
-  if (isServed()) await fetchAnswer(sessionPath(), { method: "DELETE" }).catch((error) => isAboutToken(error) || notify(`You are still signed in. ${error.message}`));
+  if (isServed())
+    await fetchAnswer(sessionPath(), { method: "DELETE" }).catch(
+      (error) => isAboutToken(error) || notify(`You are still signed in. ${error.message}`),
+    );
   // Loading the page again also discards the figures in its memory.
   location.reload();
 }

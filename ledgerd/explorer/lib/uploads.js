@@ -26,18 +26,22 @@ export function progressBar(form) {
  * @param {ShowProgress} show
  * @returns {Promise<string>}
  */
-const send = (file, show) => new Promise((resolve, reject) => {
-  const [request, path] = [new XMLHttpRequest(), `${serviceUrl()}v1/uploads`];
-  request.open("POST", path + queryString({ name: file.name }));
-  request.responseType = "json";
-  request.setRequestHeader("X-Requested-With", "ledgerd");
-  request.setRequestHeader("Content-Type", "application/octet-stream");
-  if (savedToken()) request.setRequestHeader("Authorization", `Bearer ${savedToken()}`);
-  request.upload.onprogress = ({ loaded, total }) => show({ step: "Uploading", percent: 100 * loaded / total });
-  request.onload = () => (request.status === 200 ? resolve(`${path}/${request.response.id}`) : reject(new ApiError(request.status, request.response)));
-  request.onerror = () => reject(new Error("The upload was interrupted."));
-  request.send(file);
-});
+const send = (file, show) =>
+  new Promise((resolve, reject) => {
+    const [request, path] = [new XMLHttpRequest(), `${serviceUrl()}v1/uploads`];
+    request.open("POST", path + queryString({ name: file.name }));
+    request.responseType = "json";
+    request.setRequestHeader("X-Requested-With", "ledgerd");
+    request.setRequestHeader("Content-Type", "application/octet-stream");
+    if (savedToken()) request.setRequestHeader("Authorization", `Bearer ${savedToken()}`);
+    request.upload.onprogress = ({ loaded, total }) => show({ step: "Uploading", percent: (100 * loaded) / total });
+    request.onload = () =>
+      request.status === 200
+        ? resolve(`${path}/${request.response.id}`)
+        : reject(new ApiError(request.status, request.response));
+    request.onerror = () => reject(new Error("The upload was interrupted."));
+    request.send(file);
+  });
 
 /**
  * Return a file on which jobs can run. It is uploaded for the first job, and again if the service has deleted it.
@@ -47,7 +51,11 @@ export function uploadedFile(file) {
   let url = "";
   /** @type {(job: string, body: object, show: ShowProgress) => Promise<any>} */
   const run = async (job, body, show) => {
-    let state = url && await fetchJson(`${url}/${job}`, { body }).catch((error) => (error.status === 404 ? null : Promise.reject(error)));
+    let state =
+      url &&
+      (await fetchJson(`${url}/${job}`, { body }).catch((error) =>
+        error.status === 404 ? null : Promise.reject(error),
+      ));
     if (!state) {
       url = await send(file, show);
       state = await fetchJson(`${url}/${job}`, { body });
@@ -72,13 +80,13 @@ export function uploadedFile(file) {
 export function acceptFiles(form, onFiles) {
   const input = /** @type {HTMLInputElement} */ (form.querySelector("input[type=file]"));
   input.addEventListener("change", () => {
-    const files = [...input.files ?? []];
+    const files = [...(input.files ?? [])];
     input.value = "";
     if (files.length) onFiles(files);
   });
   form.addEventListener("dragover", (event) => event.preventDefault());
   form.addEventListener("drop", (event) => {
     event.preventDefault();
-    onFiles([...event.dataTransfer?.files ?? []]);
+    onFiles([...(event.dataTransfer?.files ?? [])]);
   });
 }

@@ -13,8 +13,12 @@ import * as forms from "./entry_forms.js";
 import { missingBanners, owingText, periodNames } from "./positions.js";
 
 const ACTIONS = {
-  "Payment": forms.transferForm, "Note or fee": forms.noteForm, "Supplier's invoice": forms.invoiceForm,
-  "Write-off": forms.writeOffForm, "Monthly fee": forms.monthlyFeeForm, "Opening balance": forms.openingForm,
+  Payment: forms.transferForm,
+  "Note or fee": forms.noteForm,
+  "Supplier's invoice": forms.invoiceForm,
+  "Write-off": forms.writeOffForm,
+  "Monthly fee": forms.monthlyFeeForm,
+  "Opening balance": forms.openingForm,
 };
 
 /**
@@ -33,14 +37,43 @@ export async function mountAccount(page, { query, mayEdit }, signal) {
     const statement = await fetchJson(`${path}${queryString(range)}`, { signal });
     const { periods, on_account: onAccount } = await fetchJson(`v1/payments${queryString({ partner })}`, { signal });
     const account = { partner, periods, currencies: statement.currencies.map((each) => each.currency) };
-    const reverse = (line) => mayEdit && reversalButton({ id: line.id, noun: "entry", text: `${line.description}, ${line.reference}` }, draw);
-    setContent(editor, query.invoice && mayEdit && !message ? forms.invoiceForm(account, draw, { period: query.invoice, currency: query.currency, amount: query.amount }) : null);
-    setContent(page, pageHeading("Statement of account", ` with ${displayName(partner)}`), missingBanners(statement.problems), doneBanner(message),
-      mayEdit ? section("New entry", h("a", { href: viewUrl("payments", { partner }) }, "Due dates"),
-        buttons(Object.entries(ACTIONS).map(([label, makeForm]) => action(label, () => makeForm(account, draw))))) : readOnlyNote(),
-      editor, statement.currencies.map((sums) => currencyPanels(partner, sums, onAccount.find((each) => each.currency === sums.currency), reverse)),
-      heldPanel(statement.held, (held) => [action("Enter the credit note", () => forms.heldCreditForm(account, held, draw)), " ", action("Release", () => forms.releaseForm(account, held, draw))]),
-      feesPanel(partner, statement.monthly_fees, (fee) => action("End", () => forms.feeEndForm(fee, draw))), rangeForm(partner, path, range));
+    const reverse = (line) =>
+      mayEdit && reversalButton({ id: line.id, noun: "entry", text: `${line.description}, ${line.reference}` }, draw);
+    setContent(
+      editor,
+      query.invoice && mayEdit && !message
+        ? forms.invoiceForm(account, draw, { period: query.invoice, currency: query.currency, amount: query.amount })
+        : null,
+    );
+    setContent(
+      page,
+      pageHeading("Statement of account", ` with ${displayName(partner)}`),
+      missingBanners(statement.problems),
+      doneBanner(message),
+      mayEdit
+        ? section(
+            "New entry",
+            h("a", { href: viewUrl("payments", { partner }) }, "Due dates"),
+            buttons(Object.entries(ACTIONS).map(([label, makeForm]) => action(label, () => makeForm(account, draw)))),
+          )
+        : readOnlyNote(),
+      editor,
+      statement.currencies.map((sums) =>
+        currencyPanels(
+          partner,
+          sums,
+          onAccount.find((each) => each.currency === sums.currency),
+          reverse,
+        ),
+      ),
+      heldPanel(statement.held, (held) => [
+        action("Enter the credit note", () => forms.heldCreditForm(account, held, draw)),
+        " ",
+        action("Release", () => forms.releaseForm(account, held, draw)),
+      ]),
+      feesPanel(partner, statement.monthly_fees, (fee) => action("End", () => forms.feeEndForm(fee, draw))),
+      rangeForm(partner, path, range),
+    );
     /** @type {HTMLElement | null} */ (page.querySelector(".done"))?.focus();
   }
   await draw();
@@ -51,31 +84,137 @@ function currencyPanels(partner, sums, onAccount, reverse) {
   const figure = (amount) => headlineAmount(amount, currency).replace("-", "\u2212");
   const side = (amount) => (isZero(amount) ? emptyCell() : figure(amount));
   const referenceOf = ({ statement, reference }) => (statement ? `Statement ${statement}` : reference);
-  const rows = sums.lines.map((line) => [line.date, [withDisplayNames(line.description), h("span", { class: "second" }, referenceOf(line))], periodNames(line.period) || emptyCell(),
-    side(line.debit), side(line.credit), figure(line.balance), line.recorded_by, (line.is_reversible && reverse(line)) || emptyCell()]);
-  if (!isZero(sums.brought_forward)) rows.unshift([emptyCell(), "Brought forward", emptyCell(), emptyCell(), emptyCell(), figure(sums.brought_forward), emptyCell(), emptyCell()]);
-  const owing = isZero(balance) ? "Nothing is owed" : owingText(balance.startsWith("-") ? "payable" : "receivable", partner, balance.replace("-", ""), currency);
-  return [section(`Balance in ${currency}`, h("strong", null, owing),
-    listing(`Totals in ${currency}`, ["Opening balance", "+ Charges", "+ Notes and write-offs", "\u2212 Payments", "= Closing balance"].map((name) => [name, "n"]),
-      [[sums.opening_balance, sums.charges, sums.notes, sums.payments, balance].map(figure)], "")),
-  section(`Entries in ${currency}`, null,
-    listing(`Entries in ${currency}`, [["Date"], ["Entry", "long"], ["Period", "long"], ["Debit", "n"], ["Credit", "n"], ["Balance", "n"], ["Entered by", "long"], [""]], rows, "There are no entries."),
-    note(["A negative balance is owed by you. Calls appear once their period is closed.", onAccount ? ` ${headlineMoney(onAccount.amount, currency)} is on account.` : ""]))];
+  const rows = sums.lines.map((line) => [
+    line.date,
+    [withDisplayNames(line.description), h("span", { class: "second" }, referenceOf(line))],
+    periodNames(line.period) || emptyCell(),
+    side(line.debit),
+    side(line.credit),
+    figure(line.balance),
+    line.recorded_by,
+    (line.is_reversible && reverse(line)) || emptyCell(),
+  ]);
+  if (!isZero(sums.brought_forward))
+    rows.unshift([
+      emptyCell(),
+      "Brought forward",
+      emptyCell(),
+      emptyCell(),
+      emptyCell(),
+      figure(sums.brought_forward),
+      emptyCell(),
+      emptyCell(),
+    ]);
+  const owing = isZero(balance)
+    ? "Nothing is owed"
+    : owingText(balance.startsWith("-") ? "payable" : "receivable", partner, balance.replace("-", ""), currency);
+  return [
+    section(
+      `Balance in ${currency}`,
+      h("strong", null, owing),
+      listing(
+        `Totals in ${currency}`,
+        ["Opening balance", "+ Charges", "+ Notes and write-offs", "\u2212 Payments", "= Closing balance"].map(
+          (name) => [name, "n"],
+        ),
+        [[sums.opening_balance, sums.charges, sums.notes, sums.payments, balance].map(figure)],
+        "",
+      ),
+    ),
+    section(
+      `Entries in ${currency}`,
+      null,
+      listing(
+        `Entries in ${currency}`,
+        [
+          ["Date"],
+          ["Entry", "long"],
+          ["Period", "long"],
+          ["Debit", "n"],
+          ["Credit", "n"],
+          ["Balance", "n"],
+          ["Entered by", "long"],
+          [""],
+        ],
+        rows,
+        "There are no entries.",
+      ),
+      note([
+        "A negative balance is owed by you. Calls appear once their period is closed.",
+        onAccount ? ` ${headlineMoney(onAccount.amount, currency)} is on account.` : "",
+      ]),
+    ),
+  ];
 }
 
-const heldPanel = (held, actions) => (held.length ? section("Held back", null, listing("Amounts held back from invoices", [["Period", "long"], ["In doubt", "n"], ["", "long"]],
-  held.map((row) => [periodName(row.period), amountText(row.amount, row.currency), actions(row)]), "")) : null);
+const heldPanel = (held, actions) =>
+  held.length
+    ? section(
+        "Held back",
+        null,
+        listing(
+          "Amounts held back from invoices",
+          [
+            ["Period", "long"],
+            ["In doubt", "n"],
+            ["", "long"],
+          ],
+          held.map((row) => [periodName(row.period), amountText(row.amount, row.currency), actions(row)]),
+          "",
+        ),
+      )
+    : null;
 
-const feesPanel = (partner, fees, end) => (fees.length ? section("Monthly fees", null,
-  listing("Monthly fees", [["Fee", "long"], ["Charged by"], ["Amount", "n"], ["First month"], ["Last month"], ["Entered by", "long"], [""]],
-    fees.map((fee) => [fee.reference, fee.creditor === "us" ? "You" : displayName(partner), amountText(fee.amount, fee.currency), periodName(fee.first_month),
-      periodNames(fee.last_month) || emptyCell(), fee.recorded_by, end(fee) ?? emptyCell()]), "")) : null);
+const feesPanel = (partner, fees, end) =>
+  fees.length
+    ? section(
+        "Monthly fees",
+        null,
+        listing(
+          "Monthly fees",
+          [
+            ["Fee", "long"],
+            ["Charged by"],
+            ["Amount", "n"],
+            ["First month"],
+            ["Last month"],
+            ["Entered by", "long"],
+            [""],
+          ],
+          fees.map((fee) => [
+            fee.reference,
+            fee.creditor === "us" ? "You" : displayName(partner),
+            amountText(fee.amount, fee.currency),
+            periodName(fee.first_month),
+            periodNames(fee.last_month) || emptyCell(),
+            fee.recorded_by,
+            end(fee) ?? emptyCell(),
+          ]),
+          "",
+        ),
+      )
+    : null;
 
 function rangeForm(partner, path, range) {
-  const download = (label, format) => rowButton(label, () => runForm(form, async () =>
-    save(`account-${partner}.${format}`, await fetchFile(`${path}/export${queryString({ ...Object.fromEntries(new FormData(form)), format })}`))));
-  const form = signingForm("Range and download", (values) => { location.hash = viewUrl("account", { partner, ...values }); },
-    grid(field("First day (optional)", dateInput("first_day", { value: range.first_day })), field("Last day (optional)", dateInput("last_day", { value: range.last_day }))),
-    buttons(h("button", null, "Show"), download("Download as Excel", "xlsx"), download("Download as CSV", "csv")));
+  const download = (label, format) =>
+    rowButton(label, () =>
+      runForm(form, async () =>
+        save(
+          `account-${partner}.${format}`,
+          await fetchFile(`${path}/export${queryString({ ...Object.fromEntries(new FormData(form)), format })}`),
+        ),
+      ),
+    );
+  const form = signingForm(
+    "Range and download",
+    (values) => {
+      location.hash = viewUrl("account", { partner, ...values });
+    },
+    grid(
+      field("First day (optional)", dateInput("first_day", { value: range.first_day })),
+      field("Last day (optional)", dateInput("last_day", { value: range.last_day })),
+    ),
+    buttons(h("button", null, "Show"), download("Download as Excel", "xlsx"), download("Download as CSV", "csv")),
+  );
   return form;
 }

@@ -8,18 +8,27 @@ import { textInput } from "../settlement/forms.js";
 
 const TEXT_LENGTH_MAX = 140;
 /** Seven digits after a plus, or else nine that are not a document's number or a date. The service decides what is masked. */
-const TELEPHONE_NUMBER = /\+\(?\d(?:[\s()./-]{0,3}\d){6}|(?<![#\w./-])(?!\d{4}-\d\d-\d\d\b|\d\d?\.\d\d?\.\d{4}\b)\d(?:[\s()./-]{0,2}\d){8}/;
-const NUMBER_WARNING = "This may be a telephone number. The books would retain it, even after an erasure. Write a document's number as #2027000123.";
+const TELEPHONE_NUMBER =
+  /\+\(?\d(?:[\s()./-]{0,3}\d){6}|(?<![#\w./-])(?!\d{4}-\d\d-\d\d\b|\d\d?\.\d\d?\.\d{4}\b)\d(?:[\s()./-]{0,2}\d){8}/;
+const NUMBER_WARNING =
+  "This may be a telephone number. The books would retain it, even after an erasure. Write a document's number as #2027000123.";
 
 export const localToday = () => new Date().toLocaleDateString("sv");
 export const grid = (...fields) => h("div", { class: "fields-grid" }, fields);
 export const buttons = (...content) => h("p", { class: "filter-end" }, content);
 export const rowButton = (label, onclick) => h("button", { type: "button", onclick }, label);
-export const saveOrCancel = (label) => buttons(h("button", { class: "primary" }, label), rowButton("Cancel", ({ target }) => target.closest("form").remove()));
+export const saveOrCancel = (label) =>
+  buttons(
+    h("button", { class: "primary" }, label),
+    rowButton("Cancel", ({ target }) => target.closest("form").remove()),
+  );
 export const note = (text) => h("p", { class: "note" }, text);
-export const doneBanner = (message) => (message ? h("p", { class: "banner done", role: "status", tabindex: "-1" }, message) : null);
-export const dateField = () => field("Date", dateInput("date", { value: localToday(), max: localToday(), required: true }));
-export const amountField = (label, attributes = {}) => field(label, textInput("amount", { inputmode: "decimal", required: true, ...attributes }));
+export const doneBanner = (message) =>
+  message ? h("p", { class: "banner done", role: "status", tabindex: "-1" }, message) : null;
+export const dateField = () =>
+  field("Date", dateInput("date", { value: localToday(), max: localToday(), required: true }));
+export const amountField = (label, attributes = {}) =>
+  field(label, textInput("amount", { inputmode: "decimal", required: true, ...attributes }));
 
 /** Return the field for a text that the books keep for good, with a warning while it has a telephone number. */
 export function textField(label, name) {
@@ -38,10 +47,11 @@ export function openForm(editor, form) {
 }
 
 /** Return the button that undoes an entry by reversing it. `noun` is its kind, and `text` describes it. */
-export const reversalButton = ({ id, noun, text }, done) => undoButton({
-  subject: `the ${noun}`,
-  effect: `${text}. A reversal is booked, and both stay in the books.`,
-  fields: () => textField("Reason", "reason"),
-  undo: (body) => fetchJson(`v1/books/entries/${id}/reversal`, { body }),
-  onDone: () => done(`Reversed: ${text}.`),
-});
+export const reversalButton = ({ id, noun, text }, done) =>
+  undoButton({
+    subject: `the ${noun}`,
+    effect: `${text}. A reversal is booked, and both stay in the books.`,
+    fields: () => textField("Reason", "reason"),
+    undo: (body) => fetchJson(`v1/books/entries/${id}/reversal`, { body }),
+    onDone: () => done(`Reversed: ${text}.`),
+  });

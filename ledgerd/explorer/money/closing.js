@@ -19,7 +19,12 @@ import { offerLastClosed, selectClosed } from "./ending_days.js";
 import { readStatementNumbers } from "./positions.js";
 import { statementMailsForm } from "./statement_mails.js";
 
-const STATES = { blocked: ["blocked", "bad"], ready: ["ready", ""], sent: ["awaiting approval", "warn-tag"], closed: ["closed", "good"] };
+const STATES = {
+  blocked: ["blocked", "bad"],
+  ready: ["ready", ""],
+  sent: ["awaiting approval", "warn-tag"],
+  closed: ["closed", "good"],
+};
 
 /**
  * Show the closing of a period in `page`.
@@ -29,10 +34,11 @@ const STATES = { blocked: ["blocked", "bad"], ready: ["ready", ""], sent: ["awai
  */
 export function mountClosing(page, { own, partners, chains, mayEdit, lastDay, gap }, signal) {
   if (gap && mayEdit) {
-    const confirm = (_, form) => runForm(form, async () => {
-      await fetchJson("v1/books/confirmation", { body: {}, signal });
-      mountClosing(page, { own, partners, chains, mayEdit, lastDay }, signal);
-    });
+    const confirm = (_, form) =>
+      runForm(form, async () => {
+        await fetchJson("v1/books/confirmation", { body: {}, signal });
+        mountClosing(page, { own, partners, chains, mayEdit, lastDay }, signal);
+      });
     setContent(page, pageHeading("Closing"), confirmationForm(gap, confirm));
     return;
   }
@@ -45,10 +51,20 @@ export function mountClosing(page, { own, partners, chains, mayEdit, lastDay, ga
     check = new AbortController();
     showReports(page, result, { own, partners, lastDay: day.value }, AbortSignal.any([signal, check.signal]));
   };
-  const dayForm = h("form", { class: "own inline", "aria-label": "All partners", onsubmit }, field("Periods that end on or before", day), h("button", null, "Check all partners"));
-  setContent(page, h("div", { class: "panel-head" }, pageHeading("Closing"), mayEdit ? dayForm : null), mayEdit ? result : readOnlyNote(),
-    allStatementsForm(chains, signal), mayEdit ? statementMailsForm(own, chains, signal) : null,
-    h("p", null, link("reconciliation", "Reconciliation"), muted(" shows what became of each day's calls.")));
+  const dayForm = h(
+    "form",
+    { class: "own inline", "aria-label": "All partners", onsubmit },
+    field("Periods that end on or before", day),
+    h("button", null, "Check all partners"),
+  );
+  setContent(
+    page,
+    h("div", { class: "panel-head" }, pageHeading("Closing"), mayEdit ? dayForm : null),
+    mayEdit ? result : readOnlyNote(),
+    allStatementsForm(chains, signal),
+    mayEdit ? statementMailsForm(own, chains, signal) : null,
+    h("p", null, link("reconciliation", "Reconciliation"), muted(" shows what became of each day's calls.")),
+  );
   // A closing that is running decides which day is shown first, unless the user has been quicker.
   const first = check;
   const offeredDay = day.value;
@@ -57,7 +73,10 @@ export function mountClosing(page, { own, partners, chains, mayEdit, lastDay, ga
     if (job?.state === "running" && day.value === offeredDay) day.value = job.last_day;
     onsubmit();
   };
-  if (mayEdit) readJob(signal).catch(() => null).then(begin);
+  if (mayEdit)
+    readJob(signal)
+      .catch(() => null)
+      .then(begin);
   // The forms work with the last month too.
   offerLastClosed(page, signal).catch(() => null);
 }
@@ -70,7 +89,8 @@ function showReports(page, result, { own, partners, lastDay }, signal) {
   const progress = h("p", { class: "note", role: "status" });
   const confirmation = h("div");
   const lastJob = h("div");
-  const inState = (state) => [...reports.values()].flatMap((report) => report.periods).filter((row) => row.state === state);
+  const inState = (state) =>
+    [...reports.values()].flatMap((report) => report.periods).filter((row) => row.state === state);
   let proposals = [];
   const draw = (numbers = new Map()) => {
     setContent(findings, findingPanels([...reports.values()], proposals));
@@ -80,7 +100,10 @@ function showReports(page, result, { own, partners, lastDay }, signal) {
   async function preview(names) {
     for (const [done, partner] of names.entries()) {
       progress.textContent = `Checking account ${done + 1} of ${names.length}. Keep this page open.`;
-      reports.set(partner, await fetchJson("v1/books/closing", { body: { last_day: lastDay, partner, is_preview: true }, signal }));
+      reports.set(
+        partner,
+        await fetchJson("v1/books/closing", { body: { last_day: lastDay, partner, is_preview: true }, signal }),
+      );
       draw();
     }
     progress.textContent = "";
@@ -95,7 +118,10 @@ function showReports(page, result, { own, partners, lastDay }, signal) {
     await selectClosed(page, inState("closed"), signal);
     draw(await readStatementNumbers("", signal));
   }
-  const close = () => runForm(panel, async () => showJob(await startJob(lastDay, [...new Set(inState("ready").map((row) => row.partner))])));
+  const close = () =>
+    runForm(panel, async () =>
+      showJob(await startJob(lastDay, [...new Set(inState("ready").map((row) => row.partner))])),
+    );
   const panel = section(`Periods up to ${periodName(lastDay)}`, null, amounts, confirmation, statusArea());
   setContent(result, progress, lastJob, findings, panel);
   runForm(panel, async () => {
@@ -110,38 +136,99 @@ function showReports(page, result, { own, partners, lastDay }, signal) {
       draw();
     }
     if (!inState("ready").length) return;
-    setContent(confirmation, note("A closed period cannot be reopened: later changes appear on the next statement. Partners that run ledgerd are sent their statements for approval."),
-      buttons(h("button", { class: "primary", onclick: close }, `Close ${f.plural(inState("ready").length, "period")}`)));
+    setContent(
+      confirmation,
+      note(
+        "A closed period cannot be reopened: later changes appear on the next statement. Partners that run ledgerd are sent their statements for approval.",
+      ),
+      buttons(
+        h("button", { class: "primary", onclick: close }, `Close ${f.plural(inState("ready").length, "period")}`),
+      ),
+    );
   });
 }
 
-const confirmationForm = (gap, confirm) => signingForm("Confirm the restored books", confirm,
-  h("p", { class: "banner warn" }, `${gap}.`),
-  h("ol", null,
-    h("li", null, "Repeat this interval's changes to partners, trunks, rates and access. Then apply the trunks to any calls that have arrived meanwhile."),
-    h("li", null, "Have its CDRs resent, and then repeat its corrections and erasures."),
-    h("li", null, "Remove the journal entries that were made in it from your accounting system: periods and payments get new IDs when you repeat them.")),
-  note("After you confirm, close the missing periods again, and then record their payments."),
-  buttons(h("button", { class: "primary" }, "Confirm the books")));
+const confirmationForm = (gap, confirm) =>
+  signingForm(
+    "Confirm the restored books",
+    confirm,
+    h("p", { class: "banner warn" }, `${gap}.`),
+    h(
+      "ol",
+      null,
+      h(
+        "li",
+        null,
+        "Repeat this interval's changes to partners, trunks, rates and access. Then apply the trunks to any calls that have arrived meanwhile.",
+      ),
+      h("li", null, "Have its CDRs resent, and then repeat its corrections and erasures."),
+      h(
+        "li",
+        null,
+        "Remove the journal entries that were made in it from your accounting system: periods and payments get new IDs when you repeat them.",
+      ),
+    ),
+    note("After you confirm, close the missing periods again, and then record their payments."),
+    buttons(h("button", { class: "primary" }, "Confirm the books")),
+  );
 
 function findingPanels(reports, proposals) {
   const causes = mergeCauses(reports);
   const obstacles = causes.filter((cause) => cause.stops_closing);
   const notices = causes.filter((cause) => !cause.stops_closing);
   const problems = new Set(reports.flatMap((report) => report.problems).map(({ chain, text }) => `${chain}: ${text}.`));
-  return [problems.size ? section("Periods may be missing from the list", null, itemList([...problems].map((title) => ({ kind: "Warning", title, href: "#/", action: "Review" })))) : null,
-    obstacles.length ? section("What stops the closing", muted("To close a period regardless, open it below"), causeList(obstacles, proposals)) : null,
-    notices.length ? section("Notices", muted("These do not stop the closing"), causeList(notices, proposals)) : null];
+  return [
+    problems.size
+      ? section(
+          "Periods may be missing from the list",
+          null,
+          itemList([...problems].map((title) => ({ kind: "Warning", title, href: "#/", action: "Review" }))),
+        )
+      : null,
+    obstacles.length
+      ? section(
+          "What stops the closing",
+          muted("To close a period regardless, open it below"),
+          causeList(obstacles, proposals),
+        )
+      : null,
+    notices.length ? section("Notices", muted("These do not stop the closing"), causeList(notices, proposals)) : null,
+  ];
 }
 
 function amountTable(reports, own, numbers) {
-  const periods = reports.flatMap((report) => report.periods).toSorted((a, b) => Number(a.partner > b.partner) - Number(a.partner < b.partner));
-  const cells = (payments) => [payments.filter(({ to }) => to === own), payments.filter(({ to }) => to !== own)].map((side) =>
-    [...Map.groupBy(side, (payment) => payment.currency)].map(([currency, parts]) => h("div", null, headlineMoney(sumAmounts(parts.map((part) => part.amount)), currency))));
-  const rows = periods.map((row) => [displayName(row.partner), h("a", { href: `chains/${row.chain}/#/${statementPath(row.partner, row.period)}` }, periodName(row.period)),
-    tag(STATES[row.state][0], STATES[row.state][1]), numbers.get(`${row.partner} ${row.period}`), ...cells(totalOf(row))]);
-  const totals = [...Map.groupBy(periods.flatMap(totalOf), (payment) => payment.currency)]
-    .map(([currency, payments]) => [`Total in ${currency}`, "", "", "", ...cells(payments)].map((cell) => h("strong", null, cell)));
-  return listing("Periods", [["Partner", "long"], ["Period", "long"], ["State"], [numbers.size ? "Statement" : ""], ["Owed to you", "n"], ["You owe", "n"]], [...rows, ...totals],
-    reports.some((report) => report.problems.length) ? "No period can be closed yet." : "There are no open periods to close.");
+  const periods = reports
+    .flatMap((report) => report.periods)
+    .toSorted((a, b) => Number(a.partner > b.partner) - Number(a.partner < b.partner));
+  const cells = (payments) =>
+    [payments.filter(({ to }) => to === own), payments.filter(({ to }) => to !== own)].map((side) =>
+      [...Map.groupBy(side, (payment) => payment.currency)].map(([currency, parts]) =>
+        h("div", null, headlineMoney(sumAmounts(parts.map((part) => part.amount)), currency)),
+      ),
+    );
+  const rows = periods.map((row) => [
+    displayName(row.partner),
+    h("a", { href: `chains/${row.chain}/#/${statementPath(row.partner, row.period)}` }, periodName(row.period)),
+    tag(STATES[row.state][0], STATES[row.state][1]),
+    numbers.get(`${row.partner} ${row.period}`),
+    ...cells(totalOf(row)),
+  ]);
+  const totals = [...Map.groupBy(periods.flatMap(totalOf), (payment) => payment.currency)].map(([currency, payments]) =>
+    [`Total in ${currency}`, "", "", "", ...cells(payments)].map((cell) => h("strong", null, cell)),
+  );
+  return listing(
+    "Periods",
+    [
+      ["Partner", "long"],
+      ["Period", "long"],
+      ["State"],
+      [numbers.size ? "Statement" : ""],
+      ["Owed to you", "n"],
+      ["You owe", "n"],
+    ],
+    [...rows, ...totals],
+    reports.some((report) => report.problems.length)
+      ? "No period can be closed yet."
+      : "There are no open periods to close.",
+  );
 }

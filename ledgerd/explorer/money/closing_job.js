@@ -28,9 +28,12 @@ export async function followJob(started, progress, signal) {
     while (job.state === "running") {
       const total = job.partners.length;
       progress.textContent = `Closing account ${Math.min(job.partners_done + 1, total)} of ${total}. The closing continues if you leave this page.`;
-      await new Promise((resolve) => { setTimeout(resolve, POLL_INTERVAL_MS); });
+      await new Promise((resolve) => {
+        setTimeout(resolve, POLL_INTERVAL_MS);
+      });
       job = await readJob(signal);
-      if (job?.id !== started.id) throw new Error(`The service has restarted, or another closing has begun. ${CHECK_AGAIN}`);
+      if (job?.id !== started.id)
+        throw new Error(`The service has restarted, or another closing has begun. ${CHECK_AGAIN}`);
     }
   } finally {
     progress.textContent = "";
@@ -43,11 +46,22 @@ export async function followJob(started, progress, signal) {
 export function lastJobNote(job) {
   if (!job) return null;
   const name = `closing up to ${periodName(job.last_day)}`;
-  if (job.state === "running") return h("p", { class: "banner warn" }, `${job.started_by} has started a ${name}, which is still running.`);
+  if (job.state === "running")
+    return h("p", { class: "banner warn" }, `${job.started_by} has started a ${name}, which is still running.`);
   if (job.state === "failed") return h("p", { class: "banner warn" }, `The last ${name} failed: ${job.error}.`);
   // A check does not show why a signature was refused.
   const blocked = job.report.periods.filter((row) => row.state === "blocked");
   if (!blocked.length) return null;
-  return h("details", { class: "note" }, h("summary", null, `The last ${name} left ${f.plural(blocked.length, "period")} open`),
-    h("ul", null, blocked.map((row) => h("li", null, `${displayName(row.partner)}, ${periodName(row.period)}: ${row.obstacles.join("; ")}.`))));
+  return h(
+    "details",
+    { class: "note" },
+    h("summary", null, `The last ${name} left ${f.plural(blocked.length, "period")} open`),
+    h(
+      "ul",
+      null,
+      blocked.map((row) =>
+        h("li", null, `${displayName(row.partner)}, ${periodName(row.period)}: ${row.obstacles.join("; ")}.`),
+      ),
+    ),
+  );
 }

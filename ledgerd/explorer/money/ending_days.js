@@ -20,7 +20,8 @@ export function endingFields() {
 /** Return each account's partner and the periods that it has closed. */
 async function readClosedPeriods(signal) {
   const { chains } = await fetchJson("v1/overview", { signal });
-  return Object.values(chains).flatMap((chain) => chain.accounts)
+  return Object.values(chains)
+    .flatMap((chain) => chain.accounts)
     .map(({ partner, periods }) => ({ partner, periods: periods.filter((row) => row.state === "agreed") }));
 }
 
@@ -31,14 +32,27 @@ function setDays(page, property, days) {
 
 /** Offer the month of the accounts' latest closed periods, unless the user has already chosen other days. */
 export async function offerLastClosed(page, signal) {
-  const ends = (await readClosedPeriods(signal)).flatMap(({ periods }) => periods.map((row) => row.last_day).toSorted().slice(-1)).toSorted();
+  const ends = (await readClosedPeriods(signal))
+    .flatMap(({ periods }) =>
+      periods
+        .map((row) => row.last_day)
+        .toSorted()
+        .slice(-1),
+    )
+    .toSorted();
   const last = ends.at(-1);
-  if (last) setDays(page, "defaultValue", { first: startOfMonth(ends.find((day) => Date.parse(last) - Date.parse(day) <= CYCLE_MAX_MS)), last });
+  if (last)
+    setDays(page, "defaultValue", {
+      first: startOfMonth(ends.find((day) => Date.parse(last) - Date.parse(day) <= CYCLE_MAX_MS)),
+      last,
+    });
 }
 
 /** Select the periods that a closing has just closed. @param {{partner: string, period: string}[]} closed */
 export async function selectClosed(page, closed, signal) {
-  const rows = (await readClosedPeriods(signal)).flatMap(({ partner, periods }) => periods.filter((row) => closed.some((each) => each.partner === partner && each.period === row.period)));
+  const rows = (await readClosedPeriods(signal)).flatMap(({ partner, periods }) =>
+    periods.filter((row) => closed.some((each) => each.partner === partner && each.period === row.period)),
+  );
   const ends = rows.map((row) => row.last_day).toSorted();
   if (ends.length) setDays(page, "value", { first: ends[0], last: ends.at(-1) });
 }

@@ -11,122 +11,289 @@ import { headlineMoney, isZero, periodName, sumAmounts } from "../settlement/set
 import { amountField, dateField, grid, localToday, newRequestId, note, saveOrCancel, textField } from "./book_forms.js";
 import { owingText } from "./positions.js";
 
-const requiredSelect = (name, pairs, value = "") => Object.assign(select(name, [["", "Choose…"], ...pairs], value), { required: true });
-const currencyField = ({ currencies }, value = "") => field("Currency", requiredSelect("currency", currencies.map((code) => [code, code]), currencies.length > 1 ? value : currencies[0]));
-const creditorField = (label, { partner }, value = "") => field(label, requiredSelect("creditor", [["us", "You"], ["partner", displayName(partner)]], value));
-const monthField = (label, name) => field(label, dateInput(name, { unit: "month", value: localToday().slice(0, 7), required: true }));
+const requiredSelect = (name, pairs, value = "") =>
+  Object.assign(select(name, [["", "Choose…"], ...pairs], value), { required: true });
+const currencyField = ({ currencies }, value = "") =>
+  field(
+    "Currency",
+    requiredSelect(
+      "currency",
+      currencies.map((code) => [code, code]),
+      currencies.length > 1 ? value : currencies[0],
+    ),
+  );
+const creditorField = (label, { partner }, value = "") =>
+  field(
+    label,
+    requiredSelect(
+      "creditor",
+      [
+        ["us", "You"],
+        ["partner", displayName(partner)],
+      ],
+      value,
+    ),
+  );
+const monthField = (label, name) =>
+  field(label, dateInput(name, { unit: "month", value: localToday().slice(0, 7), required: true }));
 
 function periodField({ periods }, none, value = "") {
   const known = periods.map((row) => row.period);
   // An invoice for a month may cover several closed periods.
   const months = known.filter((name) => /^\d{4}-\d\d-/.test(name)).map((name) => name.slice(0, 7));
-  const pairs = [...new Set([value, ...known, ...none ? [] : months].filter(Boolean))].map((name) => [name, periodName(name)]);
-  return field("Period", none ? select("period", [["", none], ...pairs], value) : requiredSelect("period", pairs, value));
+  const pairs = [...new Set([value, ...known, ...(none ? [] : months)].filter(Boolean))].map((name) => [
+    name,
+    periodName(name),
+  ]);
+  return field(
+    "Period",
+    none ? select("period", [["", none], ...pairs], value) : requiredSelect("period", pairs, value),
+  );
 }
 
 function entryForm({ title, fixed, fields, remark }, { partner }, done) {
   const requestId = newRequestId();
-  const submit = ({ dispute, ...values }, form) => runForm(form, async () => {
-    const heldBack = dispute === "difference" ? { hold_back: dispute } : {};
-    const entry = await fetchJson("v1/books/entries", { body: { ...values, ...heldBack, ...fixed, partner, request_id: requestId } });
-    const change = `changes by ${headlineMoney(entry.amount.replace("-", ""), entry.currency)} in ${entry.amount.startsWith("-") ? `${displayName(partner)}'s` : "your"} favour`;
-    await done(`${entry.is_new ? "Recorded" : "Already recorded"}: ${withDisplayNames(`${entry.description}.`)} The balance ${isZero(entry.amount) ? "is unchanged" : change}.`);
-    for (const warning of [entry.warning, ...entry.warnings ?? []].filter(Boolean)) await notify(warning);
-  });
-  return signingForm(title, submit, grid(...fields, dateField(), textField("Reference", "reference")), note(remark), saveOrCancel("Save the entry"));
+  const submit = ({ dispute, ...values }, form) =>
+    runForm(form, async () => {
+      const heldBack = dispute === "difference" ? { hold_back: dispute } : {};
+      const entry = await fetchJson("v1/books/entries", {
+        body: { ...values, ...heldBack, ...fixed, partner, request_id: requestId },
+      });
+      const change = `changes by ${headlineMoney(entry.amount.replace("-", ""), entry.currency)} in ${entry.amount.startsWith("-") ? `${displayName(partner)}'s` : "your"} favour`;
+      await done(
+        `${entry.is_new ? "Recorded" : "Already recorded"}: ${withDisplayNames(`${entry.description}.`)} The balance ${isZero(entry.amount) ? "is unchanged" : change}.`,
+      );
+      for (const warning of [entry.warning, ...(entry.warnings ?? [])].filter(Boolean)) await notify(warning);
+    });
+  return signingForm(
+    title,
+    submit,
+    grid(...fields, dateField(), textField("Reference", "reference")),
+    note(remark),
+    saveOrCancel("Save the entry"),
+  );
 }
 
-export const noteForm = (account, done) => entryForm({
-  title: "Note or one-off fee",
-  fixed: {},
-  fields: [field("Kind", select("kind", [["credit_note", "Credit note"], ["debit_note", "Debit note"], ["fee", "One-off fee"]], "credit_note")),
-    creditorField("Issued by", account), amountField("Amount"), currencyField(account), periodField(account, "None")],
-  remark: "Enter the amount without tax. It is not sent to the partner. Do not enter a note that is already a line on a statement.",
-}, account, done);
+export const noteForm = (account, done) =>
+  entryForm(
+    {
+      title: "Note or one-off fee",
+      fixed: {},
+      fields: [
+        field(
+          "Kind",
+          select(
+            "kind",
+            [
+              ["credit_note", "Credit note"],
+              ["debit_note", "Debit note"],
+              ["fee", "One-off fee"],
+            ],
+            "credit_note",
+          ),
+        ),
+        creditorField("Issued by", account),
+        amountField("Amount"),
+        currencyField(account),
+        periodField(account, "None"),
+      ],
+      remark:
+        "Enter the amount without tax. It is not sent to the partner. Do not enter a note that is already a line on a statement.",
+    },
+    account,
+    done,
+  );
 
-export const openingForm = (account, done) => entryForm({
-  title: "Opening balance",
-  fixed: { kind: "opening_balance" },
-  fields: [creditorField("Owed to", account), amountField("Amount"), currencyField(account)],
-  remark: "What was owed before this account began. The payment terms run from its date.",
-}, account, done);
+export const openingForm = (account, done) =>
+  entryForm(
+    {
+      title: "Opening balance",
+      fixed: { kind: "opening_balance" },
+      fields: [creditorField("Owed to", account), amountField("Amount"), currencyField(account)],
+      remark: "What was owed before this account began. The payment terms run from its date.",
+    },
+    account,
+    done,
+  );
 
-export const writeOffForm = (account, done) => entryForm({
-  title: "Write off a difference",
-  fixed: {},
-  fields: [field("Kind", select("kind", [["write_off", "Small difference"], ["bank_charge", "Bank charge"]], "write_off")),
-    periodField({ periods: account.periods.filter((row) => row.state !== "paid") }, "Money on account"), amountField("Amount"), currencyField(account)],
-  remark: "Select the period of an underpayment, or money on account for an overpayment.",
-}, account, done);
+export const writeOffForm = (account, done) =>
+  entryForm(
+    {
+      title: "Write off a difference",
+      fixed: {},
+      fields: [
+        field(
+          "Kind",
+          select(
+            "kind",
+            [
+              ["write_off", "Small difference"],
+              ["bank_charge", "Bank charge"],
+            ],
+            "write_off",
+          ),
+        ),
+        periodField({ periods: account.periods.filter((row) => row.state !== "paid") }, "Money on account"),
+        amountField("Amount"),
+        currencyField(account),
+      ],
+      remark: "Select the period of an underpayment, or money on account for an overpayment.",
+    },
+    account,
+    done,
+  );
 
 /** `given` may have the period, currency and total of an invoice that was checked. */
 export function invoiceForm(account, done, given = {}) {
   const heldBack = textInput("hold_back", { inputmode: "decimal", required: true, disabled: true });
-  const dispute = requiredSelect("dispute", [["none", "Accept in full"], ["difference", "Hold back the difference"], ["part", "Hold back an amount"]]);
-  dispute.addEventListener("change", () => { heldBack.disabled = dispute.value !== "part"; });
-  return entryForm({
-    title: "Supplier's invoice",
-    fixed: { kind: "invoice" },
-    fields: [periodField(account, "", given.period), amountField("Invoice total (without tax)", { value: given.amount }), currencyField(account, given.currency), field("Decision", dispute), field("Amount to hold back", heldBack)],
-    remark: "The accepted amount replaces your own figure for the period's calls and fees, so enter the supplier's fees first. What you hold back is in doubt until it is credited or you release it.",
-  }, account, done);
+  const dispute = requiredSelect("dispute", [
+    ["none", "Accept in full"],
+    ["difference", "Hold back the difference"],
+    ["part", "Hold back an amount"],
+  ]);
+  dispute.addEventListener("change", () => {
+    heldBack.disabled = dispute.value !== "part";
+  });
+  return entryForm(
+    {
+      title: "Supplier's invoice",
+      fixed: { kind: "invoice" },
+      fields: [
+        periodField(account, "", given.period),
+        amountField("Invoice total (without tax)", { value: given.amount }),
+        currencyField(account, given.currency),
+        field("Decision", dispute),
+        field("Amount to hold back", heldBack),
+      ],
+      remark:
+        "The accepted amount replaces your own figure for the period's calls and fees, so enter the supplier's fees first. What you hold back is in doubt until it is credited or you release it.",
+    },
+    account,
+    done,
+  );
 }
 
-export const heldCreditForm = (account, { period, currency, amount }, done) => entryForm({
-  title: `Credit note from ${displayName(account.partner)} for ${periodName(period)}`,
-  fixed: { kind: "credit_note", creditor: "partner", period, currency },
-  fields: [amountField(`Amount (${currency})`, { value: amount })],
-  remark: "It reduces the amount in doubt. Only what exceeds that amount changes the balance.",
-}, account, done);
+export const heldCreditForm = (account, { period, currency, amount }, done) =>
+  entryForm(
+    {
+      title: `Credit note from ${displayName(account.partner)} for ${periodName(period)}`,
+      fixed: { kind: "credit_note", creditor: "partner", period, currency },
+      fields: [amountField(`Amount (${currency})`, { value: amount })],
+      remark: "It reduces the amount in doubt. Only what exceeds that amount changes the balance.",
+    },
+    account,
+    done,
+  );
 
-export const releaseForm = (account, { period, currency, amount }, done) => entryForm({
-  title: `Release the amount held back for ${periodName(period)}`,
-  fixed: { kind: "release", period, currency },
-  fields: [amountField(`Amount (${currency})`, { value: amount })],
-  remark: "The amount becomes payable.",
-}, account, done);
+export const releaseForm = (account, { period, currency, amount }, done) =>
+  entryForm(
+    {
+      title: `Release the amount held back for ${periodName(period)}`,
+      fixed: { kind: "release", period, currency },
+      fields: [amountField(`Amount (${currency})`, { value: amount })],
+      remark: "The amount becomes payable.",
+    },
+    account,
+    done,
+  );
 
 export function monthlyFeeForm(account, done) {
-  const submit = (values, form) => runForm(form, async () => {
-    await fetchJson("v1/books/monthly-fees", { body: { ...values, partner: account.partner } });
-    await done(`Added the monthly fee: ${values.reference}.`);
-  });
-  return signingForm("Monthly fee", submit,
-    grid(creditorField("Charged by", account), amountField("Amount"), currencyField(account), monthField("First month", "first_month"), textField("Description", "reference")),
-    note("The full amount is booked whenever a month has ended."), saveOrCancel("Save the fee"));
+  const submit = (values, form) =>
+    runForm(form, async () => {
+      await fetchJson("v1/books/monthly-fees", { body: { ...values, partner: account.partner } });
+      await done(`Added the monthly fee: ${values.reference}.`);
+    });
+  return signingForm(
+    "Monthly fee",
+    submit,
+    grid(
+      creditorField("Charged by", account),
+      amountField("Amount"),
+      currencyField(account),
+      monthField("First month", "first_month"),
+      textField("Description", "reference"),
+    ),
+    note("The full amount is booked whenever a month has ended."),
+    saveOrCancel("Save the fee"),
+  );
 }
 
 export function feeEndForm(fee, done) {
-  const submit = (body, form) => runForm(form, async () => {
-    await fetchJson(`v1/books/monthly-fees/${fee.id}/end`, { body });
-    await done(`The fee ends with ${periodName(body.last_month)}.`);
-  });
-  return signingForm(`End the monthly fee: ${fee.reference}`, submit, grid(monthField("Last month", "last_month")),
-    note("Any later months that were booked are reversed."), saveOrCancel("End the fee"));
+  const submit = (body, form) =>
+    runForm(form, async () => {
+      await fetchJson(`v1/books/monthly-fees/${fee.id}/end`, { body });
+      await done(`The fee ends with ${periodName(body.last_month)}.`);
+    });
+  return signingForm(
+    `End the monthly fee: ${fee.reference}`,
+    submit,
+    grid(monthField("Last month", "last_month")),
+    note("Any later months that were booked are reversed."),
+    saveOrCancel("End the fee"),
+  );
 }
 
-export const paymentText = ({ direction, partner, amount, currency }) => `${headlineMoney(amount, currency)} ${direction === "sent" ? "sent to" : "received from"} ${displayName(partner)}`;
+export const paymentText = ({ direction, partner, amount, currency }) =>
+  `${headlineMoney(amount, currency)} ${direction === "sent" ? "sent to" : "received from"} ${displayName(partner)}`;
 
 /** Record a payment, and return a sentence about it. */
 export async function recordPayment(body) {
   const { payment, is_new: isNew } = await fetchJson("v1/payments", { body });
-  const rest = isZero(payment.on_account) ? "" : ` ${headlineMoney(payment.on_account, payment.currency)} of it is on account.`;
+  const rest = isZero(payment.on_account)
+    ? ""
+    : ` ${headlineMoney(payment.on_account, payment.currency)} of it is on account.`;
   return `${isNew ? "Recorded" : "Already recorded"}: ${paymentText(payment)}.${rest}`;
 }
 
 export function transferForm(account, done) {
   const { partner } = account;
   const requestId = newRequestId();
-  const submit = (values, form) => runForm(form, async () =>
-    done(await recordPayment({ ...values, period: new FormData(form).getAll("period").join(","), partner, request_id: requestId })));
+  const submit = (values, form) =>
+    runForm(form, async () =>
+      done(
+        await recordPayment({
+          ...values,
+          period: new FormData(form).getAll("period").join(","),
+          partner,
+          request_id: requestId,
+        }),
+      ),
+    );
   const unpaid = account.periods.filter((row) => row.state !== "paid").reverse();
   /** @type {any} */
-  const paymentForm = signingForm("Payment", submit,
-    grid(field("Direction", requiredSelect("direction", [["received", `Received from ${displayName(partner)}`], ["sent", `Sent to ${displayName(partner)}`]])),
-      amountField("Amount"), currencyField(account), dateField(), textField("Reference", "reference")),
-    unpaid.map((row) => h("label", { class: "accept" }, h("input", { type: "checkbox", name: "period", value: row.period }),
-      h("span", null, `${periodName(row.period)}${row.statement && `, statement ${row.statement}`}: ${owingText(row.direction, partner, row.outstanding, row.currency)}`))),
-    note("Select any periods that the payment is for. The rest stays on account, and settles the periods that are due first."), saveOrCancel("Save the payment"));
+  const paymentForm = signingForm(
+    "Payment",
+    submit,
+    grid(
+      field(
+        "Direction",
+        requiredSelect("direction", [
+          ["received", `Received from ${displayName(partner)}`],
+          ["sent", `Sent to ${displayName(partner)}`],
+        ]),
+      ),
+      amountField("Amount"),
+      currencyField(account),
+      dateField(),
+      textField("Reference", "reference"),
+    ),
+    unpaid.map((row) =>
+      h(
+        "label",
+        { class: "accept" },
+        h("input", { type: "checkbox", name: "period", value: row.period }),
+        h(
+          "span",
+          null,
+          `${periodName(row.period)}${row.statement && `, statement ${row.statement}`}: ${owingText(row.direction, partner, row.outstanding, row.currency)}`,
+        ),
+      ),
+    ),
+    note(
+      "Select any periods that the payment is for. The rest stays on account, and settles the periods that are due first.",
+    ),
+    saveOrCancel("Save the payment"),
+  );
   const { amount, direction, currency } = paymentForm.elements;
   let isAmountTyped = false;
   paymentForm.addEventListener("input", ({ target }) => {
@@ -136,7 +303,9 @@ export function transferForm(account, done) {
     const selected = unpaid.filter((_, place) => boxes[place].checked);
     amount.value = "";
     if (new Set(selected.map((row) => row.currency)).size !== 1) return;
-    const net = sumAmounts(selected.map((row) => (row.direction === "payable" ? `-${row.outstanding}` : row.outstanding)));
+    const net = sumAmounts(
+      selected.map((row) => (row.direction === "payable" ? `-${row.outstanding}` : row.outstanding)),
+    );
     amount.value = Math.abs(Number(net)).toFixed(selected[0].outstanding.split(".")[1]?.length ?? 0);
     direction.value = net.startsWith("-") ? "sent" : "received";
     currency.value = selected[0].currency;

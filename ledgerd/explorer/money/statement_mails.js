@@ -11,7 +11,12 @@ import { buttons, grid, note, rowButton } from "./book_forms.js";
 import { endingFields } from "./ending_days.js";
 
 const STATES = {
-  open: ["not closed", ""], no_address: ["no e-mail address", "warn-tag"], ready: ["ready", ""], waiting: ["being sent", "warn-tag"], refused: ["refused", "bad"], sent: ["sent", "good"],
+  open: ["not closed", ""],
+  no_address: ["no e-mail address", "warn-tag"],
+  ready: ["ready", ""],
+  waiting: ["being sent", "warn-tag"],
+  refused: ["refused", "bad"],
+  sent: ["sent", "good"],
 };
 
 const send = (body, signal) => fetchJson("v1/statement-mails", { body, signal });
@@ -29,30 +34,81 @@ export function statementMailsForm(own, chains, signal) {
   /** @param {{first_day: string, last_day: string}} days */
   async function review(days, failures = []) {
     const { statements, problems } = await send({ ...days, is_preview: true }, signal);
-    const choices = new Map(statements.filter(isUnsent).map((row) => [row, h("input", { type: "checkbox", checked: !isPayable(row), "aria-label": `Send ${periodName(row.period)} to ${nameOf(row)}` })]));
-    const sendChosen = () => runForm(form, async () => {
-      const failed = [];
-      const chosen = [...choices.keys()].filter((row) => choices.get(row).checked);
-      // One request for each statement stays within a proxy's timeout. They go on if the user opens another page.
-      for (const [place, { partner, last_day: day }] of chosen.entries()) {
-        setContent(form.querySelector("[data-status]"), h("p", { class: "soft" }, `Sending ${place + 1} of ${chosen.length}. Keep this tab open.`));
-        const sent = await send({ partner, first_day: day, last_day: day });
-        failed.push(...sent.statements.filter((row) => row.state === "ready").map((row) => `${nameOf(row)}: ${row.problem}`));
-      }
-      await review(days, failed);
-    });
-    const rows = statements.map((row) => [choices.get(row) ?? emptyCell(), nameOf(row),
-      [h("a", { href: `chains/${chainOf(row.partner)}/#/${statementPath(row.partner, row.period)}` }, periodName(row.period)), h("span", { class: "second" }, row.number)],
+    const choices = new Map(
+      statements
+        .filter(isUnsent)
+        .map((row) => [
+          row,
+          h("input", {
+            type: "checkbox",
+            checked: !isPayable(row),
+            "aria-label": `Send ${periodName(row.period)} to ${nameOf(row)}`,
+          }),
+        ]),
+    );
+    const sendChosen = () =>
+      runForm(form, async () => {
+        const failed = [];
+        const chosen = [...choices.keys()].filter((row) => choices.get(row).checked);
+        // One request for each statement stays within a proxy's timeout. They go on if the user opens another page.
+        for (const [place, { partner, last_day: day }] of chosen.entries()) {
+          setContent(
+            form.querySelector("[data-status]"),
+            h("p", { class: "soft" }, `Sending ${place + 1} of ${chosen.length}. Keep this tab open.`),
+          );
+          const sent = await send({ partner, first_day: day, last_day: day });
+          failed.push(
+            ...sent.statements.filter((row) => row.state === "ready").map((row) => `${nameOf(row)}: ${row.problem}`),
+          );
+        }
+        await review(days, failed);
+      });
+    const rows = statements.map((row) => [
+      choices.get(row) ?? emptyCell(),
+      nameOf(row),
+      [
+        h(
+          "a",
+          { href: `chains/${chainOf(row.partner)}/#/${statementPath(row.partner, row.period)}` },
+          periodName(row.period),
+        ),
+        h("span", { class: "second" }, row.number),
+      ],
       paymentsText(row.payments, own),
-      row.state === "sent" ? row.recipients.join(", ") : h("a", { href: viewUrl("details", { partner: row.partner }) }, row.recipients.join(", ") || "Add an address"),
-      [tag(...STATES[row.state]), h("span", { class: "second" }, row.problem ? capitalised(row.problem) : row.time_ms && `${f.utcHour(row.time_ms)} UTC`)]]);
-    setContent(result, [...problems, ...failures].map((text) => h("p", { class: "banner warn", role: "alert" }, text)),
-      listing("Statements to send", [["Send"], ["Partner"], ["Period", "long"], ["Amount", "long"], ["To", "long"], ["State", "long"]], rows, "No periods end on these days."),
-      choices.size ? buttons(Object.assign(rowButton("Send the selected statements", sendChosen), { className: "primary" })) : null);
+      row.state === "sent"
+        ? row.recipients.join(", ")
+        : h("a", { href: viewUrl("details", { partner: row.partner }) }, row.recipients.join(", ") || "Add an address"),
+      [
+        tag(...STATES[row.state]),
+        h(
+          "span",
+          { class: "second" },
+          row.problem ? capitalised(row.problem) : row.time_ms && `${f.utcHour(row.time_ms)} UTC`,
+        ),
+      ],
+    ]);
+    setContent(
+      result,
+      [...problems, ...failures].map((text) => h("p", { class: "banner warn", role: "alert" }, text)),
+      listing(
+        "Statements to send",
+        [["Send"], ["Partner"], ["Period", "long"], ["Amount", "long"], ["To", "long"], ["State", "long"]],
+        rows,
+        "No periods end on these days.",
+      ),
+      choices.size
+        ? buttons(Object.assign(rowButton("Send the selected statements", sendChosen), { className: "primary" }))
+        : null,
+    );
   }
 
-  const form = signingForm("Send statements by e-mail", ({ first, last }) => runForm(form, () => review({ first_day: first, last_day: last })),
-    grid(...endingFields()), note("Each partner that does not run ledgerd gets its PDF once. Nothing is sent until you confirm."),
-    buttons(h("button", null, "Review the statements")), result);
+  const form = signingForm(
+    "Send statements by e-mail",
+    ({ first, last }) => runForm(form, () => review({ first_day: first, last_day: last })),
+    grid(...endingFields()),
+    note("Each partner that does not run ledgerd gets its PDF once. Nothing is sent until you confirm."),
+    buttons(h("button", null, "Review the statements")),
+    result,
+  );
   return form;
 }

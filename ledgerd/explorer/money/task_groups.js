@@ -10,10 +10,13 @@ import { itemList } from "../settlement/todo.js";
 const ROWS_MAX = 4;
 const CAUSES = new Map([
   ["Statement Review", "statements await your approval"],
-  ["Overdue Record", "payments are overdue"], ["Payment Record", "payments are due"], ["No trunk", "partners have no trunk"],
+  ["Overdue Record", "payments are overdue"],
+  ["Payment Record", "payments are due"],
+  ["No trunk", "partners have no trunk"],
 ]);
 
-const folded = (label, title, content) => h("details", { class: "task-group" }, h("summary", null, h("span", null, label), h("span", null, title)), content);
+const folded = (label, title, content) =>
+  h("details", { class: "task-group" }, h("summary", null, h("span", null, label), h("span", null, title)), content);
 
 /** Return tasks as a list. In a long one, those with the same cause are folded into the place of the first, and so is its end. */
 export function taskList(tasks) {
@@ -22,7 +25,9 @@ export function taskList(tasks) {
     if (group.length === 1) return itemList(group);
     const [first] = group;
     const count = group.reduce((sum, task) => sum + (task.count ?? 1), 0);
-    const title = CAUSES.has(cause) ? `${f.count(count)} ${CAUSES.get(cause)}` : `${withDisplayNames(first.title)}, and ${f.count(group.length - 1)} more`;
+    const title = CAUSES.has(cause)
+      ? `${f.count(count)} ${CAUSES.get(cause)}`
+      : `${withDisplayNames(first.title)}, and ${f.count(group.length - 1)} more`;
     return folded(tag(first.kind, group.some((task) => task.isUrgent) ? "bad" : ""), title, itemList(group));
   });
   if (rows.length <= ROWS_MAX) return rows;

@@ -27,7 +27,8 @@ export async function reviewDecks(area, { partner, requests, label, save, onAnsw
     const stated = review.preview?.changes.postponed_from.slice(0, 10);
     const statedDay = earliestDay && stated >= earliestDay && stated < request.first_day ? stated : "";
     // A full deck may have dates of years ago, from which it would also close the codes that it lacks.
-    if (!statedDay || !followsFile || review.preview.mode !== "amend" || !isAnswered({ review })) return { request, review, statedDay };
+    if (!statedDay || !followsFile || review.preview.mode !== "amend" || !isAnswered({ review }))
+      return { request, review, statedDay };
     if (content.isConnected) onAnswer?.({ first_day: statedDay });
     return load({ ...request, first_day: statedDay });
   }
@@ -39,8 +40,14 @@ export async function reviewDecks(area, { partner, requests, label, save, onAnsw
       onAnswer?.({ ...changes, first_day: changes.first_day && decks[index].request.first_day });
       show(index);
     };
-    setContent(content, decks.map((deck, index) => [questionPanel(deck, revise(index)), deck.review.preview && previewView(deck.review.preview)]),
-      decks.every(isAnswered) ? saveForm(decks, label, save) : null);
+    setContent(
+      content,
+      decks.map((deck, index) => [
+        questionPanel(deck, revise(index)),
+        deck.review.preview && previewView(deck.review.preview),
+      ]),
+      decks.every(isAnswered) ? saveForm(decks, label, save) : null,
+    );
     content.querySelectorAll("h2[tabindex]")[focused].focus();
   };
   show(0);
@@ -50,19 +57,59 @@ function questionPanel(deck, revise) {
   const { settings, questions, preview, mode_question: modeQuestion } = deck.review;
   const change = (changes) => runForm(panel, () => revise(changes));
   const button = (text, changes) => h("button", { type: "button", onclick: () => change(changes) }, text);
-  const question = (text, buttons) => h("div", { class: "banner warn", role: "group", "aria-label": "Question" }, h("p", null, withDisplayNames(text)), h("p", { class: "filter-end" }, buttons));
+  const question = (text, buttons) =>
+    h(
+      "div",
+      { class: "banner warn", role: "group", "aria-label": "Question" },
+      h("p", null, withDisplayNames(text)),
+      h("p", { class: "filter-end" }, buttons),
+    );
   const title = `Preview of ${deck.request.file.name}`;
-  const panel = h("section", { class: "panel", "aria-label": title }, h("h2", { tabindex: "-1" }, title),
-    h("p", { class: "soft" }, isAnswered(deck) ? "Nothing changes until you confirm below." : "Resolve the following to continue. Your answers are saved for this partner's next deck."),
-    questions.map(({ text, answers }) => question(text, answers.map((answer) => button(answer.label, { settings: withAnswer(settings, answer.settings) })))),
-    modeQuestion ? question(`${modeQuestion}.`, [button("Keep the other codes", { mode: "amend" }), button("Close the other codes", { mode: "replace" })]) : null,
-    deck.statedDay ? question(`The file has changes from ${deck.statedDay}.`, button(`Start on ${deck.statedDay}`, { first_day: deck.statedDay })) : null,
-    settingsForm(settings, preview?.columns.map((column) => column.text), (changed) => change({ settings: changed })), statusArea());
+  const panel = h(
+    "section",
+    { class: "panel", "aria-label": title },
+    h("h2", { tabindex: "-1" }, title),
+    h(
+      "p",
+      { class: "soft" },
+      isAnswered(deck)
+        ? "Nothing changes until you confirm below."
+        : "Resolve the following to continue. Your answers are saved for this partner's next deck.",
+    ),
+    questions.map(({ text, answers }) =>
+      question(
+        text,
+        answers.map((answer) => button(answer.label, { settings: withAnswer(settings, answer.settings) })),
+      ),
+    ),
+    modeQuestion
+      ? question(`${modeQuestion}.`, [
+          button("Keep the other codes", { mode: "amend" }),
+          button("Close the other codes", { mode: "replace" }),
+        ])
+      : null,
+    deck.statedDay
+      ? question(
+          `The file has changes from ${deck.statedDay}.`,
+          button(`Start on ${deck.statedDay}`, { first_day: deck.statedDay }),
+        )
+      : null,
+    settingsForm(
+      settings,
+      preview?.columns.map((column) => column.text),
+      (changed) => change({ settings: changed }),
+    ),
+    statusArea(),
+  );
   return panel;
 }
 
-const postponement = ({ start, changes: { postponed_from: stated } }) => (stated
-  ? [`The file has changes from ${stated}, but calls before ${start} would keep their old rates. To follow the file, set the effective day to ${stated.slice(0, 10)}`] : []);
+const postponement = ({ start, changes: { postponed_from: stated } }) =>
+  stated
+    ? [
+        `The file has changes from ${stated}, but calls before ${start} would keep their old rates. To follow the file, set the effective day to ${stated.slice(0, 10)}`,
+      ]
+    : [];
 
 function saveForm(decks, label, save) {
   const warnings = decks.flatMap(({ review }) => [...postponement(review.preview), ...review.preview.warnings]);
@@ -72,8 +119,20 @@ function saveForm(decks, label, save) {
     mode: decks[0].review.preview.mode,
     is_confirmed: warnings.length > 0,
   };
-  return signingForm("Confirm", (_, form) => runForm(form, () => save(fields)),
-    warnings.map((warning) => h("p", { class: "banner warn", role: "alert" }, capitalised(withDisplayNames(`${warning}.`)))),
-    warnings.length ? h("label", { class: "accept" }, h("input", { type: "checkbox", required: true }), h("span", null, "I have checked these warnings, and the deck is correct")) : null,
-    h("p", { class: "filter-end" }, h("button", { class: "primary" }, label)));
+  return signingForm(
+    "Confirm",
+    (_, form) => runForm(form, () => save(fields)),
+    warnings.map((warning) =>
+      h("p", { class: "banner warn", role: "alert" }, capitalised(withDisplayNames(`${warning}.`))),
+    ),
+    warnings.length
+      ? h(
+          "label",
+          { class: "accept" },
+          h("input", { type: "checkbox", required: true }),
+          h("span", null, "I have checked these warnings, and the deck is correct"),
+        )
+      : null,
+    h("p", { class: "filter-end" }, h("button", { class: "primary" }, label)),
+  );
 }

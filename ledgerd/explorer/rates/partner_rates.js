@@ -10,7 +10,11 @@ import { readOnlyNote, readUpload, runForm, select, signingForm, statusArea, tex
 import { listing, longListing, section, tag } from "../settlement/parts.js";
 import { reviewDecks } from "./deck_review.js";
 
-const MODES = [["", "As the file says"], ["amend", "Amendment: keep other codes"], ["replace", "Full deck: close other codes"]];
+const MODES = [
+  ["", "As the file says"],
+  ["amend", "Amendment: keep other codes"],
+  ["replace", "Full deck: close other codes"],
+];
 const RATED_NUMBERS = { lrn: "LRN", number: "dialled number" };
 
 /**
@@ -21,44 +25,88 @@ export async function mountPartnerRates(page, account, notes = []) {
   const { partner, mayEdit } = account;
   const path = `v1/partners/${encodeURIComponent(partner)}/rates`;
   const rateByPath = `v1/partners/${encodeURIComponent(partner)}/rate-by`;
-  const [{ uploads, first_day: firstDay }, { rates }, { declared }] = await Promise.all([fetchJson(path), fetchJson(rateByPath), fetchJson("v1/trunks")]);
+  const [{ uploads, first_day: firstDay }, { rates }, { declared }] = await Promise.all([
+    fetchJson(path),
+    fetchJson(rateByPath),
+    fetchJson("v1/trunks"),
+  ]);
   const done = async (messages) => {
     await mountPartnerRates(page, account, messages);
     page.querySelector("h1")?.focus();
   };
   const context = { ...account, path, uploads, firstDay, trunks: Object.values(declared), done };
-  setContent(page, pageHeading(`Rates with ${displayName(partner)}`),
-    notes.length ? h("div", { class: "banner done", role: "status" }, notes.map((note) => h("p", null, withDisplayNames(note)))) : null,
+  setContent(
+    page,
+    pageHeading(`Rates with ${displayName(partner)}`),
+    notes.length
+      ? h(
+          "div",
+          { class: "banner done", role: "status" },
+          notes.map((note) => h("p", null, withDisplayNames(note))),
+        )
+      : null,
     rates.length ? portedNumbers({ ...context, path: rateByPath }, rates) : null,
-    uploads.length || !mayEdit ? uploadList(context) : null, mayEdit ? uploadForm(context) : readOnlyNote());
+    uploads.length || !mayEdit ? uploadList(context) : null,
+    mayEdit ? uploadForm(context) : readOnlyNote(),
+  );
 }
 
 /** Return the answers and open questions about the number by which ported calls are rated. */
 function portedNumbers({ partner, mayEdit, path, done }, rates) {
-  const answer = ({ direction, product }, value) => runForm(list, async () => {
-    await fetchJson(path, { body: { direction, product, rate_by: value } });
-    await done([`Ported calls are now rated by ${RATED_NUMBERS[value]}. For closed periods, the next statement has the difference.`]);
-  });
+  const answer = ({ direction, product }, value) =>
+    runForm(list, async () => {
+      await fetchJson(path, { body: { direction, product, rate_by: value } });
+      await done([
+        `Ported calls are now rated by ${RATED_NUMBERS[value]}. For closed periods, the next statement has the difference.`,
+      ]);
+    });
   const isOpen = (rate) => !rate.rate_by || rate.calls_in_doubt > 0;
-  const buttons = (rate) => Object.entries(RATED_NUMBERS).filter(([value]) => isOpen(rate) || value !== rate.rate_by)
-    .map(([value, name]) => [h("button", { type: "button", onclick: () => answer(rate, value) }, `Rate by ${name}`), " "]);
-  const rows = rates.map((rate) => [rate.direction === "incoming" ? "you" : displayName(partner), rate.product || muted("default"),
-    rate.rate_by ? RATED_NUMBERS[rate.rate_by] : [tag("not specified", "warn"), h("span", { class: "second" }, `${f.plural(rate.calls_in_doubt, "call")} in doubt`)],
-    mayEdit ? buttons(rate) : ""]);
-  const list = section("Ported numbers", null, h("p", null, "Where a deck does not specify it, choose whether its rates apply to the location routing number (LRN) or to the dialled number."),
-    listing("Rating of ported numbers", [["Charged by"], ["Product"], ["Rated by"], ["Change"]], rows, ""), statusArea());
+  const buttons = (rate) =>
+    Object.entries(RATED_NUMBERS)
+      .filter(([value]) => isOpen(rate) || value !== rate.rate_by)
+      .map(([value, name]) => [
+        h("button", { type: "button", onclick: () => answer(rate, value) }, `Rate by ${name}`),
+        " ",
+      ]);
+  const rows = rates.map((rate) => [
+    rate.direction === "incoming" ? "you" : displayName(partner),
+    rate.product || muted("default"),
+    rate.rate_by
+      ? RATED_NUMBERS[rate.rate_by]
+      : [
+          tag("not specified", "warn"),
+          h("span", { class: "second" }, `${f.plural(rate.calls_in_doubt, "call")} in doubt`),
+        ],
+    mayEdit ? buttons(rate) : "",
+  ]);
+  const list = section(
+    "Ported numbers",
+    null,
+    h(
+      "p",
+      null,
+      "Where a deck does not specify it, choose whether its rates apply to the location routing number (LRN) or to the dialled number.",
+    ),
+    listing("Rating of ported numbers", [["Charged by"], ["Product"], ["Rated by"], ["Change"]], rows, ""),
+    statusArea(),
+  );
   return list;
 }
 
 /** Return the usual effective day: today, or for the first deck of a direction and product, the day from which the account has calls. */
 export function usualStart({ uploads, firstDay }, direction, product) {
-  const hasRates = uploads.some((upload) => upload.undone_ms === null && upload.direction === direction && upload.product === product);
+  const hasRates = uploads.some(
+    (upload) => upload.undone_ms === null && upload.direction === direction && upload.product === product,
+  );
   return hasRates ? f.utcDay(Date.now()) : firstDay;
 }
 
 /** Return the direction of all a partner's rates and trunks; empty if they have both, or none. */
 function knownDirection(partner, uploads, trunks) {
-  const known = [...uploads.filter((upload) => upload.undone_ms === null), ...trunks.filter((trunk) => trunk.partner === partner)];
+  const known = [
+    ...uploads.filter((upload) => upload.undone_ms === null),
+    ...trunks.filter((trunk) => trunk.partner === partner),
+  ];
   const directions = new Set(known.map((each) => each.direction).filter(Boolean));
   return directions.size === 1 ? [...directions][0] : "";
 }
@@ -66,13 +114,32 @@ function knownDirection(partner, uploads, trunks) {
 function uploadForm({ partner, path, uploads, firstDay, trunks, done }) {
   const [warning, area] = [h("div"), h("div")];
   const [day, dayNote] = [dateInput("first_day", { required: true }), h("p", { class: "note" })];
-  const preview = (values) => runForm(form, async () => {
-    const shared = { first_day: values.first_day, product: values.product.trim(), notice_days: values.notice_days ? Number(values.notice_days) : null };
-    const request = { ...shared, direction: values.direction, mode: values.mode || null, file: await readUpload(values.file) };
-    const save = async (fields) => done((await fetchJson(path, { body: { ...shared, ...fields, first_day: day.value } })).notes);
-    setContent(warning, shared.product ? productWarning(trunks, partner, shared.product) : null);
-    await reviewDecks(area, { partner, requests: [request], label: "Apply the rates", save, onAnswer, earliestDay: firstDay, followsFile: !isDayChosen });
-  });
+  const preview = (values) =>
+    runForm(form, async () => {
+      const shared = {
+        first_day: values.first_day,
+        product: values.product.trim(),
+        notice_days: values.notice_days ? Number(values.notice_days) : null,
+      };
+      const request = {
+        ...shared,
+        direction: values.direction,
+        mode: values.mode || null,
+        file: await readUpload(values.file),
+      };
+      const save = async (fields) =>
+        done((await fetchJson(path, { body: { ...shared, ...fields, first_day: day.value } })).notes);
+      setContent(warning, shared.product ? productWarning(trunks, partner, shared.product) : null);
+      await reviewDecks(area, {
+        partner,
+        requests: [request],
+        label: "Apply the rates",
+        save,
+        onAnswer,
+        earliestDay: firstDay,
+        followsFile: !isDayChosen,
+      });
+    });
   const modeSelect = select("mode", MODES);
   // The answer must outlast a second preview, e.g. from another day.
   const onAnswer = ({ mode, first_day: statedDay }) => {
@@ -82,21 +149,58 @@ function uploadForm({ partner, path, uploads, firstDay, trunks, done }) {
     dayNote.textContent = "The effective day was taken from the file.";
   };
   const products = [...new Set(uploads.map((upload) => upload.product))].filter(Boolean);
-  const form = signingForm("New rate deck", preview,
-    h("div", { class: "fields-grid wide" },
+  const form = signingForm(
+    "New rate deck",
+    preview,
+    h(
+      "div",
+      { class: "fields-grid wide" },
       field("Rate deck (CSV or Excel)", h("input", { type: "file", name: "file", required: true })),
-      field("Direction", Object.assign(select("direction", [["", "Choose…"], ["outgoing", `${displayName(partner)} charges you`], ["incoming", `You charge ${displayName(partner)}`]], knownDirection(partner, uploads, trunks)), { required: true })),
+      field(
+        "Direction",
+        Object.assign(
+          select(
+            "direction",
+            [
+              ["", "Choose…"],
+              ["outgoing", `${displayName(partner)} charges you`],
+              ["incoming", `You charge ${displayName(partner)}`],
+            ],
+            knownDirection(partner, uploads, trunks),
+          ),
+          { required: true },
+        ),
+      ),
       field("Product", textInput("product", { list: "products", maxlength: 32, placeholder: "default" })),
       field("Type of deck", modeSelect),
       field("Effective day (rows may have later dates)", day),
-      field("Notice period for increases, days", h("input", { type: "number", name: "notice_days", min: 0, max: 366, placeholder: "as before, or 7" }))),
-    dayNote, h("datalist", { id: "products" }, products.map((value) => h("option", { value }))),
-    h("p", { class: "filter-end" }, h("button", null, "Preview"), muted("For days in a closed period, the difference appears on the next statement.")));
+      field(
+        "Notice period for increases, days",
+        h("input", { type: "number", name: "notice_days", min: 0, max: 366, placeholder: "as before, or 7" }),
+      ),
+    ),
+    dayNote,
+    h(
+      "datalist",
+      { id: "products" },
+      products.map((value) => h("option", { value })),
+    ),
+    h(
+      "p",
+      { class: "filter-end" },
+      h("button", null, "Preview"),
+      muted("For days in a closed period, the difference appears on the next statement."),
+    ),
+  );
   let isDayChosen = false;
   const suggestDay = () => {
     const values = new FormData(form);
-    if (!isDayChosen) day.value = usualStart({ uploads, firstDay }, values.get("direction"), String(values.get("product")).trim());
-    dayNote.textContent = !isDayChosen && day.value === firstDay ? "This is the first deck for these calls, so it starts on the account's first day and prices all of them." : "";
+    if (!isDayChosen)
+      day.value = usualStart({ uploads, firstDay }, values.get("direction"), String(values.get("product")).trim());
+    dayNote.textContent =
+      !isDayChosen && day.value === firstDay
+        ? "This is the first deck for these calls, so it starts on the account's first day and prices all of them."
+        : "";
   };
   form.addEventListener("input", (event) => {
     isDayChosen ||= event.target === day;
@@ -111,24 +215,52 @@ function uploadForm({ partner, path, uploads, firstDay, trunks, done }) {
 export function productWarning(allTrunks, partner, product) {
   const trunks = allTrunks.filter((trunk) => trunk.partner === partner);
   const products = [...new Set(trunks.map((trunk) => trunk.product).filter(Boolean))];
-  return !product || products.includes(product.toLowerCase()) ? null : h("p", { class: "banner warn", role: "alert" },
-    `No trunk of ${displayName(partner)} has the product “${product}”, so these rates would price no calls.${products.length ? ` Its trunks have ${products.map((name) => `“${name}”`).join(", ")}.` : ""}`);
+  return !product || products.includes(product.toLowerCase())
+    ? null
+    : h(
+        "p",
+        { class: "banner warn", role: "alert" },
+        `No trunk of ${displayName(partner)} has the product “${product}”, so these rates would price no calls.${products.length ? ` Its trunks have ${products.map((name) => `“${name}”`).join(", ")}.` : ""}`,
+      );
 }
 
 function uploadList({ partner, mayEdit, path, uploads, done }) {
-  const undoButtonOf = ({ number }) => undoButton({
-    subject: `upload ${number}`,
-    effect: "Its calls will be rerated. Later uploads stay in place.",
-    undo: () => fetchJson(`${path}/${number}/undo`, { body: {} }),
-    onDone: () => done([`Upload ${number} was undone.`]),
-  });
+  const undoButtonOf = ({ number }) =>
+    undoButton({
+      subject: `upload ${number}`,
+      effect: "Its calls will be rerated. Later uploads stay in place.",
+      undo: () => fetchJson(`${path}/${number}/undo`, { body: {} }),
+      onDone: () => done([`Upload ${number} was undone.`]),
+    });
   const state = (upload) => {
     if (upload.undone_ms !== null) return [tag("undone"), h("span", { class: "second" }, upload.undone_by)];
     return mayEdit ? undoButtonOf(upload) : tag("applied", "good");
   };
-  const columns = [["Upload"], ["File", "long"], ["Charged by"], ["Product"], ["Type"], ["From"], ["Rates", "n"], ["Uploaded, UTC"], ["State"]];
-  const rows = uploads.map((upload) => [String(upload.number), upload.file || muted("unknown"), upload.direction === "incoming" ? "you" : displayName(partner),
-    upload.product || muted("default"), upload.mode === "amend" ? "amendment" : "full deck", upload.start, `${f.count(upload.rates)} in ${upload.currency}`,
-    [f.utcHour(upload.time_ms), h("span", { class: "second" }, upload.actor)], state(upload)]);
-  return section("Uploads", h("a", { href: "#/rates" }, "Look up a number"), longListing("Uploaded rate decks", columns, rows, "No rate decks."));
+  const columns = [
+    ["Upload"],
+    ["File", "long"],
+    ["Charged by"],
+    ["Product"],
+    ["Type"],
+    ["From"],
+    ["Rates", "n"],
+    ["Uploaded, UTC"],
+    ["State"],
+  ];
+  const rows = uploads.map((upload) => [
+    String(upload.number),
+    upload.file || muted("unknown"),
+    upload.direction === "incoming" ? "you" : displayName(partner),
+    upload.product || muted("default"),
+    upload.mode === "amend" ? "amendment" : "full deck",
+    upload.start,
+    `${f.count(upload.rates)} in ${upload.currency}`,
+    [f.utcHour(upload.time_ms), h("span", { class: "second" }, upload.actor)],
+    state(upload),
+  ]);
+  return section(
+    "Uploads",
+    h("a", { href: "#/rates" }, "Look up a number"),
+    longListing("Uploaded rate decks", columns, rows, "No rate decks."),
+  );
 }

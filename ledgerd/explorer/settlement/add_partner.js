@@ -10,7 +10,12 @@ import { ROUNDINGS } from "../rates/deck_settings.js";
 import { readUpload, runForm, select, signingForm, textInput } from "./forms.js";
 import { errorText } from "./settlement_api.js";
 
-const CYCLES = [["month", "Monthly"], ["half-month", "Twice a month"], ["week", "Weekly"], ["day", "Daily"]];
+const CYCLES = [
+  ["month", "Monthly"],
+  ["half-month", "Twice a month"],
+  ["week", "Weekly"],
+  ["day", "Daily"],
+];
 const SHORT_NAME = /^[a-z0-9-]{1,32}$/;
 const SHORT_NAME_LENGTH_MAX = 32;
 /** The letters that are not a plain one with an accent. */
@@ -23,30 +28,57 @@ const deckFields = () => [
 /** Return the short name for a typed name, as the spreadsheet of partners derives it. @param {string} name */
 export function shortNameOf(name) {
   if (SHORT_NAME.test(name)) return name;
-  const letters = name.toLowerCase().normalize("NFKD").replace(/\p{M}/gu, "").replace(/./g, (letter) => PLAIN_LETTERS[letter] ?? letter);
-  const shortName = letters.match(/[\p{L}\p{N}]+/gu)?.join("-").slice(0, SHORT_NAME_LENGTH_MAX).replace(/-$/, "") ?? "";
-  if (!SHORT_NAME.test(shortName)) throw new Error("Enter the name in Latin letters. You can change it afterwards under Terms.");
+  const letters = name
+    .toLowerCase()
+    .normalize("NFKD")
+    .replace(/\p{M}/gu, "")
+    .replace(/./g, (letter) => PLAIN_LETTERS[letter] ?? letter);
+  const shortName =
+    letters
+      .match(/[\p{L}\p{N}]+/gu)
+      ?.join("-")
+      .slice(0, SHORT_NAME_LENGTH_MAX)
+      .replace(/-$/, "") ?? "";
+  if (!SHORT_NAME.test(shortName))
+    throw new Error("Enter the name in Latin letters. You can change it afterwards under Terms.");
   return shortName;
 }
 
 /** Show the form for a new partner in `page`. @param {HTMLElement} page */
 export function mountAddPartner(page) {
   const showResult = (saved, name) => {
-    setContent(page, pageHeading(`${name} was added`), h("section", { class: "panel own" }, saved.notes.map((note) => h("p", null, withDisplayNames(note, new Map([[saved.partner, name]])))),
-      h("p", null, h("a", { href: "#/" }, "All partners"), " · ", h("a", { href: "#/trunks" }, "Trunks"))));
+    setContent(
+      page,
+      pageHeading(`${name} was added`),
+      h(
+        "section",
+        { class: "panel own" },
+        saved.notes.map((note) => h("p", null, withDisplayNames(note, new Map([[saved.partner, name]])))),
+        h("p", null, h("a", { href: "#/" }, "All partners"), " · ", h("a", { href: "#/trunks" }, "Trunks")),
+      ),
+    );
     page.querySelector("h1")?.focus();
   };
   const area = h("div");
   const form = partnerForm(area, showResult);
   form.addEventListener("input", () => setContent(area));
-  setContent(page, pageHeading("Add partner"), h("p", null, h("a", { href: "#/add-partners" }, "Add many partners from a spreadsheet")), form, area);
+  setContent(
+    page,
+    pageHeading("Add partner"),
+    h("p", null, h("a", { href: "#/add-partners" }, "Add many partners from a spreadsheet")),
+    form,
+    area,
+  );
 }
 
 /** Save a new partner's addresses, and return what to say about them. The partner stays if they are refused. */
 async function saveContact(partner, { postal_address: postalAddress, email }) {
   if (!postalAddress.trim() && !email.trim()) return [];
   try {
-    const saved = await fetchJson(`v1/contacts/${partner}`, { method: "PUT", body: { postal_address: postalAddress, email } });
+    const saved = await fetchJson(`v1/contacts/${partner}`, {
+      method: "PUT",
+      body: { postal_address: postalAddress, email },
+    });
     return saved.warnings;
   } catch (error) {
     return [`The addresses were not saved. ${errorText(error)} Enter them under Company details.`];
@@ -54,36 +86,83 @@ async function saveContact(partner, { postal_address: postalAddress, email }) {
 }
 
 function partnerForm(area, done) {
-  const submit = (values, form) => runForm(form, async () => {
-    const terms = Object.fromEntries(["first_day", "currency", "their_currency", "billing_timezone", "cycle", "call_rounding"].map((name) => [name, values[name].trim()]));
-    const trunks = values.trunks.split("\n").map((line) => line.trim()).filter(Boolean);
-    const [name, product] = [values.partner.trim(), values.product.trim()];
-    const partner = shortNameOf(name);
-    const files = [["incoming", values.prices], ["outgoing", values.their_prices]].filter(([, file]) => file.name);
-    if (!files.length) throw new Error("At least one rate deck is required.");
-    const requests = await Promise.all(files.map(async ([direction, file]) => ({ direction, product, terms, file: await readUpload(file) })));
-    const save = async ({ prices, their_prices: theirs, settings }) => {
-      const saved = await fetchJson("v1/partners",
-        { body: { partner, title: name === partner ? "" : name, product, trunks, terms, payment_days: Number(values.payment_days), prices, their_prices: theirs, settings } });
-      done({ ...saved, notes: [...saved.notes, ...await saveContact(partner, values)] }, name);
-    };
-    await reviewDecks(area, { partner, requests, label: "Add partner", save });
-  });
-  return signingForm("A partner that does not run ledgerd", submit,
-    h("p", { class: "soft" }, "A name and one rate deck are enough. The partner does not confirm calls or amounts. Held calls on its trunks go into its account."),
-    h("div", { class: "fields-grid wide" },
+  const submit = (values, form) =>
+    runForm(form, async () => {
+      const terms = Object.fromEntries(
+        ["first_day", "currency", "their_currency", "billing_timezone", "cycle", "call_rounding"].map((name) => [
+          name,
+          values[name].trim(),
+        ]),
+      );
+      const trunks = values.trunks
+        .split("\n")
+        .map((line) => line.trim())
+        .filter(Boolean);
+      const [name, product] = [values.partner.trim(), values.product.trim()];
+      const partner = shortNameOf(name);
+      const files = [
+        ["incoming", values.prices],
+        ["outgoing", values.their_prices],
+      ].filter(([, file]) => file.name);
+      if (!files.length) throw new Error("At least one rate deck is required.");
+      const requests = await Promise.all(
+        files.map(async ([direction, file]) => ({ direction, product, terms, file: await readUpload(file) })),
+      );
+      const save = async ({ prices, their_prices: theirs, settings }) => {
+        const saved = await fetchJson("v1/partners", {
+          body: {
+            partner,
+            title: name === partner ? "" : name,
+            product,
+            trunks,
+            terms,
+            payment_days: Number(values.payment_days),
+            prices,
+            their_prices: theirs,
+            settings,
+          },
+        });
+        done({ ...saved, notes: [...saved.notes, ...(await saveContact(partner, values))] }, name);
+      };
+      await reviewDecks(area, { partner, requests, label: "Add partner", save });
+    });
+  return signingForm(
+    "A partner that does not run ledgerd",
+    submit,
+    h(
+      "p",
+      { class: "soft" },
+      "A name and one rate deck are enough. The partner does not confirm calls or amounts. Held calls on its trunks go into its account.",
+    ),
+    h(
+      "div",
+      { class: "fields-grid wide" },
       field("Name", textInput("partner", { required: true, maxlength: 60 })),
       deckFields(),
-      field("Currency (if not specified in the decks)", textInput("currency", { placeholder: "e.g. EUR", maxlength: 3 })),
+      field(
+        "Currency (if not specified in the decks)",
+        textInput("currency", { placeholder: "e.g. EUR", maxlength: 3 }),
+      ),
       field("Partner's currency", textInput("their_currency", { placeholder: "same as yours", maxlength: 3 })),
       field("Time zone (for billing days and time-of-day rates)", zoneSelect("billing_timezone")),
       field("Billing cycle", select("cycle", CYCLES)),
-      field("Payment terms, days", h("input", { type: "number", name: "payment_days", value: 30, min: 0, max: 366, required: true })),
+      field(
+        "Payment terms, days",
+        h("input", { type: "number", name: "payment_days", value: 30, min: 0, max: 366, required: true }),
+      ),
       field("Rounding of each call", select("call_rounding", [["", "As the decks specify"], ...ROUNDINGS])),
       field("First day (by default, a year ago)", dateInput("first_day")),
       field("Product", textInput("product", { placeholder: "default", maxlength: 32 })),
-      field("E-mail addresses for statements (optional)", textInput("email", { placeholder: "e.g. billing@example.net" })),
-      field("Trunks (one per line; may be assigned later)", h("textarea", { name: "trunks", rows: 2, placeholder: "e.g. 203.0.113.0/24" })),
-      field("Postal address (optional)", h("textarea", { name: "postal_address", rows: 2, maxlength: 1000 }))),
-    h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Preview")));
+      field(
+        "E-mail addresses for statements (optional)",
+        textInput("email", { placeholder: "e.g. billing@example.net" }),
+      ),
+      field(
+        "Trunks (one per line; may be assigned later)",
+        h("textarea", { name: "trunks", rows: 2, placeholder: "e.g. 203.0.113.0/24" }),
+      ),
+      field("Postal address (optional)", h("textarea", { name: "postal_address", rows: 2, maxlength: 1000 })),
+    ),
+    h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Preview")),
+  );
 }

@@ -11,9 +11,11 @@ export const storedAddress = (member) => readStored("localStorage", STORAGE_KEY 
 export const storeAddress = (member, text) => store("localStorage", STORAGE_KEY + member, text);
 
 /** Return the details of all companies. */
-export const readContacts = async () => (isServed() ? fetchJson(`${serviceUrl()}v1/contacts`) : { own: {}, partners: {} });
+export const readContacts = async () =>
+  isServed() ? fetchJson(`${serviceUrl()}v1/contacts`) : { own: {}, partners: {} };
 
 /** Return the parameters for a statement's file. What the browser has stored stands in for details that the service lacks. */
 export const namesFor = ({ own, partners }, partner) => ({
-  ours: own.postal_address ? "" : storedAddress(""), theirs: partners[partner]?.postal_address ? "" : storedAddress(partner),
+  ours: own.postal_address ? "" : storedAddress(""),
+  theirs: partners[partner]?.postal_address ? "" : storedAddress(partner),
 });

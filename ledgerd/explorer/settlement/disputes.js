@@ -5,44 +5,102 @@ import { downloadButton, emptyCell, field, muted, pageHeading } from "../lib/com
 import { ask, h, link, setContent, table, update } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { displayName, withDisplayNames } from "../lib/service_menu.js";
-import { errorText, headlineAmount, headlineMoney, money, periodName, refreshRegularly, requestFile, requestSettlement, signedMoney } from "./settlement_api.js";
+import {
+  errorText,
+  headlineAmount,
+  headlineMoney,
+  money,
+  periodName,
+  refreshRegularly,
+  requestFile,
+  requestSettlement,
+  signedMoney,
+} from "./settlement_api.js";
 import { commentField, readOnlyNote, signingForm, submitForm, textInput } from "./forms.js";
 import { settlementPage } from "./frame.js";
 import { capitalised, section, signer, statementPath, tag } from "./parts.js";
 
-const STAGES = { waiting: "awaiting response", rejected: "rejected", referred: "in arbitration", accepted: "accepted", dropped: "dropped", withdrawn: "withdrawn", decided: "decided" };
-const STEP_VERBS = {
-  open: "claims", accept: "accepts", reject: "rejects the claim", counter: "offers", withdraw: "withdraws the claim", refer: "refers " +
-    "the dispute to the arbiter", decide: "submits the award",
+const STAGES = {
+  waiting: "awaiting response",
+  rejected: "rejected",
+  referred: "in arbitration",
+  accepted: "accepted",
+  dropped: "dropped",
+  withdrawn: "withdrawn",
+  decided: "decided",
 };
-const ANSWERS = { accept: "Accept", reject: "Reject", counter: "Make an offer", withdraw: "Withdraw", refer: "Refer to the arbiter" };
+const STEP_VERBS = {
+  open: "claims",
+  accept: "accepts",
+  reject: "rejects the claim",
+  counter: "offers",
+  withdraw: "withdraws the claim",
+  refer: "refers " + "the dispute to the arbiter",
+  decide: "submits the award",
+};
+const ANSWERS = {
+  accept: "Accept",
+  reject: "Reject",
+  counter: "Make an offer",
+  withdraw: "Withdraw",
+  refer: "Refer to the arbiter",
+};
 const ENDED_STAGES = new Set(["accepted", "dropped", "withdrawn", "decided"]);
 
 /** Return the period from one day to another, in a form that the API accepts. */
 export function periodOf({ first_day: first, last_day: last }) {
   if (first === last) return first;
-  const isMonth = first.endsWith("-01") && first.slice(0, 7) === last.slice(0, 7) && f.utcDay(Date.parse(last) + 86_400_000).endsWith("-01");
+  const isMonth =
+    first.endsWith("-01") &&
+    first.slice(0, 7) === last.slice(0, 7) &&
+    f.utcDay(Date.parse(last) + 86_400_000).endsWith("-01");
   return isMonth ? first.slice(0, 7) : `${first}..${last}`;
 }
 
 export const mustAnswer = (dispute) => dispute.turn.includes("accept");
 
 /** Return whether the partner rejected our claim or offer. */
-export const isRefused = (dispute) => dispute.stage === "rejected" && dispute.course.at(-1)?.by === dispute.partner && !mustAnswer(dispute);
+export const isRefused = (dispute) =>
+  dispute.stage === "rejected" && dispute.course.at(-1)?.by === dispute.partner && !mustAnswer(dispute);
 
 export function rejectionText(dispute) {
   const what = dispute.opened_by === dispute.partner ? "offer" : "claim";
   return `${displayName(dispute.partner)} rejected your ${what} of ${headlineMoney(dispute.standing ?? dispute.claimed ?? "0", dispute.currency)}`;
 }
 
-const stageTag = (dispute) => (mustAnswer(dispute) ? tag("response required", "warn-tag") : tag(STAGES[dispute.stage], isRefused(dispute) ? "warn-tag" : dispute.stage === "accepted" ? "good" : ""));
+const stageTag = (dispute) =>
+  mustAnswer(dispute)
+    ? tag("response required", "warn-tag")
+    : tag(STAGES[dispute.stage], isRefused(dispute) ? "warn-tag" : dispute.stage === "accepted" ? "good" : "");
 
 export function disputesTable(disputes) {
   const amount = (value, dispute) => (value === null ? emptyCell() : money(value, dispute.currency));
-  return table("Disputes", [["Opened, UTC"], ["Partner"], ["Claimed by"], ["Reason"], ["Period"], ["Claimed", "n"], ["Result", "n"], ["Deadline, UTC"], ["State"]],
-    disputes.map((dispute) => [link(`settlement/dispute/${dispute.id}`, f.utcHour(dispute.course[0]?.time_ms ?? 0)), displayName(dispute.partner),
-      dispute.opened_by === dispute.partner ? displayName(dispute.partner) : "you", dispute.reason, dispute.first_day ? periodName(periodOf(dispute)) : emptyCell(),
-      amount(dispute.claimed, dispute), amount(dispute.result, dispute), dispute.due_ms ? f.utcHour(dispute.due_ms) : emptyCell(), stageTag(dispute)]), { hidden: true });
+  return table(
+    "Disputes",
+    [
+      ["Opened, UTC"],
+      ["Partner"],
+      ["Claimed by"],
+      ["Reason"],
+      ["Period"],
+      ["Claimed", "n"],
+      ["Result", "n"],
+      ["Deadline, UTC"],
+      ["State"],
+    ],
+    disputes.map((dispute) => [
+      link(`settlement/dispute/${dispute.id}`, f.utcHour(dispute.course[0]?.time_ms ?? 0)),
+      displayName(dispute.partner),
+      dispute.opened_by === dispute.partner ? displayName(dispute.partner) : "you",
+      dispute.reason,
+      dispute.first_day ? periodName(periodOf(dispute)) : emptyCell(),
+      amount(dispute.claimed, dispute),
+      amount(dispute.result, dispute),
+      dispute.due_ms ? f.utcHour(dispute.due_ms) : emptyCell(),
+      stageTag(dispute),
+    ]),
+    { hidden: true },
+  );
 }
 
 export const showDisputes = settlementPage("Disputes", async (page, { session }, signal) => {
@@ -51,7 +109,11 @@ export const showDisputes = settlementPage("Disputes", async (page, { session },
     const { disputes } = await requestSettlement("/disputes", { signal });
     update(list, disputes.length ? disputesTable(disputes) : h("p", { class: "empty-note" }, "No disputes."));
   };
-  setContent(page, pageHeading("Disputes"), section("All disputes", session.maySign ? link("settlement/open", "Open a dispute") : null, list));
+  setContent(
+    page,
+    pageHeading("Disputes"),
+    section("All disputes", session.maySign ? link("settlement/open", "Open a dispute") : null, list),
+  );
   await load();
   refreshRegularly(signal, () => load().catch(() => {}));
   return "Disputes";
@@ -81,12 +143,35 @@ export const showDispute = settlementPage("Disputes", async (page, { id, session
     answers.dataset.turn = turn;
     setContent(answers, answerForm(dispute, session, draw));
   };
-  const calls = await requestSettlement(`/disputes/${id}/calls`, { signal }).then((found) => callsPanel(found, first),
-    (error) => h("p", { class: "banner warn", role: "alert" }, `The calls in this dispute could not be loaded. ${errorText(error)}`));
-  setContent(page, pageHeading(`Dispute with ${displayName(first.partner)}`), summary, answers, calls, session.maySign ? h("p", { class: "downloads" },
-    downloadButton("Download the evidence", `evidence-${id.slice(0, 8)}.json`, () => requestFile(`/disputes/${id}/evidence`)),
-    muted(" Contains everything an arbiter needs, including receipts for both carriers' records. The file includes " +
-      "encryption keys, so share it only with the arbiter.")) : null);
+  const calls = await requestSettlement(`/disputes/${id}/calls`, { signal }).then(
+    (found) => callsPanel(found, first),
+    (error) =>
+      h(
+        "p",
+        { class: "banner warn", role: "alert" },
+        `The calls in this dispute could not be loaded. ${errorText(error)}`,
+      ),
+  );
+  setContent(
+    page,
+    pageHeading(`Dispute with ${displayName(first.partner)}`),
+    summary,
+    answers,
+    calls,
+    session.maySign
+      ? h(
+          "p",
+          { class: "downloads" },
+          downloadButton("Download the evidence", `evidence-${id.slice(0, 8)}.json`, () =>
+            requestFile(`/disputes/${id}/evidence`),
+          ),
+          muted(
+            " Contains everything an arbiter needs, including receipts for both carriers' records. The file includes " +
+              "encryption keys, so share it only with the arbiter.",
+          ),
+        )
+      : null,
+  );
   draw(first);
   refreshRegularly(signal, async () => {
     const found = await request().catch(() => null);
@@ -98,58 +183,176 @@ export const showDispute = settlementPage("Disputes", async (page, { id, session
 function summaryView(dispute, reasons) {
   const { currency, partner, due_ms: due, course } = dispute;
   const isOurs = dispute.opened_by !== partner;
-  const figure = (title, value, note) => h("div", null, h("h2", null, title),
-    h("p", { class: "value" }, value === null ? "–" : [headlineAmount(value, currency), h("span", { class: "unit" }, ` ${currency}`)]), h("p", { class: "note" }, note));
+  const figure = (title, value, note) =>
+    h(
+      "div",
+      null,
+      h("h2", null, title),
+      h(
+        "p",
+        { class: "value" },
+        value === null ? "–" : [headlineAmount(value, currency), h("span", { class: "unit" }, ` ${currency}`)],
+      ),
+      h("p", { class: "note" }, note),
+    );
   const amountOf = (step) => step.amount ?? (step.step === "accept" ? dispute.result : null);
   return [
-    h("p", { class: "lead" }, stageTag(dispute), ` ${isOurs ? "You claim" : `${displayName(partner)} claims`}: ${reasons[dispute.reason] ?? dispute.reason}`,
-      dispute.first_day ? [". Period: ", link(statementPath(partner, periodOf(dispute)), periodName(periodOf(dispute)))] : null),
-    h("section", { class: "panel bill", "aria-label": "Amounts" },
+    h(
+      "p",
+      { class: "lead" },
+      stageTag(dispute),
+      ` ${isOurs ? "You claim" : `${displayName(partner)} claims`}: ${reasons[dispute.reason] ?? dispute.reason}`,
+      dispute.first_day
+        ? [". Period: ", link(statementPath(partner, periodOf(dispute)), periodName(periodOf(dispute)))]
+        : null,
+    ),
+    h(
+      "section",
+      { class: "panel bill", "aria-label": "Amounts" },
       figure("Claimed", dispute.claimed, dispute.calls ? f.plural(dispute.calls, "call") : "no individual calls"),
-      figure("Last offer", dispute.standing, `by ${displayName(course.findLast((step) => ["open", "counter"].includes(step.step))?.by ?? "nobody")}`),
-      figure("Result", dispute.result, dispute.result === null ? "still open" : `credited to ${isOurs ? "you" : displayName(partner)}`)),
-    section("History", muted(`Dispute ${dispute.id.slice(0, 8)}`), h("ol", { class: "course" }, course.map((step) => h("li", null,
-      h("p", null, signer(step.by, step.actor), ` ${STEP_VERBS[step.step] ?? step.step}`, amountOf(step) === null ? null : [" ", h("strong", null, money(amountOf(step), currency))],
-        muted(` · ${f.utcSecond(step.time_ms)} UTC`)),
-      step.words ? h("blockquote", null, step.words) : null))),
-    due ? h("p", { class: "note" }, `If there is no response by ${f.utcSecond(due)} UTC, the claim will be ` +
-      `${dispute.unanswered}.`) : null),
+      figure(
+        "Last offer",
+        dispute.standing,
+        `by ${displayName(course.findLast((step) => ["open", "counter"].includes(step.step))?.by ?? "nobody")}`,
+      ),
+      figure(
+        "Result",
+        dispute.result,
+        dispute.result === null ? "still open" : `credited to ${isOurs ? "you" : displayName(partner)}`,
+      ),
+    ),
+    section(
+      "History",
+      muted(`Dispute ${dispute.id.slice(0, 8)}`),
+      h(
+        "ol",
+        { class: "course" },
+        course.map((step) =>
+          h(
+            "li",
+            null,
+            h(
+              "p",
+              null,
+              signer(step.by, step.actor),
+              ` ${STEP_VERBS[step.step] ?? step.step}`,
+              amountOf(step) === null ? null : [" ", h("strong", null, money(amountOf(step), currency))],
+              muted(` · ${f.utcSecond(step.time_ms)} UTC`),
+            ),
+            step.words ? h("blockquote", null, step.words) : null,
+          ),
+        ),
+      ),
+      due
+        ? h(
+            "p",
+            { class: "note" },
+            `If there is no response by ${f.utcSecond(due)} UTC, the claim will be ` + `${dispute.unanswered}.`,
+          )
+        : null,
+    ),
   ];
 }
 
 function callsPanel({ calls, total, doubtful }, { partner, opened_by: opener, currency, calls: claimed }) {
   if (!claimed) return null;
-  const side = (seconds, price) => (seconds === null ? muted("no record") : `${f.count(seconds)}\u00a0s, ${money(price, "")}`);
-  return section("Calls in this dispute", calls.length < claimed ? muted(`${f.count(calls.length)} of ${f.count(claimed)} shown`) : null,
-    doubtful ? h("p", { class: "banner warn" }, `For ${f.count(doubtful)} of ${f.plural(total, "call")}, the claim ` +
-      "does not match your own data. These calls are listed first.") : null,
-    table("Calls in this dispute", [["Start, UTC"], ["Direction"], ["Destination", "long"], ["Yours", "n"], ["Theirs", "n"], [`Claimed by ${opener === partner ? displayName(partner) : "you"}`, "n"]],
-      calls.map((call) => [call.start ? link(`settlement/call/${call.record_ours ?? call.record_theirs}`, f.utcSecond(Date.parse(call.start))) : emptyCell(), call.direction,
-        [call.destination || emptyCell(), call.doubt ? h("span", { class: "second warn" }, capitalised(call.doubt)) : null],
-        side(call.seconds_ours, call.price_ours), side(call.seconds_theirs, call.price_theirs), signedMoney(call.gain, currency)]), { hidden: true }),
-    calls.length < claimed ? h("p", { class: "note" }, h("a", { href: viewUrl("settlement", { period: "latest", partner }) }, "All calls that differ")) : null);
+  const side = (seconds, price) =>
+    seconds === null ? muted("no record") : `${f.count(seconds)}\u00a0s, ${money(price, "")}`;
+  return section(
+    "Calls in this dispute",
+    calls.length < claimed ? muted(`${f.count(calls.length)} of ${f.count(claimed)} shown`) : null,
+    doubtful
+      ? h(
+          "p",
+          { class: "banner warn" },
+          `For ${f.count(doubtful)} of ${f.plural(total, "call")}, the claim ` +
+            "does not match your own data. These calls are listed first.",
+        )
+      : null,
+    table(
+      "Calls in this dispute",
+      [
+        ["Start, UTC"],
+        ["Direction"],
+        ["Destination", "long"],
+        ["Yours", "n"],
+        ["Theirs", "n"],
+        [`Claimed by ${opener === partner ? displayName(partner) : "you"}`, "n"],
+      ],
+      calls.map((call) => [
+        call.start
+          ? link(`settlement/call/${call.record_ours ?? call.record_theirs}`, f.utcSecond(Date.parse(call.start)))
+          : emptyCell(),
+        call.direction,
+        [
+          call.destination || emptyCell(),
+          call.doubt ? h("span", { class: "second warn" }, capitalised(call.doubt)) : null,
+        ],
+        side(call.seconds_ours, call.price_ours),
+        side(call.seconds_theirs, call.price_theirs),
+        signedMoney(call.gain, currency),
+      ]),
+      { hidden: true },
+    ),
+    calls.length < claimed
+      ? h(
+          "p",
+          { class: "note" },
+          h("a", { href: viewUrl("settlement", { period: "latest", partner }) }, "All calls that differ"),
+        )
+      : null,
+  );
 }
 
 function answerForm(dispute, session, done) {
   if (ENDED_STAGES.has(dispute.stage)) return null;
   const steps = dispute.turn.filter((step) => ANSWERS[step]);
-  const situation = isRefused(dispute) ? `${rejectionText(dispute)}.` : withDisplayNames(`Waiting for ${dispute.stage === "referred" ? "the arbiter" : dispute.partner}.`);
+  const situation = isRefused(dispute)
+    ? `${rejectionText(dispute)}.`
+    : withDisplayNames(`Waiting for ${dispute.stage === "referred" ? "the arbiter" : dispute.partner}.`);
   if (!steps.length) return h("p", { class: "panel empty-note" }, situation);
   if (!session.maySign) return readOnlyNote();
   // The request names the amount on the button, so the service refuses it if there is a newer offer.
   const shown = dispute.standing ?? "0";
   const label = (step) => (step === "accept" ? `Accept ${money(shown, dispute.currency)}` : ANSWERS[step]);
   const questions = {
-    accept: withDisplayNames(`${money(shown, dispute.currency)} will be credited to ${dispute.opened_by === dispute.partner ? dispute.partner : "you"}. This closes the dispute.`),
+    accept: withDisplayNames(
+      `${money(shown, dispute.currency)} will be credited to ${dispute.opened_by === dispute.partner ? dispute.partner : "you"}. This closes the dispute.`,
+    ),
     withdraw: "Withdrawing your claim closes the dispute.",
   };
   const take = async (step) => {
-    const body = { step, words: form.elements.words.value, amount: step === "counter" ? form.elements.amount.value : step === "accept" ? shown : "" };
-    if (!questions[step] || await ask(questions[step], label(step))) submitForm(form, `/disputes/${dispute.id}`, body, done);
+    const body = {
+      step,
+      words: form.elements.words.value,
+      amount: step === "counter" ? form.elements.amount.value : step === "accept" ? shown : "",
+    };
+    if (!questions[step] || (await ask(questions[step], label(step))))
+      submitForm(form, `/disputes/${dispute.id}`, body, done);
   };
   // The Enter key in the offer field makes the offer; it never accepts the other side's.
-  const form = signingForm(mustAnswer(dispute) ? "Your response" : situation, () => steps.includes("counter") && take("counter"),
-    h("div", { class: "answer-fields" }, commentField(), steps.includes("counter") ? field(`Your offer, ${dispute.currency}`, textInput("amount", { inputmode: "decimal" })) : null),
-    h("p", { class: "filter-end" }, steps.map((step) => h("button", { type: "button", onclick: () => take(step), class: step === "accept" ? "primary" : null }, label(step)))));
+  const form = signingForm(
+    mustAnswer(dispute) ? "Your response" : situation,
+    () => steps.includes("counter") && take("counter"),
+    h(
+      "div",
+      { class: "answer-fields" },
+      commentField(),
+      steps.includes("counter")
+        ? field(`Your offer, ${dispute.currency}`, textInput("amount", { inputmode: "decimal" }))
+        : null,
+    ),
+    h(
+      "p",
+      { class: "filter-end" },
+      steps.map((step) =>
+        h(
+          "button",
+          { type: "button", onclick: () => take(step), class: step === "accept" ? "primary" : null },
+          label(step),
+        ),
+      ),
+    ),
+  );
   return form;
 }

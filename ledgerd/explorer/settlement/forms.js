@@ -14,12 +14,16 @@ const WAIT_S = 30;
 export const UPLOAD_BYTES_MAX = 16 * 1024 * 1024;
 
 export const textInput = (name, attributes) => h("input", { name, autocomplete: "off", ...attributes });
-export const commentField = (label = "Comment for the partner", attributes = {}) => field(label, h("textarea", { name: "words", rows: 2, maxlength: 500, ...attributes }));
-export const options = (pairs, value) => pairs.map(([key, words]) => h("option", { value: key, selected: key === value }, words));
+export const commentField = (label = "Comment for the partner", attributes = {}) =>
+  field(label, h("textarea", { name: "words", rows: 2, maxlength: 500, ...attributes }));
+export const options = (pairs, value) =>
+  pairs.map(([key, words]) => h("option", { value: key, selected: key === value }, words));
 export const select = (name, pairs, value) => h("select", { name }, options(pairs, value));
 export const statusArea = () => h("div", { "data-status": true, role: "status" });
-export const showProblem = (form, text) => setContent(form.querySelector("[data-status]"), h("p", { class: "banner warn", role: "alert" }, text));
-export const readOnlyNote = () => h("p", { class: "panel empty-note" }, `Your token is read-only. Making changes requires ${tokenWith("settle")}.`);
+export const showProblem = (form, text) =>
+  setContent(form.querySelector("[data-status]"), h("p", { class: "banner warn", role: "alert" }, text));
+export const readOnlyNote = () =>
+  h("p", { class: "panel empty-note" }, `Your token is read-only. Making changes requires ${tokenWith("settle")}.`);
 
 /** Return a form that calls `onSubmit(values, form)`. */
 export function signingForm(label, onSubmit, ...content) {
@@ -27,24 +31,42 @@ export function signingForm(label, onSubmit, ...content) {
     event.preventDefault();
     onSubmit(Object.fromEntries(new FormData(form)), form);
   };
-  const form = h("form", { class: "panel own", "aria-label": label, onsubmit }, h("h2", null, label), ...content, statusArea());
+  const form = h(
+    "form",
+    { class: "panel own", "aria-label": label, onsubmit },
+    h("h2", null, label),
+    ...content,
+    statusArea(),
+  );
   return form;
 }
 
 /** Return the names of the latest months; by default, of those whose calls can be imported. */
 export function lastMonths(length = 13) {
   const now = new Date();
-  return Array.from({ length }, (_, back) => f.utcDay(Date.UTC(now.getUTCFullYear(), now.getUTCMonth() - back)).slice(0, 7));
+  return Array.from({ length }, (_, back) =>
+    f.utcDay(Date.UTC(now.getUTCFullYear(), now.getUTCMonth() - back)).slice(0, 7),
+  );
 }
 
 /** Return fields for a partner and one of the periods of its account. */
 export function partnerAndPeriodFields(accounts, chosen) {
-  const partner = select("partner", accounts.map((account) => [account.partner, displayName(account.partner)]), chosen.partner);
+  const partner = select(
+    "partner",
+    accounts.map((account) => [account.partner, displayName(account.partner)]),
+    chosen.partner,
+  );
   const period = h("select", { name: "period", required: true });
   const fill = () => {
     const known = accounts.find((account) => account.partner === partner.value).periods.map((row) => row.period);
     const periods = new Set([...known, ...(chosen.periods ?? []), ...(chosen.period ? [chosen.period] : [])]);
-    setContent(period, options([...periods].map((name) => [name, periodName(name)]), chosen.period));
+    setContent(
+      period,
+      options(
+        [...periods].map((name) => [name, periodName(name)]),
+        chosen.period,
+      ),
+    );
   };
   partner.addEventListener("change", fill);
   fill();
@@ -54,23 +76,42 @@ export function partnerAndPeriodFields(accounts, chosen) {
 /** Return the field for a setting of the file reader. */
 export function controlField({ field: name, label, kind, values, example }, value) {
   if (name.endsWith("timezone")) return field(label, zoneSelect(name, { value, blank: "Automatic" }));
-  return field(label, kind === "select" ? select(name, [["", "Automatic"], ...values], value)
-    : h("input", { name, placeholder: example, value: [value ?? []].flat().join(", "), ...(kind === "seconds" ? { type: "number", min: 0, step: "any" } : {}) }));
+  return field(
+    label,
+    kind === "select"
+      ? select(name, [["", "Automatic"], ...values], value)
+      : h("input", {
+          name,
+          placeholder: example,
+          value: [value ?? []].flat().join(", "),
+          ...(kind === "seconds" ? { type: "number", min: 0, step: "any" } : {}),
+        }),
+  );
 }
 
 /** An empty control clears the saved choice, and leaves it to the server. */
 export function controlValue({ kind }, text) {
   if (!text) return null;
   if (kind === "select") return text;
-  return kind === "seconds" ? Number(text) : text.split(",").map((each) => each.trim()).filter(Boolean);
+  return kind === "seconds"
+    ? Number(text)
+    : text
+        .split(",")
+        .map((each) => each.trim())
+        .filter(Boolean);
 }
 
 /** Return a chosen file as the API takes it. */
 export async function readUpload(file) {
-  if (file.size > UPLOAD_BYTES_MAX) throw new Error(`The file is larger than ${UPLOAD_BYTES_MAX >> 20} MiB. Compress ` +
-    "it or split it into smaller files.");
+  if (file.size > UPLOAD_BYTES_MAX)
+    throw new Error(
+      `The file is larger than ${UPLOAD_BYTES_MAX >> 20} MiB. Compress ` + "it or split it into smaller files.",
+    );
   const address = await new Promise((resolve, reject) => {
-    const reader = Object.assign(new FileReader(), { onload: () => resolve(reader.result), onerror: () => reject(reader.error) });
+    const reader = Object.assign(new FileReader(), {
+      onload: () => resolve(reader.result),
+      onerror: () => reject(reader.error),
+    });
     reader.readAsDataURL(file);
   });
   return { name: file.name, data: address.slice(address.indexOf(",") + 1) };
@@ -84,7 +125,8 @@ export async function submitStep(path, body, request = requestSettlement) {
 }
 
 /** Submit `body` (or a promise of it) for a form, and call `done` with the result. Errors appear in the form. */
-export const submitForm = (form, path, body, done) => runForm(form, async () => done(await submitStep(path, await body)));
+export const submitForm = (form, path, body, done) =>
+  runForm(form, async () => done(await submitStep(path, await body)));
 
 /** Show an error in a form. If it is about one of the form's fields, name that by its label and highlight it. */
 function showError(form, error) {

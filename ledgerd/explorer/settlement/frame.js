@@ -23,9 +23,15 @@ export function settlementPage(section, show) {
       const chain = serviceUrl() ? await readChain(signal) : null;
       const onlyPartner = chain?.partners.length === 1 ? chain.partners[0] : "";
       const named = chain?.partners.find((each) => each === (route.partner ?? route.query.partner));
-      const header = chain ? partnerHeader(chain, onlyPartner || (named ?? ""), section) : sectionBars(section, session);
+      const header = chain
+        ? partnerHeader(chain, onlyPartner || (named ?? ""), section)
+        : sectionBars(section, session);
       const page = h("div", { class: "settlement" });
-      const title = await show(page, { ...route, onlyPartner, session: { ...session, maySign: session.roles.includes("settle") } }, signal).catch((error) => {
+      const title = await show(
+        page,
+        { ...route, onlyPartner, session: { ...session, maySign: session.roles.includes("settle") } },
+        signal,
+      ).catch((error) => {
         if (!(error instanceof ApiError) || isAboutToken(error) || error.status >= 500) throw error;
         setContent(page, pageHeading(section), h("p", { class: "banner warn", role: "alert" }, errorText(error)));
         return section;
@@ -50,8 +56,27 @@ async function readChain(signal) {
 
 function sectionBars(section, { name, member_id: member, roles }) {
   const [tab, pages] = findTab(section);
-  const account = h("p", { class: "account" }, h("span", null, "Signed in as ", h("strong", null, name), member ? ` for ${member}` : "", roles.includes("settle") ? "" : " (read-only)"),
-    h("button", { type: "button", class: "plain", onclick: signOut }, "Sign out"));
-  return [h("div", { class: "sections" }, h("nav", { "aria-label": "Settlement" }, pageLinks(settlementTabs(), tab)), account),
-    pages.length > 1 && h("div", { class: "sections pages-row" }, h("nav", { "aria-label": `${tab} pages` }, pageLinks(pages, section)))];
+  const account = h(
+    "p",
+    { class: "account" },
+    h(
+      "span",
+      null,
+      "Signed in as ",
+      h("strong", null, name),
+      member ? ` for ${member}` : "",
+      roles.includes("settle") ? "" : " (read-only)",
+    ),
+    h("button", { type: "button", class: "plain", onclick: signOut }, "Sign out"),
+  );
+  return [
+    h(
+      "div",
+      { class: "sections" },
+      h("nav", { "aria-label": "Settlement" }, pageLinks(settlementTabs(), tab)),
+      account,
+    ),
+    pages.length > 1 &&
+      h("div", { class: "sections pages-row" }, h("nav", { "aria-label": `${tab} pages` }, pageLinks(pages, section))),
+  ];
 }

@@ -16,14 +16,26 @@ import { periodName, requestSettlement } from "./settlement_api.js";
 const TITLE = "Supplier invoices";
 const KINDS = { invoice: "Invoice", calls: "Call file" };
 const STATES = {
-  provisional: ["provisional", "warn-tag"], disputed: ["disputed", "bad"], clear: ["nothing to dispute", "good"], resolved: ["resolved", "good"], superseded: ["superseded", ""],
+  provisional: ["provisional", "warn-tag"],
+  disputed: ["disputed", "bad"],
+  clear: ["nothing to dispute", "good"],
+  resolved: ["resolved", "good"],
+  superseded: ["superseded", ""],
 };
 const stateTag = (check) => (check.is_booked ? tag("booked") : tag(...STATES[check.state]));
 const chainName = () => location.pathname.split("/").at(-2);
 const checksPath = () => `${serviceUrl()}v1/chains/${chainName()}/invoice-checks`;
 const periodOfCheck = (check) => check.period || periodOf(check);
-const daysOf = (check) => periodName(check.first_day === check.last_day ? check.first_day : `${check.first_day}..${check.last_day}`);
-const bookingUrl = (check) => serviceUrl() + viewUrl("account", { partner: check.partner, currency: check.currency, invoice: periodOfCheck(check), amount: check.net_total });
+const daysOf = (check) =>
+  periodName(check.first_day === check.last_day ? check.first_day : `${check.first_day}..${check.last_day}`);
+const bookingUrl = (check) =>
+  serviceUrl() +
+  viewUrl("account", {
+    partner: check.partner,
+    currency: check.currency,
+    invoice: periodOfCheck(check),
+    amount: check.net_total,
+  });
 const note = (text) => h("p", { class: "panel empty-note" }, text);
 
 export const showInvoices = settlementPage(TITLE, async (page, { query, session }, signal) => {
@@ -39,26 +51,62 @@ export const showInvoices = settlementPage(TITLE, async (page, { query, session 
   };
   const { accounts } = await requestSettlement("/accounts", { signal });
   const mayCheck = session.maySign && session.roles.includes("private");
-  setContent(page, pageHeading(TITLE),
-    !accounts.length ? note("You have no account with a partner yet.") : mayCheck ? uploadForm(accounts, show)
-      : note(`Checking a file requires ${tokenWith("settle private")}, because the findings may contain telephone numbers.`),
-    result, list);
-  await (query.check ? show(await fetchJson(`${checksPath()}/${encodeURIComponent(query.check)}`, { signal })) : showList());
+  setContent(
+    page,
+    pageHeading(TITLE),
+    !accounts.length
+      ? note("You have no account with a partner yet.")
+      : mayCheck
+        ? uploadForm(accounts, show)
+        : note(
+            `Checking a file requires ${tokenWith("settle private")}, because the findings may contain telephone numbers.`,
+          ),
+    result,
+    list,
+  );
+  await (query.check
+    ? show(await fetchJson(`${checksPath()}/${encodeURIComponent(query.check)}`, { signal }))
+    : showList());
   return TITLE;
 });
 
 function uploadForm(accounts, show) {
-  const partner = select("partner", accounts.map((account) => [account.partner, displayName(account.partner)]));
-  const check = (file, settings = {}) => runForm(form, async () => {
-    form.scrollIntoView({ block: "nearest" });
-    const result = await file.run(`invoice-checks/${chainName()}`, { partner: partner.value, ...settings }, progressBar(form));
-    const { kind, answers = [] } = settings;
-    await show(result, { kind, answers, choices: result.outcome.choices, run: (changed) => check(file, { answers, ...changed }) });
-  });
+  const partner = select(
+    "partner",
+    accounts.map((account) => [account.partner, displayName(account.partner)]),
+  );
+  const check = (file, settings = {}) =>
+    runForm(form, async () => {
+      form.scrollIntoView({ block: "nearest" });
+      const result = await file.run(
+        `invoice-checks/${chainName()}`,
+        { partner: partner.value, ...settings },
+        progressBar(form),
+      );
+      const { kind, answers = [] } = settings;
+      await show(result, {
+        kind,
+        answers,
+        choices: result.outcome.choices,
+        run: (changed) => check(file, { answers, ...changed }),
+      });
+    });
   const input = h("input", { type: "file", name: "file" });
-  const form = signingForm("Check an invoice or call file", () => {},
-    h("p", { class: "soft" }, "Drop the supplier's file here: PDF, CSV, Excel or XML. It is checked against your stored calls and the rates in force."),
-    h("div", { class: "fields-grid wide" }, accounts.length > 1 ? field("Partner", partner) : null, field("Invoice or call file", input)));
+  const form = signingForm(
+    "Check an invoice or call file",
+    () => {},
+    h(
+      "p",
+      { class: "soft" },
+      "Drop the supplier's file here: PDF, CSV, Excel or XML. It is checked against your stored calls and the rates in force.",
+    ),
+    h(
+      "div",
+      { class: "fields-grid wide" },
+      accounts.length > 1 ? field("Partner", partner) : null,
+      field("Invoice or call file", input),
+    ),
+  );
   acceptFiles(form, (files) => {
     if (files.length === 1) check(uploadedFile(files[0]));
     else runForm(form, () => Promise.reject(new Error("Drop one file at a time.")));
@@ -66,69 +114,195 @@ function uploadForm(accounts, show) {
   return form;
 }
 
-const checkList = (checks) => section("Checked files", null, listing("Checked files",
-  [["Period"], ["Partner"], ["File"], ["State"], ["Supplier", "n"], ["Your calls", "n"], ["Difference", "n"], ["Checked by"]],
-  checks.map((check) => [h("a", { href: viewUrl("settlement/invoices", { check: check.id }) }, daysOf(check)), displayName(check.partner), KINDS[check.kind], stateTag(check),
-    ...[check.amount_theirs, check.amount_ours, check.difference].map((amount) => amountText(amount, check.currency)), check.checked_by]),
-  "No files have been checked yet."));
+const checkList = (checks) =>
+  section(
+    "Checked files",
+    null,
+    listing(
+      "Checked files",
+      [
+        ["Period"],
+        ["Partner"],
+        ["File"],
+        ["State"],
+        ["Supplier", "n"],
+        ["Your calls", "n"],
+        ["Difference", "n"],
+        ["Checked by"],
+      ],
+      checks.map((check) => [
+        h("a", { href: viewUrl("settlement/invoices", { check: check.id }) }, daysOf(check)),
+        displayName(check.partner),
+        KINDS[check.kind],
+        stateTag(check),
+        ...[check.amount_theirs, check.amount_ours, check.difference].map((amount) =>
+          amountText(amount, check.currency),
+        ),
+        check.checked_by,
+      ]),
+      "No files have been checked yet.",
+    ),
+  );
 
-const textTable = ({ title, names, rows, text_columns: textColumns }) => table(title, names.map((name, column) => [name, column < textColumns ? null : "n"]), rows);
-const sentences = (texts) => h("ul", { class: "gaps" }, texts.map((text) => h("li", null, text)));
+const textTable = ({ title, names, rows, text_columns: textColumns }) =>
+  table(
+    title,
+    names.map((name, column) => [name, column < textColumns ? null : "n"]),
+    rows,
+  );
+const sentences = (texts) =>
+  h(
+    "ul",
+    { class: "gaps" },
+    texts.map((text) => h("li", null, text)),
+  );
 
 /** `retry` is set while the page still has the file. */
 function resultPanels({ check, outcome }, session, retry, show) {
-  if (!check) return [h("p", { class: "banner warn", role: "alert" }, outcome.refusal), settingsForm(outcome, retry, true)];
+  if (!check)
+    return [h("p", { class: "banner warn", role: "alert" }, outcome.refusal), settingsForm(outcome, retry, true)];
   const findings = outcome?.findings;
-  const summary = section(`${KINDS[check.kind]} from ${displayName(check.partner)}, ${daysOf(check)}`, stateTag(check),
+  const summary = section(
+    `${KINDS[check.kind]} from ${displayName(check.partner)}, ${daysOf(check)}`,
+    stateTag(check),
     h("p", null, h("strong", null, findings?.verdict ?? `Difference: ${amountText(check.difference, check.currency)}`)),
-    h("p", { class: "note" }, `Checked by ${check.checked_by}, ${utcMinute(check.checked_ms)}. `,
+    h(
+      "p",
+      { class: "note" },
+      `Checked by ${check.checked_by}, ${utcMinute(check.checked_ms)}. `,
       check.resolved_by ? `Resolved by ${check.resolved_by}, ${utcMinute(check.resolved_ms)}. ` : "",
-      findings?.package_note ?? (check.is_erased ? "The findings and the dispute package were deleted by an erasure. Check the file again to replace them."
-        : `The findings and the dispute package require ${tokenWith("settle private")}.`)),
-    actions(check, session, () => fetchJson(`${checksPath()}/${check.id}`).then(show)));
+      findings?.package_note ??
+        (check.is_erased
+          ? "The findings and the dispute package were deleted by an erasure. Check the file again to replace them."
+          : `The findings and the dispute package require ${tokenWith("settle private")}.`),
+    ),
+    actions(check, session, () => fetchJson(`${checksPath()}/${check.id}`).then(show)),
+  );
   if (!findings) return summary;
-  const answer = ({ label, choices, id }) => h("button",
-    { type: "button", onclick: () => retry.run({ kind: check.kind, choices, answers: id ? [...retry.answers, id] : retry.answers }) }, label);
-  return [summary,
-    findings.questions.length ? section("Confirm before you rely on this result", null,
-      findings.questions.map(({ text, answers }) => [h("p", null, withDisplayNames(text)), retry && h("p", null, answers.map((each) => [answer(each), " "]))]),
-      retry ? null : h("p", { class: "note" }, "Drop the file again to answer.")) : null,
-    section(findings.lines_title, null, listing(findings.lines_title, findings.line_names.map((name, column) => [name, column ? "n" : "long"]),
-      findings.lines.map((line) => [[line.name, line.reasons.map((reason) => h("p", { class: "note" }, reason))], ...line.cells]), "No lines."),
-    sentences(findings.notes)),
-    h("details", { class: "panel" }, h("summary", null, "How the file was read"), sentences(findings.settled), [...findings.reconciliations, ...findings.details].map(textTable)),
-    retry && settingsForm(outcome, retry, false)];
+  const answer = ({ label, choices, id }) =>
+    h(
+      "button",
+      {
+        type: "button",
+        onclick: () => retry.run({ kind: check.kind, choices, answers: id ? [...retry.answers, id] : retry.answers }),
+      },
+      label,
+    );
+  return [
+    summary,
+    findings.questions.length
+      ? section(
+          "Confirm before you rely on this result",
+          null,
+          findings.questions.map(({ text, answers }) => [
+            h("p", null, withDisplayNames(text)),
+            retry &&
+              h(
+                "p",
+                null,
+                answers.map((each) => [answer(each), " "]),
+              ),
+          ]),
+          retry ? null : h("p", { class: "note" }, "Drop the file again to answer."),
+        )
+      : null,
+    section(
+      findings.lines_title,
+      null,
+      listing(
+        findings.lines_title,
+        findings.line_names.map((name, column) => [name, column ? "n" : "long"]),
+        findings.lines.map((line) => [
+          [line.name, line.reasons.map((reason) => h("p", { class: "note" }, reason))],
+          ...line.cells,
+        ]),
+        "No lines.",
+      ),
+      sentences(findings.notes),
+    ),
+    h(
+      "details",
+      { class: "panel" },
+      h("summary", null, "How the file was read"),
+      sentences(findings.settled),
+      [...findings.reconciliations, ...findings.details].map(textTable),
+    ),
+    retry && settingsForm(outcome, retry, false),
+  ];
 }
 
 function actions(check, session, refresh) {
   const path = `${checksPath()}/${check.id}`;
   const button = (label, action) => [h("button", { type: "button", onclick: () => runForm(area, action) }, label), " "];
   const purpose = check.state === "clear" ? "review" : "dispute";
-  const area = h("div", null, h("p", null,
-    check.has_package && session.roles.includes("private")
-      ? button(`Download the ${purpose} package`, async () => save(`${purpose}-${check.partner}-${check.first_day}.zip`, await fetchFile(`${path}/package`))) : null,
-    check.state === "disputed" && !check.is_booked && session.maySign ? button("Mark as resolved", () => fetchJson(`${path}/resolution`, { body: {} }).then(refresh)) : null,
-    check.kind === "invoice" && !check.is_booked && session.maySign ? h("a", { href: bookingUrl(check) }, "Accept the invoice, or hold back a part") : null), statusArea());
+  const area = h(
+    "div",
+    null,
+    h(
+      "p",
+      null,
+      check.has_package && session.roles.includes("private")
+        ? button(`Download the ${purpose} package`, async () =>
+            save(`${purpose}-${check.partner}-${check.first_day}.zip`, await fetchFile(`${path}/package`)),
+          )
+        : null,
+      check.state === "disputed" && !check.is_booked && session.maySign
+        ? button("Mark as resolved", () => fetchJson(`${path}/resolution`, { body: {} }).then(refresh))
+        : null,
+      check.kind === "invoice" && !check.is_booked && session.maySign
+        ? h("a", { href: bookingUrl(check) }, "Accept the invoice, or hold back a part")
+        : null,
+    ),
+    statusArea(),
+  );
   return area;
 }
 
 /** Return the form with which the user says what the file is, which days it covers, and how to read it. */
 function settingsForm({ files, controls = [] }, { kind, choices, run }, isOpen) {
   const [first, last] = choices.period?.includes("..") ? choices.period.split("..") : [];
-  const lists = Object.entries(files).flatMap(([role, { names, columns }]) => (names.length ? columns : []).map((column) => ({ ...column, key: `${role}_columns`, names })));
+  const lists = Object.entries(files).flatMap(([role, { names, columns }]) =>
+    (names.length ? columns : []).map((column) => ({ ...column, key: `${role}_columns`, names })),
+  );
   const submit = (values) => {
     const changed = { ...choices, period: values.first && values.last ? `${values.first}..${values.last}` : "" };
     for (const control of controls) changed[control.field] = controlValue(control, values[control.field]);
     for (const key of ["invoice_columns", "theirs_columns"]) if (key.split("_")[0] in files) changed[key] = {};
-    for (const { key, field: name } of lists) if (values[`${key}.${name}`]) changed[key][name] = values[`${key}.${name}`];
+    for (const { key, field: name } of lists)
+      if (values[`${key}.${name}`]) changed[key][name] = values[`${key}.${name}`];
     run({ kind: values.kind || null, choices: changed });
   };
-  const columnField = ({ key, field: name, label, column, names }) => field(`${key === "invoice_columns" ? "Invoice" : "Supplier's calls"}: ${label}`,
-    select(`${key}.${name}`, [["", column ? `${column} (auto)` : "Automatic"], ...names.map((each) => [each, each])], choices[key]?.[name]));
-  return h("details", { class: "panel", open: isOpen }, h("summary", null, "Read the file differently"), signingForm("Settings", submit,
-    h("p", { class: "soft" }, "These settings, apart from the kind of file and the days, are saved for this partner's next file."),
-    h("div", { class: "fields-grid" }, field("The file is", select("kind", [["", "Automatic"], ...Object.entries(KINDS)], kind)),
-      field("First day", dateInput("first", { value: first })), field("Last day", dateInput("last", { value: last })),
-      controls.map((control) => controlField(control, choices[control.field])), lists.map(columnField)),
-    h("p", { class: "filter-end" }, h("button", null, "Check again"))));
+  const columnField = ({ key, field: name, label, column, names }) =>
+    field(
+      `${key === "invoice_columns" ? "Invoice" : "Supplier's calls"}: ${label}`,
+      select(
+        `${key}.${name}`,
+        [["", column ? `${column} (auto)` : "Automatic"], ...names.map((each) => [each, each])],
+        choices[key]?.[name],
+      ),
+    );
+  return h(
+    "details",
+    { class: "panel", open: isOpen },
+    h("summary", null, "Read the file differently"),
+    signingForm(
+      "Settings",
+      submit,
+      h(
+        "p",
+        { class: "soft" },
+        "These settings, apart from the kind of file and the days, are saved for this partner's next file.",
+      ),
+      h(
+        "div",
+        { class: "fields-grid" },
+        field("The file is", select("kind", [["", "Automatic"], ...Object.entries(KINDS)], kind)),
+        field("First day", dateInput("first", { value: first })),
+        field("Last day", dateInput("last", { value: last })),
+        controls.map((control) => controlField(control, choices[control.field])),
+        lists.map(columnField),
+      ),
+      h("p", { class: "filter-end" }, h("button", null, "Check again")),
+    ),
+  );
 }

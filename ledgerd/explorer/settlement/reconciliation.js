@@ -12,15 +12,58 @@ import { money, periodName } from "./settlement_api.js";
 
 /** @type {Record<string, string>} */
 const OUTCOMES = {
-  billed: "Billed", to_be_billed: "To be billed", own_customers: "Own customers", unassigned: "Unassigned trunks", waiting: "Waiting",
-  no_agreement: "No agreement", number_format: "Number in doubt", unpriced: "Unpriced", duplicates: "Duplicates", corrected: "Withdrawn, corrected or shifted", erased: "Erased",
-  expired: "Expired", dead_letters: "Dead letters", discarded: "Discarded", closed_chain: "On a closed chain",
+  billed: "Billed",
+  to_be_billed: "To be billed",
+  own_customers: "Own customers",
+  unassigned: "Unassigned trunks",
+  waiting: "Waiting",
+  no_agreement: "No agreement",
+  number_format: "Number in doubt",
+  unpriced: "Unpriced",
+  duplicates: "Duplicates",
+  corrected: "Withdrawn, corrected or shifted",
+  erased: "Erased",
+  expired: "Expired",
+  dead_letters: "Dead letters",
+  discarded: "Discarded",
+  closed_chain: "On a closed chain",
 };
 /** @type {Record<string, string>} */
-const KINDS = { unassigned: "Trunks", expired: "Expired", no_customer: "No customer", no_supplier: "No supplier", number_format: "Number format", rate_by: "Ported numbers", no_agreement: "Agreement", unreferenced: "Not billed", dead_letters: "Rejected", recorded_twice: "Duplicates", remainder: "Remainder", moving: "Moving", unread_messages: "Kafka", expired_messages: "Kafka", uncommitted_messages: "Kafka" };
-const SOURCE_KINDS = ["silent_days", "unread_files", "unfinished_import", "skipped_rows", "misread", "undoing", "dropped_copies", "parallel_sources"];
+const KINDS = {
+  unassigned: "Trunks",
+  expired: "Expired",
+  no_customer: "No customer",
+  no_supplier: "No supplier",
+  number_format: "Number format",
+  rate_by: "Ported numbers",
+  no_agreement: "Agreement",
+  unreferenced: "Not billed",
+  dead_letters: "Rejected",
+  recorded_twice: "Duplicates",
+  remainder: "Remainder",
+  moving: "Moving",
+  unread_messages: "Kafka",
+  expired_messages: "Kafka",
+  uncommitted_messages: "Kafka",
+};
+const SOURCE_KINDS = [
+  "silent_days",
+  "unread_files",
+  "unfinished_import",
+  "skipped_rows",
+  "misread",
+  "undoing",
+  "dropped_copies",
+  "parallel_sources",
+];
 /** @type {Record<string, string>} */
-const WORTH = { misread: "They are billed at", no_customer: "They cost you", no_supplier: "They are billed at", number_format: "In doubt: up to", rate_by: "In doubt: up to" };
+const WORTH = {
+  misread: "They are billed at",
+  no_customer: "They cost you",
+  no_supplier: "They are billed at",
+  number_format: "In doubt: up to",
+  rate_by: "In doubt: up to",
+};
 /** @type {Record<string, string[]>} */
 const UNKNOWN_SIDES = { unassigned: ["incoming", "outgoing"], no_customer: ["incoming"], no_supplier: ["outgoing"] };
 const NAMED_TRUNKS = 3;
@@ -40,31 +83,50 @@ export function remedyLink(kind, chainRoot, serviceRoot, partner) {
   if (kind === "number_format") return [`${serviceRoot}#/trunks`, "Answer"];
   if (kind === "dead_letters") return [`${serviceRoot}#/`, "Review"];
   if (kind === "moving") return [`${serviceRoot}#/trunks?show=earlier`, "Apply"];
-  if (["misrouted", "unstored", "uncomparable"].includes(kind)) return [`${serviceRoot}#/trunks?show=earlier`, "Decide"];
+  if (["misrouted", "unstored", "uncomparable"].includes(kind))
+    return [`${serviceRoot}#/trunks?show=earlier`, "Decide"];
   if (SOURCE_KINDS.includes(kind)) return [`${serviceRoot}#/import`, "Review"];
   if (["remainder", "expired", "unbilled_side"].includes(kind)) return [`${serviceRoot}#/import`, "Import"];
   if (kind === "no_agreement") return [`${chainRoot}#/settlement/agreements`, "Propose"];
-  return ["unreferenced", "recorded_twice", "unshifted"].includes(kind) ? [`${chainRoot}#/settlement/corrections`, "Correct"] : [];
+  return ["unreferenced", "recorded_twice", "unshifted"].includes(kind)
+    ? [`${chainRoot}#/settlement/corrections`, "Correct"]
+    : [];
 }
 
 /** Return the trunks that held calls suggest. Without them, the causes are described in general terms. */
-export const readProposals = (signal) => fetchJson(`${serviceUrl()}v1/trunk-proposals`, { signal }).then(({ proposals }) => proposals).catch(() => []);
+export const readProposals = (signal) =>
+  fetchJson(`${serviceUrl()}v1/trunk-proposals`, { signal })
+    .then(({ proposals }) => proposals)
+    .catch(() => []);
 
 /** Return the name by which a proposed trunk is known. */
-export const proposalName = ({ address = [], fields = {}, tech_prefix: prefix }) => [...address, ...Object.values(fields), prefix && `with the prefix ${prefix}`].filter(Boolean).join(" ");
+export const proposalName = ({ address = [], fields = {}, tech_prefix: prefix }) =>
+  [...address, ...Object.values(fields), prefix && `with the prefix ${prefix}`].filter(Boolean).join(" ");
 
 /** Return a sentence about the unknown trunks behind a kind of item, and the link that assigns the busiest; null if there are none. */
 export function unknownTrunks(kind, proposals) {
-  const names = [...new Set(proposals.filter(({ trunk }) => UNKNOWN_SIDES[kind]?.includes(trunk.direction)).map(({ trunk }) => proposalName(trunk)))];
+  const names = [
+    ...new Set(
+      proposals
+        .filter(({ trunk }) => UNKNOWN_SIDES[kind]?.includes(trunk.direction))
+        .map(({ trunk }) => proposalName(trunk)),
+    ),
+  ];
   if (!names.length) return null;
-  const listed = new Intl.ListFormat("en-GB").format(names.length > NAMED_TRUNKS ? [...names.slice(0, NAMED_TRUNKS), `${names.length - NAMED_TRUNKS} more`] : names);
-  return { text: `${listed} ${names.length > 1 ? "are not known trunks" : "is not a known trunk"}`, href: serviceUrl() + viewUrl("trunks", { assign: names[0] }) };
+  const listed = new Intl.ListFormat("en-GB").format(
+    names.length > NAMED_TRUNKS ? [...names.slice(0, NAMED_TRUNKS), `${names.length - NAMED_TRUNKS} more`] : names,
+  );
+  return {
+    text: `${listed} ${names.length > 1 ? "are not known trunks" : "is not a known trunk"}`,
+    href: serviceUrl() + viewUrl("trunks", { assign: names[0] }),
+  };
 }
 
 export const lacksTrunk = ({ kind }) => kind in UNKNOWN_SIDES;
 
 /** @param {string} command */
-export const operatorCommand = (command) => (command ? [" Your operator can do this with ", h("code", null, command), "."] : null);
+export const operatorCommand = (command) =>
+  command ? [" Your operator can do this with ", h("code", null, command), "."] : null;
 
 /**
  * Return the tasks for the calls that are in no account, and for trunks that match no call.
@@ -73,24 +135,54 @@ export const operatorCommand = (command) => (command ? [" Your operator can do t
  * @param {any[]} proposals the result of `readProposals`
  */
 export function reconciliationTasks({ items, unmatched_trunks: trunks }, status, proposals) {
-  const isOpen = (/** @type {any} */ item) => item.size.calls > 0 && (item.kind !== "waiting" || status.waiting[item.partner]);
+  const isOpen = (/** @type {any} */ item) =>
+    item.size.calls > 0 && (item.kind !== "waiting" || status.waiting[item.partner]);
   const calls = items.filter(isOpen).map((/** @type {any} */ item) => {
-    const chain = status.chains.find((/** @type {any} */ each) => each.state === "running" && each.partners.includes(item.partner));
-    const [href, action] = item.needs_rates ? [`#/rates?partner=${item.partner}`, "Upload"] : item.partner && !chain ? [] : remedyLink(item.kind, `chains/${chain?.name}/`, "", item.partner);
-    const leftMs = item.kind === "unassigned" ? status.unassigned_left_ms : status.waiting[item.partner]?.window_left_ms;
-    const expiry = typeof leftMs !== "number" || !["unassigned", "no_agreement", "waiting"].includes(item.kind) ? "" : ` The oldest expires in ${f.plural(Math.max(0, Math.floor(leftMs / DAY_MS)), "day")}.`;
-    const worth = item.worth ? `${!item.worth.is_estimate && WORTH[item.kind] || "Worth about"} ${money(item.worth.amount, item.worth.currency)}.` : "The value is unknown.";
+    const chain = status.chains.find(
+      (/** @type {any} */ each) => each.state === "running" && each.partners.includes(item.partner),
+    );
+    const [href, action] = item.needs_rates
+      ? [`#/rates?partner=${item.partner}`, "Upload"]
+      : item.partner && !chain
+        ? []
+        : remedyLink(item.kind, `chains/${chain?.name}/`, "", item.partner);
+    const leftMs =
+      item.kind === "unassigned" ? status.unassigned_left_ms : status.waiting[item.partner]?.window_left_ms;
+    const expiry =
+      typeof leftMs !== "number" || !["unassigned", "no_agreement", "waiting"].includes(item.kind)
+        ? ""
+        : ` The oldest expires in ${f.plural(Math.max(0, Math.floor(leftMs / DAY_MS)), "day")}.`;
+    const worth = item.worth
+      ? `${(!item.worth.is_estimate && WORTH[item.kind]) || "Worth about"} ${money(item.worth.amount, item.worth.currency)}.`
+      : "The value is unknown.";
     const unknown = unknownTrunks(item.kind, proposals);
-    const remedy = item.kind === "waiting" ? "The chain with this partner is missing or not running" : unknown?.text ?? item.remedy;
+    const remedy =
+      item.kind === "waiting"
+        ? "The chain with this partner is missing or not running"
+        : (unknown?.text ?? item.remedy);
     return {
-      kind: KINDS[item.kind] ?? (SOURCE_KINDS.includes(item.kind) ? "Sources" : "Waiting"), title: capitalised(item.text), href: unknown?.href ?? href, action, stopsClosing: true, cause: item.kind, isUrgent: !expiry || leftMs < URGENT_MS,
-      stake: Number(item.worth?.amount ?? 0), proposeTo: item.kind === "no_agreement" && !item.needs_rates ? item.partner : undefined,
+      kind: KINDS[item.kind] ?? (SOURCE_KINDS.includes(item.kind) ? "Sources" : "Waiting"),
+      title: capitalised(item.text),
+      href: unknown?.href ?? href,
+      action,
+      stopsClosing: true,
+      cause: item.kind,
+      isUrgent: !expiry || leftMs < URGENT_MS,
+      stake: Number(item.worth?.amount ?? 0),
+      proposeTo: item.kind === "no_agreement" && !item.needs_rates ? item.partner : undefined,
       detail: [`${worth}${expiry} ${remedy}.`, href ? null : operatorCommand(item.command)],
     };
   });
-  return [...calls, ...trunks.map((/** @type {any} */ { partner, trunk }) => ({
-    kind: "Trunks", title: `No call has matched ${displayName(partner)}'s trunk ${trunk}`, detail: "Correct the trunk, or remove it if it is not in use.", href: "#/trunks", action: "Review",
-  }))];
+  return [
+    ...calls,
+    ...trunks.map((/** @type {any} */ { partner, trunk }) => ({
+      kind: "Trunks",
+      title: `No call has matched ${displayName(partner)}'s trunk ${trunk}`,
+      detail: "Correct the trunk, or remove it if it is not in use.",
+      href: "#/trunks",
+      action: "Review",
+    })),
+  ];
 }
 
 /**
@@ -104,19 +196,52 @@ export async function mountReconciliation(page, status, signal) {
   const [year, number] = month.split("-").map(Number);
   const span = month ? { from_ms: Date.UTC(year, number - 1), until_ms: Date.UTC(year, number) } : {};
   const found = await fetchJson(`v1/reconciliation${queryString(span)}`, { signal });
-  const period = select("month", [["", "Last 35 days"], ...lastMonths().map((name) => [name, periodName(name)])], month);
-  period.addEventListener("change", () => { location.hash = viewUrl("reconciliation", { month: period.value }); });
+  const period = select(
+    "month",
+    [["", "Last 35 days"], ...lastMonths().map((name) => [name, periodName(name)])],
+    month,
+  );
+  period.addEventListener("change", () => {
+    location.hash = viewUrl("reconciliation", { month: period.value });
+  });
   /** @type {any[]} */
   const days = found.days;
   const tasks = reconciliationTasks(found, status, found.items.some(lacksTrunk) ? await readProposals(signal) : []);
   const used = Object.keys(OUTCOMES).filter((name) => days.some((day) => day.outcomes[name]));
-  const size = (/** @type {any} */ part, kind = "") => (part?.calls || part?.seconds ? [h("span", { class: kind }, f.count(part.calls)), part.seconds ? h("span", { class: "second" }, `${minutes(part.seconds)} min`) : null] : emptyCell());
-  setContent(page, pageHeading("Reconciliation"),
+  const size = (/** @type {any} */ part, kind = "") =>
+    part?.calls || part?.seconds
+      ? [
+          h("span", { class: kind }, f.count(part.calls)),
+          part.seconds ? h("span", { class: "second" }, `${minutes(part.seconds)} min`) : null,
+        ]
+      : emptyCell();
+  setContent(
+    page,
+    pageHeading("Reconciliation"),
     h("p", { class: "lead" }, "Where each answered call is now. A transit call counts once for each partner."),
     tasks.length ? section("Needs action", null, taskList(tasks)) : null,
-    section("Calls by day", field("Period", period), listing("Calls by day", [["Day, UTC"], ["Received", "n"], ...used.map((name) => [OUTCOMES[name], "n"]), ["Remainder", "n"]],
-      days.map((day) => [f.dayName(day.day), size(day.received), ...used.map((name) => size(day.outcomes[name])), size(day.remainder, "warn")]),
-      "No answered calls have arrived for this period."),
-    days.some((day) => day.remainder.calls < 0) ? h("p", { class: "note" }, "A negative remainder means that more calls are recorded than this service " +
-      "received, as after a restore or if another machine records calls too.") : null));
+    section(
+      "Calls by day",
+      field("Period", period),
+      listing(
+        "Calls by day",
+        [["Day, UTC"], ["Received", "n"], ...used.map((name) => [OUTCOMES[name], "n"]), ["Remainder", "n"]],
+        days.map((day) => [
+          f.dayName(day.day),
+          size(day.received),
+          ...used.map((name) => size(day.outcomes[name])),
+          size(day.remainder, "warn"),
+        ]),
+        "No answered calls have arrived for this period.",
+      ),
+      days.some((day) => day.remainder.calls < 0)
+        ? h(
+            "p",
+            { class: "note" },
+            "A negative remainder means that more calls are recorded than this service " +
+              "received, as after a restore or if another machine records calls too.",
+          )
+        : null,
+    ),
+  );
 }

@@ -26,7 +26,12 @@ export const showTrunks = settlementPage("Trunks", async (page, { session }, sig
     return "Trunks";
   }
   const { partners } = await requestSettlement("/agreements", { signal });
-  await mountTrunks(page, { path: "v1/settlement/trunks", own: session.member_id, partners: partners.map(({ partner }) => partner), mayEdit: session.maySign });
+  await mountTrunks(page, {
+    path: "v1/settlement/trunks",
+    own: session.member_id,
+    partners: partners.map(({ partner }) => partner),
+    mayEdit: session.maySign,
+  });
   return "Trunks";
 });
 
@@ -56,7 +61,9 @@ export async function mountTrunks(page, { path, own, partners, mayEdit, unshared
 
   function action(text, subject, run) {
     const onclick = () => Promise.resolve(run()).catch(showError);
-    return mayEdit ? h("button", { type: "button", class: "plain", "aria-label": `${text} ${subject}`, onclick }, text) : null;
+    return mayEdit
+      ? h("button", { type: "button", class: "plain", "aria-label": `${text} ${subject}`, onclick }, text)
+      : null;
   }
 
   function open(form, focused = "partner") {
@@ -78,7 +85,12 @@ export async function mountTrunks(page, { path, own, partners, mayEdit, unshared
 
   /** @param {string} trunk A name or an address. */
   function transfer(trunk) {
-    const backdated = h("p", { class: "banner warn" }, "Calls that are already in an account stay there. ", earlierCallsButton());
+    const backdated = h(
+      "p",
+      { class: "banner warn" },
+      "Calls that are already in an account stay there. ",
+      earlierCallsButton(),
+    );
     const onTransferred = (name, isBackdated) => onChanged(`Transferred ${name}.`, isBackdated ? backdated : null);
     open(withCancel(transferForm({ trunk, owners, onTransferred })));
   }
@@ -95,10 +107,17 @@ export async function mountTrunks(page, { path, own, partners, mayEdit, unshared
   function earlierCallsBanner(former) {
     if (!former) return null;
     const resend = earlier ? "import their CDRs" : "ask your operator to send their CDRs";
-    return h("p", { class: "banner warn" }, former === own
-      ? `Earlier calls on this trunk were not stored. If they belong to a partner, assign the trunk and ${resend} again.`
-      : [`Earlier calls on this trunk stay with ${displayName(former)}, in the same direction and at the same prices. `, earlierCallsButton()
-        ?? `If that is wrong, assign the trunk correctly, then use “Apply your current trunks” on the Corrections page of your account with ${displayName(former)}.`]);
+    return h(
+      "p",
+      { class: "banner warn" },
+      former === own
+        ? `Earlier calls on this trunk were not stored. If they belong to a partner, assign the trunk and ${resend} again.`
+        : [
+            `Earlier calls on this trunk stay with ${displayName(former)}, in the same direction and at the same prices. `,
+            earlierCallsButton() ??
+              `If that is wrong, assign the trunk correctly, then use “Apply your current trunks” on the Corrections page of your account with ${displayName(former)}.`,
+          ],
+    );
   }
 
   /** Replace the addresses and fields that are assigned to a partner with `change(sources)`. */
@@ -111,12 +130,16 @@ export async function mountTrunks(page, { path, own, partners, mayEdit, unshared
   /** Return what to ask before an assignment. Empty for the ordinary one, which can be corrected afterwards. */
   function assignmentQuestion(partner, label, source) {
     const name = displayName(partner);
-    if (partner === own) return `Mark ${label} as not belonging to a partner? Calls that have no partner at either side are not stored.`;
-    const disclosure = unshared.includes(partner) ? ""
+    if (partner === own)
+      return `Mark ${label} as not belonging to a partner? Calls that have no partner at either side are not stored.`;
+    const disclosure = unshared.includes(partner)
+      ? ""
       : ` ${name} will see the calls that use it${isService ? ", including those that are being held" : " from now on"}. Once a call has been shared, this cannot be undone.`;
-    const assumption = !source || !lacksDirection(source) ? ""
-      : ` No direction is set for this trunk. Unless a CDR shows that a call is incoming, the call is treated as outgoing and you pay ${name} for it. ` +
-        `If the trunk only carries calls from ${name}, cancel and add it as an incoming trunk with “Add a trunk”.`;
+    const assumption =
+      !source || !lacksDirection(source)
+        ? ""
+        : ` No direction is set for this trunk. Unless a CDR shows that a call is incoming, the call is treated as outgoing and you pay ${name} for it. ` +
+          `If the trunk only carries calls from ${name}, cancel and add it as an incoming trunk with “Add a trunk”.`;
     return disclosure || assumption ? `Assign ${label} to ${name}?${disclosure}${assumption}` : "";
   }
 
@@ -124,24 +147,40 @@ export async function mountTrunks(page, { path, own, partners, mayEdit, unshared
   async function assign(partner, entry) {
     const { source, trunk } = entry;
     const question = assignmentQuestion(partner, labelOf(entry), source);
-    if (question && !await ask(question, "Assign")) return;
+    if (question && !(await ask(question, "Assign"))) return;
     const isSame = (other) => other.field === source?.field && other.value === source.value;
     const former = Object.keys(state.assigned).find((owner) => state.assigned[owner].some(isSame));
     if (source) await changeSources(partner, (sources) => [...sources, source]);
     else await fetchJson(trunkPath(unusedName(partner, isTaken)), { method: "POST", body: { ...trunk, partner } });
-    await onChanged(partner === own ? `Marked ${labelOf(entry)} as not a partner.` : `Assigned ${labelOf(entry)} to ${displayName(partner)}.`, earlierCallsBanner(former));
+    await onChanged(
+      partner === own
+        ? `Marked ${labelOf(entry)} as not a partner.`
+        : `Assigned ${labelOf(entry)} to ${displayName(partner)}.`,
+      earlierCallsBanner(former),
+    );
   }
 
   /** @param {Entry} entry */
   async function remove(entry) {
-    const { name, source, trunk: { partner } } = entry;
+    const {
+      name,
+      source,
+      trunk: { partner },
+    } = entry;
     const isRemoved = (other) => source && keyOf(other) === keyOf(source);
-    if (!await ask(`Remove the trunk ${labelOf(entry)}? This affects new calls only.`, "Remove")) return;
+    if (!(await ask(`Remove the trunk ${labelOf(entry)}? This affects new calls only.`, "Remove"))) return;
     if (name) await fetchJson(trunkPath(name), { method: "DELETE" });
     else await changeSources(partner, (sources) => sources.filter((other) => !isRemoved(other)));
     await onChanged(`Removed ${labelOf(entry)}.`, earlierCallsBanner(partner));
     if (!state.assigned[partner]?.some(isRemoved)) return;
-    setContent(notice, h("p", { class: "banner warn" }, "This assignment is defined in a configuration file. Ask your operator to remove it from that file."));
+    setContent(
+      notice,
+      h(
+        "p",
+        { class: "banner warn" },
+        "This assignment is defined in a configuration file. Ask your operator to remove it from that file.",
+      ),
+    );
   }
 
   /** Return the form that assigns an unknown trunk. Choosing a partner shows how one of its calls would be priced. @param {Entry} entry */
@@ -156,7 +195,9 @@ export async function mountTrunks(page, { path, own, partners, mayEdit, unshared
       const partner = choice.value;
       setContent(preview);
       if (!entry.waiting || !partner || partner === own) return;
-      const content = await shortPreview(unusedName(partner, isTaken), { ...entry.trunk, partner }).catch((error) => h("span", { class: "second warn" }, errorText(error)));
+      const content = await shortPreview(unusedName(partner, isTaken), { ...entry.trunk, partner }).catch((error) =>
+        h("span", { class: "second warn" }, errorText(error)),
+      );
       if (partner === choice.value) setContent(preview, content);
     };
     const onchange = () => {
@@ -177,32 +218,48 @@ export async function mountTrunks(page, { path, own, partners, mayEdit, unshared
   function actionsCell(entry) {
     const { name, source, trunk } = entry;
     const label = labelOf(entry);
-    if (!trunk.partner) return isService ? action("Edit", label, () => edit("", { ...trunk, partner: choices.get(JSON.stringify(trunk)) })) : null;
+    if (!trunk.partner)
+      return isService
+        ? action("Edit", label, () => edit("", { ...trunk, partner: choices.get(JSON.stringify(trunk)) }))
+        : null;
     if (!entry.isAssigned) return null;
     const isTransferable = isService && (name || source?.field === ADDRESS);
-    return h("span", { class: "row-actions" }, name ? action("Edit", label, () => edit(name, trunk)) : null,
-      isTransferable ? action("Transfer", label, () => transfer(label)) : null, action("Remove", label, () => remove(entry)));
+    return h(
+      "span",
+      { class: "row-actions" },
+      name ? action("Edit", label, () => edit(name, trunk)) : null,
+      isTransferable ? action("Transfer", label, () => transfer(label)) : null,
+      action("Remove", label, () => remove(entry)),
+    );
   }
 
   /** @param {string} done @param {HTMLElement | null} warning */
   async function onChanged(done, warning = null) {
     state = await fetchJson(path);
     setContent(editor);
-    setContent(notice, h("p", { class: "banner done" }, done, query.assign ? [" ", link("closing", "Go to Closing")] : null), warning);
+    setContent(
+      notice,
+      h("p", { class: "banner done" }, done, query.assign ? [" ", link("closing", "Go to Closing")] : null),
+      warning,
+    );
     await draw();
     if (warning) notice.scrollIntoView({ block: "nearest" });
   }
 
   async function draw() {
-    const needs = isService ? await fetchJson("v1/trunk-proposals").catch((error) => {
-      notice.append(h("p", { class: "banner warn" }, errorText(error)));
-    }) : undefined;
+    const needs = isService
+      ? await fetchJson("v1/trunk-proposals").catch((error) => {
+          notice.append(h("p", { class: "banner warn" }, errorText(error)));
+        })
+      : undefined;
     const { unknown, assigned, others } = listEntries(state, needs?.proposals);
     const isShown = ({ trunk }) => !query.partner || !trunk.partner || trunk.partner === query.partner;
     const isWanted = ({ trunk }) => proposalName(trunk) === query.assign;
     list.show({
       unknown: unknown.toSorted((a, b) => Number(isWanted(b)) - Number(isWanted(a))),
-      assigned: assigned.filter(isShown).sort((a, b) => ownerName(a.trunk.partner).localeCompare(ownerName(b.trunk.partner), "en", { numeric: true })),
+      assigned: assigned
+        .filter(isShown)
+        .sort((a, b) => ownerName(a.trunk.partner).localeCompare(ownerName(b.trunk.partner), "en", { numeric: true })),
       others: others.filter(isShown),
     });
     setContent(summary, explanation(state.held, unknown.length));
@@ -212,24 +269,43 @@ export async function mountTrunks(page, { path, own, partners, mayEdit, unshared
 
   await draw();
   if (earlier && query.show === "earlier") setContent(editor, earlier);
-  const buttons = mayEdit && [earlier && h("button", { type: "button", onclick: () => open(earlier) }, "Earlier calls"), h("button", { type: "button", onclick: add }, "Add a trunk")];
-  setContent(page, pageHeading("Trunks"), summary, notice, editor, questions,
-    h("section", { class: "panel trunks" }, h("div", { class: "panel-head" }, h("span", null, list.filter), h("span", { class: "buttons" }, buttons)), list.content),
-    footnote, mayEdit ? null : readOnlyNote());
+  const buttons = mayEdit && [
+    earlier && h("button", { type: "button", onclick: () => open(earlier) }, "Earlier calls"),
+    h("button", { type: "button", onclick: add }, "Add a trunk"),
+  ];
+  setContent(
+    page,
+    pageHeading("Trunks"),
+    summary,
+    notice,
+    editor,
+    questions,
+    h(
+      "section",
+      { class: "panel trunks" },
+      h("div", { class: "panel-head" }, h("span", null, list.filter), h("span", { class: "buttons" }, buttons)),
+      list.content,
+    ),
+    footnote,
+    mayEdit ? null : readOnlyNote(),
+  );
 }
 
 const showError = (error) => notify(capitalised(errorText(error).replace(/^partners\.\S+: /i, "")));
 
 /** Add a button that closes a form. */
 function withCancel(form) {
-  form.querySelector(".filter-end > button").after(h("button", { type: "button", onclick: () => form.remove() }, "Cancel"));
+  form
+    .querySelector(".filter-end > button")
+    .after(h("button", { type: "button", onclick: () => form.remove() }, "Cancel"));
   return form;
 }
 
 /** @param {{unassigned: number} | undefined} held @param {number} unknownTrunks */
 function explanation(held, unknownTrunks) {
   const rule = "Each call is settled with the partner that its trunk is assigned to.";
-  if (!held) return `${rule} Assignments apply only to new calls. To settle earlier calls, ask your operator to reassign them.`;
+  if (!held)
+    return `${rule} Assignments apply only to new calls. To settle earlier calls, ask your operator to reassign them.`;
   if (!held.unassigned || !unknownTrunks) return rule;
   return `${f.plural(held.unassigned, "call")} with no partner ${held.unassigned === 1 ? "is" : "are"} being held, for up to 35 days. Choose the partner of each address to settle them.`;
 }

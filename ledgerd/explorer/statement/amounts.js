@@ -26,8 +26,12 @@ function formatPrice(units) {
 
 /** Return the price of an answered call by a row of the rates. */
 export function computePrice(rate, seconds) {
-  const [perMinute, firstPerMinute, fee, minimumCharge] = ["rate", "first_rate", "fee", "minimum_charge"].map((name) => parseUnits(rate[name], RATE_PLACES));
-  const [minimumS, incrementS, graceS, includedS] = ["minimum_s", "increment_s", "grace_s", "included_s"].map((name) => parseUnits(rate[name]));
+  const [perMinute, firstPerMinute, fee, minimumCharge] = ["rate", "first_rate", "fee", "minimum_charge"].map((name) =>
+    parseUnits(rate[name], RATE_PLACES),
+  );
+  const [minimumS, incrementS, graceS, includedS] = ["minimum_s", "increment_s", "grace_s", "included_s"].map((name) =>
+    parseUnits(rate[name]),
+  );
   const decimals = Number(parseUnits(rate.decimals));
   if (incrementS < 1n || decimals < 0 || decimals > PRICE_PLACES) throw new RangeError("invalid increment or rounding");
   if (seconds < graceS) return 0n;
@@ -47,9 +51,15 @@ export function checkPrice(row, call, rate, where) {
   const isSameTariff = rate.charged_by === row.charged_by && rate.currency === row.currency;
   const isSameDestination = ["", row.destination].includes(rate.destination);
   const isInForce = rate.from_utc <= call.answer && (!rate.until_utc || call.start < rate.until_utc);
-  if (!(isSameTariff && isSameDestination && isInForce)) throw new ProofError("the rate does not apply to the call", { where });
+  if (!(isSameTariff && isSameDestination && isInForce))
+    throw new ProofError("the rate does not apply to the call", { where });
   const price = computePrice(rate, parseUnits(row.seconds));
-  if (price !== priceOf(row)) throw new ProofError("the price does not match the rate", { where, expected: formatPrice(price), actual: row.price });
+  if (price !== priceOf(row))
+    throw new ProofError("the price does not match the rate", {
+      where,
+      expected: formatPrice(price),
+      actual: row.price,
+    });
 }
 
 /** Sums of prices, by the party that charges and the currency. */
@@ -85,10 +95,27 @@ export function checkDestinations(calls, stated) {
     const [count, seconds, amount] = totals.get(key) ?? [0, 0n, 0n];
     totals.set(key, [count + Number(isCall), seconds + parseUnits(row.seconds), amount + priceOf(row)]);
   }
-  const expected = [...totals].map(([key, [count, seconds, amount]]) => [...JSON.parse(key), String(count), String(seconds), formatPrice(amount)]);
-  const actual = [...stated].map((row) => [row.charged_by, row.currency, row.destination, row.calls, row.seconds, row.amount]);
-  const canonical = (rows) => rows.map((row) => JSON.stringify(row)).sort().join();
-  if (canonical(expected) !== canonical(actual)) throw new ProofError("the totals are not the sums of the calls", { where: "destinations.csv" });
+  const expected = [...totals].map(([key, [count, seconds, amount]]) => [
+    ...JSON.parse(key),
+    String(count),
+    String(seconds),
+    formatPrice(amount),
+  ]);
+  const actual = [...stated].map((row) => [
+    row.charged_by,
+    row.currency,
+    row.destination,
+    row.calls,
+    row.seconds,
+    row.amount,
+  ]);
+  const canonical = (rows) =>
+    rows
+      .map((row) => JSON.stringify(row))
+      .sort()
+      .join();
+  if (canonical(expected) !== canonical(actual))
+    throw new ProofError("the totals are not the sums of the calls", { where: "destinations.csv" });
 }
 
 /** Check that each amount due is the difference of the parties' rounded charges. */
@@ -99,7 +126,10 @@ export function checkPayments({ issuer, recipient, payments }, calls) {
     const stated = parseUnits(amount, PRICE_PLACES);
     const places = amount.split(".")[1]?.length ?? 0;
     const isBetweenParties = (pays === issuer && to === recipient) || (pays === recipient && to === issuer);
-    return isBetweenParties && stated === charges.takeRounded(to, currency, places) - charges.takeRounded(pays, currency, places);
+    return (
+      isBetweenParties &&
+      stated === charges.takeRounded(to, currency, places) - charges.takeRounded(pays, currency, places)
+    );
   };
   if (!payments.every(isRight) || [...charges.sums.values()].some(Boolean)) {
     throw new ProofError("the amount due does not match the calls", { where: "statement.json" });

@@ -31,7 +31,8 @@ export async function readArchive(file) {
     if (contents.has(member.name)) throw new ProofError("the archive contains a file twice", { actual: member.name });
     checkAdjacent(position, member.offset);
     const local = readName(view, member.offset, LOCAL, 26);
-    if (local.name !== member.name) throw new ProofError("a file in the archive has two names", { actual: member.name });
+    if (local.name !== member.name)
+      throw new ProofError("a file in the archive has two names", { actual: member.name });
     position = local.end + member.packedSize;
     contents.set(member.name, await unpack(new Uint8Array(view.buffer, local.end, member.packedSize), member));
   }
@@ -40,11 +41,13 @@ export async function readArchive(file) {
 }
 
 function checkSize(bytes) {
-  if (bytes > BYTES_MAX) throw new Unreadable("the statement is larger than 400 MiB when unpacked. Install ledgerd to verify it");
+  if (bytes > BYTES_MAX)
+    throw new Unreadable("the statement is larger than 400 MiB when unpacked. Install ledgerd to verify it");
 }
 
 function checkAdjacent(end, start) {
-  if (start < end || start > end + DESCRIPTOR_BYTES_MAX) throw new ProofError("the archive contains data outside its files");
+  if (start < end || start > end + DESCRIPTOR_BYTES_MAX)
+    throw new ProofError("the archive contains data outside its files");
 }
 
 function* readDirectory(view, start, end) {
@@ -63,7 +66,8 @@ function readName(view, at, kind, lengthsAt) {
   const end = extra + view.getUint16(at + lengthsAt + 2, true);
   const name = textOf(view.buffer.slice(at + kind.size, extra));
   for (let field = extra; field + 4 <= end; field += 4 + view.getUint16(field + 2, true)) {
-    if (view.getUint16(field, true) === UNICODE_PATH) throw new ProofError("a file in the archive has two names", { actual: name });
+    if (view.getUint16(field, true) === UNICODE_PATH)
+      throw new ProofError("a file in the archive has two names", { actual: name });
   }
   return { name, end };
 }

@@ -13,7 +13,9 @@ const count = (number) => number.toLocaleString("en-GB");
 
 function show({ tone, lines }) {
   result.className = tone;
-  result.replaceChildren(...lines.map((textContent, index) => Object.assign(document.createElement(index ? "p" : "h2"), { textContent })));
+  result.replaceChildren(
+    ...lines.map((textContent, index) => Object.assign(document.createElement(index ? "p" : "h2"), { textContent })),
+  );
 }
 
 function* describeAmount({ statement, notRecomputed }) {
@@ -25,31 +27,48 @@ function* describeAmount({ statement, notRecomputed }) {
   const { number, issuer, recipient, first_day, last_day, time_zone, payments } = statement;
   yield `Valid: ${payments.map(({ pays, to, amount, currency }) => `${pays} pays ${to} ${amount} ${currency}`).join(", and ") || "nothing is owed"}`;
   yield `Statement ${number} for ${recipient}, ${first_day} to ${last_day} (${time_zone}), signed by ${issuer}.`;
-  for (const charge of notRecomputed) yield `Signed, but not recomputed (adjustments and calls without a rate): ${charge}`;
+  for (const charge of notRecomputed)
+    yield `Signed, but not recomputed (adjustments and calls without a rate): ${charge}`;
   yield `All ${notRecomputed.length ? "other " : ""}prices match the rates in rates.csv.`;
   yield "This amount is for the calls alone. The PDF's amount to pay also has any fees and notes.";
 }
 
 function* describe(facts, series, isPinned) {
   yield* describeAmount(facts);
-  if (!isPinned) yield "The issuer's identity is not verified. Confirm the chain ID below with it, or add an earlier statement.";
+  if (!isPinned)
+    yield "The issuer's identity is not verified. Confirm the chain ID below with it, or add an earlier statement.";
   yield `Calls that match the issuer's own records: ${count(facts.billed.size)}. The issuer's chain ID is ${facts.chainId}`;
-  if (facts.billed.size) yield `Records that are not verified, because the issuer could have rewritten them: ${count(facts.billed.size)}`;
+  if (facts.billed.size)
+    yield `Records that are not verified, because the issuer could have rewritten them: ${count(facts.billed.size)}`;
   if (facts.corrected) yield `Calls with a corrected duration, which is not proven: ${count(facts.corrected)}`;
   if (series.earlier) yield `Earlier statements checked for gaps and double billing: ${count(series.earlier)}`;
-  if (series.billedAgain) yield `Calls billed again as corrections, which the adjustments should credit: ${count(series.billedAgain)}`;
+  if (series.billedAgain)
+    yield `Calls billed again as corrections, which the adjustments should credit: ${count(series.billedAgain)}`;
   for (const days of series.uncoveredDays) yield `None of these statements covers ${days}.`;
-  yield facts.statement ? `Closed at ${facts.statement.closed_utc} UTC. This time is the issuer's own claim.` : "All times are the issuer's own claim.";
-  if (facts.hasTimestamps) yield "The file has time stamps, which this page does not verify. See README.txt in the file.";
+  yield facts.statement
+    ? `Closed at ${facts.statement.closed_utc} UTC. This time is the issuer's own claim.`
+    : "All times are the issuer's own claim.";
+  if (facts.hasTimestamps)
+    yield "The file has time stamps, which this page does not verify. See README.txt in the file.";
   yield "The proof does not show that the calls took place, that they went to the stated destinations, or that the rates are those that you agreed. Keep this file to check the next statement against it.";
 }
 
 function describeFailure(error, name) {
   if (error instanceof Unreadable) return { tone: "warn", lines: [`Not checked: ${error.message}`, name] };
   // Malformed contents surface as the errors of JSON.parse, DataView and the like.
-  const { what, where, expected, actual } = error instanceof ProofError ? error : new ProofError("a part of the statement is missing or unreadable", { actual: error.message });
-  const details = [where ? `${name}: ${where}` : name, expected && `Expected: ${expected}`, actual && `Found: ${actual}`].filter(Boolean);
-  return { tone: "bad", lines: [`Not valid: ${what}`, ...details, "Do not rely on this statement. Contact its issuer."] };
+  const { what, where, expected, actual } =
+    error instanceof ProofError
+      ? error
+      : new ProofError("a part of the statement is missing or unreadable", { actual: error.message });
+  const details = [
+    where ? `${name}: ${where}` : name,
+    expected && `Expected: ${expected}`,
+    actual && `Found: ${actual}`,
+  ].filter(Boolean);
+  return {
+    tone: "bad",
+    lines: [`Not valid: ${what}`, ...details, "Do not rely on this statement. Contact its issuer."],
+  };
 }
 
 async function judge(files, trusted) {
@@ -61,11 +80,15 @@ async function judge(files, trusted) {
     const genesisFile = trusted.find(({ name }) => name.endsWith(".json"));
     const genesis = await genesisFile?.text();
     const earlier = [];
-    for (current of trusted.filter((other) => other !== genesisFile)) earlier.push(await verifyStatement(current, genesis));
+    for (current of trusted.filter((other) => other !== genesisFile))
+      earlier.push(await verifyStatement(current, genesis));
     current = file;
     const facts = await verifyStatement(file, genesis);
     const isPinned = trusted.length > 0;
-    return { tone: facts.statement && isPinned ? "good" : "warn", lines: [...describe(facts, checkSeries(facts, earlier), isPinned)] };
+    return {
+      tone: facts.statement && isPinned ? "good" : "warn",
+      lines: [...describe(facts, checkSeries(facts, earlier), isPinned)],
+    };
   } catch (error) {
     return describeFailure(error, current.name);
   }

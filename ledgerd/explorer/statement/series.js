@@ -17,25 +17,33 @@ export function checkSeries(latest, earlier) {
   let billedAgain = 0;
   for (const facts of series) {
     for (const [record, isCorrection] of facts.billed) {
-      if (seen.has(record) && !isCorrection) throw new ProofError("a call is billed on two statements", { where: `record ${record}` });
+      if (seen.has(record) && !isCorrection)
+        throw new ProofError("a call is billed on two statements", { where: `record ${record}` });
       if (seen.has(record) && facts === latest) billedAgain++;
       seen.add(record);
     }
   }
-  return { earlier: earlier.length, billedAgain, uncoveredDays: findUncoveredDays(series.map((facts) => facts.statement).filter(Boolean)) };
+  return {
+    earlier: earlier.length,
+    billedAgain,
+    uncoveredDays: findUncoveredDays(series.map((facts) => facts.statement).filter(Boolean)),
+  };
 }
 
 function checkLink(before, after) {
-  if (before.chainId !== after.chainId) throw new ProofError("the statement is from another chain", { expected: before.chainId, actual: after.chainId });
+  if (before.chainId !== after.chainId)
+    throw new ProofError("the statement is from another chain", { expected: before.chainId, actual: after.chainId });
   if (!after.statement) {
     if (before.statement) throw new ProofError("the statement is not signed, although an earlier one is");
     return;
   }
   const { number, previous } = after.statement;
-  if (numberOf(before) >= number) throw new ProofError(`statement ${numberOf(before)} is not earlier than statement ${number}`);
+  if (numberOf(before) >= number)
+    throw new ProofError(`statement ${numberOf(before)} is not earlier than statement ${number}`);
   const isNext = before.statement ? numberOf(before) === number - 1 : !previous;
   if (!isNext) throw new ProofError(`there is a gap: statement ${number - 1} is missing`);
-  if (previous !== before.digest) throw new ProofError(`statement ${number} follows a different version of statement ${number - 1}`);
+  if (previous !== before.digest)
+    throw new ProofError(`statement ${number} follows a different version of statement ${number - 1}`);
 }
 
 function findUncoveredDays(statements) {

@@ -18,7 +18,11 @@ const fromBase64 = (text) => Uint8Array.from(atob(text), (character) => characte
 const formatUtc = (timeMs) => new Date(timeMs).toISOString().slice(0, 19).replace("T", " ");
 const utf8 = (text) => new TextEncoder().encode(text);
 const proofLines = (archive) => textOf(requireFile(archive, "proof.jsonl")).split("\n").filter(Boolean);
-const makeCall = (startMs, answerMs, talkMs) => ({ start: formatUtc(startMs), answer: formatUtc(Math.max(startMs, answerMs)), seconds: BigInt(Math.ceil(talkMs / 1000)) });
+const makeCall = (startMs, answerMs, talkMs) => ({
+  start: formatUtc(startMs),
+  answer: formatUtc(Math.max(startMs, answerMs)),
+  seconds: BigInt(Math.ceil(talkMs / 1000)),
+});
 const hashFile = async (archive, name) => toHex(await sha256(requireFile(archive, name)));
 
 /** Return what a statement's file proves; `statement` is null if it is unsigned. `trustedGenesis` may be undefined. */
@@ -27,16 +31,27 @@ export async function verifyStatement(file, trustedGenesis) {
   const genesis = trustedGenesis ?? requireFile(archive, "genesis.json");
   const chainId = toHex((await readGenesis(genesis)).chainId);
   const names = [...archive.keys()];
-  const isUnsigned = names.every((name) => UNSIGNED_FILES.includes(name)) && !/^.*rate_ids/.test(textOf(requireFile(archive, "calls.csv")));
+  const isUnsigned =
+    names.every((name) => UNSIGNED_FILES.includes(name)) &&
+    !/^.*rate_ids/.test(textOf(requireFile(archive, "calls.csv")));
   const statement = isUnsigned ? null : await readSignedStatement(archive, genesis, chainId);
   const hasTree = statement?.format === 3;
-  const { proven, recordedMs } = await (hasTree ? proveByTree(archive, statement) : proveByReceipts(archive, genesis, statement?.issuer));
+  const { proven, recordedMs } = await (hasTree
+    ? proveByTree(archive, statement)
+    : proveByReceipts(archive, genesis, statement?.issuer));
   const calls = checkCalls(archive, proven, statement ? readRates(archive) : new Map());
   if (!hasTree) calls.billed = await byRecordId(calls.billed);
   checkDestinations(readTable(archive, "calls.csv"), readTable(archive, "destinations.csv"));
   if (statement) checkPayments(statement, readTable(archive, "calls.csv"));
   const digest = statement ? await hashFile(archive, "statement.json") : "";
-  return { chainId, statement, digest, recordedMs, ...calls, hasTimestamps: names.some((name) => name.endsWith(".tsr")) };
+  return {
+    chainId,
+    statement,
+    digest,
+    recordedMs,
+    ...calls,
+    hasTimestamps: names.some((name) => name.endsWith(".tsr")),
+  };
 }
 
 async function readSignedStatement(archive, genesis, chainId) {
@@ -49,12 +64,17 @@ async function readSignedStatement(archive, genesis, chainId) {
   await checkFiles(archive, manifest.files);
   const statement = JSON.parse(textOf(requireFile(archive, "statement.json")));
   if (![2, 3].includes(statement.format)) throw new Unreadable("the statement requires a newer version of this page");
-  if (statement.chain_id !== chainId) throw new ProofError("the statement is from another chain", { expected: chainId, actual: statement.chain_id });
+  if (statement.chain_id !== chainId)
+    throw new ProofError("the statement is from another chain", { expected: chainId, actual: statement.chain_id });
   if (!(await isIssuersKey(manifest, genesis, statement))) {
     throw new ProofError("the signing key does not belong to the issuer", { where: "manifest.json" });
   }
-  for (const [name, closedHash] of [["calls.csv", statement.calls_sha256], ["rates.csv", statement.rates_sha256]]) {
-    if (manifest.files[name] !== closedHash) throw new ProofError("the file was changed after the period was closed", { where: name });
+  for (const [name, closedHash] of [
+    ["calls.csv", statement.calls_sha256],
+    ["rates.csv", statement.rates_sha256],
+  ]) {
+    if (manifest.files[name] !== closedHash)
+      throw new ProofError("the file was changed after the period was closed", { where: name });
   }
   return statement;
 }
@@ -66,7 +86,8 @@ async function checkFiles(archive, hashes) {
   }
   for (const [name, signedHash] of Object.entries(hashes)) {
     if (!archive.has(name)) throw new ProofError("a file was removed after signing", { expected: name });
-    if ((await hashFile(archive, name)) !== signedHash) throw new ProofError("a file was changed after signing", { actual: name });
+    if ((await hashFile(archive, name)) !== signedHash)
+      throw new ProofError("a file was changed after signing", { actual: name });
   }
 }
 
@@ -74,16 +95,22 @@ async function isIssuersKey({ public_key, key_receipt, endorsements = [] }, gene
   let publicKey = public_key;
   for (const endorsement of endorsements.toReversed()) {
     const endorsed = taggedBytes("statement-key", fromHex(chain_id + publicKey));
-    if (!(await isValidSignature(fromHex(endorsement.public_key), endorsed, fromHex(endorsement.signature)))) return false;
+    if (!(await isValidSignature(fromHex(endorsement.public_key), endorsed, fromHex(endorsement.signature))))
+      return false;
     publicKey = endorsement.public_key;
   }
-  const keys = endorsements.length ? await activeKeys(genesis, "") : (await activeKeys(genesis, key_receipt)).filter((key) => key.roles & ROLE.submit);
+  const keys = endorsements.length
+    ? await activeKeys(genesis, "")
+    : (await activeKeys(genesis, key_receipt)).filter((key) => key.roles & ROLE.submit);
   return keys.some((key) => key.member_id === issuer && sameBytes(key.public_key, fromHex(publicKey)));
 }
 
 /** Return the keys that a receipt proves to be active; without one, those in the genesis. */
 async function activeKeys(genesis, receipt) {
-  if (!receipt) return (await readGenesis(genesis)).genesis.members.flatMap(({ member_id, keys }) => keys.map((key) => ({ ...key, member_id })));
+  if (!receipt)
+    return (await readGenesis(genesis)).genesis.members.flatMap(({ member_id, keys }) =>
+      keys.map((key) => ({ ...key, member_id })),
+    );
   const { file, otherKeys } = await readValidReceipt(receipt, genesis);
   return [{ ...file.key, member_id: file.envelope.member_id }, ...otherKeys].filter((key) => key.standing === "active");
 }
@@ -101,8 +128,10 @@ async function proveByTree(archive, statement) {
   for (const line of proofLines(archive)) {
     for (const [id, ...times] of JSON.parse(line).records) {
       const hasTimes = times.length === 3 && times.every((time) => Number.isSafeInteger(time) && time >= 0);
-      if (!hasTimes || !/^[0-9a-f]{32}$/.test(id)) throw new ProofError("a record is unreadable", { where: "proof.jsonl" });
-      if (proven.has(id)) throw new ProofError("a record is repeated, or is not the issuer's", { where: "proof.jsonl" });
+      if (!hasTimes || !/^[0-9a-f]{32}$/.test(id))
+        throw new ProofError("a record is unreadable", { where: "proof.jsonl" });
+      if (proven.has(id))
+        throw new ProofError("a record is repeated, or is not the issuer's", { where: "proof.jsonl" });
       proven.set(id, makeCall(times[0], times[1], times[2]));
       leaves.push(toHex(await leafHash(utf8([id, ...times].join(",")))));
     }
@@ -189,9 +218,14 @@ function checkCalls(archive, proven, rates) {
 function takeRecord(row, proven, where) {
   const call = proven.get(row.record);
   if (!proven.delete(row.record)) throw new ProofError("the call has no proven record, or is listed twice", { where });
-  if (row.start_utc !== call.start) throw new ProofError("the start differs from the record", { where, expected: call.start, actual: row.start_utc });
+  if (row.start_utc !== call.start)
+    throw new ProofError("the start differs from the record", { where, expected: call.start, actual: row.start_utc });
   if (parseUnits(row.seconds) !== call.seconds && row.kind !== "corrected call") {
-    throw new ProofError("the duration differs from the record", { where, expected: call.seconds, actual: row.seconds });
+    throw new ProofError("the duration differs from the record", {
+      where,
+      expected: call.seconds,
+      actual: row.seconds,
+    });
   }
   return call;
 }

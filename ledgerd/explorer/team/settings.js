@@ -15,6 +15,17 @@ const PAGES = [
 
 /** @param {HTMLElement} page */
 export function mountSettings(page) {
-  setContent(page, pageHeading("Settings"), h("section", { class: "panel" }, h("dl", { class: "facts" },
-    PAGES.map(([path, title, purpose]) => h("div", null, h("dt", null, link(path, title)), h("dd", null, purpose))))));
+  setContent(
+    page,
+    pageHeading("Settings"),
+    h(
+      "section",
+      { class: "panel" },
+      h(
+        "dl",
+        { class: "facts" },
+        PAGES.map(([path, title, purpose]) => h("div", null, h("dt", null, link(path, title)), h("dd", null, purpose))),
+      ),
+    ),
+  );
 }

@@ -10,23 +10,37 @@ import { methodTable } from "./energy_methods.js";
 import { energy, mass, omissionBanner, second } from "./parts.js";
 
 const PARTS = {
-  own_servers_metered: "Own servers, metered", own_servers: "Own servers, estimated",
-  networks_and_devices: "Networks and devices, estimated", undivided: "Undivided, estimated",
+  own_servers_metered: "Own servers, metered",
+  own_servers: "Own servers, estimated",
+  networks_and_devices: "Networks and devices, estimated",
+  undivided: "Undivided, estimated",
 };
 const REGIONS = new Intl.DisplayNames("en", { type: "region" });
 
 export async function mountEnergy(page, { month, mayEdit }, notice = "") {
   const report = await fetchJson(`v1/energy${queryString({ month })}`);
-  const save = (path, text) => (body, form) => runForm(form, async () => {
-    await fetchJson(path, { body });
-    await mountEnergy(page, { month, mayEdit }, text);
-  });
-  const site = mayEdit ? countryForm(report.site, save("v1/energy/country", "The country was saved. New calls are recorded with energy and CO₂e."))
+  const save = (path, text) => (body, form) =>
+    runForm(form, async () => {
+      await fetchJson(path, { body });
+      await mountEnergy(page, { month, mayEdit }, text);
+    });
+  const site = mayEdit
+    ? countryForm(
+        report.site,
+        save("v1/energy/country", "The country was saved. New calls are recorded with energy and CO₂e."),
+      )
     : [section("Assumptions for new calls", null, assumptions(report.site)), readOnlyNote()];
-  const meter = mayEdit && report.site.country ? meterForm(report, save("v1/energy/metered", "The meter reading was updated.")) : null;
+  const meter =
+    mayEdit && report.site.country
+      ? meterForm(report, save("v1/energy/metered", "The meter reading was updated."))
+      : null;
   page.classList.add("traffic");
-  setContent(page, pageHeading("Energy"), notice ? h("p", { class: "banner", role: "status" }, notice) : null,
-    report.site.country ? [figures(report), meter, site] : [site, report.total.answered ? figures(report) : null]);
+  setContent(
+    page,
+    pageHeading("Energy"),
+    notice ? h("p", { class: "banner", role: "status" }, notice) : null,
+    report.site.country ? [figures(report), meter, site] : [site, report.total.answered ? figures(report) : null],
+  );
 }
 
 function countryName(zone) {
@@ -34,22 +48,61 @@ function countryName(zone) {
   return state ? `${REGIONS.of(country)}, ${state}` : REGIONS.of(country);
 }
 
-const assumptions = (site) => (site.country ? h("ul", null, site.assumptions.map((text) => h("li", null, text)))
-  : h("p", null, "Calls are recorded without energy and CO₂e until the country of your servers is set. The figures cannot be added to earlier calls."));
+const assumptions = (site) =>
+  site.country
+    ? h(
+        "ul",
+        null,
+        site.assumptions.map((text) => h("li", null, text)),
+      )
+    : h(
+        "p",
+        null,
+        "Calls are recorded without energy and CO₂e until the country of your servers is set. The figures cannot be added to earlier calls.",
+      );
 
 function countryForm(site, onSubmit) {
   const zones = site.countries.map((zone) => [zone, countryName(zone)]).toSorted((a, b) => a[1].localeCompare(b[1]));
-  const choice = h("select", { name: "country", required: true }, h("option", { value: "" }, "Choose a country"),
-    zones.map(([zone, name]) => h("option", { value: zone, selected: zone === site.country }, name)));
-  return signingForm(site.country ? "Assumptions for new calls" : "Where are your servers?", onSubmit, assumptions(site),
-    h("div", { class: "filter-row wide" }, field("Country", choice), h("button", { class: site.country ? null : "primary" }, "Save the country")));
+  const choice = h(
+    "select",
+    { name: "country", required: true },
+    h("option", { value: "" }, "Choose a country"),
+    zones.map(([zone, name]) => h("option", { value: zone, selected: zone === site.country }, name)),
+  );
+  return signingForm(
+    site.country ? "Assumptions for new calls" : "Where are your servers?",
+    onSubmit,
+    assumptions(site),
+    h(
+      "div",
+      { class: "filter-row wide" },
+      field("Country", choice),
+      h("button", { class: site.country ? null : "primary" }, "Save the country"),
+    ),
+  );
 }
 
 function meterForm({ month, reading }, onSubmit) {
-  const kwh = textInput("kwh", { inputmode: "decimal", placeholder: "e.g. 1250.5", value: reading ? String(reading.wh / 1000) : "" });
-  return signingForm("Meter reading", (values, form) => onSubmit({ month, kwh: values.kwh.trim() }, form),
-    h("p", null, "Enter the electricity that your own servers used, including cooling. It is allocated to customers by minutes. To remove a reading, leave the field empty."),
-    h("div", { class: "filter-row wide" }, field(`Kilowatt-hours in ${month}`, kwh), h("button", null, "Save the reading")));
+  const kwh = textInput("kwh", {
+    inputmode: "decimal",
+    placeholder: "e.g. 1250.5",
+    value: reading ? String(reading.wh / 1000) : "",
+  });
+  return signingForm(
+    "Meter reading",
+    (values, form) => onSubmit({ month, kwh: values.kwh.trim() }, form),
+    h(
+      "p",
+      null,
+      "Enter the electricity that your own servers used, including cooling. It is allocated to customers by minutes. To remove a reading, leave the field empty.",
+    ),
+    h(
+      "div",
+      { class: "filter-row wide" },
+      field(`Kilowatt-hours in ${month}`, kwh),
+      h("button", null, "Save the reading"),
+    ),
+  );
 }
 
 function figures({ month, total, customers, methods, estimates, left_out: omissions }) {
@@ -58,18 +111,55 @@ function figures({ month, total, customers, methods, estimates, left_out: omissi
     event.preventDefault();
     location.hash = viewUrl("energy", { month: event.target.month.value });
   };
-  const download = (label, format) => downloadButton(label, `energy-${month}.${format}`, () => fetchFile(`v1/energy/export${queryString({ month, format })}`));
+  const download = (label, format) =>
+    downloadButton(label, `energy-${month}.${format}`, () =>
+      fetchFile(`v1/energy/export${queryString({ month, format })}`),
+    );
   const cell = (part) => (part ? [energy(part.energy_wh), second(`${mass(part.co2e_g)} CO₂e`)] : emptyCell());
-  const rows = customers.map((each) => [each.customer || muted("none"), minutes(each.seconds), ...parts.map(([name]) => cell(each[name]))]);
+  const rows = customers.map((each) => [
+    each.customer || muted("none"),
+    minutes(each.seconds),
+    ...parts.map(([name]) => cell(each[name])),
+  ]);
   return [
-    h("form", { class: "panel", "aria-label": "Month", onsubmit }, h("div", { class: "filter-row wide" },
-      field("Month (UTC)", dateInput("month", { unit: "month", value: month, required: true })), h("button", { class: "primary" }, "Show"))),
+    h(
+      "form",
+      { class: "panel", "aria-label": "Month", onsubmit },
+      h(
+        "div",
+        { class: "filter-row wide" },
+        field("Month (UTC)", dateInput("month", { unit: "month", value: month, required: true })),
+        h("button", { class: "primary" }, "Show"),
+      ),
+    ),
     omissionBanner(omissions),
-    h("section", { class: "tiles", "aria-label": "Totals" }, parts.map(([name, title]) =>
-      tile(title, total[name] ? energy(total[name].energy_wh) : "–", total[name] ? `${mass(total[name].co2e_g)} CO₂e` : "not recorded"))),
-    section("By customer", h("p", { class: "downloads" }, "Download ", download("CSV", "csv"), " ", download("Excel", "xlsx")),
-      listing("Energy by customer", [["Customer", "long"], ["Minutes", "n"], ...parts.map(([, title]) => [title, "n"])], rows, "This month has no answered calls."),
-      h("p", { class: "note" }, estimates, total.undivided ? " Calls recorded by release 1.3 are not divided between servers and the rest." : "")),
+    h(
+      "section",
+      { class: "tiles", "aria-label": "Totals" },
+      parts.map(([name, title]) =>
+        tile(
+          title,
+          total[name] ? energy(total[name].energy_wh) : "–",
+          total[name] ? `${mass(total[name].co2e_g)} CO₂e` : "not recorded",
+        ),
+      ),
+    ),
+    section(
+      "By customer",
+      h("p", { class: "downloads" }, "Download ", download("CSV", "csv"), " ", download("Excel", "xlsx")),
+      listing(
+        "Energy by customer",
+        [["Customer", "long"], ["Minutes", "n"], ...parts.map(([, title]) => [title, "n"])],
+        rows,
+        "This month has no answered calls.",
+      ),
+      h(
+        "p",
+        { class: "note" },
+        estimates,
+        total.undivided ? " Calls recorded by release 1.3 are not divided between servers and the rest." : "",
+      ),
+    ),
     methods.length ? section("Estimates by method", null, methodTable(methods)) : null,
   ];
 }

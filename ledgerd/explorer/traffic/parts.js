@@ -8,8 +8,13 @@ import { amountText } from "../settlement/parts.js";
 
 export const DAY_MS = 86_400_000;
 export const DIMENSIONS = {
-  destination: "Destination", customer: "Customer", supplier: "Supplier", customer_trunk: "Customer's trunk",
-  supplier_trunk: "Supplier's trunk", product: "Product sold", supplier_product: "Product bought",
+  destination: "Destination",
+  customer: "Customer",
+  supplier: "Supplier",
+  customer_trunk: "Customer's trunk",
+  supplier_trunk: "Supplier's trunk",
+  product: "Product sold",
+  supplier_product: "Product bought",
 };
 export const FILTERS = { ...DIMENSIONS, prefix: "Prefix" };
 /** The filter for calls that have no value. */
@@ -20,7 +25,9 @@ export const changed = (query, changes) => viewUrl("traffic", { ...query, ...cha
 
 /** Return the days and filters of the page as the routes take them. */
 export const selectionOf = (query) => ({
-  first_day: query.from, last_day: query.until, ...Object.fromEntries(Object.keys(FILTERS).map((name) => [name, query[name] ?? ""])),
+  first_day: query.from,
+  last_day: query.until,
+  ...Object.fromEntries(Object.keys(FILTERS).map((name) => [name, query[name] ?? ""])),
 });
 
 export const second = (...text) => h("span", { class: "second" }, ...text);
@@ -29,7 +36,10 @@ export const energy = (wh) => f.energy(wh * 3_600_000);
 export const mass = (grams) => f.mass(grams * 1_000_000);
 export const delay = (ms) => (ms === null ? emptyCell() : `${(ms / 1000).toFixed(1)}\u00a0s`);
 
-export const amount = (text, currency = "") => (text === null ? emptyCell() : h("span", { class: text.startsWith("-") ? "failed" : null }, amountText(text, currency)));
+export const amount = (text, currency = "") =>
+  text === null
+    ? emptyCell()
+    : h("span", { class: text.startsWith("-") ? "failed" : null }, amountText(text, currency));
 
 export function scaleName(scale) {
   const [method, kind, band] = scale.split(",");
@@ -37,10 +47,16 @@ export function scaleName(scale) {
 }
 
 export function omissionBanner(omissions) {
-  const remedies = { exchange_rate: ["exchange-rates", "Add exchange rates"], not_recorded: ["reconciliation", "See why"] };
-  const lines = omissions.map(({ kind, text }) => h("p", null, text, remedies[kind] ? [" ", link(remedies[kind][0], remedies[kind][1])] : null));
+  const remedies = {
+    exchange_rate: ["exchange-rates", "Add exchange rates"],
+    not_recorded: ["reconciliation", "See why"],
+  };
+  const lines = omissions.map(({ kind, text }) =>
+    h("p", null, text, remedies[kind] ? [" ", link(remedies[kind][0], remedies[kind][1])] : null),
+  );
   return lines.length ? h("div", { class: "banner warn", role: "note", "aria-label": "Left out" }, lines) : null;
 }
 
 /** Return whether any of the calls in a report's total has a price. */
-export const hasPrices = (total) => total.lacks_exchange_rate || total.revenue_per_minute !== null || total.cost_per_minute !== null;
+export const hasPrices = (total) =>
+  total.lacks_exchange_rate || total.revenue_per_minute !== null || total.cost_per_minute !== null;

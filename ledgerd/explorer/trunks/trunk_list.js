@@ -24,27 +24,40 @@ const HELD_SAMPLE_CALLS = 1_000;
  */
 
 /** @param {Source} source An address applies to both ends of a call. */
-export const keyOf = ({ field, value, direction }) => JSON.stringify([field, value, field === ADDRESS ? "" : direction]);
+export const keyOf = ({ field, value, direction }) =>
+  JSON.stringify([field, value, field === ADDRESS ? "" : direction]);
 /** @param {Source} source */
 export const lacksDirection = (source) => source.field !== ADDRESS && !source.direction;
 
 /** Return a trunk's addresses, port and CDR fields. */
-export const conditionsOf = (trunk) => [...trunk.address ?? [], trunk.port && `port ${trunk.port}`, ...Object.entries(trunk.fields ?? {}).map((pair) => pair.join("="))]
-  .filter(Boolean).join(", ");
+export const conditionsOf = (trunk) =>
+  [
+    ...(trunk.address ?? []),
+    trunk.port && `port ${trunk.port}`,
+    ...Object.entries(trunk.fields ?? {}).map((pair) => pair.join("=")),
+  ]
+    .filter(Boolean)
+    .join(", ");
 
 /** Return what a row is called in messages and by screen readers. @param {Entry} entry */
-export const labelOf = ({ name, source, trunk }) => name ?? source?.value ?? [conditionsOf(trunk), trunk.tech_prefix].filter(Boolean).join(" with the prefix ");
+export const labelOf = ({ name, source, trunk }) =>
+  name ?? source?.value ?? [conditionsOf(trunk), trunk.tech_prefix].filter(Boolean).join(" with the prefix ");
 
 const callsIn = (seen) => seen.reduce((sum, each) => sum + each.calls, 0);
 
 /** @param {Source} source @param {string} partner */
-const asTrunk = ({ field, value, direction }, partner) => (field === ADDRESS ? { partner, address: [value] } : { partner, direction, fields: { [field]: value } });
+const asTrunk = ({ field, value, direction }, partner) =>
+  field === ADDRESS ? { partner, address: [value] } : { partner, direction, fields: { [field]: value } };
 
 /** Return the proposals, with one for an address that is used alike in both directions. @param {any[]} proposals */
 function joinDirections(proposals) {
   // A CDR field needs its direction, because it does not show which end of a call is the partner's.
-  const groups = Map.groupBy(proposals, ({ trunk }) => JSON.stringify(trunk.address ? { ...trunk, direction: "" } : trunk));
-  return [...groups.values()].map(([first, second]) => (second ? { ...first, trunk: { ...first.trunk, direction: "" }, calls: first.calls + second.calls } : first));
+  const groups = Map.groupBy(proposals, ({ trunk }) =>
+    JSON.stringify(trunk.address ? { ...trunk, direction: "" } : trunk),
+  );
+  return [...groups.values()].map(([first, second]) =>
+    second ? { ...first, trunk: { ...first.trunk, direction: "" }, calls: first.calls + second.calls } : first,
+  );
 }
 
 /**
@@ -55,15 +68,23 @@ function joinDirections(proposals) {
  */
 export function listEntries(state, proposals) {
   const seenByValue = Map.groupBy(state.seen, ({ field, value }) => `${field}=${value}`);
-  const seenOn = (trunk) => [...(trunk.address ?? []).map((value) => [ADDRESS, value]), ...Object.entries(trunk.fields ?? {})]
-    .flatMap((pair) => seenByValue.get(pair.join("=")) ?? [])
-    .filter(({ direction }) => !trunk.direction || !direction || direction === trunk.direction);
+  const seenOn = (trunk) =>
+    [...(trunk.address ?? []).map((value) => [ADDRESS, value]), ...Object.entries(trunk.fields ?? {})]
+      .flatMap((pair) => seenByValue.get(pair.join("=")) ?? [])
+      .filter(({ direction }) => !trunk.direction || !direction || direction === trunk.direction);
   const withSeen = (entry) => ({ ...entry, seen: seenOn(entry.trunk) });
-  const heldCalls = Object.values(state.held?.waiting ?? {}).reduce((sum, calls) => sum + calls, state.held?.unassigned ?? 0);
+  const heldCalls = Object.values(state.held?.waiting ?? {}).reduce(
+    (sum, calls) => sum + calls,
+    state.held?.unassigned ?? 0,
+  );
   const isSample = heldCalls > HELD_SAMPLE_CALLS;
-  const proposed = joinDirections(proposals ?? []).map(({ trunk, calls, example }) => withSeen({ trunk, waiting: { calls, example, isSample } }));
+  const proposed = joinDirections(proposals ?? []).map(({ trunk, calls, example }) =>
+    withSeen({ trunk, waiting: { calls, example, isSample } }),
+  );
   const named = Object.entries(state.declared ?? {}).map(([name, trunk]) => ({ name, trunk }));
-  const unnamed = Object.entries(state.assigned).flatMap(([partner, sources]) => sources.map((source) => ({ source, trunk: asTrunk(source, partner) })));
+  const unnamed = Object.entries(state.assigned).flatMap(([partner, sources]) =>
+    sources.map((source) => ({ source, trunk: asTrunk(source, partner) })),
+  );
   const assigned = [...named, ...unnamed].map((entry) => withSeen({ ...entry, isAssigned: true }));
   const listed = new Set([...proposed, ...assigned].flatMap((entry) => entry.seen));
   const unlisted = state.seen.filter((each) => !listed.has(each));
@@ -73,26 +94,49 @@ export function listEntries(state, proposals) {
       const source = { field, value, direction };
       return { source, trunk: asTrunk(source, partner), seen };
     })
-    .sort((a, b) => Number(Boolean(a.trunk.partner)) - Number(Boolean(b.trunk.partner)) || callsIn(b.seen) - callsIn(a.seen));
+    .sort(
+      (a, b) =>
+        Number(Boolean(a.trunk.partner)) - Number(Boolean(b.trunk.partner)) || callsIn(b.seen) - callsIn(a.seen),
+    );
   if (proposals) return { unknown: proposed, assigned, others: rest };
-  return { unknown: rest.filter(({ trunk }) => !trunk.partner), assigned, others: rest.filter(({ trunk }) => trunk.partner) };
+  return {
+    unknown: rest.filter(({ trunk }) => !trunk.partner),
+    assigned,
+    others: rest.filter(({ trunk }) => trunk.partner),
+  };
 }
 
-const secondLine = (...parts) => (parts.some(Boolean) ? h("span", { class: "second" }, parts.filter(Boolean).join(", ")) : null);
+const secondLine = (...parts) =>
+  parts.some(Boolean) ? h("span", { class: "second" }, parts.filter(Boolean).join(", ")) : null;
 
 /** @param {Entry} entry */
-const trunkCell = ({ name, trunk }) => [h("code", null, conditionsOf(trunk) || "any address"),
-  secondLine(name, trunk.since && `since ${trunk.since}`, trunk.until && `until ${trunk.until}`)];
+const trunkCell = ({ name, trunk }) => [
+  h("code", null, conditionsOf(trunk) || "any address"),
+  secondLine(name, trunk.since && `since ${trunk.since}`, trunk.until && `until ${trunk.until}`),
+];
 
 /** @param {Entry} entry @param {string} own */
 function directionCell({ trunk, source, seen, isAssigned }, own) {
-  if (!isAssigned && source) return seen.map((each) => each.direction).filter(Boolean).sort().join(" and ") || "unknown";
-  return source && lacksDirection(source) && trunk.partner !== own ? tag("outgoing assumed", "warn-tag") : trunk.direction || "both";
+  if (!isAssigned && source)
+    return (
+      seen
+        .map((each) => each.direction)
+        .filter(Boolean)
+        .sort()
+        .join(" and ") || "unknown"
+    );
+  return source && lacksDirection(source) && trunk.partner !== own
+    ? tag("outgoing assumed", "warn-tag")
+    : trunk.direction || "both";
 }
 
 /** @param {Entry} entry */
 function numbersCell({ trunk, waiting }) {
-  const lines = [trunk.tech_prefix && `Tech prefix ${trunk.tech_prefix}`, trunk.number_format && formatName(trunk.number_format), waiting?.example && `e.g. ${waiting.example}`];
+  const lines = [
+    trunk.tech_prefix && `Tech prefix ${trunk.tech_prefix}`,
+    trunk.number_format && formatName(trunk.number_format),
+    waiting?.example && `e.g. ${waiting.example}`,
+  ];
   const [first = emptyCell(), ...rest] = lines.filter(Boolean);
   return [first, rest.map((line) => secondLine(line))];
 }
@@ -105,7 +149,11 @@ function callsCell({ trunk, waiting, seen }) {
   // Calls are counted by address and field, whatever their tech prefix, port or time.
   const isOfAddress = trunk.tech_prefix || trunk.port || trunk.since || trunk.until;
   const calls = Math.max(...[...Map.groupBy(seen, ({ field }) => field).values()].map(callsIn));
-  return [f.count(calls), isOfAddress ? " at this address" : null, secondLine(lastMs && `last ${f.utcHour(lastMs)} UTC`)];
+  return [
+    f.count(calls),
+    isOfAddress ? " at this address" : null,
+    secondLine(lastMs && `last ${f.utcHour(lastMs)} UTC`),
+  ];
 }
 
 /**
@@ -119,11 +167,23 @@ export function trunkList({ own, ownerName, choiceCell, actionsCell }) {
   const rows = h("div");
   const filter = h("input", { type: "search", "aria-label": "Filter trunks", placeholder: "Filter", oninput: draw });
   const withOthers = h("input", { type: "checkbox", onchange: draw });
-  const othersLabel = h("label", { class: "other-trunks" }, withOthers, "Also show the other addresses and CDR fields of recent calls");
+  const othersLabel = h(
+    "label",
+    { class: "other-trunks" },
+    withOthers,
+    "Also show the other addresses and CDR fields of recent calls",
+  );
 
   /** @param {Entry} entry */
   function isMatch({ name, trunk }) {
-    const text = [name, conditionsOf(trunk), trunk.tech_prefix, trunk.product, trunk.partner, ownerName(trunk.partner)].join(" ");
+    const text = [
+      name,
+      conditionsOf(trunk),
+      trunk.tech_prefix,
+      trunk.product,
+      trunk.partner,
+      ownerName(trunk.partner),
+    ].join(" ");
     return text.toLowerCase().includes(filter.value.trim().toLowerCase());
   }
 
@@ -131,20 +191,44 @@ export function trunkList({ own, ownerName, choiceCell, actionsCell }) {
   function cellsOf(entry) {
     const { partner, product } = entry.trunk;
     const owner = partner ? [ownerName(partner), secondLine(product)] : choiceCell(entry);
-    return [trunkCell(entry), directionCell(entry, own), numbersCell(entry), callsCell(entry), owner, actionsCell(entry)];
+    return [
+      trunkCell(entry),
+      directionCell(entry, own),
+      numbersCell(entry),
+      callsCell(entry),
+      owner,
+      actionsCell(entry),
+    ];
   }
 
   function draw() {
     const isSearching = Boolean(filter.value.trim());
-    const matches = [...entries.unknown, ...entries.assigned, ...(withOthers.checked || isSearching ? entries.others : [])].filter(isMatch);
-    const columns = [["Address or CDR field", "long"], ["Direction"], ["Numbers", "long"], ["Recent calls"], ["Partner", "long"], ["Actions", "n"]];
-    const empty = isSearching ? "No trunks match this filter." : "No trunks yet. Unknown addresses appear here once your platform sends CDRs, or you import some.";
+    const matches = [
+      ...entries.unknown,
+      ...entries.assigned,
+      ...(withOthers.checked || isSearching ? entries.others : []),
+    ].filter(isMatch);
+    const columns = [
+      ["Address or CDR field", "long"],
+      ["Direction"],
+      ["Numbers", "long"],
+      ["Recent calls"],
+      ["Partner", "long"],
+      ["Actions", "n"],
+    ];
+    const empty = isSearching
+      ? "No trunks match this filter."
+      : "No trunks yet. Unknown addresses appear here once your platform sends CDRs, or you import some.";
     const showAll = () => {
       rowsMax = Infinity;
       draw();
     };
     othersLabel.hidden = !entries.others.length;
-    setContent(rows, listing("Trunks", columns, matches.slice(0, rowsMax).map(cellsOf), empty), matches.length > rowsMax ? showAllButton(matches.length, showAll) : null);
+    setContent(
+      rows,
+      listing("Trunks", columns, matches.slice(0, rowsMax).map(cellsOf), empty),
+      matches.length > rowsMax ? showAllButton(matches.length, showAll) : null,
+    );
   }
 
   /** @param {typeof entries} latest */

@@ -79,8 +79,13 @@ function upload(path, file, onSent, signal) {
     for (const [name, value] of Object.entries(accessHeaders())) request.setRequestHeader(name, value);
     request.upload.onprogress = (event) => onSent(event.loaded);
     request.onload = () => (request.status < 300 ? resolve() : reject(errorFrom(request.responseText, request.status)));
-    request.onerror = () => reject(new RequestError(
-      `${file.name} could not be uploaded. If it has changed since you added it, remove it and add it again.`, 0));
+    request.onerror = () =>
+      reject(
+        new RequestError(
+          `${file.name} could not be uploaded. If it has changed since you added it, remove it and add it again.`,
+          0,
+        ),
+      );
     request.onabort = () => reject(signal.reason);
     signal.addEventListener("abort", () => request.abort());
     request.send(file);
@@ -126,11 +131,14 @@ export class Check {
   /** @param {"calls" | "package"} what @param {object} body @returns {Promise<Response>} */
   ask(what, body) {
     this.#usedAt = Date.now();
-    return this.#retryIfExpired(() => send("POST", `${this.#path}/${what}`, body), async () => {
-      this.release();
-      const { refusal } = await this.run(this.#choices);
-      if (refusal) throw new RequestError(refusal, 0);
-    });
+    return this.#retryIfExpired(
+      () => send("POST", `${this.#path}/${what}`, body),
+      async () => {
+        this.release();
+        const { refusal } = await this.run(this.#choices);
+        if (refusal) throw new RequestError(refusal, 0);
+      },
+    );
   }
 
   /** Have the server delete the files. */

@@ -25,26 +25,52 @@ function valueAxis(chart, from, to) {
   const [first, last] = [Math.floor(least / step), Math.ceil(most / step)];
   const position = (value) => from + ((value / step - first) / (last - first)) * (to - from);
   const decimals = step < 1 ? Math.max(2, Math.ceil(-Math.log10(step))) : 0;
-  const format = new Intl.NumberFormat("en-GB", step >= 1e5 ? { notation: "compact" } : { minimumFractionDigits: decimals });
-  const ticks = Array.from({ length: last - first + 1 }, (_, index) => (first + index) * step)
-    .map((value) => ({ at: position(value), text: format.format(value) }));
+  const format = new Intl.NumberFormat(
+    "en-GB",
+    step >= 1e5 ? { notation: "compact" } : { minimumFractionDigits: decimals },
+  );
+  const ticks = Array.from({ length: last - first + 1 }, (_, index) => (first + index) * step).map((value) => ({
+    at: position(value),
+    text: format.format(value),
+  }));
   return { ticks, position };
 }
 
 /** @param {Chart} chart @param {number} index @param {number} series */
 function tooltip(chart, index, series) {
-  return s("title", null, `${chart.labels[index]}. ${chart.series[series]}: ${chart.values[index][series]} ${chart.unit}`);
+  return s(
+    "title",
+    null,
+    `${chart.labels[index]}. ${chart.series[series]}: ${chart.values[index][series]} ${chart.unit}`,
+  );
 }
 
 /** @param {Chart} chart @param {string} heading Of the labels. @param {SVGElement[]} shapes */
 function chartPanel(chart, heading, shapes) {
   const columns = [[heading, "text"], ...chart.series.map((name) => [`${name}, ${chart.unit}`, "n"])];
-  return h("section", { class: "panel" }, h("h2", null, chart.title),
-    h("p", { class: "legend" }, chart.series.map((name, series) => h("span", null, h("span", { class: `key series${series}` }), name))),
+  return h(
+    "section",
+    { class: "panel" },
+    h("h2", null, chart.title),
+    h(
+      "p",
+      { class: "legend" },
+      chart.series.map((name, series) => h("span", null, h("span", { class: `key series${series}` }), name)),
+    ),
     s("svg", { class: "plot", viewBox: `0 0 ${WIDTH} ${HEIGHT}`, role: "img", "aria-label": chart.title }, shapes),
     chart.note && h("p", { class: "note" }, chart.note),
-    h("details", null, h("summary", null, "Show as a table"),
-      table(chart.title, columns, chart.labels.map((label, index) => [label, ...chart.values[index]]), { hidden: true })));
+    h(
+      "details",
+      null,
+      h("summary", null, "Show as a table"),
+      table(
+        chart.title,
+        columns,
+        chart.labels.map((label, index) => [label, ...chart.values[index]]),
+        { hidden: true },
+      ),
+    ),
+  );
 }
 
 /** @param {Chart} chart With ISO dates as labels. @returns {HTMLElement} */
@@ -59,17 +85,29 @@ export function dayChart(chart) {
     s("text", { x: 0, y: 12 }, chart.unit),
     ticks.map(({ at, text }) => [
       s("line", { class: "rule", x1: left, x2: right, y1: at, y2: at }),
-      s("text", { x: left - 8, y: at + 4, "text-anchor": "end" }, text)]),
+      s("text", { x: left - 8, y: at + 4, "text-anchor": "end" }, text),
+    ]),
     chart.values.map((values, index) => {
       const middle = left + (index + 0.5) * slot;
       return [
-        values.map((value, series) => s("rect", {
-          class: `series${series}`, x: middle + (series - values.length / 2) * width, width,
-          y: position(Math.max(toNumber(value), 0)), height: Math.abs(position(toNumber(value)) - position(0)),
-        }, tooltip(chart, index, series))),
+        values.map((value, series) =>
+          s(
+            "rect",
+            {
+              class: `series${series}`,
+              x: middle + (series - values.length / 2) * width,
+              width,
+              y: position(Math.max(toNumber(value), 0)),
+              height: Math.abs(position(toNumber(value)) - position(0)),
+            },
+            tooltip(chart, index, series),
+          ),
+        ),
         index % every === 0 && [
           s("line", { class: "axis", x1: middle, x2: middle, y1: bottom, y2: bottom + 4 }),
-          s("text", { x: middle, y: bottom + 19, "text-anchor": "middle" }, day.format(new Date(chart.labels[index])))]];
+          s("text", { x: middle, y: bottom + 19, "text-anchor": "middle" }, day.format(new Date(chart.labels[index]))),
+        ],
+      ];
     }),
     s("line", { class: "axis", x1: left, x2: right, y1: position(0), y2: position(0) }),
   ]);
@@ -82,20 +120,32 @@ export function destinationChart(chart) {
   const slot = (bottom - top) / chart.labels.length;
   const height = Math.min(18, (slot * 0.72) / chart.series.length);
   // Names often differ only at their end, as in "United Kingdom Mobile EE".
-  const shorten = (name) => (name.length > NAME_CHARACTERS_MAX ? `${name.slice(0, 11)}…${name.slice(12 - NAME_CHARACTERS_MAX)}` : name);
+  const shorten = (name) =>
+    name.length > NAME_CHARACTERS_MAX ? `${name.slice(0, 11)}…${name.slice(12 - NAME_CHARACTERS_MAX)}` : name;
   return chartPanel(chart, "Destination", [
     s("text", { x: left - 24, y: bottom + 19, "text-anchor": "end" }, chart.unit),
     ticks.map(({ at, text }) => [
       s("line", { class: "rule", x1: at, x2: at, y1: top, y2: bottom + 4 }),
-      s("text", { x: at, y: bottom + 19, "text-anchor": "middle" }, text)]),
+      s("text", { x: at, y: bottom + 19, "text-anchor": "middle" }, text),
+    ]),
     chart.values.map((values, index) => {
       const middle = top + (index + 0.5) * slot;
       return [
         s("text", { class: "name", x: left - 8, y: middle + 4, "text-anchor": "end" }, shorten(chart.labels[index])),
-        values.map((value, series) => s("rect", {
-          class: `series${series}`, y: middle + (series - values.length / 2) * height, height,
-          x: position(Math.min(toNumber(value), 0)), width: Math.abs(position(toNumber(value)) - position(0)),
-        }, tooltip(chart, index, series)))];
+        values.map((value, series) =>
+          s(
+            "rect",
+            {
+              class: `series${series}`,
+              y: middle + (series - values.length / 2) * height,
+              height,
+              x: position(Math.min(toNumber(value), 0)),
+              width: Math.abs(position(toNumber(value)) - position(0)),
+            },
+            tooltip(chart, index, series),
+          ),
+        ),
+      ];
     }),
     s("line", { class: "axis", x1: position(0), x2: position(0), y1: top, y2: bottom }),
   ]);

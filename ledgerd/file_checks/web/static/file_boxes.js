@@ -28,28 +28,63 @@ export function fileBox(role, title, accept) {
     if (box.closest("fieldset").disabled || !accept(next)) return;
     files = next;
     box.classList.toggle("filled", files.length > 0);
-    setContent(list, files.map((file) => h("li", null,
-      h("span", null, file.name), h("span", { class: "soft" }, formatSize(file.size)),
-      h("button", {
-        type: "button", class: "plain", "aria-label": `Remove ${file.name}`,
-        onclick: () => change(files.filter((other) => other !== file)),
-      }, "×"))));
+    setContent(
+      list,
+      files.map((file) =>
+        h(
+          "li",
+          null,
+          h("span", null, file.name),
+          h("span", { class: "soft" }, formatSize(file.size)),
+          h(
+            "button",
+            {
+              type: "button",
+              class: "plain",
+              "aria-label": `Remove ${file.name}`,
+              onclick: () => change(files.filter((other) => other !== file)),
+            },
+            "×",
+          ),
+        ),
+      ),
+    );
   };
   // A file of the same name replaces the earlier one: both together would count every call twice.
   const add = (added) => change([...files.filter(({ name }) => !added.some((file) => file.name === name)), ...added]);
-  const input = h("input", { type: "file", multiple: true, hidden: true, id: `file-${role}`, onchange: () => {
-    add([...input.files]);
-    input.value = "";
-  } });
-  const box = h("div", {
-    class: "box", role: "group", "aria-label": title,
-    ondragover: () => box.classList.add("over"),
-    ondragleave: () => box.classList.remove("over"),
-    ondrop: (event) => {
-      box.classList.remove("over");
-      if (event.dataTransfer.files.length) add([...event.dataTransfer.files]);
+  const input = h("input", {
+    type: "file",
+    multiple: true,
+    hidden: true,
+    id: `file-${role}`,
+    onchange: () => {
+      add([...input.files]);
+      input.value = "";
     },
-  }, h("h2", null, title), h("p", { class: "note" }, HINTS[role]), list, input,
-  h("p", null, "Drop files here or ", h("button", { type: "button", class: "plain", onclick: () => input.click() }, "browse")));
+  });
+  const box = h(
+    "div",
+    {
+      class: "box",
+      role: "group",
+      "aria-label": title,
+      ondragover: () => box.classList.add("over"),
+      ondragleave: () => box.classList.remove("over"),
+      ondrop: (event) => {
+        box.classList.remove("over");
+        if (event.dataTransfer.files.length) add([...event.dataTransfer.files]);
+      },
+    },
+    h("h2", null, title),
+    h("p", { class: "note" }, HINTS[role]),
+    list,
+    input,
+    h(
+      "p",
+      null,
+      "Drop files here or ",
+      h("button", { type: "button", class: "plain", onclick: () => input.click() }, "browse"),
+    ),
+  );
   return box;
 }

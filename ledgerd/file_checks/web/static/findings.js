@@ -43,23 +43,44 @@ const MORE_LINES = 500;
 function textTable({ title, names, rows, text_columns: textColumns }, hidden = true) {
   const isLong = (column) => rows.some((row) => row[column].length > 30);
   const kind = (column) => (column >= textColumns ? "n" : isLong(column) ? "text" : null);
-  return table(title, names.map((name, column) => [name, kind(column)]), rows, { hidden });
+  return table(
+    title,
+    names.map((name, column) => [name, kind(column)]),
+    rows,
+    { hidden },
+  );
 }
 
 /** @param {string[]} sentences */
 export function sentenceList(sentences) {
-  return h("ul", { class: "sentences" }, sentences.map((sentence) => h("li", null, sentence)));
+  return h(
+    "ul",
+    { class: "sentences" },
+    sentences.map((sentence) => h("li", null, sentence)),
+  );
 }
 
 /** @param {Question[]} questions @param {(choices: Choices) => void} onAnswer */
 function questionPanel(questions, onAnswer) {
-  return h("section", { class: "banner questions", "aria-labelledby": "questions-title" },
+  return h(
+    "section",
+    { class: "banner questions", "aria-labelledby": "questions-title" },
     h("h2", { id: "questions-title" }, "Confirm before you rely on this result"),
     h("p", { class: "note" }, "These points could not be determined from the files, and each can change the amount."),
-    questions.map(({ text, answers }) => h("div", { class: "question" }, h("p", null, text),
-      h("div", { class: "actions screen-only" },
-        answers.map(({ label, choices }) => h("button", { type: "button", onclick: () => onAnswer(choices) }, label)),
-        h("a", { href: "#reading" }, "Review the settings")))));
+    questions.map(({ text, answers }) =>
+      h(
+        "div",
+        { class: "question" },
+        h("p", null, text),
+        h(
+          "div",
+          { class: "actions screen-only" },
+          answers.map(({ label, choices }) => h("button", { type: "button", onclick: () => onAnswer(choices) }, label)),
+          h("a", { href: "#reading" }, "Review the settings"),
+        ),
+      ),
+    ),
+  );
 }
 
 /** @param {Line} line @param {(offset: number) => Promise<CallPage | undefined>} load */
@@ -84,10 +105,20 @@ async function showCalls(line, load) {
     previous.disabled = page.offset === 0;
     next.disabled = last >= page.total;
   };
-  const dialog = h("dialog", { "aria-labelledby": "calls-title", onclose: () => dialog.remove() },
-    h("div", { class: "actions" }, h("h2", { id: "calls-title" }, `Calls: ${line.name}`), range, previous, next,
-      h("button", { type: "button", autofocus: true, onclick: () => dialog.close() }, "Close")),
-    calls);
+  const dialog = h(
+    "dialog",
+    { "aria-labelledby": "calls-title", onclose: () => dialog.remove() },
+    h(
+      "div",
+      { class: "actions" },
+      h("h2", { id: "calls-title" }, `Calls: ${line.name}`),
+      range,
+      previous,
+      next,
+      h("button", { type: "button", autofocus: true, onclick: () => dialog.close() }, "Close"),
+    ),
+    calls,
+  );
   show(first);
   document.querySelector("dialog")?.close();
   document.body.append(dialog);
@@ -100,20 +131,39 @@ function linePanel({ lines, lines_title: title, line_names: names }, loadCalls) 
     const difference = line.cells.at(-1);
     const onclick = () => showCalls(line, (offset) => loadCalls(index, offset));
     return [
-      [line.has_calls ? h("button", { type: "button", class: "plain", onclick }, line.name) : line.name,
+      [
+        line.has_calls ? h("button", { type: "button", class: "plain", onclick }, line.name) : line.name,
         line.numbers && h("span", { class: "soft" }, ` · ${line.numbers}`),
-        line.reasons.map((reason) => h("p", { class: "why" }, reason))],
+        line.reasons.map((reason) => h("p", { class: "why" }, reason)),
+      ],
       ...line.cells.slice(0, -1),
-      h("span", { class: { "+": "more", "-": "less" }[difference[0]] }, difference)];
+      h("span", { class: { "+": "more", "-": "less" }[difference[0]] }, difference),
+    ];
   };
   const panel = h("section", { class: "panel lines" });
-  const show = (count) => setContent(panel,
-    h("div", { class: "panel-head" }, h("h2", null, title),
-      h("span", { class: "soft screen-only" }, "Largest difference first. Select a name to see its calls.")),
-    table(title, names.map((name, column) => [name, column ? "n" : "text"]), lines.slice(0, count).map(row), { hidden: true }),
-    count < lines.length && h("div", { class: "actions" },
-      h("button", { type: "button", onclick: () => show(count + MORE_LINES) }, "Show more"),
-      h("span", { class: "soft" }, `Showing ${count} of ${lines.length}`)));
+  const show = (count) =>
+    setContent(
+      panel,
+      h(
+        "div",
+        { class: "panel-head" },
+        h("h2", null, title),
+        h("span", { class: "soft screen-only" }, "Largest difference first. Select a name to see its calls."),
+      ),
+      table(
+        title,
+        names.map((name, column) => [name, column ? "n" : "text"]),
+        lines.slice(0, count).map(row),
+        { hidden: true },
+      ),
+      count < lines.length &&
+        h(
+          "div",
+          { class: "actions" },
+          h("button", { type: "button", onclick: () => show(count + MORE_LINES) }, "Show more"),
+          h("span", { class: "soft" }, `Showing ${count} of ${lines.length}`),
+        ),
+    );
   return show(FIRST_LINES);
 }
 
@@ -124,24 +174,66 @@ function linePanel({ lines, lines_title: title, line_names: names }, loadCalls) 
 export function findingPanels(findings, onAnswer, loadCalls) {
   const { tone, figures, questions, notes, details, days, destinations } = findings;
   return [
-    h("section", { class: `panel verdict ${tone}` },
-      h("div", { class: "panel-head" },
-        h("span", { class: "soft" }, tone === "provisional" && h("span", { class: "tag provisional" }, "Provisional"), findings.title),
-        h("button", { type: "button", onclick: () => print() }, "Print")),
+    h(
+      "section",
+      { class: `panel verdict ${tone}` },
+      h(
+        "div",
+        { class: "panel-head" },
+        h(
+          "span",
+          { class: "soft" },
+          tone === "provisional" && h("span", { class: "tag provisional" }, "Provisional"),
+          findings.title,
+        ),
+        h("button", { type: "button", onclick: () => print() }, "Print"),
+      ),
       h("h2", { id: "verdict", tabindex: "-1" }, findings.verdict),
-      h("p", { class: "pages screen-only" },
-        h("a", { href: "#reading" }, "How the files were read"), h("a", { href: "#package" }, "Dispute package"))),
+      h(
+        "p",
+        { class: "pages screen-only" },
+        h("a", { href: "#reading" }, "How the files were read"),
+        h("a", { href: "#package" }, "Dispute package"),
+      ),
+    ),
     questions.length > 0 && questionPanel(questions, onAnswer),
-    h("div", { class: "tiles figures" }, figures.map(({ label, value, note }) => h("div", { class: "tile" },
-      h("h2", null, label), h("p", { class: "value" }, value), h("p", { class: "note" }, note)))),
-    h("section", { class: "panel reconciliation" }, h("h2", null, "Reconciliation"),
-      h("div", { class: findings.reconciliations.length > 1 && "grid two" },
-        findings.reconciliations.map((source, _, all) => textTable(source, all.length === 1)))),
+    h(
+      "div",
+      { class: "tiles figures" },
+      figures.map(({ label, value, note }) =>
+        h(
+          "div",
+          { class: "tile" },
+          h("h2", null, label),
+          h("p", { class: "value" }, value),
+          h("p", { class: "note" }, note),
+        ),
+      ),
+    ),
+    h(
+      "section",
+      { class: "panel reconciliation" },
+      h("h2", null, "Reconciliation"),
+      h(
+        "div",
+        { class: findings.reconciliations.length > 1 && "grid two" },
+        findings.reconciliations.map((source, _, all) => textTable(source, all.length === 1)),
+      ),
+    ),
     notes.length > 0 && h("section", { class: "panel" }, h("h2", null, "Notes"), sentenceList(notes)),
-    h("div", { class: "grid two" },
-      days.labels.length > 0 && dayChart(days), destinations.labels.length > 0 && destinationChart(destinations)),
+    h(
+      "div",
+      { class: "grid two" },
+      days.labels.length > 0 && dayChart(days),
+      destinations.labels.length > 0 && destinationChart(destinations),
+    ),
     findings.lines.length > 0 && linePanel(findings, loadCalls),
-    details.length > 0 && h("details", { class: "panel further" }, h("summary", null, "Further tables"),
-      details.map((source) => textTable(source, false))),
+    details.length > 0 &&
+      h(
+        "details",
+        { class: "panel further" },
+        h("summary", null, "Further tables"),
+        details.map((source) => textTable(source, false)),
+      ),
   ];
 }

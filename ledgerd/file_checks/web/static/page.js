@@ -48,7 +48,10 @@ function showProgress(step, share) {
  */
 async function attempt(action) {
   const [started, current] = [Date.now(), check];
-  const timer = setInterval(() => setContent(element("elapsed"), `${Math.round((Date.now() - started) / 1000)} s`), 1000);
+  const timer = setInterval(
+    () => setContent(element("elapsed"), `${Math.round((Date.now() - started) / 1000)} s`),
+    1000,
+  );
   try {
     return await action();
   } catch (error) {
@@ -76,7 +79,14 @@ function download(blob, name) {
 
 /** @param {string} text @returns {string} Its first line, as part of a file name. */
 function slug(text) {
-  return text.split("\n")[0].toLowerCase().match(/[\p{L}\p{N}]+/gu)?.join("-").slice(0, 60) ?? "";
+  return (
+    text
+      .split("\n")[0]
+      .toLowerCase()
+      .match(/[\p{L}\p{N}]+/gu)
+      ?.join("-")
+      .slice(0, 60) ?? ""
+  );
 }
 
 /** @param {boolean} isStale The findings are not those of the current choices. */
@@ -91,10 +101,19 @@ function showReading() {
   const shown = outcome;
   if (!shown) return;
   const settled = shown.findings?.settled ?? [];
-  const sections = Object.entries(form.roles).filter(([role]) => files[role]?.length).map(([role, title]) => (
-    { role, title, files: files[role], settings: form.settings.filter((setting) => setting.role === role) }));
-  setContent(element("files"), sections.map((section) => fileSection(section, shown, choices, () => markStale(true))),
-    settled.length > 0 && h("section", { class: "file" }, h("h3", null, "Assumptions"), sentenceList(settled)));
+  const sections = Object.entries(form.roles)
+    .filter(([role]) => files[role]?.length)
+    .map(([role, title]) => ({
+      role,
+      title,
+      files: files[role],
+      settings: form.settings.filter((setting) => setting.role === role),
+    }));
+  setContent(
+    element("files"),
+    sections.map((section) => fileSection(section, shown, choices, () => markStale(true))),
+    settled.length > 0 && h("section", { class: "file" }, h("h3", null, "Assumptions"), sentenceList(settled)),
+  );
 }
 
 /** @param {import("./findings.js").Outcome | null} next */
@@ -136,7 +155,9 @@ function showReadiness() {
   const has = (role) => files[role]?.length > 0;
   const isComparison = has("theirs") && !has("invoice");
   const needed = { ours: "your calls", ...(!isComparison && { invoice: "an invoice", price: "a rate deck" }) };
-  const missing = Object.keys(form.roles).filter((role) => needed[role] && !has(role)).map((role) => needed[role]);
+  const missing = Object.keys(form.roles)
+    .filter((role) => needed[role] && !has(role))
+    .map((role) => needed[role]);
   const hint = isComparison && !has("price") ? "Without a rate deck, only calls and minutes are compared." : "";
   setContent(element("check"), isComparison ? "Compare calls" : "Check invoice");
   setContent(element("missing"), missing.length ? `Add ${new Intl.ListFormat("en-GB").format(missing)}.` : hint);
@@ -148,8 +169,10 @@ function setFiles(role, list) {
   const all = Object.values({ ...files, [role]: list }).flat();
   const bytes = all.reduce((sum, file) => sum + file.size, 0);
   if (bytes > form.bytes_max) {
-    showProblem(`These files total ${formatSize(bytes)}, but the limit is ${formatSize(form.bytes_max)}. `
-      + "Compress them as ZIP files, or export a shorter period.");
+    showProblem(
+      `These files total ${formatSize(bytes)}, but the limit is ${formatSize(form.bytes_max)}. ` +
+        "Compress them as ZIP files, or export a shorter period.",
+    );
     return false;
   }
   if (all.length > form.files_max) {
@@ -172,7 +195,10 @@ function restart() {
   closeCheck();
   element("package").reset();
   element("profile-name").hidden = true;
-  setContent(element("boxes"), Object.entries(form.roles).map(([role, title]) => fileBox(role, title, (list) => setFiles(role, list))));
+  setContent(
+    element("boxes"),
+    Object.entries(form.roles).map(([role, title]) => fileBox(role, title, (list) => setFiles(role, list))),
+  );
   showOutcome(null);
   showReadiness();
 }
@@ -216,9 +242,12 @@ async function start() {
   form = await sendForJson("GET", "api/form");
   element("sign-in").hidden = true;
   element("start").hidden = element("restart").hidden = false;
-  setContent(element("limits"), `Up to ${form.files_max} files and ${formatSize(form.bytes_max)} per check. Call files and rate decks `
-    + "can be CSV or Excel, and can be compressed. The server deletes your files when you close this page or start again, "
-    + `and after ${UNUSED_MINUTES} minutes without activity.`);
+  setContent(
+    element("limits"),
+    `Up to ${form.files_max} files and ${formatSize(form.bytes_max)} per check. Call files and rate decks ` +
+      "can be CSV or Excel, and can be compressed. The server deletes your files when you close this page or start again, " +
+      `and after ${UNUSED_MINUTES} minutes without activity.`,
+  );
   showProblem("");
   if (isFirst) restart();
 }
@@ -234,7 +263,11 @@ function onSubmit(id, action) {
 onSubmit("package", downloadPackage);
 onSubmit("sign-in", async () => {
   // A header cannot hold other characters, and no token has them.
-  setToken(element("token").value.trim().replace(/[^!-~]/g, "?"));
+  setToken(
+    element("token")
+      .value.trim()
+      .replace(/[^!-~]/g, "?"),
+  );
   element("token").value = "";
   await start();
 });

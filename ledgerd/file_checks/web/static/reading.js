@@ -15,13 +15,19 @@ const NO_COLUMN = "none";
 function select(values, chosen, attributes) {
   // A profile may have a value that the list lacks.
   const all = values.some(([value]) => value === chosen) ? values : [...values, [chosen, chosen]];
-  return h("select", attributes, all.map(([value, label]) => h("option", { value, selected: value === chosen }, label)));
+  return h(
+    "select",
+    attributes,
+    all.map(([value, label]) => h("option", { value, selected: value === chosen }, label)),
+  );
 }
 
 /** @param {Setting} setting @param {string | undefined} period A month, a day, or FIRST..LAST. @param {OnChange} onChange */
 function periodControl({ label }, period = "", onChange) {
   const [year, month] = period.split("-").map(Number);
-  const days = /^\d{4}-\d\d$/.test(period) ? [`${period}-01`, `${period}-${new Date(year, month, 0).getDate()}`] : period.split("..");
+  const days = /^\d{4}-\d\d$/.test(period)
+    ? [`${period}-01`, `${period}-${new Date(year, month, 0).getDate()}`]
+    : period.split("..");
   const onchange = () => {
     const [from, to] = [first.value || last.value, last.value || first.value];
     onChange(from ? `${from}..${to}` : undefined);
@@ -42,10 +48,23 @@ function conditionsControl({ label }, conditions = [], onChange, names) {
   };
   const row = (condition) => {
     const [, column = "", operator = "=", value = ""] = /^(.*?)(!?=)(.*)$/s.exec(condition) ?? [];
-    return h("div", { class: "row" },
-      select([["", "No filter"], ...names.map((name) => [name, name])], column, { "aria-label": "Filter column", onchange }),
-      select([["=", "is"], ["!=", "is not"]], operator, { "aria-label": "Filter operator", onchange }),
-      h("input", { value, "aria-label": "Filter value", placeholder: "e.g. a trunk", onchange }));
+    return h(
+      "div",
+      { class: "row" },
+      select([["", "No filter"], ...names.map((name) => [name, name])], column, {
+        "aria-label": "Filter column",
+        onchange,
+      }),
+      select(
+        [
+          ["=", "is"],
+          ["!=", "is not"],
+        ],
+        operator,
+        { "aria-label": "Filter operator", onchange },
+      ),
+      h("input", { value, "aria-label": "Filter value", placeholder: "e.g. a trunk", onchange }),
+    );
   };
   const group = h("fieldset", { class: "double" }, h("legend", null, label), [...conditions, ""].map(row));
   return group;
@@ -56,11 +75,22 @@ function settingControl(setting, value, onChange, names) {
   const { kind, label, values, example: placeholder } = setting;
   if (kind === "period") return periodControl(setting, value, onChange);
   if (kind === "conditions") return conditionsControl(setting, value, onChange, names);
-  const parse = { select: String, text: String, seconds: Number, list: (text) => text.split(/[,;]/).map((item) => item.trim()).filter(Boolean) }[kind];
+  const parse = {
+    select: String,
+    text: String,
+    seconds: Number,
+    list: (text) =>
+      text
+        .split(/[,;]/)
+        .map((item) => item.trim())
+        .filter(Boolean),
+  }[kind];
   const oninput = ({ target }) => onChange(target.value.trim() ? parse(target.value) : undefined);
   const control = {
-    select: () => (setting.field.endsWith("timezone") ? zoneSelect(null, { value, blank: "Automatic", oninput })
-      : select([["", "Automatic"], ...values], value ?? "", { oninput })),
+    select: () =>
+      setting.field.endsWith("timezone")
+        ? zoneSelect(null, { value, blank: "Automatic", oninput })
+        : select([["", "Automatic"], ...values], value ?? "", { oninput }),
     seconds: () => h("input", { type: "number", min: 0, step: "any", value, placeholder, oninput }),
     text: () => h("input", { value, placeholder, oninput }),
     list: () => h("input", { value: value?.join(", "), placeholder, oninput }),
@@ -71,10 +101,19 @@ function settingControl(setting, value, onChange, names) {
 /** @param {ColumnChoice} choice @param {FileColumns} file @param {string | undefined} chosen @param {OnChange} onChange */
 function columnControl({ label, column, format }, { names, allows_none: allowsNone }, chosen, onChange) {
   const automatic = !chosen && column ? `${column} (auto)` : "Automatic";
-  const values = [["", automatic], ...names.map((name) => [name, name]), ...(allowsNone ? [[NO_COLUMN, "No such column"]] : [])];
+  const values = [
+    ["", automatic],
+    ...names.map((name) => [name, name]),
+    ...(allowsNone ? [[NO_COLUMN, "No such column"]] : []),
+  ];
   const oninput = ({ target }) => onChange(target.value || undefined);
-  return h("label", null, label, select(values, chosen ?? "", { oninput, "aria-label": label }),
-    format && h("span", { class: "note" }, format));
+  return h(
+    "label",
+    null,
+    label,
+    select(values, chosen ?? "", { oninput, "aria-label": label }),
+    format && h("span", { class: "note" }, format),
+  );
 }
 
 /**
@@ -121,17 +160,24 @@ export function fileSection({ role, title, files, settings }, outcome, choices, 
   const others = all.filter((choice) => !isShown(choice));
   const callNames = [...new Set([...names, ...(outcome.files.theirs?.names ?? [])])];
   const settingControls = settings.map((setting) => {
-    const element = bind(choices, setting.field, onChange, (value, set) => settingControl(setting, value, set, callNames));
+    const element = bind(choices, setting.field, onChange, (value, set) =>
+      settingControl(setting, value, set, callNames),
+    );
     return highlight(element, outcome.settings.includes(setting.field));
   });
-  const read = columns.filter(({ column, format }) => column || format)
+  const read = columns
+    .filter(({ column, format }) => column || format)
     .map(({ label, column, format }) => `${label}: ${[column, format].filter(Boolean).join(", ")}`);
   const set = settings.filter(({ field }) => field in choices).map(({ field, label }) => `${label}: ${choices[field]}`);
-  return h("section", { class: "file", "aria-label": `Settings: ${title}` },
+  return h(
+    "section",
+    { class: "file", "aria-label": `Settings: ${title}` },
     h("h3", null, title, h("span", { class: "soft" }, ` · ${files.map(({ name }) => name).join(", ")}`)),
     remarks.map((remark) => h("p", { class: "note" }, remark)),
     h("p", { class: "note print-only" }, [...read, ...set].join("; ")),
     h("div", { class: "controls" }, all.filter(isShown).map(control)),
-    others.length > 0 && h("details", null, h("summary", null, "Other columns"), h("div", { class: "controls" }, others.map(control))),
-    settingControls.length > 0 && h("div", { class: "controls" }, settingControls));
+    others.length > 0 &&
+      h("details", null, h("summary", null, "Other columns"), h("div", { class: "controls" }, others.map(control))),
+    settingControls.length > 0 && h("div", { class: "controls" }, settingControls),
+  );
 }
