@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 
 from consensus.block_checks import BlockValidator, check_sealed_header
-from consensus.engine_output import BlockFinal, EngineOutput, HeadChanged, StepOutput, Verdict
+from consensus.engine_output import BlockFinal, EngineOutput, HeadChanged, MessageVerdict, StepOutput
 from consensus.epochs import producer_at
 from consensus.evidence import DoubleSigningEvidence
 from consensus.known_chain import CheckUnder, KnownChain
@@ -177,7 +177,7 @@ class Engine(KnownChain):
         """Note that more transactions may be ready for a block, so that an unused slot of this node is still used."""
         self._is_block_due = self._is_slot_unused
 
-    def receive_block(self, block: Block, *, now_ms: int) -> Verdict:
+    def receive_block(self, block: Block, *, now_ms: int) -> MessageVerdict:
         """Validate a block whose transactions are all on disk, and follow it if it is on the best branch.
 
         Raises InvalidBlock, and UnknownParent if an ancestor is missing: the block is kept until the ancestor arrives.
@@ -186,42 +186,42 @@ class Engine(KnownChain):
         block_id = block_id_of(header)
         # [IGNORE] It is new and above the final block
         if block_id in self.tree.nodes or block_id in self.rule_changes.unsupported:
-            return Verdict.IGNORE
+            return MessageVerdict.IGNORE
         if header.height <= self.tree.root.height:
             self.faults.check_late_header(block.sealed)
-            return Verdict.IGNORE
+            return MessageVerdict.IGNORE
         # [REJECT] Its producer, if known here by now, sealed it for this chain
         self._now_slot = self.slot_at(now_ms)
         is_signed = self.check_header(block.sealed)
         # [IGNORE] Its slot has begun, give or take
         if header.slot > self._now_slot + AHEAD_SLOTS_MAX:
-            return Verdict.IGNORE
+            return MessageVerdict.IGNORE
         # [IGNORE] At most two by one producer in one slot, unless others built on it
         same_slot = [n.block.sealed.header for n in self.tree.nodes.values() if n.slot == header.slot and n.block]
         rivals = [other for other in same_slot if other.producer_key_id == header.producer_key_id]
         if len(rivals) >= BLOCKS_PER_SLOT_MAX and not self._orphans.is_awaited(block_id):
-            return Verdict.IGNORE
+            return MessageVerdict.IGNORE
         # [IGNORE] This program supports the rules that it follows
         if header.parent_id in self.rule_changes.unsupported:
             if is_signed:
                 self.rule_changes.unsupported.add_header(block.sealed)
-            return Verdict.IGNORE
+            return MessageVerdict.IGNORE
         if header.parent_id not in self.tree.nodes:
             if is_signed:
                 self._orphans.add(block)
             raise UnknownParent("unknown parent block", where="parent_id", actual=header.parent_id)
         node = self._validator.validate(block, is_signed=is_signed)
         if not self.rule_changes.can_build_on(node):
-            return Verdict.IGNORE
+            return MessageVerdict.IGNORE
         self._insert(node)
         if header.slot >= self._now_slot - CONNECTED_SLOTS:
             self.note_message_from(header.producer_key_id, now_ms=now_ms)
         self._insert_orphans(block_id)
         self._update_head()
         self.signing.update_waits(self.slot_at(now_ms))
-        return Verdict.ACCEPT
+        return MessageVerdict.ACCEPT
 
-    def receive_vote(self, vote: Vote, *, now_ms: int) -> Verdict:
+    def receive_vote(self, vote: Vote, *, now_ms: int) -> MessageVerdict:
         """Verify and count a vote.
 
         Raises InvalidVote if the signature is wrong, or if the target block is not above the source block.
@@ -235,14 +235,14 @@ class Engine(KnownChain):
         is_flood = (target is None or target.link != link) and self.votes.is_full_for(vote.key_id)
         if public_key is None or not is_near or is_flood:
             self.faults.check_late_vote(vote)
-            return Verdict.IGNORE
+            return MessageVerdict.IGNORE
         # [REJECT] The target is above the source
         if link.source.height >= link.target.height:
             raise InvalidVote(
                 "the vote's target block must be higher than its source block", where="t_height", actual=vote.t_height
             )
         if not self.votes.add(vote, public_key):
-            return Verdict.IGNORE
+            return MessageVerdict.IGNORE
         self.signing.add_vote(link, vote.key_id, vote.signature)
         self.note_message_from(vote.key_id, now_ms=now_ms)
         self.faults.add_vote(vote, public_key)
@@ -250,7 +250,7 @@ class Engine(KnownChain):
         if target is not None and target.link == link:
             self._certify_from_votes(target)
             self._update_head()
-        return Verdict.ACCEPT
+        return MessageVerdict.ACCEPT
 
     def handle_timer(self, *, now_ms: int) -> None:
         """Seal a block if the current slot belongs to this node; send its votes for unfinal blocks again."""

@@ -14,7 +14,7 @@ from ledger.block import Block, Vote
 from ledger.state.governance_payloads import Evidence
 
 
-class Verdict(Enum):
+class MessageVerdict(Enum):
     """What the node should do with a received message."""
 
     ACCEPT = "accept"

@@ -16,7 +16,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
-from consensus.engine_output import Verdict
+from consensus.engine_output import MessageVerdict
 from ledger.block import Vote
 from p2p import limits
 from p2p.messages import Message, Seen
@@ -114,12 +114,12 @@ class PeerReportExchange:
             if peer.reported_ms is not None:
                 peer.reported_ms += by_ms
 
-    def receive(self, message: Seen, sender: PeerId, *, wall_ms: int) -> Verdict:
+    def receive(self, message: Seen, sender: PeerId, *, wall_ms: int) -> MessageVerdict:
         """Process a message; ``wall_ms`` is this node's clock. Raises LedgerError for an invalid signature."""
         peer = self._peers.get(sender)
         # [IGNORE] The connection is gone: the message waited while it closed.
         if peer is None:
-            return Verdict.IGNORE
+            return MessageVerdict.IGNORE
         is_first = not peer.samples_ms
         peer.samples_ms.append(message.now_ms - wall_ms)
         peer.reported_ms = message.skew_ms
@@ -128,7 +128,7 @@ class PeerReportExchange:
             # Its clock can be reported now.
             self._send(sender)
         self._on_message(sender, message)
-        return Verdict.ACCEPT
+        return MessageVerdict.ACCEPT
 
     def next_timer_ms(self) -> int | None:
         """Return when ``handle_timer`` is due; None if there is nothing to wait for."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from consensus.engine_output import Verdict
+from consensus.engine_output import MessageVerdict
 from ledger.rules.written_rule_compiler import uses_has
 from p2p import limits
 from p2p.messages import DECISIONS_SINCE, HAS_RULES_SINCE, DecisionConsents, Decisions, Message
@@ -48,15 +48,15 @@ class DecisionExchange:
         """Remove a peer that has disconnected."""
         self._peers.pop(peer_id, None)
 
-    def receive(self, message: Decisions, sender: PeerId, *, now_ms: int) -> Verdict:
+    def receive(self, message: Decisions, sender: PeerId, *, now_ms: int) -> MessageVerdict:
         """Process a message, and forward new decisions. Raises LedgerError for an invalid signature."""
         # [IGNORE] The connection is gone: the message waited while it closed.
         if sender not in self._peers:
-            return Verdict.IGNORE
+            return MessageVerdict.IGNORE
         if not self._on_decisions(sender, message.wanted):
-            return Verdict.IGNORE
+            return MessageVerdict.IGNORE
         self.decisions_changed(now_ms=now_ms)
-        return Verdict.ACCEPT
+        return MessageVerdict.ACCEPT
 
     def decisions_changed(self, *, now_ms: int) -> None:
         """Note changed decisions, which are sent to every peer soon, together with further changes until then."""

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 
-from consensus.engine_output import Verdict
+from consensus.engine_output import MessageVerdict
 from ledger.block import Block, SealedHeader, Vote, block_id_of
 from ledger.storage.store import read_if_available
 from ledger.util.caches import drop_oldest
@@ -141,7 +141,7 @@ class Gossip:
 
     # --- Messages -----------------------------------------------------------------------------------------------
 
-    def receive(self, message: Message, sender: PeerId, *, now_ms: int) -> Verdict:
+    def receive(self, message: Message, sender: PeerId, *, now_ms: int) -> MessageVerdict:
         """Process a message from a connected peer.
 
         Returns ACCEPT if it contains anything new, which may still fail later checks, else IGNORE. Raises LedgerError
@@ -149,10 +149,10 @@ class Gossip:
         """
         # [IGNORE] The connection was closed while the message waited.
         if sender not in self._inventory.peers:
-            return Verdict.IGNORE
+            return MessageVerdict.IGNORE
         fresh = self._dispatch(message, sender, now_ms)
         self._inventory.send_requests(now_ms=now_ms)
-        return Verdict.ACCEPT if fresh else Verdict.IGNORE
+        return MessageVerdict.ACCEPT if fresh else MessageVerdict.IGNORE
 
     def _dispatch(self, message: Message, sender: PeerId, now_ms: int) -> bool:
         match message:

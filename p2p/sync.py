@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 
-from consensus.engine_output import Verdict
+from consensus.engine_output import MessageVerdict
 from ledger.block import Block, SealedHeader, block_id_of
 from ledger.codec import encode
 from ledger.errors import LedgerError, PeerError
@@ -127,7 +127,7 @@ class Sync:
 
     # --- Messages ---------------------------------------------------------------------------------------------------
 
-    def receive(self, message: Message, sender: PeerId, *, now_ms: int) -> Verdict:
+    def receive(self, message: Message, sender: PeerId, *, now_ms: int) -> MessageVerdict:
         """Process a message from a connected peer.
 
         Returns IGNORE for an answer that is no longer needed. Raises PeerError or InvalidBlock for invalid data: the
@@ -136,7 +136,7 @@ class Sync:
         peer = self._peers.get(sender)
         # [IGNORE] The connection was closed while the message waited.
         if peer is None:
-            return Verdict.IGNORE
+            return MessageVerdict.IGNORE
         fresh = True
         match message:
             case Status():
@@ -156,7 +156,7 @@ class Sync:
             case _:
                 fresh = False
         self._continue_download(now_ms)
-        return Verdict.ACCEPT if fresh else Verdict.IGNORE
+        return MessageVerdict.ACCEPT if fresh else MessageVerdict.IGNORE
 
     def _receive_status(self, status: Status, peer: SyncPeer, now_ms: int) -> None:
         is_new = peer.status is None

@@ -16,7 +16,7 @@ from ledger.errors import LedgerError
 from ledgerd.base.runtime.keyfile import read_small_file
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.client.connection_errors import fetch_certificate
-from ledgerd.doctor.findings import Finding, bad, good, warn
+from ledgerd.doctor.findings import DoctorFinding, bad, good, warn
 
 WARN_BEFORE: Final = timedelta(days=14)
 WARN_LIFETIME_DIVISOR: Final = 4
@@ -24,7 +24,7 @@ WARN_LIFETIME_DIVISOR: Final = 4
 RENEW: Final = "Renew it, and send SIGHUP to the program. See docs/operate/network.md, Renew a certificate"
 
 
-def check_expiry(about: str, certificate: x509.Certificate, *, is_verified: bool = True) -> Finding:
+def check_expiry(about: str, certificate: x509.Certificate, *, is_verified: bool = True) -> DoctorFinding:
     """Return the finding about a certificate's end. is_verified: whether its clients refuse it after that."""
     end = certificate.not_valid_after_utc
     remaining = end - datetime.now(UTC)
@@ -36,14 +36,14 @@ def check_expiry(about: str, certificate: x509.Certificate, *, is_verified: bool
     return good("certificate", about, f"the certificate is valid until {date}")
 
 
-def examine_certificates_at(urls: Iterable[str]) -> Iterator[Finding]:
+def examine_certificates_at(urls: Iterable[str]) -> Iterator[DoctorFinding]:
     """Yield a finding for each HTTPS address that presents a certificate."""
     for url in urls:
         if url.startswith("https://") and (certificate := fetch_certificate(url)) is not None:
             yield check_expiry(url, certificate)
 
 
-def examine_certificates(carrier: Carrier) -> Iterator[Finding]:
+def examine_certificates(carrier: Carrier) -> Iterator[DoctorFinding]:
     """Yield the findings about the certificates of a carrier's service."""
     yield from examine_certificates_at([carrier.api_url])
     # A damaged file has a finding of its own.

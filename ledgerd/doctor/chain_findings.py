@@ -18,7 +18,7 @@ from ledgerd.base.schemas.governance import (
     SeenVoter,
 )
 from ledgerd.doctor.answers import Answers, NodeAnswers
-from ledgerd.doctor.findings import Finding, bad, duration_text, good, megabytes_text, warn
+from ledgerd.doctor.findings import DoctorFinding, bad, duration_text, good, megabytes_text, warn
 from ledgerd.doctor.node_findings import HEAD_AHEAD_ADVICE
 
 IDLE_HEARTBEATS: Final = 3
@@ -36,7 +36,7 @@ CHANGE_BAD_MS: Final = 30 * 60_000
 """A change of the voting set that is pending for longer is urgent. Normally it takes a few blocks."""
 
 
-def findings_of_chain(answers: Answers) -> Iterator[Finding]:
+def findings_of_chain(answers: Answers) -> Iterator[DoctorFinding]:
     """Yield the findings about the chain as a whole; none if no node has answered."""
     best = answers.highest_node
     for conflict in answers.conflicts:
@@ -80,7 +80,7 @@ def findings_of_chain(answers: Answers) -> Iterator[Finding]:
     yield from _check_allowances(best)
 
 
-def _check_identity(answers: Answers, best: NodeAnswers) -> Iterator[Finding]:
+def _check_identity(answers: Answers, best: NodeAnswers) -> Iterator[DoctorFinding]:
     chains = {node.status.chain_id: node for node in answers.nodes}
     if len(chains) > 1:
         what = "; ".join(f"{node.name} is on {chain_id[:16]}" for chain_id, node in sorted(chains.items()))
@@ -94,7 +94,7 @@ def _check_identity(answers: Answers, best: NodeAnswers) -> Iterator[Finding]:
         yield good("chain", "all", f"chain {best.status.chain_name}, {best.status.chain_id[:16]}")
 
 
-def _check_finality(answers: Answers, best: NodeAnswers) -> Finding:
+def _check_finality(answers: Answers, best: NodeAnswers) -> DoctorFinding:
     status = best.status
     if status.slot < 0:
         what = (
@@ -132,7 +132,7 @@ def _check_finality(answers: Answers, best: NodeAnswers) -> Finding:
 # -- producers -------------------------------------------------------------------------------------------------------
 
 
-def _check_votes(answers: Answers, best: NodeAnswers) -> Iterator[Finding]:
+def _check_votes(answers: Answers, best: NodeAnswers) -> Iterator[DoctorFinding]:
     producers = best.producers
     if producers is None:
         return
@@ -179,7 +179,7 @@ def _check_votes(answers: Answers, best: NodeAnswers) -> Iterator[Finding]:
         yield _check_tolerance(best.status.sole_relay, voters=voters, tolerated=tolerated)
 
 
-def _check_tolerance(sole_relay: str, *, voters: int, tolerated: int) -> Finding:
+def _check_tolerance(sole_relay: str, *, voters: int, tolerated: int) -> DoctorFinding:
     """Return what a chain can survive while all of its producers are voting."""
     # A chain with a single producer is a trial, where nobody expects fault tolerance.
     if not tolerated and voters > 1:
@@ -198,7 +198,7 @@ def _check_tolerance(sole_relay: str, *, voters: int, tolerated: int) -> Finding
     return good("votes", "chain", f"{what}; the chain tolerates {format_count(tolerated, 'failure')}")
 
 
-def _check_halt(best: NodeAnswers) -> Iterator[Finding]:
+def _check_halt(best: NodeAnswers) -> Iterator[DoctorFinding]:
     """Yield a finding if the next election would choose a voting set of which too few producers are up."""
     if not best.status.election_waits_for:
         return
@@ -214,7 +214,7 @@ def _check_halt(best: NodeAnswers) -> Iterator[Finding]:
     yield bad("votes", "chain", what, todo)
 
 
-def _check_next_election(best: NodeAnswers) -> Iterator[Finding]:
+def _check_next_election(best: NodeAnswers) -> Iterator[DoctorFinding]:
     """Yield a finding if so few members stand for a seat that the chain will tolerate fewer failures."""
     producers = best.producers
     if producers is None or best.candidates is None:
@@ -257,7 +257,7 @@ def _has_live_node(answers: Answers, member_id: str) -> bool:
     return member_id in answering | connected
 
 
-def _check_slots(best: NodeAnswers) -> Iterator[Finding]:
+def _check_slots(best: NodeAnswers) -> Iterator[DoctorFinding]:
     # A node that is catching up counts the slots of the blocks that it lacks as missed.
     if best.producers is None or best.status.sync.state == "syncing":
         return
@@ -284,7 +284,7 @@ def _check_slots(best: NodeAnswers) -> Iterator[Finding]:
 # -- programs and governance -----------------------------------------------------------------------------------------
 
 
-def _check_versions(answers: Answers) -> Iterator[Finding]:
+def _check_versions(answers: Answers) -> Iterator[DoctorFinding]:
     versions: dict[str, set[str]] = {}
     for node in answers.nodes:
         versions.setdefault(f"ledgerd/{node.status.version}", set()).add(node.status.member_id or node.url)
@@ -306,7 +306,7 @@ def _check_versions(answers: Answers) -> Iterator[Finding]:
         yield good("versions", "all", f"all nodes run {version} with the same rules")
 
 
-def _check_governance(best: NodeAnswers) -> Iterator[Finding]:
+def _check_governance(best: NodeAnswers) -> Iterator[DoctorFinding]:
     found = [*_check_proposals(best), *_check_decisions(best)]
     if best.producers is not None:
         found += _check_members(best.producers)
@@ -326,7 +326,7 @@ def _check_governance(best: NodeAnswers) -> Iterator[Finding]:
     yield from found or [good("governance", "chain", "no open proposals, ejected members or retiring keys")]
 
 
-def _check_allowances(best: NodeAnswers) -> Iterator[Finding]:
+def _check_allowances(best: NodeAnswers) -> Iterator[DoctorFinding]:
     """Yield findings on members that have nearly used up their daily allowance."""
     allowances = [(m.member_id, m.allowance) for m in (best.members or ()) if m.allowance]
     found = []
@@ -345,7 +345,7 @@ def _check_allowances(best: NodeAnswers) -> Iterator[Finding]:
         yield from found or [good("allowance", "chain", "every member is well within its daily allowance")]
 
 
-def _check_proposals(best: NodeAnswers) -> Iterator[Finding]:
+def _check_proposals(best: NodeAnswers) -> Iterator[DoctorFinding]:
     for each in best.proposals or ():
         left_ms = each.proposal.expires_ms - best.status.now_ms
         about = f"proposal {each.proposal_id[:8]}"
@@ -359,7 +359,7 @@ def _check_proposals(best: NodeAnswers) -> Iterator[Finding]:
             yield good("governance", about, what)
 
 
-def _check_decisions(best: NodeAnswers) -> Iterator[Finding]:
+def _check_decisions(best: NodeAnswers) -> Iterator[DoctorFinding]:
     """Yield findings on open decisions.
 
     When a decision takes effect, all nodes stop whose program does not support it.
@@ -379,7 +379,7 @@ def _check_decisions(best: NodeAnswers) -> Iterator[Finding]:
             yield good("governance", about, "the rule change is approved, and all voters support it")
 
 
-def _check_members(producers: Producers) -> Iterator[Finding]:
+def _check_members(producers: Producers) -> Iterator[DoctorFinding]:
     for struck in producers.struck:
         yield warn(
             "governance",
@@ -389,7 +389,7 @@ def _check_members(producers: Producers) -> Iterator[Finding]:
         )
 
 
-def _check_set_change(best: NodeAnswers, producers: Producers) -> Iterator[Finding]:
+def _check_set_change(best: NodeAnswers, producers: Producers) -> Iterator[DoctorFinding]:
     if producers.pending is None or best.pending_since_ms is None:
         return
     since_ms = max(0, best.status.now_ms - best.pending_since_ms)

@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Final
 
 from ledgerd.doctor.answers import Answers
-from ledgerd.doctor.findings import Finding, bad, warn
+from ledgerd.doctor.findings import DoctorFinding, bad, warn
 from ledgerd.doctor.node_findings import CONNECTION_ADVICE
 from ledgerd.node.core.monitoring.node_status import KEY_REFUSED
 
@@ -21,7 +21,7 @@ STOP_THE_COPY: Final = (
 )
 
 
-def with_known_causes(findings: list[Finding], answers: Answers) -> list[Finding]:
+def with_known_causes(findings: list[DoctorFinding], answers: Answers) -> list[DoctorFinding]:
     """Return the findings about nodes and their chain, with a cause in place of its consequences."""
     if copied := [node for node in answers.nodes if node.status.has_second_node]:
         causes = [bad("peers", node.name, "a second node uses this node's key", STOP_THE_COPY) for node in copied]
@@ -39,20 +39,20 @@ def with_known_causes(findings: list[Finding], answers: Answers) -> list[Finding
     return causes + [_with_ban(finding) if finding.about in with_bans else finding for finding in findings]
 
 
-def _with_ban(finding: Finding) -> Finding:
+def _with_ban(finding: DoctorFinding) -> DoctorFinding:
     if finding.todo not in CONNECTION_ADVICE:
         return finding
     return replace(finding, todo="Resolve the ban that the links check reports first")
 
 
-def _with_refused_keys(findings: list[Finding], answers: Answers) -> list[Finding]:
+def _with_refused_keys(findings: list[DoctorFinding], answers: Answers) -> list[DoctorFinding]:
     refused = [node.name for node in answers.nodes if node.status.is_key_refused]
     consequences = CONSEQUENCES | {"signing"}
     others = [finding for finding in findings if finding.about not in refused or finding.check not in consequences]
     return [bad("sync", name, KEY_REFUSED, ASK_ABOUT_THE_KEY) for name in refused] + others
 
 
-def _with_foreign_peers(finding: Finding, addresses: tuple[str, ...]) -> Finding:
+def _with_foreign_peers(finding: DoctorFinding, addresses: tuple[str, ...]) -> DoctorFinding:
     if not addresses or finding.todo not in CONNECTION_ADVICE:
         return finding
     return replace(

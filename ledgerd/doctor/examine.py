@@ -14,7 +14,7 @@ from ledgerd.base.runtime.spool_gap import SpoolGap
 from ledgerd.doctor.answers import AgentAnswers, Answers, SettlementAnswers
 from ledgerd.doctor.chain_findings import findings_of_chain
 from ledgerd.doctor.connection_causes import with_known_causes
-from ledgerd.doctor.findings import Finding, Level, bad, bytes_text, duration_text, good, sort_findings, warn
+from ledgerd.doctor.findings import DoctorFinding, Level, bad, bytes_text, duration_text, good, sort_findings, warn
 from ledgerd.doctor.node_findings import findings_of_nodes
 from ledgerd.doctor.time_left import (
     EXPIRY_ADVICE,
@@ -54,7 +54,7 @@ _SIP_FINDINGS: Final = (
 )
 
 
-def examine(answers: Answers) -> list[Finding]:
+def examine(answers: Answers) -> list[DoctorFinding]:
     """Return all findings, in the order of the checks."""
     silent = [bad("answer", each.url, each.what, each.todo) for each in answers.silent]
     of_agents = [finding for agent in answers.agents for finding in findings_of_agent(agent)]
@@ -63,14 +63,14 @@ def examine(answers: Answers) -> list[Finding]:
     return sort_findings([*silent, *of_nodes, *findings_of_votes(answers), *of_agents, *of_settlement])
 
 
-def _findings_of_settlement(settlement: SettlementAnswers) -> Iterator[Finding]:
+def _findings_of_settlement(settlement: SettlementAnswers) -> Iterator[DoctorFinding]:
     about = f"settlement {settlement.url}"
     yield good("answer", about, f"ledger-settle {settlement.version}")
     if settlement.disk is not None:
         yield check_disk(about, settlement.disk)
 
 
-def findings_of_agent(agent: AgentAnswers) -> Iterator[Finding]:
+def findings_of_agent(agent: AgentAnswers) -> Iterator[DoctorFinding]:
     """Yield the findings about an agent."""
     health = agent.health
     about = f"agent {agent.url}"
@@ -107,7 +107,7 @@ def findings_of_agent(agent: AgentAnswers) -> Iterator[Finding]:
     yield from _check_storage_and_delivery(agent)
 
 
-def _check_gap(about: str, gap: SpoolGap) -> Finding:
+def _check_gap(about: str, gap: SpoolGap) -> DoctorFinding:
     """Return the task to resend the CDRs that a spool has lost."""
     confirm = "No call is counted twice. Then run ledgerctl resent"
     if gap.lost_file:
@@ -122,7 +122,7 @@ def _check_gap(about: str, gap: SpoolGap) -> Finding:
     return warn("agent", about, what, todo)
 
 
-def _check_storage_and_delivery(agent: AgentAnswers) -> Iterator[Finding]:
+def _check_storage_and_delivery(agent: AgentAnswers) -> Iterator[DoctorFinding]:
     """Yield the findings about an agent's vault, backlog, dead letters and free space."""
     health = agent.health
     about = f"agent {agent.url}"
@@ -171,7 +171,7 @@ def _check_storage_and_delivery(agent: AgentAnswers) -> Iterator[Finding]:
         yield good("agent", about, f"{backlog}; {room}" if health.backlog else f"no backlog; {room}")
 
 
-def _check_time_left(agent: AgentAnswers) -> Iterator[Finding]:
+def _check_time_left(agent: AgentAnswers) -> Iterator[DoctorFinding]:
     """Yield when an agent's disks are full, and when its waiting calls become too old for the chain."""
     health = agent.health
     about = f"agent {agent.url}"
@@ -180,10 +180,12 @@ def _check_time_left(agent: AgentAnswers) -> Iterator[Finding]:
     if health.window_left_ms is not None:
         level = expiry_level(health.window_left_ms)
         todo = "" if level is Level.OK else f"After that, the call becomes a dead letter. See {EXPIRY_ADVICE}"
-        yield Finding(level, "agent", about, f"the oldest waiting call {expiry_text(health.window_left_ms)}", todo)
+        yield DoctorFinding(
+            level, "agent", about, f"the oldest waiting call {expiry_text(health.window_left_ms)}", todo
+        )
 
 
-def _check_ports(agent: AgentAnswers) -> Iterator[Finding]:
+def _check_ports(agent: AgentAnswers) -> Iterator[DoctorFinding]:
     """Yield the findings about ports that receive mirrored SIP traffic or RADIUS accounting."""
     about = f"agent {agent.url}"
     for name, watch in agent.health.watches.items():
@@ -208,7 +210,7 @@ def _check_ports(agent: AgentAnswers) -> Iterator[Finding]:
             yield warn("agent", about, f"port {name}: no packets received yet", todo)
 
 
-def _check_tables(agent: AgentAnswers) -> Iterator[Finding]:
+def _check_tables(agent: AgentAnswers) -> Iterator[DoctorFinding]:
     """Yield the result of the last reconciliation of each database table."""
     about = f"agent {agent.url}"
     for source, watch in agent.health.watches.items():
@@ -231,14 +233,14 @@ def _check_tables(agent: AgentAnswers) -> Iterator[Finding]:
                 yield good("agent", about, what)
 
 
-def _check_durations(agent: AgentAnswers) -> Iterator[Finding]:
+def _check_durations(agent: AgentAnswers) -> Iterator[DoctorFinding]:
     """Yield a warning for each source in which the times and durations of most calls disagree."""
     for name, counts in agent.health.sources_in_doubt.items():
         share = f"{counts.get('disagreeing')} of the last {counts.get('calls')} answered calls"
         yield warn("agent", f"agent {agent.url}", f"source {name}: {DISAGREE} in {share}", ADVICE)
 
 
-def _check_mirrored_calls(agent: AgentAnswers) -> Iterator[Finding]:
+def _check_mirrored_calls(agent: AgentAnswers) -> Iterator[DoctorFinding]:
     """Yield the findings about SIP messages that belong to no call, and about records that may be wrong."""
     for name, watch in agent.health.watches.items():
         for key, noun, problem, advice in _SIP_FINDINGS:
@@ -253,7 +255,7 @@ def _check_mirrored_calls(agent: AgentAnswers) -> Iterator[Finding]:
                 )
 
 
-def _check_topics(agent: AgentAnswers) -> Iterator[Finding]:
+def _check_topics(agent: AgentAnswers) -> Iterator[DoctorFinding]:
     """Yield the findings about the Kafka topics that an agent reads."""
     about = f"agent {agent.url}"
     for name, watch in agent.health.watches.items():

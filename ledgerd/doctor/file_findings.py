@@ -27,7 +27,7 @@ from ledgerd.carrier.installation.directory import Carrier, Chain
 from ledgerd.carrier.installation.own_chains import account_names, keeps_own_accounts
 from ledgerd.carrier.settlement.messages.key_store import KeyStore
 from ledgerd.carrier.trunks.trunks_file import read_declared_trunks, read_trunks
-from ledgerd.doctor.findings import Finding, bad, warn
+from ledgerd.doctor.findings import DoctorFinding, bad, warn
 from ledgerd.intake.config.options import load_agent_config
 from ledgerd.intake.vault.key_files import check_key_file_lengths
 from ledgerd.node.backup.books_gap import read_books_gap
@@ -45,7 +45,7 @@ _SQLITE_HEAD: Final = b"SQLite format 3\0"
 _Checks = dict[Path, Callable[[], object]]
 
 
-def examine_restored_files(carrier: Carrier) -> Iterator[Finding]:
+def examine_restored_files(carrier: Carrier) -> Iterator[DoctorFinding]:
     """Yield a finding for each file of a restored backup that the service or the runbook could not use."""
     yield from _check_single_files(carrier)
     try:
@@ -63,7 +63,7 @@ def _stored_chains(carrier: Carrier) -> list[Chain]:
     return [Chain(carrier, directory.name) for directory in sorted(carrier.chains_path.glob("[!.]*/"))]
 
 
-def _check_single_files(carrier: Carrier) -> Iterator[Finding]:
+def _check_single_files(carrier: Carrier) -> Iterator[DoctorFinding]:
     checks = _checks_of_carrier(carrier)
     for chain in _stored_chains(carrier):
         checks |= _checks_of_chain(chain)
@@ -74,7 +74,7 @@ def _check_single_files(carrier: Carrier) -> Iterator[Finding]:
             yield damaged_file(file, error)
 
 
-def examine_files(carrier: Carrier) -> Iterator[Finding]:
+def examine_files(carrier: Carrier) -> Iterator[DoctorFinding]:
     """Yield a finding for each file that is missing, damaged or outdated."""
     yield from _check_single_files(carrier)
     vaults = [carrier.spool / "vault", *(chain.data / "vault" for chain in _stored_chains(carrier))]
@@ -96,7 +96,7 @@ def examine_files(carrier: Carrier) -> Iterator[Finding]:
         yield warn("files", about, f"{what} {gap.interval}", f"{gap.remedy} with ledgerctl books confirm")
 
 
-def examine_accounts(carrier: Carrier) -> Iterator[Finding]:
+def examine_accounts(carrier: Carrier) -> Iterator[DoctorFinding]:
     """Yield a finding for each damaged file of an own account, including those of its statements."""
     incomplete = list(find_incomplete_statements(carrier.path))
     yield from _check_accounts(carrier, reported={damage.where for damage in incomplete})
@@ -104,13 +104,13 @@ def examine_accounts(carrier: Carrier) -> Iterator[Finding]:
         yield bad("files", damage.where, damage.what, "Restore this file from a backup that was made after the closing")
 
 
-def damaged_file(file: Path, error: LedgerError) -> Finding:
+def damaged_file(file: Path, error: LedgerError) -> DoctorFinding:
     """Return the finding about a file that cannot be read."""
     is_elsewhere = error.where and not str(error.where).endswith(str(file))
     return bad("files", str(file), f"{error.where}: {error.summary()}" if is_elsewhere else error.summary(), RESTORE)
 
 
-def _check_contacts(carrier: Carrier) -> Iterator[Finding]:
+def _check_contacts(carrier: Carrier) -> Iterator[DoctorFinding]:
     try:
         # A secret that cannot be read has a finding of its own.
         with suppress(ConfigError):
@@ -195,7 +195,7 @@ def _check_settlement_keys(chain: Chain) -> None:
         raise StoreDamaged("the mailbox key is missing, so agreed rates and statements cannot be read")
 
 
-def _check_accounts(carrier: Carrier, *, reported: Collection[str]) -> Iterator[Finding]:
+def _check_accounts(carrier: Carrier, *, reported: Collection[str]) -> Iterator[DoctorFinding]:
     """Yield a finding for each account whose steps or rates are not those that were entered.
 
     reported: the files that have a finding of their own.
@@ -222,7 +222,7 @@ def _check_accounts(carrier: Carrier, *, reported: Collection[str]) -> Iterator[
                 yield bad("files", where if is_within else str(folder), what, error.hint or RESTORE)
 
 
-def _check_link_keys(chain: Chain) -> Iterator[Finding]:
+def _check_link_keys(chain: Chain) -> Iterator[DoctorFinding]:
     """Yield a finding if an own account lacks its link key, of which no partner has a copy."""
     try:
         partners = account_names(chain.settlement)
@@ -248,7 +248,7 @@ def _watch_names(carrier: Carrier) -> set[str]:
     return {*config.watch, *(["from"] if config.from_ is not None else [])}
 
 
-def _check_watches(carrier: Carrier) -> Iterator[Finding]:
+def _check_watches(carrier: Carrier) -> Iterator[DoctorFinding]:
     """Yield a finding for each source that has been read, and has disappeared from the configuration."""
     positions = carrier.spool / "watch"
     with suppress(LedgerError):

@@ -20,7 +20,7 @@ EXIT_STATUS: Final = {Level.OK: 0, Level.BAD: 1, Level.WARN: 3}
 
 
 @dataclass(frozen=True, slots=True)
-class Finding:
+class DoctorFinding:
     """A result of a check.
 
     Attributes:
@@ -73,28 +73,28 @@ CHECKS: Final = {
 """All checks, in the order of the report. Causes of many faults, such as a full disk, come first."""
 
 
-def good(check: str, about: str, what: str) -> Finding:
+def good(check: str, about: str, what: str) -> DoctorFinding:
     """Return a finding that all is well."""
-    return Finding(Level.OK, check, about, what)
+    return DoctorFinding(Level.OK, check, about, what)
 
 
-def warn(check: str, about: str, what: str, todo: str) -> Finding:
+def warn(check: str, about: str, what: str, todo: str) -> DoctorFinding:
     """Return a finding that can wait until morning."""
-    return Finding(Level.WARN, check, about, what, todo)
+    return DoctorFinding(Level.WARN, check, about, what, todo)
 
 
-def bad(check: str, about: str, what: str, todo: str) -> Finding:
+def bad(check: str, about: str, what: str, todo: str) -> DoctorFinding:
     """Return an urgent finding."""
-    return Finding(Level.BAD, check, about, what, todo)
+    return DoctorFinding(Level.BAD, check, about, what, todo)
 
 
-def worst_level(findings: Iterable[Finding]) -> Level:
+def worst_level(findings: Iterable[DoctorFinding]) -> Level:
     """Return the most urgent level of some findings."""
     levels = {finding.level for finding in findings}
     return next((level for level in (Level.BAD, Level.WARN) if level in levels), Level.OK)
 
 
-def sort_findings(findings: Iterable[Finding]) -> list[Finding]:
+def sort_findings(findings: Iterable[DoctorFinding]) -> list[DoctorFinding]:
     """Return findings in the order of the checks."""
     order = list(CHECKS)
     return sorted(findings, key=lambda finding: order.index(finding.check))

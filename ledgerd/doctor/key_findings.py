@@ -14,12 +14,12 @@ from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.keys.directory_protection import find_keys
 from ledgerd.base.runtime.keys.passphrases import KEYS, PASSPHRASE_REQUIRED, without_prompts
 from ledgerd.base.runtime.keys.protected_files import find_marker, try_to_unlock
-from ledgerd.doctor.findings import Finding, bad, good
+from ledgerd.doctor.findings import DoctorFinding, bad, good
 
 NAMES_SHOWN_MAX: Final = 12
 
 
-def examine_keys(directory: Path) -> Iterator[Finding]:
+def examine_keys(directory: Path) -> Iterator[DoctorFinding]:
     """Yield which keys of a directory are plain. Plain keys are the default, so that is not a fault."""
     try:
         inventory = find_keys(directory)
@@ -39,7 +39,7 @@ def examine_keys(directory: Path) -> Iterator[Finding]:
     yield good("keys", str(directory), f"not encrypted (see ledgerctl passphrase): {names}")
 
 
-def examine_protected(directory: Path, examine: Callable[[], Iterable[Finding]]) -> list[Finding]:
+def examine_protected(directory: Path, examine: Callable[[], Iterable[DoctorFinding]]) -> list[DoctorFinding]:
     """Return the findings of ``examine`` about a directory's files, as far as its passphrase is known."""
     findings = list(examine_keys(directory))
     try:

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from ledgerd.doctor.answers import NodeAnswers
-from ledgerd.doctor.findings import Finding, bad, duration_text, good, warn
+from ledgerd.doctor.findings import DoctorFinding, bad, duration_text, good, warn
 from p2p.tcp import BBR
 
 LOSS_MILLI_MAX: Final = 5
@@ -18,7 +18,7 @@ _SEE_RUNBOOK: Final = "See docs/operate/runbook.md, A peer sends false or useles
 _SEE_BANDWIDTH: Final = "See docs/operate/network.md, Bandwidth"
 
 
-def findings_of_links(node: NodeAnswers) -> Iterator[Finding]:
+def findings_of_links(node: NodeAnswers) -> Iterator[DoctorFinding]:
     """Yield the findings about one node's links."""
     problems = [*_check_bans(node), *_check_full_links(node), *_check_loss(node)]
     yield from problems
@@ -27,7 +27,7 @@ def findings_of_links(node: NodeAnswers) -> Iterator[Finding]:
         yield good("links", node.name, f"no link is full, and the longest round trip is {max(round_trips_ms):,} ms")
 
 
-def _check_bans(node: NodeAnswers) -> Iterator[Finding]:
+def _check_bans(node: NodeAnswers) -> Iterator[DoctorFinding]:
     # Without a quorum, a ban is why nothing becomes final.
     report = bad if node.status.sync.state == "alone" else warn
     for ban in node.status.bans:
@@ -39,7 +39,7 @@ def _check_bans(node: NodeAnswers) -> Iterator[Finding]:
         yield report("links", node.name, f"this node is banned by {members}", todo)
 
 
-def _check_full_links(node: NodeAnswers) -> Iterator[Finding]:
+def _check_full_links(node: NodeAnswers) -> Iterator[DoctorFinding]:
     full_links = node.status.full_links
     if not full_links:
         return
@@ -59,7 +59,7 @@ def _check_full_links(node: NodeAnswers) -> Iterator[Finding]:
     yield warn("links", node.name, what, f"{todo}. {_SEE_BANDWIDTH}")
 
 
-def _check_loss(node: NodeAnswers) -> Iterator[Finding]:
+def _check_loss(node: NodeAnswers) -> Iterator[DoctorFinding]:
     lossy = [
         (peer.member_id, peer.link)
         for peer in node.peers or ()

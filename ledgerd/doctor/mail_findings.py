@@ -12,10 +12,10 @@ from ledgerd.base.runtime.count_format import format_count
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.mail_outbox import read_outbox
 from ledgerd.carrier.installation.mail_server import read_mail_server
-from ledgerd.doctor.findings import Finding, bad, good
+from ledgerd.doctor.findings import DoctorFinding, bad, good
 
 
-def examine_mail(carrier: Carrier, timeout_s: float) -> Iterator[Finding]:
+def examine_mail(carrier: Carrier, timeout_s: float) -> Iterator[DoctorFinding]:
     """Yield whether e-mail can be sent, if it is configured."""
     todo = "Check the server and [mail] in carrier.toml, then run ledgerctl mail test. Unsent messages are retried"
     problem = waiting = ""

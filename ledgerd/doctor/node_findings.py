@@ -12,7 +12,7 @@ from typing import Final
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.doctor.answers import Answers, NodeAnswers
-from ledgerd.doctor.findings import Finding, bad, duration_text, good, warn
+from ledgerd.doctor.findings import DoctorFinding, bad, duration_text, good, warn
 from ledgerd.doctor.link_findings import findings_of_links
 from ledgerd.doctor.time_left import check_disk
 from ledgerd.node.calls.impairments import IMPAIRMENTS
@@ -70,7 +70,7 @@ SIGNING_TODO: Final = {
 }
 
 
-def findings_of_nodes(answers: Answers) -> Iterator[Finding]:
+def findings_of_nodes(answers: Answers) -> Iterator[DoctorFinding]:
     """Yield the findings about every node."""
     for node in answers.nodes:
         status = node.status
@@ -94,7 +94,7 @@ def findings_of_nodes(answers: Answers) -> Iterator[Finding]:
     yield from _check_clocks(answers)
 
 
-def _check_proof(node: NodeAnswers, answers: Answers) -> Iterator[Finding]:
+def _check_proof(node: NodeAnswers, answers: Answers) -> Iterator[DoctorFinding]:
     proof = node.proof
     said = node.status.final.height
     if answers.chain_id and node.status.chain_id != answers.chain_id:
@@ -121,7 +121,7 @@ def _check_proof(node: NodeAnswers, answers: Answers) -> Iterator[Finding]:
         yield good("proof", node.name, f"block {proof.height:,} is proven final from the genesis file alone")
 
 
-def check_call_age(about: str, age_ms: int, goal: str) -> Finding:
+def check_call_age(about: str, age_ms: int, goal: str) -> DoctorFinding:
     """Return the finding about the oldest acknowledged call. goal: what it is not yet, such as ``final``."""
     if not age_ms:
         return good("delivery", about, f"no acknowledged call is waiting to be {goal}")
@@ -132,7 +132,7 @@ def check_call_age(about: str, age_ms: int, goal: str) -> Finding:
     return (bad if age_ms > CALL_STUCK_MS else warn)("delivery", about, what, todo)
 
 
-def _check_delivery(node: NodeAnswers) -> Iterator[Finding]:
+def _check_delivery(node: NodeAnswers) -> Iterator[DoctorFinding]:
     problem = node.status.submit_key_problem
     if problem and problem not in node.status.token_problems:
         is_in_step = node.status.sync.state == "in-step"
@@ -148,7 +148,7 @@ def _check_delivery(node: NodeAnswers) -> Iterator[Finding]:
         yield warn("delivery", node.name, what, todo)
 
 
-def _check_calls(node: NodeAnswers) -> Iterator[Finding]:
+def _check_calls(node: NodeAnswers) -> Iterator[DoctorFinding]:
     for reason, (effect, todo) in IMPAIRMENTS.items():
         if reason in node.status.call_impairments:
             yield warn("calls", node.name, f"forged calls may pass; {effect}", todo)
@@ -165,7 +165,7 @@ def _check_calls(node: NodeAnswers) -> Iterator[Finding]:
         yield warn("calls", node.name, what, todo)
 
 
-def _check_topic(node: NodeAnswers) -> Iterator[Finding]:
+def _check_topic(node: NodeAnswers) -> Iterator[DoctorFinding]:
     handing_on = node.status.handing_on
     if handing_on is None:
         return
@@ -187,7 +187,7 @@ def _check_topic(node: NodeAnswers) -> Iterator[Finding]:
         yield good("topic", node.name, f"final records are in the topic up to block {handing_on.height:,}")
 
 
-def _check_sync(node: NodeAnswers, answers: Answers) -> Finding:
+def _check_sync(node: NodeAnswers, answers: Answers) -> DoctorFinding:
     sync = node.status.sync
     best = answers.highest_node
     if best is not None and sync.state == "in-step":
@@ -234,7 +234,7 @@ def _height_tolerance(first: NodeAnswers, second: NodeAnswers, answers: Answers)
     return NEAR_BLOCKS + abs(first.asked_ms - second.asked_ms) // answers.slot_ms
 
 
-def _check_signing(node: NodeAnswers) -> Iterator[Finding]:
+def _check_signing(node: NodeAnswers) -> Iterator[DoctorFinding]:
     signing = node.status.signing
     for problem in node.status.token_problems:
         yield bad("signing", node.name, problem, "See docs/operate/runbook.md, A hardware token does not sign")
@@ -256,7 +256,7 @@ def _check_signing(node: NodeAnswers) -> Iterator[Finding]:
 # -- disk ------------------------------------------------------------------------------------------------------------
 
 
-def _check_damage(node: NodeAnswers) -> Iterator[Finding]:
+def _check_damage(node: NodeAnswers) -> Iterator[DoctorFinding]:
     if node.status.is_store_damaged:
         todo = (
             "The node fetches damaged transactions from its peers within a minute, and rebuilds a damaged index as "
@@ -269,7 +269,7 @@ def _check_damage(node: NodeAnswers) -> Iterator[Finding]:
         yield bad("disk", node.name, STORE_DAMAGED, todo)
 
 
-def _check_disk(node: NodeAnswers, answers: Answers) -> Finding:
+def _check_disk(node: NodeAnswers, answers: Answers) -> DoctorFinding:
     todo = "Free up disk space, or stop the node and move the data directory to a larger disk"
     disk = node.status.disk
     if node.status.is_disk_full:
@@ -279,7 +279,7 @@ def _check_disk(node: NodeAnswers, answers: Answers) -> Finding:
     return check_disk(node.name, disk, todo, _estimate_growth(node, answers))
 
 
-def _check_disk_speed(node: NodeAnswers, answers: Answers) -> Iterator[Finding]:
+def _check_disk_speed(node: NodeAnswers, answers: Answers) -> Iterator[DoctorFinding]:
     sync_ms = node.status.disk_sync_ms
     what = f"the disk is slow: a durable write takes {duration_text(sync_ms)}"
     todo = (
@@ -291,7 +291,7 @@ def _check_disk_speed(node: NodeAnswers, answers: Answers) -> Iterator[Finding]:
         yield warn("disk", node.name, f"{what}, which delays every block, vote and CDR", todo)
 
 
-def _check_scrub(node: NodeAnswers) -> Iterator[Finding]:
+def _check_scrub(node: NodeAnswers) -> Iterator[DoctorFinding]:
     scrub = node.status.scrub
     if scrub is None:
         return
@@ -305,7 +305,7 @@ def _check_scrub(node: NodeAnswers) -> Iterator[Finding]:
         yield good("scrub", node.name, f"the last full disk scan finished {ago} ago, and nothing is damaged")
 
 
-def _check_archive(node: NodeAnswers) -> Iterator[Finding]:
+def _check_archive(node: NodeAnswers) -> Iterator[DoctorFinding]:
     archive = node.status.archive
     joined = node.status.joined
     if joined is not None:
@@ -339,7 +339,7 @@ def _estimate_growth(node: NodeAnswers, answers: Answers) -> tuple[int, str] | N
 # -- peers -----------------------------------------------------------------------------------------------------------
 
 
-def _check_peers(node: NodeAnswers) -> Iterator[Finding]:
+def _check_peers(node: NodeAnswers) -> Iterator[DoctorFinding]:
     if node.peers is None or node.producers is None or node.status.sync.state == "joining":
         # Without a key that the chain knows, peers accept no connection.
         return
@@ -366,7 +366,7 @@ def _check_peers(node: NodeAnswers) -> Iterator[Finding]:
         )
 
 
-def _check_mutual_peers(answers: Answers) -> Iterator[Finding]:
+def _check_mutual_peers(answers: Answers) -> Iterator[DoctorFinding]:
     """Yield a finding for each node that lists another node as a peer, but is not on the other node's list."""
     asked = [node.status.member_id for node in answers.nodes]
     # Peers are identified by member, so members with several nodes are left out.
@@ -391,7 +391,7 @@ def _check_mutual_peers(answers: Answers) -> Iterator[Finding]:
 # -- clocks ----------------------------------------------------------------------------------------------------------
 
 
-def _check_clocks(answers: Answers) -> Iterator[Finding]:
+def _check_clocks(answers: Answers) -> Iterator[DoctorFinding]:
     """Yield findings on the nodes' clocks, compared with their median and with this machine's clock."""
     if not answers.nodes:
         return
@@ -418,7 +418,7 @@ def _check_clocks(answers: Answers) -> Iterator[Finding]:
         )
 
 
-def _check_clock(node: NodeAnswers, ahead_ms: int, slot_ms: int) -> Finding:
+def _check_clock(node: NodeAnswers, ahead_ms: int, slot_ms: int) -> DoctorFinding:
     off_ms = max(0, abs(ahead_ms) - node.clock.error_ms)
     which = "ahead of" if ahead_ms > 0 else "behind"
     what = f"{duration_text(abs(ahead_ms))} {which} the others, give or take {duration_text(node.clock.error_ms)}"

@@ -12,11 +12,11 @@ import msgspec
 from ledger.errors import LedgerError
 from ledgerd.carrier.installation.reconciliation import Reconciliation
 from ledgerd.carrier.installation.service_status import ServiceStatus
-from ledgerd.doctor.findings import Finding, bad, good, warn
+from ledgerd.doctor.findings import DoctorFinding, bad, good, warn
 from ledgerd.remote import Client
 
 
-def examine_reconciliation(client: Client, status: ServiceStatus) -> list[Finding]:
+def examine_reconciliation(client: Client, status: ServiceStatus) -> list[DoctorFinding]:
     """Return the findings about a service's reconciliation."""
     try:
         found = msgspec.convert(client.get("/v1/reconciliation"), Reconciliation)
@@ -25,7 +25,7 @@ def examine_reconciliation(client: Client, status: ServiceStatus) -> list[Findin
     return list(findings_of_reconciliation(found, status))
 
 
-def findings_of_reconciliation(found: Reconciliation, status: ServiceStatus) -> Iterator[Finding]:
+def findings_of_reconciliation(found: Reconciliation, status: ServiceStatus) -> Iterator[DoctorFinding]:
     """Yield a finding for each open item and unmatched trunk, and one with the sum."""
     for item in found.items:
         # Held calls have a finding with their expiry, and calls that are on their way need none.

@@ -27,7 +27,7 @@ from ledgerd.doctor.chain_findings import NO_TOLERANCE
 from ledgerd.doctor.connection_causes import CONSEQUENCES, STOP_THE_COPY
 from ledgerd.doctor.examine import examine
 from ledgerd.doctor.file_findings import RESTORE_VAULT, examine_files
-from ledgerd.doctor.findings import Finding, Level, bad, duration_text, good, sort_findings, warn
+from ledgerd.doctor.findings import DoctorFinding, Level, bad, duration_text, good, sort_findings, warn
 from ledgerd.doctor.gather import gather
 from ledgerd.doctor.key_findings import examine_protected
 from ledgerd.doctor.mail_findings import examine_mail
@@ -52,7 +52,7 @@ _STORE_HINTS: Final = ("Restore the data directory from a backup", FROM_PEERS, R
 """How the hints of a damaged store begin."""
 
 
-def examine_service(carrier: Carrier, *, timeout_s: float, chain_name: str = "") -> list[Finding]:
+def examine_service(carrier: Carrier, *, timeout_s: float, chain_name: str = "") -> list[DoctorFinding]:
     """Return the findings about a carrier's service. Raises ConfigError.
 
     chain_name: examine only this chain, and keep each of its good findings instead of one summary.
@@ -70,7 +70,7 @@ def examine_service(carrier: Carrier, *, timeout_s: float, chain_name: str = "")
     return [*of_files, *_examine_running(carrier, token, timeout_s=timeout_s, chain_name=chain_name)]
 
 
-def _examine_running(carrier: Carrier, token: str, *, timeout_s: float, chain_name: str) -> list[Finding]:
+def _examine_running(carrier: Carrier, token: str, *, timeout_s: float, chain_name: str) -> list[DoctorFinding]:
     client = Client(carrier.api_url, token, timeout_s=timeout_s)
     try:
         status = msgspec.convert(client.get("/v1/chains"), ServiceStatus)
@@ -99,7 +99,7 @@ def _examine_running(carrier: Carrier, token: str, *, timeout_s: float, chain_na
     )
 
 
-def findings_of_routes(status: ServiceStatus) -> Iterator[Finding]:
+def findings_of_routes(status: ServiceStatus) -> Iterator[DoctorFinding]:
     """Yield the findings about the service's settings, and about calls that reach no chain."""
     open_count = sum(chain.state != "closed" and not chain.view_of for chain in status.chains)
     yield good(
@@ -143,7 +143,7 @@ def findings_of_routes(status: ServiceStatus) -> Iterator[Finding]:
     yield good("routing", "calls", counts or "no calls have arrived yet")
 
 
-def _check_waiting(partner: str, waiting: WaitingStatus) -> Finding:
+def _check_waiting(partner: str, waiting: WaitingStatus) -> DoctorFinding:
     what = f"{format_count(waiting.calls, 'call')} waiting ({waiting.reason})"
     what += f"; the oldest ended {duration_text(waiting.oldest_age_ms)} ago"
     what += f" and {expiry_text(waiting.window_left_ms)}"
@@ -151,10 +151,10 @@ def _check_waiting(partner: str, waiting: WaitingStatus) -> Finding:
     level = expiry_level(waiting.window_left_ms)
     if level is Level.OK:
         return warn("routing", partner, what, todo)
-    return Finding(level, "routing", partner, what, f"{todo}. See {EXPIRY_ADVICE}")
+    return DoctorFinding(level, "routing", partner, what, f"{todo}. See {EXPIRY_ADVICE}")
 
 
-def _examine_chain(carrier: Carrier, status: ChainStatus, *, timeout_s: float, is_brief: bool) -> list[Finding]:
+def _examine_chain(carrier: Carrier, status: ChainStatus, *, timeout_s: float, is_brief: bool) -> list[DoctorFinding]:
     chain = Chain(carrier, status.view_of or status.name)
     about = f"chain {status.name}"
     if status.state == "closed":
@@ -196,7 +196,7 @@ def _examine_chain(carrier: Carrier, status: ChainStatus, *, timeout_s: float, i
     return [finding for finding in findings if finding.level is not Level.OK] or [good("chain", about, summary)]
 
 
-def _not_running(chain: Chain, about: str, error: str) -> Finding:
+def _not_running(chain: Chain, about: str, error: str) -> DoctorFinding:
     """Return the finding about a chain that has failed, without advice that needs peers which it does not have."""
     for hint in _STORE_HINTS:
         if f". {hint}" in error and is_sole_copy(chain):
@@ -204,7 +204,7 @@ def _not_running(chain: Chain, about: str, error: str) -> Finding:
     return bad("chain", about, f"not running: {error}", "Fix the cause; the service retries automatically")
 
 
-def _cause_of_disconnection(chain: Chain, status: ChainStatus) -> Finding | None:
+def _cause_of_disconnection(chain: Chain, status: ChainStatus) -> DoctorFinding | None:
     """Return why the partner does not stay connected, if that is known."""
     about = f"chain {status.name}"
     partner = ", ".join(status.partners)
@@ -227,7 +227,7 @@ def _cause_of_disconnection(chain: Chain, status: ChainStatus) -> Finding | None
     return None
 
 
-def _missing_link_keys(chain: Chain, partner: str) -> Finding:
+def _missing_link_keys(chain: Chain, partner: str) -> DoctorFinding:
     what = f"{chain.links} lacks the link keys of the latest agreement, so calls with {partner} are held"
     todo = (
         f"Restore this file from a backup made after the agreement. Otherwise, ask {partner} to run ledgerctl "
@@ -237,11 +237,11 @@ def _missing_link_keys(chain: Chain, partner: str) -> Finding:
     return bad("chain", f"chain {chain.name}", what, todo)
 
 
-def _part(finding: Finding, chain: Chain) -> str:
+def _part(finding: DoctorFinding, chain: Chain) -> str:
     return "agent" if finding.about.startswith(f"agent {chain.api_url}") else finding.about
 
 
-def _without_repeated_disks(findings: Iterable[Finding]) -> Iterator[Finding]:
+def _without_repeated_disks(findings: Iterable[DoctorFinding]) -> Iterator[DoctorFinding]:
     """Yield findings, but the same advice on the disk, which all chains share, only once."""
     seen = set()
     for finding in findings:

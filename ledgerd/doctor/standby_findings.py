@@ -13,13 +13,13 @@ from ledger.errors import LedgerError
 from ledger.util.time_units import HOUR_MS, MINUTE_MS
 from ledgerd.base.runtime.clock import format_time
 from ledgerd.carrier.standby.link import WAITING_ADVICE, read_primary_link, read_standby_link
-from ledgerd.doctor.findings import Finding, bad, duration_text, good, warn
+from ledgerd.doctor.findings import DoctorFinding, bad, duration_text, good, warn
 
 LAG_WARN_MS: Final = 2 * MINUTE_MS
 LAG_BAD_MS: Final = HOUR_MS
 
 
-def examine_standby(home: Path, now_ms: int) -> Iterator[Finding]:
+def examine_standby(home: Path, now_ms: int) -> Iterator[DoctorFinding]:
     """Yield the findings about a standby's directory, or about a primary's standby if it has one."""
     try:
         primary = read_primary_link(home)
@@ -46,7 +46,7 @@ def examine_standby(home: Path, now_ms: int) -> Iterator[Finding]:
         yield _check_lag(standby.copied_ms, now_ms, f"Run ledgerctl doctor on the standby. {WAITING_ADVICE}")
 
 
-def _check_lag(copied_ms: int, now_ms: int, todo: str) -> Finding:
+def _check_lag(copied_ms: int, now_ms: int, todo: str) -> DoctorFinding:
     if not copied_ms:
         return warn("standby", "copy", "the standby has not reported a complete copy yet", todo)
     lag_ms = max(0, now_ms - copied_ms)

@@ -10,7 +10,7 @@ from typing import Final
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.disk_usage import DiskUsage
-from ledgerd.doctor.findings import Finding, Level, bad, bytes_text, duration_text, good, warn
+from ledgerd.doctor.findings import DoctorFinding, Level, bad, bytes_text, duration_text, good, warn
 
 GROWTH_KNOWN_MS: Final = HOUR_MS
 """Disk usage must be measured for this long to tell its growth, or the database's compactions would matter more."""
@@ -26,7 +26,7 @@ EXPIRY_ADVICE: Final = "docs/operate/runbook.md, Calls are about to expire"
 
 def check_disk(
     about: str, disk: DiskUsage, todo: str = MOVE_ADVICE, estimate: tuple[int, str] | None = None
-) -> Finding:
+) -> DoctorFinding:
     """Return the finding about a disk, with the days until it is full.
 
     estimate: the growth in bytes a day and what it is derived from, for use until the files have shown theirs.

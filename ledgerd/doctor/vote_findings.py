@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from ledgerd.doctor.answers import Answers
-from ledgerd.doctor.findings import Finding, duration_text, warn
+from ledgerd.doctor.findings import DoctorFinding, duration_text, warn
 
 
-def findings_of_votes(answers: Answers) -> Iterator[Finding]:
+def findings_of_votes(answers: Answers) -> Iterator[DoctorFinding]:
     """Yield a warning for each such vote and member."""
     for member_id, node in {node.status.member_id: node for node in answers.nodes}.items():
         for vote in node.votes or ():

@@ -12,10 +12,10 @@ from pathlib import Path
 from ledger.errors import LedgerError
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.carrier.installation.service_status import WorkerStatus
-from ledgerd.doctor.findings import Finding, bad, good, warn
+from ledgerd.doctor.findings import DoctorFinding, bad, good, warn
 
 
-def findings_of_workers(workers: Iterable[WorkerStatus]) -> Iterator[Finding]:
+def findings_of_workers(workers: Iterable[WorkerStatus]) -> Iterator[DoctorFinding]:
     """Yield a finding for each worker that has joined."""
     for worker in workers:
         if worker.state == "up":
@@ -27,7 +27,7 @@ def findings_of_workers(workers: Iterable[WorkerStatus]) -> Iterator[Finding]:
             yield warn("worker", worker.name, "the worker is not connected", todo)
 
 
-def examine_worker(home: Path, timeout_s: float) -> Iterator[Finding]:
+def examine_worker(home: Path, timeout_s: float) -> Iterator[DoctorFinding]:
     """Yield whether a worker's machine can use its service and its topics."""
     # These load the whole agent.
     from ledgerd.carrier.workers.connection import ask_service

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from consensus.engine import CONNECTED_SLOTS, RESEND_SLOTS
-from consensus.engine_output import BlockFinal, HeadChanged, TransactionDropped, Verdict
+from consensus.engine_output import BlockFinal, HeadChanged, MessageVerdict, TransactionDropped
 from consensus.rows import BEST_CERTIFICATE, vote_guard_key
 from consensus.votes import TARGET_AHEAD_MAX, Checkpoint, Link, VoteGuard
 from ledger.block import Block, BodyItem, SealedHeader, Vote, block_id_of
@@ -33,8 +33,8 @@ def refusal(bench: Bench, block: Block, slot: int = 9) -> tuple[type[LedgerError
 def test_duplicate_block_is_ignored(bench: Bench) -> None:
     bench.submit([1])
     block = bench.seal(1)
-    assert bench.observer.receive_block(block, now_ms=time_of(1)) is Verdict.ACCEPT
-    assert bench.observer.receive_block(block, now_ms=time_of(1)) is Verdict.IGNORE
+    assert bench.observer.receive_block(block, now_ms=time_of(1)) is MessageVerdict.ACCEPT
+    assert bench.observer.receive_block(block, now_ms=time_of(1)) is MessageVerdict.IGNORE
     assert bench.observer.head.block_id == block_id_of(block.sealed.header)
     assert bench.observer.block(bench.observer.head.block_id) == block
 
@@ -48,7 +48,7 @@ def test_ignores_a_block_at_or_below_the_final_height(bench: Bench) -> None:
     bench.run_slot(3)
     assert first is not None
     assert bench.observer.final.height == 2
-    assert bench.observer.receive_block(resign(first, slot=2), now_ms=time_of(3)) is Verdict.IGNORE
+    assert bench.observer.receive_block(resign(first, slot=2), now_ms=time_of(3)) is MessageVerdict.IGNORE
 
 
 def test_rejects_another_chain(bench: Bench) -> None:
@@ -81,8 +81,8 @@ def test_rejects_a_certificate_that_is_not_the_headers(bench: Bench) -> None:
 def test_ignores_a_block_more_than_one_slot_in_the_future(bench: Bench) -> None:
     bench.submit([1])
     block = bench.seal(5)
-    assert bench.observer.receive_block(block, now_ms=time_of(3)) is Verdict.IGNORE
-    assert bench.observer.receive_block(block, now_ms=time_of(4)) is Verdict.ACCEPT
+    assert bench.observer.receive_block(block, now_ms=time_of(3)) is MessageVerdict.IGNORE
+    assert bench.observer.receive_block(block, now_ms=time_of(4)) is MessageVerdict.ACCEPT
 
 
 def test_ignores_a_third_block_in_a_slot_unless_others_built_on_it(bench: Bench) -> None:
@@ -93,9 +93,9 @@ def test_ignores_a_third_block_in_a_slot_unless_others_built_on_it(bench: Bench)
     bare = resign(empty, tx_count=0, tx_root=_empty_root(), totals=_empty_totals())
     variants = [block, bare]
     for variant in variants:
-        assert bench.observer.receive_block(variant, now_ms=time_of(1)) is Verdict.ACCEPT
+        assert bench.observer.receive_block(variant, now_ms=time_of(1)) is MessageVerdict.ACCEPT
     third = resign(block, rule_set=bytes(32))
-    assert bench.observer.receive_block(third, now_ms=time_of(1)) is Verdict.IGNORE
+    assert bench.observer.receive_block(third, now_ms=time_of(1)) is MessageVerdict.IGNORE
     child = resign(block, parent_id=block_id_of(third.sealed.header), height=2, slot=2)
     with pytest.raises(UnknownParent):
         bench.observer.receive_block(child, now_ms=time_of(2))
@@ -125,7 +125,7 @@ def test_an_orphan_waits_for_its_parent(bench: Bench) -> None:
         with pytest.raises(UnknownParent) as caught:
             observer.receive_block(block, now_ms=time_of(3))
         assert caught.value.where == "parent_id"
-    assert observer.receive_block(blocks[0], now_ms=time_of(3)) is Verdict.ACCEPT
+    assert observer.receive_block(blocks[0], now_ms=time_of(3)) is MessageVerdict.ACCEPT
     assert (observer.head.height, observer.tree.root.height) == (3, 1)
 
 
@@ -214,7 +214,7 @@ def claim(bench: Bench, block: Block, link: Link, signers: list[int]) -> Block:
 
 def test_a_certificate_on_the_parent_justifies_it(bench: Bench) -> None:
     block = block_with_certificate(bench)
-    assert bench.observer.receive_block(block, now_ms=time_of(2)) is Verdict.ACCEPT
+    assert bench.observer.receive_block(block, now_ms=time_of(2)) is MessageVerdict.ACCEPT
     assert bench.observer.head.finality.justified.height == 1
 
 
@@ -266,8 +266,8 @@ def sealed_link(bench: Bench) -> Link:
 
 def test_a_vote_counts_once(bench: Bench) -> None:
     vote = make_vote(bench.chain_id, 0, sealed_link(bench))
-    assert bench.observer.receive_vote(vote, now_ms=time_of(1)) is Verdict.ACCEPT
-    assert bench.observer.receive_vote(vote, now_ms=time_of(1)) is Verdict.IGNORE
+    assert bench.observer.receive_vote(vote, now_ms=time_of(1)) is MessageVerdict.ACCEPT
+    assert bench.observer.receive_vote(vote, now_ms=time_of(1)) is MessageVerdict.IGNORE
 
 
 def test_a_quorum_of_votes_justifies(bench: Bench) -> None:
@@ -294,7 +294,7 @@ def test_votes_may_come_before_their_block(bench: Bench) -> None:
     target = Checkpoint(1, block_id_of(block.sealed.header))
     for number in (0, 1, 2):
         vote = make_vote(bench.chain_id, number, Link(Checkpoint(0, bench.chain_id), target))
-        assert bench.observer.receive_vote(vote, now_ms=time_of(1)) is Verdict.ACCEPT
+        assert bench.observer.receive_vote(vote, now_ms=time_of(1)) is MessageVerdict.ACCEPT
     bench.observer.receive_block(block, now_ms=time_of(1))
     assert bench.observer.head.certified
 
@@ -309,13 +309,13 @@ def test_votes_from_another_source_do_not_justify(bench: Bench) -> None:
 
 def test_ignores_a_vote_from_an_unknown_key(bench: Bench) -> None:
     vote = make_vote(bench.chain_id, 20, sealed_link(bench))
-    assert bench.observer.receive_vote(vote, now_ms=time_of(1)) is Verdict.IGNORE
+    assert bench.observer.receive_vote(vote, now_ms=time_of(1)) is MessageVerdict.IGNORE
 
 
 @pytest.mark.parametrize("height", [0, TARGET_AHEAD_MAX + 1])
 def test_ignores_targets_too_low_or_too_far(bench: Bench, height: int) -> None:
     link = Link(Checkpoint(0, bench.chain_id), Checkpoint(height, bytes(32)))
-    assert bench.observer.receive_vote(make_vote(bench.chain_id, 0, link), now_ms=time_of(1)) is Verdict.IGNORE
+    assert bench.observer.receive_vote(make_vote(bench.chain_id, 0, link), now_ms=time_of(1)) is MessageVerdict.IGNORE
 
 
 def test_rejects_a_vote_whose_target_is_not_above_its_source(bench: Bench) -> None:

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from consensus.engine_output import FaultProven, Verdict
+from consensus.engine_output import FaultProven, MessageVerdict
 from consensus.evidence import (
     HEADERS_REMEMBERED,
     KEYS_REMEMBERED,
@@ -268,11 +268,11 @@ def test_a_flood_of_votes_for_blocks_that_nobody_has_is_not_passed_on(bench: Ben
         flood = make_vote(bench.chain_id, 2, Link(source, Checkpoint(height, height.to_bytes(32))))
         verdicts.append(engine.receive_vote(flood, now_ms=time_of(5)))
     # One of its votes was held already.
-    assert verdicts == [Verdict.ACCEPT] * (VOTES_PER_PRODUCER_MAX - 1) + [Verdict.IGNORE]
+    assert verdicts == [MessageVerdict.ACCEPT] * (VOTES_PER_PRODUCER_MAX - 1) + [MessageVerdict.IGNORE]
     more = make_vote(bench.chain_id, 2, Link(source, Checkpoint(90, bytes(32))))
     forged = Vote(more.s_height, more.s_id, more.t_height, more.t_id, more.key_id, bytes(64))
-    assert engine.receive_vote(forged, now_ms=time_of(5)) is Verdict.IGNORE
-    assert engine.receive_vote(more, now_ms=time_of(5)) is Verdict.IGNORE
+    assert engine.receive_vote(forged, now_ms=time_of(5)) is MessageVerdict.IGNORE
+    assert engine.receive_vote(more, now_ms=time_of(5)) is MessageVerdict.IGNORE
     assert faults_of(bench) == []
     bench.submit([9], now_ms=time_of(5))
     block = bench.seal(5)
@@ -280,7 +280,7 @@ def test_a_flood_of_votes_for_blocks_that_nobody_has_is_not_passed_on(bench: Ben
     good = make_vote(bench.chain_id, 2, engine.head.link)
     # It is for a block that is here, so it counts; and the flood from below its source is around it.
     assert engine.head.link.source.height > source.height
-    assert engine.receive_vote(good, now_ms=time_of(5)) is Verdict.ACCEPT
+    assert engine.receive_vote(good, now_ms=time_of(5)) is MessageVerdict.ACCEPT
     assert [event.evidence.fault for event in faults_of(bench)] == ["surrounding-vote"]
 
 
@@ -293,9 +293,9 @@ def test_a_flood_of_votes_from_sources_that_nobody_has_is_not_passed_on(bench: B
         flood = make_vote(bench.chain_id, 2, Link(Checkpoint(0, number.to_bytes(32)), target))
         verdicts.append(engine.receive_vote(flood, now_ms=time_of(5)))
     # One of its votes was held already.
-    assert verdicts == [Verdict.ACCEPT] * (VOTES_PER_PRODUCER_MAX - 1) + [Verdict.IGNORE] * 2
+    assert verdicts == [MessageVerdict.ACCEPT] * (VOTES_PER_PRODUCER_MAX - 1) + [MessageVerdict.IGNORE] * 2
     forged = Vote(0, bytes(32), *target, flood.key_id, bytes(64))
-    assert engine.receive_vote(forged, now_ms=time_of(5)) is Verdict.IGNORE
+    assert engine.receive_vote(forged, now_ms=time_of(5)) is MessageVerdict.IGNORE
     assert [event.member_id for event in faults_of(bench)] == [member_name(2)]
 
 

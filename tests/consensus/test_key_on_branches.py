@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consensus.engine import Engine
-from consensus.engine_output import Verdict
+from consensus.engine_output import MessageVerdict
 from ledger.block import Block, block_id_of
 from ledger.codec import encode
 from ledger.crypto import PrivateKey
@@ -73,9 +73,9 @@ def test_key_with_different_owners_on_two_branches_is_valid_on_both() -> None:
     assert blocks[0].sealed.header.parent_id == blocks[1].sealed.header.parent_id
     assert blocks[2].sealed.header.parent_id == block_id_of(blocks[1].sealed.header)
     for block in blocks[:2]:
-        assert observer.receive_block(block, now_ms=time_of(6)) is Verdict.ACCEPT
+        assert observer.receive_block(block, now_ms=time_of(6)) is MessageVerdict.ACCEPT
     assert observer.head.block_id == block_id_of(blocks[0].sealed.header)
-    assert observer.receive_block(blocks[2], now_ms=time_of(6)) is Verdict.ACCEPT
+    assert observer.receive_block(blocks[2], now_ms=time_of(6)) is MessageVerdict.ACCEPT
     assert observer.head.block_id == block_id_of(blocks[2].sealed.header)
     store.write(WriteBatch(list(observer.take_ready().puts), []))
     assert observer_on(bench, store).head.block_id == observer.head.block_id

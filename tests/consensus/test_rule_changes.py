@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from consensus.engine import Engine
-from consensus.engine_output import Verdict
+from consensus.engine_output import MessageVerdict
 from ledger.block import Block, SealedHeader, Vote, block_id_of
 from ledger.errors import InvalidBlock, ProgramTooOld, UnusableTransaction
 from ledger.state.decision import decision_id_of
@@ -100,7 +100,7 @@ def test_switch_block_is_not_the_head_until_a_quorum_supports_it() -> None:
     chain.decide()
     switch = switch_of(chain, 1)
     observer = chain.observer
-    assert observer.receive_block(switch, now_ms=time_of(1)) is Verdict.ACCEPT
+    assert observer.receive_block(switch, now_ms=time_of(1)) is MessageVerdict.ACCEPT
     assert observer.head.height == 0
     for able in range(2):
         observer.set_supported_decisions(producer_key(able).key_id, [chain.decision_id])
@@ -156,8 +156,8 @@ def split() -> tuple[Chain, Block, list[Vote]]:
 def test_an_old_program_stops_once_a_quorum_has_voted(split: tuple[Chain, Block, list[Vote]]) -> None:
     chain, switch, votes = split
     old, now_ms = chain.engines[OLD], time_of(switch.sealed.header.slot)
-    assert old.receive_block(switch, now_ms=now_ms) is Verdict.IGNORE
-    assert old.receive_block(switch, now_ms=now_ms) is Verdict.IGNORE
+    assert old.receive_block(switch, now_ms=now_ms) is MessageVerdict.IGNORE
+    assert old.receive_block(switch, now_ms=now_ms) is MessageVerdict.IGNORE
     assert old.head.height == 0
     # The producer's own vote was flushed with its block.
     sealer = next(n for n in range(4) if producer_key(n).key_id == switch.sealed.header.producer_key_id)
@@ -173,7 +173,7 @@ def test_an_old_program_stops_once_a_quorum_has_voted(split: tuple[Chain, Block,
     chain.old = ()
     newer = chain.make(OLD)
     newer.set_supported_decisions(producer_key(0).key_id, [])
-    assert newer.receive_block(switch, now_ms=now_ms) is Verdict.ACCEPT
+    assert newer.receive_block(switch, now_ms=now_ms) is MessageVerdict.ACCEPT
     for vote in [*own, *votes]:
         newer.receive_vote(vote, now_ms=now_ms)
     assert newer.head.height == 1
@@ -201,7 +201,7 @@ def test_an_old_program_that_was_away_stops_at_the_certificate(split: tuple[Chai
     child = next(message for message in chain.flush(number).messages if isinstance(message, Block))
     assert child.sealed.certificate is not None
     old = chain.engines[OLD]
-    assert old.receive_block(switch, now_ms=time_of(slot)) is Verdict.IGNORE
+    assert old.receive_block(switch, now_ms=time_of(slot)) is MessageVerdict.IGNORE
     forged = Block(SealedHeader(child.sealed.header, bytes(64), child.sealed.certificate), child.body)
     with pytest.raises(InvalidBlock):
         old.receive_block(forged, now_ms=time_of(slot))

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.engine_output import Verdict
+from consensus.engine_output import MessageVerdict
 from ledger.errors import InvalidVote
 from p2p import limits
 from p2p.clock_and_signature_reports import PeerReportExchange
@@ -50,7 +50,7 @@ def test_the_first_word_of_a_peer_is_answered_with_how_its_clock_looks() -> None
     bench.exchange.peer_up(A, now_ms=0)
     bench.exchange.take_sends()
     told = seen(NOON_MS - 40)
-    assert bench.exchange.receive(told, A, wall_ms=NOON_MS) is Verdict.ACCEPT
+    assert bench.exchange.receive(told, A, wall_ms=NOON_MS) is MessageVerdict.ACCEPT
     assert bench.exchange.take_sends() == [(A, seen(0, -40))]
     bench.exchange.receive(seen(NOON_MS - 30, -20), A, wall_ms=NOON_MS)
     assert bench.exchange.take_sends() == []
@@ -61,7 +61,7 @@ def test_report_from_a_disconnected_peer_is_ignored() -> None:
     bench = Bench()
     bench.exchange.peer_up(A, now_ms=0)
     bench.exchange.peer_down(A)
-    assert bench.exchange.receive(seen(NOON_MS), A, wall_ms=NOON_MS) is Verdict.IGNORE
+    assert bench.exchange.receive(seen(NOON_MS), A, wall_ms=NOON_MS) is MessageVerdict.IGNORE
     assert (bench.heard, bench.exchange.skews_ms, bench.exchange.next_timer_ms()) == ([], [], None)
 
 

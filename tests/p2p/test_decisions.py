@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from consensus.engine_output import Verdict
+from consensus.engine_output import MessageVerdict
 from ledger.errors import BadSignature
 from ledger.state.decision import Decision
 from ledger.state_entries import RuleEffect, WrittenRule
@@ -44,15 +44,15 @@ def test_new_decisions_are_relayed_to_capable_peers_then_periodically() -> None:
     assert bench.exchange.take_sends() == []
     message = Decisions([wanted(1)])
     assert bench.exchange.next_timer_ms() == 100 + limits.DECISIONS_INTERVAL_MS
-    assert bench.exchange.receive(message, B, now_ms=200) is Verdict.ACCEPT
+    assert bench.exchange.receive(message, B, now_ms=200) is MessageVerdict.ACCEPT
     assert bench.exchange.take_sends() == []
     both = Decisions([wanted(1), wanted(2)])
-    assert bench.exchange.receive(both, C, now_ms=300) is Verdict.ACCEPT
+    assert bench.exchange.receive(both, C, now_ms=300) is MessageVerdict.ACCEPT
     soon_ms = 200 + limits.DECISIONS_DELAY_MS
     assert bench.exchange.next_timer_ms() == soon_ms
     bench.exchange.handle_timer(now_ms=soon_ms)
     assert bench.exchange.take_sends() == [(B, both), (C, both)]
-    assert bench.exchange.receive(both, C, now_ms=soon_ms) is Verdict.IGNORE
+    assert bench.exchange.receive(both, C, now_ms=soon_ms) is MessageVerdict.IGNORE
     assert bench.exchange.next_timer_ms() == soon_ms + limits.DECISIONS_INTERVAL_MS
     bench.exchange.handle_timer(now_ms=soon_ms + limits.DECISIONS_INTERVAL_MS)
     assert bench.exchange.take_sends() == [(B, both), (C, both)]
@@ -64,7 +64,7 @@ def test_new_peer_gets_decisions_and_a_disconnected_peer_is_ignored() -> None:
     bench.exchange.peer_up(B, 2, now_ms=0)
     assert bench.exchange.take_sends() == [(B, Decisions([wanted(1)]))]
     bench.exchange.peer_down(B)
-    assert bench.exchange.receive(Decisions([wanted(2)]), B, now_ms=1) is Verdict.IGNORE
+    assert bench.exchange.receive(Decisions([wanted(2)]), B, now_ms=1) is MessageVerdict.IGNORE
     assert (bench.known, bench.exchange.next_timer_ms()) == ([wanted(1)], None)
 
 

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consensus.engine_output import Verdict
+from consensus.engine_output import MessageVerdict
 from ledger.block import BodyItem, block_id_of
 from ledger.errors import EncodingError, InvalidBlock, PeerError, StoreDamaged
 from p2p import limits
@@ -118,7 +118,7 @@ def test_received_transactions_are_announced_later():
     """To those not known to have them, in one bundle."""
     bench = Bench(A, B, C)
     pairs = [transaction(n) for n in (1, 2)]
-    assert bench.receive(Transactions([raw for _, raw in pairs]), A) is Verdict.ACCEPT
+    assert bench.receive(Transactions([raw for _, raw in pairs]), A) is MessageVerdict.ACCEPT
     assert [one[:3] for one in bench.gossip.take_ready().transactions] == [(raw, A, tx_id) for tx_id, raw in pairs]
     bench.keep(*pairs)
     ids = [tx_id for tx_id, _ in pairs]
@@ -133,11 +133,11 @@ def test_a_body_here_is_ignored():
     bench = Bench(A, B)
     tx_id, raw = transaction(1)
     bench.receive(Transactions([raw]), A)
-    assert bench.receive(Transactions([raw]), B) is Verdict.IGNORE
+    assert bench.receive(Transactions([raw]), B) is MessageVerdict.IGNORE
     bench.keep((tx_id, raw))
-    assert bench.receive(Transactions([raw]), B) is Verdict.IGNORE
+    assert bench.receive(Transactions([raw]), B) is MessageVerdict.IGNORE
     bench.gossip.forget([tx_id])
-    assert bench.receive(Transactions([raw]), B) is Verdict.IGNORE
+    assert bench.receive(Transactions([raw]), B) is MessageVerdict.IGNORE
     assert len(bench.gossip.take_ready().transactions) == 1
 
 
@@ -230,7 +230,7 @@ def test_request_to_a_disconnected_peer_is_sent_to_another():
     bench.sends()
     bench.gossip.peer_down(A, now_ms=1)
     assert bench.sends() == [(B, GetTransactions([b"\x01" * 32]))]
-    assert bench.receive(Announce([b"\x02" * 32]), A) is Verdict.IGNORE
+    assert bench.receive(Announce([b"\x02" * 32]), A) is MessageVerdict.IGNORE
 
 
 def test_unanswered_request_is_abandoned_after_eight_attempts():
@@ -279,7 +279,7 @@ def test_accepted_is_a_quorum_of_producers():
     assert bench.gossip.take_ready().accepted == []
     bench.receive(Stored([tx_id]), B)
     assert bench.gossip.take_ready().accepted == [tx_id]
-    assert bench.receive(Stored([tx_id]), B) is Verdict.IGNORE
+    assert bench.receive(Stored([tx_id]), B) is MessageVerdict.IGNORE
 
 
 def test_requests_are_answered_in_order_and_bounded():
@@ -310,7 +310,7 @@ def test_damaged_data_is_not_served_to_peers():
     bench.receive(GetTransactions([bad[0], good[0]]), A)
     bench.receive(GetBlock(bad[0]), A)
     # What it tells after a while away may be long final here.
-    assert bench.receive(Stored([bad[0]]), A) is Verdict.IGNORE
+    assert bench.receive(Stored([bad[0]]), A) is MessageVerdict.IGNORE
     bench.timer(limits.STORED_PULL_DELAY_MS)
     assert sorted(bench.sends(), key=str) == [
         (A, NotFound(MissingType.BLOCK, [bad[0]])),
@@ -327,7 +327,7 @@ def test_invalid_body_is_requested_from_another_peer():
     bench.receive(Transactions([raw[:-1] + b"\xff"]), A)
     bench.gossip.transaction_refused(tx_id, A, invalid=True, now_ms=0)
     assert bench.sends() == [(B, GetTransactions([tx_id]))]
-    assert bench.receive(Transactions([raw]), B) is Verdict.ACCEPT
+    assert bench.receive(Transactions([raw]), B) is MessageVerdict.ACCEPT
 
 
 def test_an_unusable_transaction_is_not_pulled_again():
@@ -337,10 +337,10 @@ def test_an_unusable_transaction_is_not_pulled_again():
     bench.receive(Transactions([raw]), A)
     bench.gossip.transaction_refused(tx_id, A, invalid=False, now_ms=0)
     bench.sends()
-    assert bench.receive(Announce([tx_id]), B) is Verdict.IGNORE
-    assert bench.receive(Transactions([raw]), B) is Verdict.IGNORE
+    assert bench.receive(Announce([tx_id]), B) is MessageVerdict.IGNORE
+    assert bench.receive(Transactions([raw]), B) is MessageVerdict.IGNORE
     assert bench.gossip.next_timer_ms() is None
-    assert bench.receive(Transactions([raw]), B, limits.UNUSABLE_MS) is Verdict.ACCEPT
+    assert bench.receive(Transactions([raw]), B, limits.UNUSABLE_MS) is MessageVerdict.ACCEPT
 
 
 def test_unusable_transaction_is_retried_after_keys_change():
@@ -354,17 +354,17 @@ def test_unusable_transaction_is_retried_after_keys_change():
     bench.sends()
     bench.gossip.keys_changed(now_ms=1)
     assert bench.sends() == [(A, GetTransactions([second]))]
-    assert bench.receive(Transactions([second_raw]), A) is Verdict.ACCEPT
-    assert bench.receive(Announce([first]), B) is Verdict.ACCEPT
+    assert bench.receive(Transactions([second_raw]), A) is MessageVerdict.ACCEPT
+    assert bench.receive(Announce([first]), B) is MessageVerdict.ACCEPT
 
 
 def test_offers_of_one_peer_are_bounded(monkeypatch):
     """[IGNORE] A peer that announces more than it gives."""
     monkeypatch.setattr(limits, "OFFERS_PER_PEER_MAX", 2)
     bench = Bench(A, B)
-    assert bench.receive(Announce([bytes([n]) * 32 for n in range(2)]), A) is Verdict.ACCEPT
-    assert bench.receive(Announce([b"\x09" * 32]), A) is Verdict.IGNORE
-    assert bench.receive(Announce([b"\x09" * 32]), B) is Verdict.ACCEPT
+    assert bench.receive(Announce([bytes([n]) * 32 for n in range(2)]), A) is MessageVerdict.ACCEPT
+    assert bench.receive(Announce([b"\x09" * 32]), A) is MessageVerdict.IGNORE
+    assert bench.receive(Announce([b"\x09" * 32]), B) is MessageVerdict.ACCEPT
 
 
 def test_lookups_of_final_transactions_are_limited_per_peer(monkeypatch):
@@ -379,7 +379,7 @@ def test_lookups_of_final_transactions_are_limited_per_peer(monkeypatch):
     )
     ids = [tx_id for tx_id, _ in final]
     for message in (Announce(ids), Stored(ids), Transactions([raw for _, raw in final])):
-        assert bench.receive(message, A) is Verdict.IGNORE
+        assert bench.receive(message, A) is MessageVerdict.IGNORE
     # Connecting again is no way around it.
     bench.gossip.peer_up(A, A, now_ms=0)
     bench.receive(Announce([fresh[0][0]]), A)
@@ -398,7 +398,7 @@ def test_unchecked_bodies_are_bounded(monkeypatch):
     bench = Bench(A)
     (first, raw), (second, other) = transaction(1), transaction(2)
     bench.receive(Transactions([raw]), A)
-    assert bench.receive(Transactions([other]), A) is Verdict.IGNORE
+    assert bench.receive(Transactions([other]), A) is MessageVerdict.IGNORE
     assert [r.tx_id for r in bench.gossip.take_ready().transactions] == [first]
     bench.keep((first, raw))
     assert (A, GetTransactions([second])) in bench.sends()
@@ -430,8 +430,8 @@ def test_complete_block_is_delivered_and_relayed():
     """To those not known to have it."""
     bench = Bench(A, B, C)
     block = block_of([])
-    assert bench.receive(block, A) is Verdict.ACCEPT
-    assert bench.receive(block, B) is Verdict.IGNORE
+    assert bench.receive(block, A) is MessageVerdict.ACCEPT
+    assert bench.receive(block, B) is MessageVerdict.IGNORE
     assert bench.gossip.take_ready().blocks == [(block, A)]
     bench.gossip.block_accepted(block, A, now_ms=0)
     assert bench.sends() == [(C, block)]
@@ -445,7 +445,7 @@ def test_own_block_goes_to_all():
     block = block_of([])
     bench.gossip.send_own_block(block)
     assert bench.sends() == [(A, block), (B, block)]
-    assert bench.receive(block, A) is Verdict.IGNORE
+    assert bench.receive(block, A) is MessageVerdict.IGNORE
 
 
 def test_a_block_waits_for_its_transactions():
@@ -487,9 +487,9 @@ def test_a_block_that_stays_incomplete_is_dropped():
     block = block_of([b"\x01" * 32])
     bench.receive(block, A)
     bench.timer(limits.BLOCK_WAIT_MS - 1)
-    assert bench.receive(block, A) is Verdict.IGNORE
+    assert bench.receive(block, A) is MessageVerdict.IGNORE
     bench.timer(limits.BLOCK_WAIT_MS)
-    assert bench.receive(block, A) is Verdict.ACCEPT
+    assert bench.receive(block, A) is MessageVerdict.ACCEPT
 
 
 def test_waiting_blocks_are_bounded(monkeypatch):
@@ -498,8 +498,12 @@ def test_waiting_blocks_are_bounded(monkeypatch):
     monkeypatch.setattr(limits, "BLOCKS_WAITING_MAX", 3)
     bench = Bench(A, B)
     blocks = [block_of([b"\x01" * 32], height) for height in range(1, 6)]
-    assert [bench.receive(block, A) for block in blocks[:3]] == [Verdict.ACCEPT, Verdict.ACCEPT, Verdict.IGNORE]
-    assert [bench.receive(block, B) for block in blocks[3:]] == [Verdict.ACCEPT, Verdict.ACCEPT]
+    assert [bench.receive(block, A) for block in blocks[:3]] == [
+        MessageVerdict.ACCEPT,
+        MessageVerdict.ACCEPT,
+        MessageVerdict.IGNORE,
+    ]
+    assert [bench.receive(block, B) for block in blocks[3:]] == [MessageVerdict.ACCEPT, MessageVerdict.ACCEPT]
     bench.gossip.transactions_stored([b"\x01" * 32], own=False, now_ms=0)
     assert len(bench.gossip.take_ready().blocks) == 3
 
@@ -509,10 +513,14 @@ def test_missing_transactions_of_waiting_blocks_are_bounded(monkeypatch):
     monkeypatch.setattr(limits, "BLOCKS_MISSING_PER_PEER_MAX", 5)
     bench = Bench(A, B)
     blocks = [block_of([transaction(10 * height + n)[0] for n in range(3)], height) for height in (1, 2, 3)]
-    assert [bench.receive(block, A) for block in blocks] == [Verdict.ACCEPT, Verdict.IGNORE, Verdict.IGNORE]
-    assert bench.receive(blocks[1], B) is Verdict.ACCEPT
+    assert [bench.receive(block, A) for block in blocks] == [
+        MessageVerdict.ACCEPT,
+        MessageVerdict.IGNORE,
+        MessageVerdict.IGNORE,
+    ]
+    assert bench.receive(blocks[1], B) is MessageVerdict.ACCEPT
     bench.keep(transaction(10))
-    assert bench.receive(blocks[2], A) is Verdict.ACCEPT
+    assert bench.receive(blocks[2], A) is MessageVerdict.ACCEPT
 
 
 def test_block_with_a_wrong_transaction_count_is_rejected():
@@ -528,7 +536,7 @@ def test_block_with_a_wrong_transaction_root_is_rejected():
     bench = Bench(A, B)
     with pytest.raises(InvalidBlock):
         bench.receive(type(block)(block.sealed, [BodyItem(b"\x02" * 32, b"")]), A)
-    assert bench.receive(block, B) is Verdict.ACCEPT
+    assert bench.receive(block, B) is MessageVerdict.ACCEPT
 
 
 def test_an_incomplete_block_needs_a_producers_signature():
@@ -549,7 +557,7 @@ def test_refused_block_is_accepted_when_received_again():
     block = block_of([])
     bench.receive(block, A)
     bench.gossip.forget_block(block)
-    assert bench.receive(block, B) is Verdict.ACCEPT
+    assert bench.receive(block, B) is MessageVerdict.ACCEPT
 
 
 def test_blocks_are_given_by_id():
@@ -566,8 +574,8 @@ def test_votes_are_delivered_once_and_relayed_in_bundles():
     """To those not known to have them."""
     bench = Bench(A, B, C)
     one, two = vote_of(1), vote_of(2)
-    assert bench.receive(Votes([one, two]), A) is Verdict.ACCEPT
-    assert bench.receive(Votes([two]), B) is Verdict.IGNORE
+    assert bench.receive(Votes([one, two]), A) is MessageVerdict.ACCEPT
+    assert bench.receive(Votes([two]), B) is MessageVerdict.IGNORE
     assert bench.gossip.take_ready().votes == [(one, A), (two, A)]
     bench.gossip.vote_accepted(one, A, now_ms=0)
     bench.gossip.vote_accepted(two, A, now_ms=1)
@@ -597,13 +605,13 @@ def test_forgotten_vote_is_accepted_when_received_again():
     bench = Bench(A)
     bench.receive(Votes([vote_of(1)]), A)
     bench.gossip.forget_vote(vote_of(1))
-    assert bench.receive(Votes([vote_of(1)]), A) is Verdict.ACCEPT
+    assert bench.receive(Votes([vote_of(1)]), A) is MessageVerdict.ACCEPT
 
 
 def test_others_messages_are_ignored():
     """[IGNORE] What is for sync."""
     status = Status(0, bytes(32), 0, 0, 0, bytes(32), "a", "")
-    assert Bench(A).receive(status, A) is Verdict.IGNORE
+    assert Bench(A).receive(status, A) is MessageVerdict.IGNORE
 
 
 def test_repeated_penalties_ban_a_peer_temporarily():

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from consensus.engine_output import Verdict
+from consensus.engine_output import MessageVerdict
 from ledger.block import BodyItem, block_id_of
 from ledger.errors import InvalidBlock, LedgerError, PeerError, StoreDamaged
 from p2p import limits
@@ -154,7 +154,7 @@ def test_headers_then_bodies_then_transactions():
     bench.hear(blocks, A)
     assert bench.sync.status() == SyncStatus("syncing", 4, 5, 1)
     assert bench.sends() == [(A, GetHeaders(2, limits.HEADERS_MAX))]
-    assert bench.receive(headers_of(blocks[1:]), A) is Verdict.ACCEPT
+    assert bench.receive(headers_of(blocks[1:]), A) is MessageVerdict.ACCEPT
     assert bench.sends() == [(A, GetBodies([id_of(block) for block in blocks[1:]]))]
     bench.receive(bodies_of(blocks[1:]), A)
     ids = [block.body[0].tx_id for block in blocks[1:]]
@@ -210,7 +210,7 @@ def test_a_slow_peer_is_replaced():
     other = A if leader == B else B
     bench.timer(limits.SYNC_TIMEOUT_MS)
     assert (other, GetHeaders(1, limits.HEADERS_MAX)) in bench.sends()
-    assert bench.receive(headers_of(blocks), leader, limits.SYNC_TIMEOUT_MS) is Verdict.IGNORE
+    assert bench.receive(headers_of(blocks), leader, limits.SYNC_TIMEOUT_MS) is MessageVerdict.IGNORE
     bench.receive(headers_of(blocks), other, limits.SYNC_TIMEOUT_MS)
     request = GetBodies([id_of(block) for block in blocks])
     assert bench.sends() == [(other, request)]
@@ -284,10 +284,10 @@ def test_a_late_answer_with_bodies_is_used_and_is_no_fault():
     bench.timer(limits.SYNC_TIMEOUT_MS)
     bench.receive(bodies_of(first), A)
     assert bench.sends()[-1] == (A, GetBodies([id_of(block) for block in second]))
-    assert bench.receive(bodies_of(first), A) is Verdict.IGNORE
-    assert bench.receive(bodies_of(chain_of(1, salt=1)), A) is Verdict.IGNORE
+    assert bench.receive(bodies_of(first), A) is MessageVerdict.IGNORE
+    assert bench.receive(bodies_of(chain_of(1, salt=1)), A) is MessageVerdict.IGNORE
     assert bench.sends() == []
-    assert bench.receive(bodies_of(second), A) is Verdict.ACCEPT
+    assert bench.receive(bodies_of(second), A) is MessageVerdict.ACCEPT
 
 
 @pytest.mark.parametrize("late", ["empty", "another height", "another branch"])
@@ -311,7 +311,7 @@ def test_a_status_that_overtakes_the_answer_is_not_held_against_the_peer():
     bench = Bench(Chain(ours, unfinal=0), A)
     bench.receive(Chain(chain_of(9, salt=1), unfinal=9).status(), A)
     bench.hear(chain_of(12), A)
-    assert bench.receive(headers_of(chain_of(9, salt=1)[3:]), A) is Verdict.ACCEPT
+    assert bench.receive(headers_of(chain_of(9, salt=1)[3:]), A) is MessageVerdict.ACCEPT
 
 
 def test_a_current_peer_has_several_requests_for_bodies_open():
@@ -352,7 +352,7 @@ def test_conflicting_non_final_branch_is_not_penalised():
     bench = Bench(Chain(ours, unfinal=0), A)
     bench.receive(Chain(theirs, unfinal=9).status(), A)
     bench.sends()
-    assert bench.receive(headers_of(theirs[3:]), A) is Verdict.ACCEPT
+    assert bench.receive(headers_of(theirs[3:]), A) is MessageVerdict.ACCEPT
     assert bench.sync.take_ready() == type(bench.sync.take_ready())([], [])
 
 
@@ -377,9 +377,9 @@ def test_unsolicited_response_is_ignored():
     blocks = chain_of(4)
     bench = Bench(Chain(), A)
     for message in (headers_of(blocks), bodies_of(blocks), NotFound(MissingType.BODY, [id_of(blocks[0])])):
-        assert bench.receive(message, A) is Verdict.IGNORE
-        assert bench.receive(message, B) is Verdict.IGNORE
-    assert bench.receive(Announce([bytes(32)]), A) is Verdict.IGNORE
+        assert bench.receive(message, A) is MessageVerdict.IGNORE
+        assert bench.receive(message, B) is MessageVerdict.IGNORE
+    assert bench.receive(Announce([bytes(32)]), A) is MessageVerdict.IGNORE
 
 
 def test_not_found_sends_the_request_to_another_peer():

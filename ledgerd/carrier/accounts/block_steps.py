@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
-from ledgerd.carrier.billing.legs.batches import Batch
+from ledgerd.carrier.billing.legs.batches import LegBatch
 from ledgerd.carrier.billing.legs.new_legs import BlockLegs
 from ledgerd.carrier.billing.legs.partner_records import BlockRecords, ChainEvent, RecordToMatch
 
@@ -24,7 +24,7 @@ class BlockStep:
     height: int = 0
     """With ``time_ms``, of the last block."""
     time_ms: int = 0
-    batch: Batch | None = None
+    batch: LegBatch | None = None
     records: list[RecordToMatch] = field(default_factory=list)
     events: list[ChainEvent] = field(default_factory=list)
     has_news: bool = False
@@ -47,7 +47,7 @@ class BlockStep:
         self.time_ms = block.time_ms
         self.tx_ids.update(block.tx_ids)
         if isinstance(block, BlockLegs):
-            self.batch = self.batch or Batch([], [])
+            self.batch = self.batch or LegBatch([], [])
             self.batch.legs += block.batch.legs
             self.batch.left_out += block.batch.left_out
         else:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.carrier.alarms.credit import CREDIT_KINDS
-from ledgerd.carrier.alarms.findings import Finding
+from ledgerd.carrier.alarms.findings import AlarmFinding
 from ledgerd.carrier.alarms.fraud_signs import FRAUD_KINDS
 from ledgerd.carrier.alarms.losses import BELOW_COST
 from ledgerd.carrier.alarms.silence import SILENT_TRUNK
@@ -38,7 +38,7 @@ class Alarm(msgspec.Struct, frozen=True, kw_only=True):
     """An incident."""
 
     id: str
-    finding: Finding
+    finding: AlarmFinding
     """The worst one since the alarm was last sent."""
     subjects: frozenset[str]
     """All destinations or trunks that were reported."""
@@ -58,7 +58,7 @@ class Alarm(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def update_alarms(
-    alarms: Sequence[Alarm], findings: Iterable[Finding], checked: Collection[str], now_ms: int
+    alarms: Sequence[Alarm], findings: Iterable[AlarmFinding], checked: Collection[str], now_ms: int
 ) -> list[Alarm]:
     """Return the alarms after a check, the oldest first.
 
@@ -68,7 +68,7 @@ def update_alarms(
         checked: the kinds whose absence from the findings shows that their cause is gone.
         now_ms: becomes the ``sent_ms`` of the alarms that are to be sent.
     """
-    groups = defaultdict[_Key, list[Finding]](list)
+    groups = defaultdict[_Key, list[AlarmFinding]](list)
     for finding in findings:
         if not any(_has_reported(alarm, finding) for alarm in alarms):
             groups[_key_of(finding)].append(finding)
@@ -86,11 +86,11 @@ def update_alarms(
     return [alarm for alarm in updated if alarm.id not in surplus]
 
 
-def _key_of(finding: Finding) -> _Key:
+def _key_of(finding: AlarmFinding) -> _Key:
     return finding.kind, finding.partner, finding.incident
 
 
-def _has_reported(alarm: Alarm, finding: Finding) -> bool:
+def _has_reported(alarm: Alarm, finding: AlarmFinding) -> bool:
     """Return whether a finding would repeat an alarm that has ended, or one that says more."""
     known = alarm.finding
     if known.partner != finding.partner or (finding.subject and finding.subject not in alarm.subjects):
@@ -101,7 +101,7 @@ def _has_reported(alarm: Alarm, finding: Finding) -> bool:
     return alarm.has_ended and _key_of(known) == _key_of(finding) and 0 < finding.known_from_ms <= until_ms
 
 
-def _raise(group: Sequence[Finding], now_ms: int) -> Alarm:
+def _raise(group: Sequence[AlarmFinding], now_ms: int) -> Alarm:
     return Alarm(
         id=sha256(msgspec.json.encode([_key_of(group[0]), now_ms])).hexdigest()[:16],
         finding=group[0],
@@ -114,7 +114,7 @@ def _raise(group: Sequence[Finding], now_ms: int) -> Alarm:
     )
 
 
-def _continue(alarm: Alarm, group: Sequence[Finding], now_ms: int) -> Alarm:
+def _continue(alarm: Alarm, group: Sequence[AlarmFinding], now_ms: int) -> Alarm:
     """Update an alarm. It is sent again if it has spread, or if spending has grown tenfold."""
     worst = group[0]
     is_spending = alarm.finding.kind == UNUSUAL_SPENDING

@@ -35,7 +35,7 @@ class Cell(NamedTuple):
     is_surge: bool
 
 
-class Verdict(NamedTuple):
+class Blame(NamedTuple):
     """Who is named, the attempts that show it, and what they were compared with."""
 
     party: Literal["supplier", "customer", "destination"]
@@ -57,7 +57,7 @@ def is_changed(symptom: Symptom, tally: Tally, surprise_min: float) -> bool:
     )
 
 
-def judge(symptom: Symptom, supplier: str, cells: Sequence[Cell], *, is_one_route: bool) -> Verdict | None:
+def judge(symptom: Symptom, supplier: str, cells: Sequence[Cell], *, is_one_route: bool) -> Blame | None:
     """Return who is behind a supplier's symptom; None if there is none, or if it is too early to say.
 
     cells: of all suppliers to the same destinations.
@@ -76,7 +76,7 @@ def judge(symptom: Symptom, supplier: str, cells: Sequence[Cell], *, is_one_rout
     return None if may_be_congestion else verdict
 
 
-def _blame_supplier_without(surge: Cell, symptom: Symptom, cells: Sequence[Cell]) -> Verdict | None:
+def _blame_supplier_without(surge: Cell, symptom: Symptom, cells: Sequence[Cell]) -> Blame | None:
     """Return the verdict on a surge's supplier, if the other customers' calls show a similar fault."""
     verdict = _compare(symptom, surge.supplier, [cell for cell in cells if cell.customer != surge.customer])
     if verdict is None or verdict.party != "supplier":
@@ -89,7 +89,7 @@ def _excess_share(symptom: Symptom, tally: Tally) -> float:
     return symptom.excess(tally) / tally.attempts
 
 
-def _compare(symptom: Symptom, supplier: str, cells: Sequence[Cell]) -> Verdict | None:
+def _compare(symptom: Symptom, supplier: str, cells: Sequence[Cell]) -> Blame | None:
     by_customer = defaultdict[str, list[Tally]](list)
     for cell in cells:
         if cell.supplier == supplier:
@@ -109,7 +109,7 @@ def _compare(symptom: Symptom, supplier: str, cells: Sequence[Cell]) -> Verdict 
     if not is_shared and others.attempts >= WITNESS_ATTEMPTS_MIN:
         whole = Tally.of([own[worst], elsewhere])
         is_its_own = are_others_spared and is_changed(symptom, whole, SURPRISE_MIN)
-        return Verdict("customer", worst, whole, 1, others) if is_its_own else None
+        return Blame("customer", worst, whole, 1, others) if is_its_own else None
     if _is_affected(symptom, peers):
         whole = Tally.of([route, peers])
         customers = len({cell.customer for cell in cells})
@@ -117,8 +117,8 @@ def _compare(symptom: Symptom, supplier: str, cells: Sequence[Cell]) -> Verdict 
         if not is_changed(symptom, whole, SURPRISE_MIN):
             return None
         if is_general:
-            return Verdict("destination", "", whole, customers, Tally())
-        return Verdict("customer", worst, whole, 1, Tally())
+            return Blame("destination", "", whole, customers, Tally())
+        return Blame("customer", worst, whole, 1, Tally())
     is_confirmed = _is_better(symptom, peers, route)
     if symptom is FEWER_FAILURES:
         # More answers are good news, unless the evidence is strong that other suppliers cannot get them.
@@ -128,7 +128,7 @@ def _compare(symptom: Symptom, supplier: str, cells: Sequence[Cell]) -> Verdict 
     else:
         is_at_fault = is_sure and peers.attempts < WITNESS_ATTEMPTS_MIN
     if is_at_fault:
-        return Verdict("supplier", supplier, route, len(own), peers)
+        return Blame("supplier", supplier, route, len(own), peers)
     return None
 
 

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.carrier.alarms.findings import Finding, Money
+from ledgerd.carrier.alarms.findings import AlarmFinding, Money
 from ledgerd.carrier.books.balances import AccountKey, compute_balances
 from ledgerd.carrier.books.books import CarrierBooks
 from ledgerd.carrier.books.records import CreditLimit, Entry
@@ -75,7 +75,7 @@ def sum_owed(positions: Iterable[Position]) -> dict[AccountKey, int]:
 
 def find_low_credit(
     allowances: dict[AccountKey, Allowance], owed_by_account: dict[AccountKey, int], now_ms: int
-) -> Iterator[Finding]:
+) -> Iterator[AlarmFinding]:
     """Yield the accounts that have little or nothing left."""
     for account, allowance in allowances.items():
         partner, currency = account
@@ -92,7 +92,7 @@ def find_low_credit(
         else:
             name = "prepaid balance"
             text = f"{stake} is left." if available >= 0 else f"Its charges exceed its payments by {stake}."
-        yield Finding(
+        yield AlarmFinding(
             kind=CREDIT_LOW if available > 0 else CREDIT_USED_UP,
             partner=partner,
             title=f"{partner} has {'nearly ' if available > 0 else ''}used up its {name}",

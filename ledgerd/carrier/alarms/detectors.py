@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
-from ledgerd.carrier.alarms.findings import CURRENT_MS, Calls, Finding
+from ledgerd.carrier.alarms.findings import CURRENT_MS, AlarmFinding, Calls
 from ledgerd.carrier.alarms.fraud_patterns import find_cold_calls
 from ledgerd.carrier.alarms.fraud_signs import FRAUD_KINDS
 from ledgerd.carrier.alarms.history import Period
@@ -57,7 +57,7 @@ class _Baselines(NamedTuple):
     answers: AnswerDetector
     trunks: TrunkHistory
 
-    def find_on_routes(self, calls: Calls) -> list[Finding]:
+    def find_on_routes(self, calls: Calls) -> list[AlarmFinding]:
         comparable = comparable_sql(calls, max(WINDOWS_MS))
         return [
             *self.answers.find(calls, comparable),
@@ -85,7 +85,7 @@ class Detectors:
         self._counted: tuple[Hashable, tuple[int, int]] = (None, (0, 0))
         self._routes_checked_ms = self._all_checked_ms = 0
 
-    def check(self, calls: Calls, *, is_complete: bool = True) -> tuple[list[Finding], frozenset[str]]:
+    def check(self, calls: Calls, *, is_complete: bool = True) -> tuple[list[AlarmFinding], frozenset[str]]:
         """Return the findings, the largest first, and the kinds that were checked. Most need baselines.
 
         is_complete: False while calls are missing from the table, which would look like failing routes.
@@ -103,7 +103,7 @@ class Detectors:
             self.lesson = None
             return [], CUSTOMER_KINDS | ROUTE_KINDS if is_complete else frozenset()
         usual = self.review(calls)
-        findings = list[Finding]()
+        findings = list[AlarmFinding]()
         kinds = frozenset[str]()
         pause_s = current_calls // CURRENT_CALLS_PER_ROUTES_PAUSE_S
         if usual is not None:
@@ -122,9 +122,9 @@ class Detectors:
             findings += self._check_late_calls(calls, usual)
         return _largest_first(calls, findings), kinds
 
-    def _check_late_calls(self, calls: Calls, usual: _Baselines) -> list[Finding]:
+    def _check_late_calls(self, calls: Calls, usual: _Baselines) -> list[AlarmFinding]:
         """Return what would have been found at the end of each hour that has gained calls since."""
-        findings = list[Finding]()
+        findings = list[AlarmFinding]()
         hours = self._late.find_due(calls.now_ms)
         for end_ms in hours:
             then = calls._replace(now_ms=end_ms, is_late=True)
@@ -138,7 +138,7 @@ class Detectors:
             each for each in findings if each.kind not in FRAUD_KINDS or (each.partner, each.subject) not in spending
         ]
 
-    def check_unchanged(self, calls: Calls, since_ms: int) -> tuple[list[Finding], frozenset[str]]:
+    def check_unchanged(self, calls: Calls, since_ms: int) -> tuple[list[AlarmFinding], frozenset[str]]:
         """Like ``check``, for a complete table that is unchanged since an instant. Mostly, only silence can be new."""
         is_checked = since_ms + SKEW_MS <= self._all_checked_ms <= calls.now_ms < self._all_checked_ms + RECHECK_MS
         if not is_checked or self._baselines is None or self._late.find_due(calls.now_ms):
@@ -182,5 +182,5 @@ class Detectors:
         return self._counted[1]
 
 
-def _largest_first(calls: Calls, findings: Iterable[Finding]) -> list[Finding]:
+def _largest_first(calls: Calls, findings: Iterable[AlarmFinding]) -> list[AlarmFinding]:
     return sorted(findings, key=lambda finding: -finding.stake.units / calls.euro(finding.stake.currency))

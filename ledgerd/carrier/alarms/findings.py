@@ -53,7 +53,7 @@ class Money(msgspec.Struct, frozen=True):
         return f"{Decimal(self.amount):,} {self.currency}" if self.currency else "an unknown amount"
 
 
-class Finding(msgspec.Struct, frozen=True, kw_only=True):
+class AlarmFinding(msgspec.Struct, frozen=True, kw_only=True):
     """Something that is wrong now. A detector reports it at every check for as long as it lasts."""
 
     kind: str

@@ -6,7 +6,15 @@ from collections.abc import Iterator
 from typing import Final
 
 from ledger.util.time_units import HOUR_MS
-from ledgerd.carrier.alarms.findings import AMOUNT, CURRENCY, CURRENT_MS, Amounts, Calls, Finding, describe_customer
+from ledgerd.carrier.alarms.findings import (
+    AMOUNT,
+    CURRENCY,
+    CURRENT_MS,
+    AlarmFinding,
+    Amounts,
+    Calls,
+    describe_customer,
+)
 from ledgerd.carrier.alarms.silence import TrunkHistory
 from ledgerd.node.calls.fraud.false_answers import FALSE_ANSWERS
 from ledgerd.node.calls.fraud.irsf import DEAR_NUMBERS, LONG_CALLS
@@ -27,7 +35,7 @@ CONVERSATIONS_SHARE_MAX: Final = 0.02
 """A call centre reaches more people than this."""
 
 
-def find_cold_calls(calls: Calls, trunks: TrunkHistory) -> Iterator[Finding]:
+def find_cold_calls(calls: Calls, trunks: TrunkHistory) -> Iterator[AlarmFinding]:
     """Yield the customers with far more attempts than usual, almost none of which became a conversation."""
     reported = set[str]()
     # Calls that a supplier refused say nothing about the callee, and are often retried.
@@ -48,7 +56,7 @@ def find_cold_calls(calls: Calls, trunks: TrunkHistory) -> Iterator[Finding]:
         where = f" to {destination}" if destination else ""
         for currency, units in amounts:
             stake.add(currency, units)
-        yield Finding(
+        yield AlarmFinding(
             kind=COLD_CALLS,
             partner=customer,
             subject=destination or "",
@@ -61,7 +69,7 @@ def find_cold_calls(calls: Calls, trunks: TrunkHistory) -> Iterator[Finding]:
         )
 
 
-def describe_pattern(calls: Calls, kind: str, why: str, country: str) -> Finding:
+def describe_pattern(calls: Calls, kind: str, why: str, country: str) -> AlarmFinding:
     """Return a node's fraud pattern with the recent charges for its country code, which may be empty."""
     stake = Amounts()
     if country:
@@ -74,7 +82,7 @@ def describe_pattern(calls: Calls, kind: str, why: str, country: str) -> Finding
             stake.add(currency, units)
     scope = country and f" to +{country}"
     charges = f"Charges for all calls{scope} in {calls.describe_window(CURRENT_MS)}: {stake}."
-    return Finding(
+    return AlarmFinding(
         kind=kind,
         partner="",
         subject=country and f"+{country}",

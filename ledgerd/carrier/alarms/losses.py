@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from ledger.util.time_units import HOUR_MS
 from ledgerd.base.runtime.count_format import format_count
-from ledgerd.carrier.alarms.findings import CURRENT_MS, Amounts, Calls, Finding
+from ledgerd.carrier.alarms.findings import CURRENT_MS, AlarmFinding, Amounts, Calls
 
 BELOW_COST: Final = "below-cost"
 LOSS_EUROS_MIN: Final = 2
@@ -25,9 +25,9 @@ class _Sale(NamedTuple):
     currency: str
 
 
-def find_losses(calls: Calls) -> tuple[list[Finding], set[str]]:
+def find_losses(calls: Calls) -> tuple[list[AlarmFinding], set[str]]:
     """Return the routes that lose money, and why others could not be checked."""
-    findings: dict[tuple[str, str], Finding] = {}
+    findings: dict[tuple[str, str], AlarmFinding] = {}
     unchecked = set[str]()
     # The shorter window shows a new rate before it has used up the earlier margin.
     for window_ms in (HOUR_MS, CURRENT_MS):
@@ -51,7 +51,7 @@ def find_losses(calls: Calls) -> tuple[list[Finding], set[str]]:
     return list(findings.values()), unchecked
 
 
-def _describe(calls: Calls, route: tuple[str, str], sales: list[_Sale], window_ms: int) -> Finding:
+def _describe(calls: Calls, route: tuple[str, str], sales: list[_Sale], window_ms: int) -> AlarmFinding:
     supplier, destination = route
     loss = Amounts()
     for sale in sales:
@@ -59,7 +59,7 @@ def _describe(calls: Calls, route: tuple[str, str], sales: list[_Sale], window_m
     customer = sales[0].customer if len(sales) == 1 else ""
     count = sum(sale.calls for sale in sales)
     senders = customer or format_count(len(sales), "customer")
-    return Finding(
+    return AlarmFinding(
         kind=BELOW_COST,
         partner=supplier,
         subject=destination,

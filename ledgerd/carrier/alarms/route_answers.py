@@ -13,8 +13,8 @@ from typing import Any, Final, NamedTuple
 
 from ledger.util.time_units import HOUR_MS, MINUTE_MS
 from ledgerd.base.runtime.count_format import format_count
-from ledgerd.carrier.alarms.blame import ATTEMPTS_MIN, CONFIRMED_SURPRISE_MIN, Cell, Verdict, judge
-from ledgerd.carrier.alarms.findings import Amounts, Calls, Finding, describe_customer
+from ledgerd.carrier.alarms.blame import ATTEMPTS_MIN, CONFIRMED_SURPRISE_MIN, Blame, Cell, judge
+from ledgerd.carrier.alarms.findings import AlarmFinding, Amounts, Calls, describe_customer
 from ledgerd.carrier.alarms.history import Period
 from ledgerd.carrier.alarms.history_sums import OUTCOME_COUNTS, OUTCOMES
 from ledgerd.carrier.alarms.route_quality import KNOWN_CALLS_MIN, Route
@@ -106,11 +106,11 @@ class AnswerDetector:
             pairs = zip(shares, _blend(by_habit, attempts, prior), strict=True)
             self._factors[route] = [share / usual if usual else 1 for share, usual in pairs]
 
-    def find(self, calls: Calls, comparable: str) -> Iterator[Finding]:
+    def find(self, calls: Calls, comparable: str) -> Iterator[AlarmFinding]:
         """Yield a finding for each route that has changed, or else for a supplier that has changed as a whole."""
         if not self._destinations:
             return
-        findings: dict[tuple[str, str, str], Finding] = {}
+        findings: dict[tuple[str, str, str], AlarmFinding] = {}
         named = set[tuple[str, str]]()
         suspects = self._screen(calls, comparable)
         places = {name for *_, destinations in suspects for name in destinations}
@@ -219,7 +219,7 @@ class AnswerDetector:
             )
         return result
 
-    def _estimate_stake(self, verdict: Verdict, rows: Sequence[_Attempts]) -> Amounts:
+    def _estimate_stake(self, verdict: Blame, rows: Sequence[_Attempts]) -> Amounts:
         """Return the usual charges for as many calls as were affected."""
         stake = Amounts()
         share = abs(verdict.tally.actual - verdict.tally.expected) / sum(row.attempts for row in rows)
@@ -241,8 +241,8 @@ def _is_suspect(symptom: Symptom, tally: Tally) -> bool:
 
 
 def _describe(
-    calls: Calls, symptom: Symptom, verdict: Verdict, *, destination: str, window_ms: int, stake: Amounts
-) -> Finding:
+    calls: Calls, symptom: Symptom, verdict: Blame, *, destination: str, window_ms: int, stake: Amounts
+) -> AlarmFinding:
     def percent(count: float, tally: Tally) -> str:
         return f"{100 * count / tally.attempts:.0f} %"
 
@@ -272,7 +272,7 @@ def _describe(
         else nobody
     )
     is_drop = symptom.kind == ASR_DROP
-    return Finding(
+    return AlarmFinding(
         kind=symptom.kind,
         partner=verdict.partner,
         subject=destination,

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from ledger.util.time_units import HOUR_MS, MINUTE_MS
-from ledgerd.carrier.alarms.findings import AMOUNT, CURRENCY, CURRENT_MS, Amounts, Calls, Finding
+from ledgerd.carrier.alarms.findings import AMOUNT, CURRENCY, CURRENT_MS, AlarmFinding, Amounts, Calls
 from ledgerd.carrier.alarms.history import Period
 from ledgerd.carrier.alarms.history_sums import IS_MOVED, history_sql
 
@@ -61,7 +61,7 @@ class RouteQualityDetector:
             if count >= KNOWN_CALLS_MIN
         }
 
-    def find(self, calls: Calls, comparable: str) -> Iterator[Finding]:
+    def find(self, calls: Calls, comparable: str) -> Iterator[AlarmFinding]:
         """Yield the routes that have dropped, or else the supplier if it has dropped as a whole."""
         dropped: dict[Route, tuple[_Comparison, int]] = {}
         for window_ms in WINDOWS_MS if self._scores else ():
@@ -102,7 +102,7 @@ def _has_dropped(sums: _Comparison) -> bool:
     return sums.count >= MEASURED_MIN and drop_milli >= max(MOS_DROP_MILLI_MIN, by_chance_milli)
 
 
-def _describe(calls: Calls, route: Route, sums: _Comparison, window_ms: int) -> Finding:
+def _describe(calls: Calls, route: Route, sums: _Comparison, window_ms: int) -> AlarmFinding:
     supplier, destination = route
     stake = Amounts()
     for currency, units in calls.query(
@@ -114,7 +114,7 @@ def _describe(calls: Calls, route: Route, sums: _Comparison, window_ms: int) -> 
     actual = sums.actual / sums.count / 1000
     usual = sums.expected / sums.count / 1000
     name = f"to {destination} via {supplier}" if destination else f"via {supplier}"
-    return Finding(
+    return AlarmFinding(
         kind=MOS_DROP,
         partner=supplier,
         subject=destination or "",

@@ -15,7 +15,7 @@ from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
-from ledgerd.carrier.alarms.findings import CURRENT_MS, Amounts, Calls, Finding
+from ledgerd.carrier.alarms.findings import CURRENT_MS, AlarmFinding, Amounts, Calls
 from ledgerd.carrier.alarms.history import HISTORY_DAYS, Period
 from ledgerd.carrier.alarms.history_sums import SLOT_MS, sides_sql
 
@@ -114,7 +114,7 @@ class SilenceDetector:
         self._prompt_since_ms: int | None = None
         self._is_fed_continuously = False
 
-    def find(self, calls: Calls, history: TrunkHistory, *, is_unchanged: bool = False) -> Iterator[Finding]:
+    def find(self, calls: Calls, history: TrunkHistory, *, is_unchanged: bool = False) -> Iterator[AlarmFinding]:
         """Yield the trunks that are silent while others are not, and the whole company if all CDRs have stopped.
 
         is_unchanged: the calls are those of the previous check, and need not be read.
@@ -158,7 +158,7 @@ def _read_latest(calls: Calls) -> dict[Trunk, tuple[int, int]]:
     return {Trunk(*names): (last_ms, calls_before) for *names, last_ms, calls_before in rows}
 
 
-def _describe(calls: Calls, trunk: Trunk, last_ms: int, *, missing: int, stake: Amounts) -> Finding:
+def _describe(calls: Calls, trunk: Trunk, last_ms: int, *, missing: int, stake: Amounts) -> AlarmFinding:
     title = "No CDRs are arriving"
     filters = {}
     if _MAY_NAME_A_PERSON.search(trunk.name):
@@ -169,7 +169,7 @@ def _describe(calls: Calls, trunk: Trunk, last_ms: int, *, missing: int, stake: 
         where = f" on trunk {trunk.name}" if trunk.name else " on one trunk"
         title = f"Calls {direction} {trunk.partner}{where} have stopped"
         filters = {trunk.side: trunk.partner, f"{trunk.side}_trunk": trunk.name}
-    return Finding(
+    return AlarmFinding(
         kind=SILENT_TRUNK,
         partner=trunk.partner,
         subject=f"{trunk.side} trunk {trunk.name}".strip() if trunk.side else "",

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.base.runtime.count_format import format_count
-from ledgerd.carrier.alarms.findings import AMOUNT, CURRENCY, CURRENT_MS, Calls, Finding, Money, describe_customer
+from ledgerd.carrier.alarms.findings import AMOUNT, CURRENCY, CURRENT_MS, AlarmFinding, Calls, Money, describe_customer
 from ledgerd.carrier.alarms.fraud_patterns import TITLES
 from ledgerd.carrier.alarms.fraud_signs import LONG_CALL_S, SHARED_EUROS_PER_MINUTE, Evidence, Examiner
 from ledgerd.carrier.alarms.history import Period
@@ -145,10 +145,10 @@ class SpendingDetector:
             self._usual[key] = _Usual(days, peak, older, middle_ms, excess)
         return self._usual[key]
 
-    def find(self, calls: Calls) -> Iterator[Finding]:
+    def find(self, calls: Calls) -> Iterator[AlarmFinding]:
         """Yield each customer's unusual destinations or else its total, and suspect destinations of all customers."""
         recent = _read_spending(calls)
-        findings = dict[Scope, Finding]()
+        findings = dict[Scope, AlarmFinding]()
         for window_ms, spending in recent.items():
             raised = dict(self._select_raised(calls, recent, window_ms))
             charges = {
@@ -213,7 +213,7 @@ class SpendingDetector:
 
     def _judge(
         self, calls: Calls, scope: Scope, spent: Spent, window_ms: int, *, evidence: Evidence, is_large: bool
-    ) -> Finding | None:
+    ) -> AlarmFinding | None:
         """Return the finding for spending that is large, has signs of fraud, or has grown over days."""
         usual = self._usual_before(scope, window_ms, calls.now_ms)
         excess = usual.newer_excess + spent.units - PEAK_FACTOR * usual.older_peak
@@ -232,7 +232,7 @@ class SpendingDetector:
         where = f" to {scope.destination}" if scope.destination else ""
         sender = describe_customer(scope.customer or "")
         text = f"{stake} for {format_count(spent.calls, 'call')}{where} in {calls.describe_window(window_ms)}."
-        finding = Finding(
+        finding = AlarmFinding(
             kind=UNUSUAL_SPENDING,
             partner=scope.customer or "",
             subject=scope.destination or "",
@@ -257,6 +257,6 @@ def _peak(peaks: Sequence[int], days: float) -> int:
     return second if days > KNOWN_DAYS + 1 else highest
 
 
-def _rank(finding: Finding) -> tuple[bool, bool, int]:
+def _rank(finding: AlarmFinding) -> tuple[bool, bool, int]:
     """Order the findings of one scope: a sudden large amount, then evidence, then the amount."""
     return finding.kind == UNUSUAL_SPENDING and not finding.known_from_ms, bool(finding.signs), finding.stake.units

@@ -23,9 +23,9 @@ from ledgerd.carrier.duplicates.one_to_one import Distance, match_one_to_one
 from ledgerd.carrier.duplicates.same_call import (
     NEAR_MS,
     Doubt,
+    Sameness,
     Side,
     Sides,
-    Verdict,
     compare,
     distance,
     is_other_branch,
@@ -45,7 +45,7 @@ _DECIDED: Final[Distance] = ()
 
 
 @dataclass(slots=True)
-class Finding:
+class CallMatch:
     """What is known of the call that a CDR describes."""
 
     cdrs: list[Sighting] = field(default_factory=list)
@@ -63,7 +63,7 @@ class _Candidate(NamedTuple):
 
     earlier: Sighting
     original: Sighting
-    verdict: Verdict
+    verdict: Sameness
     distance: Distance
 
 
@@ -128,7 +128,7 @@ class CallMatcher:
             _, claimed_name = side.claimed
             for earlier in self.nearby.with_key(side.earlier_key):
                 if earlier.name == claimed_name and (original := self._originals_of(index, earlier).get(direction)):
-                    self._matches[index][direction] = _Candidate(earlier, original, Verdict.SAME, _DECIDED)
+                    self._matches[index][direction] = _Candidate(earlier, original, Sameness.SAME, _DECIDED)
 
     def _pair_near_misses(self, writer: int, indexes: Sequence[int], misses: Iterable[NearMiss]) -> dict[int, Suspect]:
         """Return the doubts about the sides that have no match, but nearly had one."""
@@ -193,7 +193,7 @@ class CallMatcher:
             # A call accounts for only one CDR of a source, so the closest one claims it.
             sides = [side for side in self._free_sides(copy.position, copy.earlier) if side not in taken]
             if sides and copy.position not in suspects:
-                suspects[copy.position] = Suspect(Verdict.OTHER_CLOCK, copy.earlier.cdr, sides)
+                suspects[copy.position] = Suspect(Sameness.OTHER_CLOCK, copy.earlier.cdr, sides)
                 taken.update(sides)
         return suspects
 
@@ -274,7 +274,7 @@ class CallMatcher:
     def _are_one_call(self, index: int, earlier_index: int) -> bool:
         earlier = self._cdrs[earlier_index]
         sides = self._ends.compare(self._reads[index], self._cdrs[index], earlier, self._named_sides(earlier_index))
-        return compare(self.nearby.as_in_slot_of(index, earlier), earlier, sides) is Verdict.SAME
+        return compare(self.nearby.as_in_slot_of(index, earlier), earlier, sides) is Sameness.SAME
 
     def _candidates_of(self, index: int, similar: Iterable[Sighting]) -> defaultdict[str, list[_Candidate]]:
         """Return, for each side of a CDR that its own source has not delivered, the calls that it may repeat."""
@@ -288,7 +288,7 @@ class CallMatcher:
             cdr = self.nearby.as_in_slot_of(index, earlier.cdr)
             share_call_ids = _pair_of_layouts(cdr, earlier.cdr) in self._shared_ids
             verdict = compare(cdr, earlier.cdr, self._compare_sides(index, earlier), share_call_ids=share_call_ids)
-            if verdict is Verdict.DIFFERENT:
+            if verdict is Sameness.DIFFERENT:
                 continue
             for direction, original in self._originals_of(index, earlier).items():
                 # A source has each side once, so a second CDR like it is another call.
@@ -304,7 +304,7 @@ class CallMatcher:
         claimed = [side.claimed for side in self._claims.before.get(index, ())]
         return {name for _, name in claimed} if claimed and self._is_separate(index) else set()
 
-    def find(self, index: int) -> Finding | None:
+    def find(self, index: int) -> CallMatch | None:
         """Return what is known of a CDR's call; None if no earlier CDR has anything to do with it."""
         if index not in self._matches and index not in self._doubts and not self.nearby.with_call_id(index):
             return None
@@ -324,8 +324,8 @@ class CallMatcher:
             finding.doubt = Doubt(suspect.verdict, self._cdrs[index], suspect.earlier)
         return finding
 
-    def _find_in_own_source(self, index: int) -> Finding:
-        finding = Finding()
+    def _find_in_own_source(self, index: int) -> CallMatch:
+        finding = CallMatch()
         cdr = self._cdrs[index]
         for earlier in self.nearby.with_call_id(index):
             if earlier.cdr.source != cdr.source:
@@ -335,7 +335,7 @@ class CallMatcher:
             verdict = compare(comparable, earlier.cdr, sides)
             if verdict.is_doubt:
                 finding.doubt = Doubt(verdict, cdr, earlier.cdr)
-            elif verdict is Verdict.SAME:
+            elif verdict is Sameness.SAME:
                 if earlier not in finding.cdrs:
                     finding.cdrs.append(earlier)
                 self._add_sides(finding, index, earlier, _DIRECTIONS)
@@ -344,14 +344,14 @@ class CallMatcher:
                 self._add_sides(finding, index, earlier, shared)
         return finding
 
-    def _add_sides(self, finding: Finding, index: int, earlier: Sighting, directions: Sequence[str]) -> None:
+    def _add_sides(self, finding: CallMatch, index: int, earlier: Sighting, directions: Sequence[str]) -> None:
         for direction, original in self._originals_of(index, earlier).items():
             if direction in directions:
                 self._add_side(finding, direction, original)
                 if original.name != name_of(self._cdrs[index]):
                     finding.originals.setdefault(direction, original.name)
 
-    def _add_side(self, finding: Finding, direction: str, original: Sighting) -> None:
+    def _add_side(self, finding: CallMatch, direction: str, original: Sighting) -> None:
         finding.directions.add(direction)
         for sighting in self.nearby.cdrs_of_side(original, direction):
             if sighting not in finding.cdrs:
@@ -381,7 +381,7 @@ class CallMatcher:
     def _compare_sides(self, index: int, earlier: Sighting) -> Sides:
         return self._ends.compare(self._reads[index], self._cdrs[index], earlier.cdr, self._holders_of(index, earlier))
 
-    def generation_for(self, index: int, delivery: Delivery, finding: Finding) -> int:
+    def generation_for(self, index: int, delivery: Delivery, finding: CallMatch) -> int:
         """Return the generation that keeps a new record from being taken for that of another call."""
         if not delivery.routes:
             # Calls without a partner are not matched, so only their record keys can show that they are repeats.
@@ -401,7 +401,7 @@ class CallMatcher:
         nearby = self.nearby
         return len(nearby.indexes_by_writer) > 1 or nearby.may_repeat_in_step(index)
 
-    def sighting_of(self, index: int, deliveries: Iterable[Delivery], finding: Finding | None) -> Sighting | None:
+    def sighting_of(self, index: int, deliveries: Iterable[Delivery], finding: CallMatch | None) -> Sighting | None:
         """Return what there is to remember of a CDR, given the deliveries that were not made for its call before."""
         read = self._reads[index]
         passages = [self._ends.passage_of(delivery, read) for delivery in deliveries]
@@ -427,7 +427,7 @@ class CallMatcher:
 def _closest_that_are_same(candidates: Iterable[_Candidate]) -> dict[Sighting, _Candidate]:
     """Return the closest CDR of each earlier call that the rule takes for the same, by the call's first CDR."""
     farthest_first = sorted(candidates, key=lambda candidate: candidate.distance, reverse=True)
-    return {candidate.original: candidate for candidate in farthest_first if candidate.verdict is Verdict.SAME}
+    return {candidate.original: candidate for candidate in farthest_first if candidate.verdict is Sameness.SAME}
 
 
 def _side_name(direction: str, original: Sighting) -> SideName:

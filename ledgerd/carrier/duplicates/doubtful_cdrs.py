@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from enum import IntEnum
 from typing import Final, NamedTuple
 
-from ledgerd.carrier.duplicates.same_call import ZONE_SHIFTS_MS, ZONE_STEP_MS, Verdict
+from ledgerd.carrier.duplicates.same_call import ZONE_SHIFTS_MS, ZONE_STEP_MS, Sameness
 from ledgerd.carrier.duplicates.sightings import CdrName, SideName, name_of
 from ledgerd.carrier.routed_calls.fingerprint import (
     CALL_ID_BITS,
@@ -47,7 +47,7 @@ class Fate(IntEnum):
 class Suspect(NamedTuple):
     """Why a CDR is doubtful, and what it claims."""
 
-    verdict: Verdict
+    verdict: Sameness
     earlier: Fingerprint
     sides: Sequence[SideName]
     rank: int | None = BY_SOURCE

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from ledgerd.carrier.duplicates.same_call import (
     NEAR_MS,
     Doubt,
-    Verdict,
+    Sameness,
     are_simultaneous,
     may_be_same_duration,
 )
@@ -113,4 +113,4 @@ class ErasedSides:
         # Discarding a CDR with a further side would lose that side.
         if not own_ends or not own_ends <= alike.keys():
             return None
-        return Doubt(Verdict.MISSING_NUMBER, cdr, alike[min(own_ends)])
+        return Doubt(Sameness.MISSING_NUMBER, cdr, alike[min(own_ends)])

@@ -16,7 +16,7 @@ from ledgerd.carrier.duplicates.one_to_one import Distance, match_one_to_one
 from ledgerd.carrier.duplicates.same_call import (
     NEAR_MS,
     START_TOLERANCE_MS,
-    Verdict,
+    Sameness,
     apart_ms,
     may_be_same_duration,
 )
@@ -31,7 +31,7 @@ class NearMiss(NamedTuple):
     cdr: Fingerprint
     earlier: Fingerprint
     side: SideName
-    verdict: Verdict
+    verdict: Sameness
     distance: Distance
 
     @property

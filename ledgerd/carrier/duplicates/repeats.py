@@ -22,7 +22,7 @@ from msgspec.structs import replace
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.duplicates.call_ends import CallEnds
-from ledgerd.carrier.duplicates.call_matcher import CallMatcher, Finding
+from ledgerd.carrier.duplicates.call_matcher import CallMatch, CallMatcher
 from ledgerd.carrier.duplicates.chain_vaults import ChainVaults
 from ledgerd.carrier.duplicates.delivered_calls import DeliveredCalls
 from ledgerd.carrier.duplicates.interrupted_steps import InterruptedSteps
@@ -83,7 +83,7 @@ class RepeatFinder:
         self.vaults = VaultSearch(earlier.vaults, earlier.recover, earlier.delivered.keys, self._ends)
         self._calls: Sequence[StepCall] = ()
         self._matcher: CallMatcher
-        self._findings: dict[int, Finding] = {}
+        self._findings: dict[int, CallMatch] = {}
         self._repeated: dict[int, set[str]] = {}
         """By a call's index, the partners that get it again."""
         self._planned: list[tuple[Fingerprint, Delivery]] = []
@@ -143,13 +143,13 @@ class RepeatFinder:
         call = self._calls[index]
         finding = self._matcher.find(index)
         if index in self.vaults.doubts and not (finding and finding.cdrs):
-            finding = Finding(doubt=self.vaults.doubts[index])
+            finding = CallMatch(doubt=self.vaults.doubts[index])
         interrupted = self._earlier.interrupted.deliveries_of(call.cdr)
         is_in_vault = index in self.vaults.recorded or index in self.vaults.undecided
         if not (finding or interrupted or is_in_vault) or call.read.call.stream is not None:
             return None
 
-        finding = finding or Finding()
+        finding = finding or CallMatch()
         # If a chain may already have this very CDR, it is too late to ask about it.
         is_decided = bool(interrupted) or is_in_vault
         _, first_document = call.routed.documents[0]
@@ -171,7 +171,7 @@ class RepeatFinder:
             return route.held_for(_partners_in(route.deliveries))
         return route
 
-    def _history_of(self, index: int, finding: Finding) -> _History:
+    def _history_of(self, index: int, finding: CallMatch) -> _History:
         call = self._calls[index]
         history = _History(deliveries=[], recorded=list(self.vaults.recorded.get(index, ())))
         for earlier in finding.cdrs:
@@ -262,7 +262,7 @@ class RepeatFinder:
         is_only_witness = all(other.source != cdr.source and other.trunks != cdr.trunks for other in others)
         return known_sides < 2 and cdr.is_answered and is_only_witness
 
-    def _with_generations(self, index: int, route: Route | None, finding: Finding) -> Route | None:
+    def _with_generations(self, index: int, route: Route | None, finding: CallMatch) -> Route | None:
         """Return a call's route with a generation for each new record that needs one; None if nothing is special."""
         call = self._calls[index]
         planned = route or call.read.route

@@ -38,7 +38,7 @@ DOUBT_DETAILS: Final = ". This one "
 """Begins the part of that reason which differs for each call."""
 
 
-class Verdict(Enum):
+class Sameness(Enum):
     """Whether two CDRs describe the same call. The value of a doubt says what disagrees."""
 
     SAME = "same"
@@ -56,13 +56,13 @@ class Verdict(Enum):
     @property
     def is_doubt(self) -> bool:
         """Whether a person has to decide."""
-        return self not in {Verdict.SAME, Verdict.DIFFERENT}
+        return self not in {Sameness.SAME, Sameness.DIFFERENT}
 
 
 class Doubt(NamedTuple):
     """A CDR that may describe a recorded call."""
 
-    verdict: Verdict
+    verdict: Sameness
     new: Fingerprint
     earlier: Fingerprint
 
@@ -108,7 +108,7 @@ class Sides(NamedTuple):
         return Side.SAME in self and not self.disagree
 
 
-def compare(new: Fingerprint, earlier: Fingerprint, sides: Sides, *, share_call_ids: bool = False) -> Verdict:
+def compare(new: Fingerprint, earlier: Fingerprint, sides: Sides, *, share_call_ids: bool = False) -> Sameness:
     """Return whether two CDRs describe the same call.
 
     Args:
@@ -118,19 +118,19 @@ def compare(new: Fingerprint, earlier: Fingerprint, sides: Sides, *, share_call_
         share_call_ids: their sources are known to give a call the same Call-ID.
     """
     if earlier.source == UNDONE:
-        return Verdict.DIFFERENT
+        return Sameness.DIFFERENT
     if new.is_identical(earlier):
-        return Verdict.SAME
+        return Sameness.SAME
     if new.source == earlier.source:
         return _compare_within_source(new, earlier, sides)
     is_second_pass = sides == (Side.OTHER, Side.OTHER)
     if is_second_pass or not (sides.agree or sides.disagree) or not _have_same_result(new, earlier):
-        return Verdict.DIFFERENT
+        return Sameness.DIFFERENT
     if new.call_id == earlier.call_id:
         verdict = _compare_by_call_id(new, earlier, sides)
     else:
         verdict = _compare_without_call_id(new, earlier, sides, share_call_ids=share_call_ids)
-    return _compare_lrns(new, earlier) if verdict is Verdict.SAME else verdict
+    return _compare_lrns(new, earlier) if verdict is Sameness.SAME else verdict
 
 
 def is_copy(new: Fingerprint, earlier: Fingerprint) -> bool:
@@ -174,47 +174,47 @@ def distance(new: Fingerprint, earlier: Fingerprint) -> tuple[int, ...]:
     )
 
 
-def _compare_lrns(new: Fingerprint, earlier: Fingerprint) -> Verdict:
+def _compare_lrns(new: Fingerprint, earlier: Fingerprint) -> Sameness:
     """Return a doubt if a copy shows that its recorded call may be rated by the wrong number."""
     if new.is_ported and not earlier.is_ported:
-        return Verdict.NO_LRN
-    return Verdict.OTHER_LRN if _differ(new.lrn, earlier.lrn) else Verdict.SAME
+        return Sameness.NO_LRN
+    return Sameness.OTHER_LRN if _differ(new.lrn, earlier.lrn) else Sameness.SAME
 
 
-def _compare_within_source(new: Fingerprint, earlier: Fingerprint, sides: Sides) -> Verdict:
+def _compare_within_source(new: Fingerprint, earlier: Fingerprint, sides: Sides) -> Sameness:
     if new.call_id != earlier.call_id:
-        return Verdict.DIFFERENT
+        return Sameness.DIFFERENT
     # The hash of the outcome covers the numbers too, but only one byte of it is stored.
     has_other_number = new.is_answered and (_differ(new.called, earlier.called) or _differ(new.caller, earlier.caller))
     if sides.agree and is_copy(new, earlier) and not has_other_number:
-        return Verdict.SAME
+        return Sameness.SAME
     if not new.is_export:
-        return Verdict.OTHER_NUMBER if _may_be_translated(new, earlier, sides) else Verdict.DIFFERENT
+        return Sameness.OTHER_NUMBER if _may_be_translated(new, earlier, sides) else Sameness.DIFFERENT
     if not _are_answered_together(new, earlier):
-        return Verdict.DIFFERENT
+        return Sameness.DIFFERENT
     if sides.agree:
-        return Verdict.SAME if are_equally_long(new, earlier) else Verdict.OTHER_DURATION
-    return Verdict.OTHER_PARTNER if sides.customer is Side.SAME else Verdict.DIFFERENT
+        return Sameness.SAME if are_equally_long(new, earlier) else Sameness.OTHER_DURATION
+    return Sameness.OTHER_PARTNER if sides.customer is Side.SAME else Sameness.DIFFERENT
 
 
-def _compare_by_call_id(new: Fingerprint, earlier: Fingerprint, sides: Sides) -> Verdict:
+def _compare_by_call_id(new: Fingerprint, earlier: Fingerprint, sides: Sides) -> Sameness:
     gap_ms = apart_ms(new, earlier)
     is_at_same_time = gap_ms <= NEAR_MS or any(abs(gap_ms - shift_ms) <= NEAR_MS for shift_ms in ZONE_SHIFTS_MS)
     if not earlier.is_answered:
-        return Verdict.SAME if sides.agree and is_at_same_time else Verdict.DIFFERENT
+        return Sameness.SAME if sides.agree and is_at_same_time else Sameness.DIFFERENT
     if _differ(new.called, earlier.called):
         # Either the number was translated, or the call was forwarded later.
         is_translated = are_simultaneous(new, earlier) or (is_at_same_time and are_equally_long(new, earlier))
-        return Verdict.OTHER_NUMBER if is_translated else Verdict.DIFFERENT
+        return Sameness.OTHER_NUMBER if is_translated else Sameness.DIFFERENT
     if is_at_same_time and are_equally_long(new, earlier):
         if not sides.agree:
-            return Verdict.OTHER_PARTNER
+            return Sameness.OTHER_PARTNER
         # The call is the same, but only a person can tell which source has wrong times for its other calls.
-        return Verdict.SAME if gap_ms <= NEAR_MS else Verdict.OTHER_CLOCK
-    return Verdict.OTHER_DURATION if sides.agree and (is_at_same_time or overlap(new, earlier)) else Verdict.DIFFERENT
+        return Sameness.SAME if gap_ms <= NEAR_MS else Sameness.OTHER_CLOCK
+    return Sameness.OTHER_DURATION if sides.agree and (is_at_same_time or overlap(new, earlier)) else Sameness.DIFFERENT
 
 
-def _compare_without_call_id(new: Fingerprint, earlier: Fingerprint, sides: Sides, *, share_call_ids: bool) -> Verdict:
+def _compare_without_call_id(new: Fingerprint, earlier: Fingerprint, sides: Sides, *, share_call_ids: bool) -> Sameness:
     # A platform may write a CDR for each side, each with its own Call-ID.
     have_same_form = bool(new.call_id_form) and new.call_id_form == earlier.call_id_form
     are_ids_comparable = have_same_form and Side.IN_ONE not in sides
@@ -222,21 +222,21 @@ def _compare_without_call_id(new: Fingerprint, earlier: Fingerprint, sides: Side
     compare_numbers = _compare_answered if earlier.is_answered else _compare_unanswered
     verdict = compare_numbers(new, earlier, sides)
     if not are_ids_reliable:
-        return Verdict.OTHER_CALL_ID if verdict is Verdict.SAME and are_ids_comparable else verdict
+        return Sameness.OTHER_CALL_ID if verdict is Sameness.SAME and are_ids_comparable else verdict
     # Even so, one source may have the Call-ID of the other side for some calls.
-    is_twin = verdict is Verdict.SAME and earlier.is_answered and _agree(new.caller, earlier.caller)
-    return Verdict.OTHER_CALL_ID if is_twin else Verdict.DIFFERENT
+    is_twin = verdict is Sameness.SAME and earlier.is_answered and _agree(new.caller, earlier.caller)
+    return Sameness.OTHER_CALL_ID if is_twin else Sameness.DIFFERENT
 
 
-def _compare_unanswered(new: Fingerprint, earlier: Fingerprint, sides: Sides) -> Verdict:
+def _compare_unanswered(new: Fingerprint, earlier: Fingerprint, sides: Sides) -> Sameness:
     if not (sides.agree and _agree(new.called, earlier.called)) or _differ(new.caller, earlier.caller):
-        return Verdict.DIFFERENT
+        return Sameness.DIFFERENT
     # The only time of a row may be the setup in one kind of export, and the end in another.
     have_one_time = new.layout != earlier.layout and not (new.ring_s or earlier.ring_s)
     is_same = are_simultaneous(new, earlier) or (have_one_time and apart_ms(new, earlier) <= NEAR_MS)
     # After a failover, a platform has the setup of the call, and an export that of the last attempt.
     is_last_attempt = _agree(new.caller, earlier.caller) and (_is_within(new, earlier) or _is_within(earlier, new))
-    return Verdict.SAME if is_same or is_last_attempt else Verdict.DIFFERENT
+    return Sameness.SAME if is_same or is_last_attempt else Sameness.DIFFERENT
 
 
 def _is_within(row: Fingerprint, call: Fingerprint) -> bool:
@@ -245,30 +245,30 @@ def _is_within(row: Fingerprint, call: Fingerprint) -> bool:
     return is_comparable and call.setup_ms <= row.setup_ms < call.answer_ms
 
 
-def _compare_answered(new: Fingerprint, earlier: Fingerprint, sides: Sides) -> Verdict:
+def _compare_answered(new: Fingerprint, earlier: Fingerprint, sides: Sides) -> Sameness:
     has_same_called = _agree(new.called, earlier.called)
     has_same_caller = _agree(new.caller, earlier.caller)
     has_same_numbers = has_same_called and not _differ(new.caller, earlier.caller)
     has_same_start = are_simultaneous(new, earlier)
     has_same_duration = are_equally_long(new, earlier)
     if has_same_numbers and has_same_start and has_same_duration:
-        return Verdict.SAME if sides.agree else Verdict.OTHER_PARTNER
+        return Sameness.SAME if sides.agree else Sameness.OTHER_PARTNER
     # A call that begins after another has ended is a redial, however similar they are.
     if not (sides.agree and overlap(new, earlier)):
-        return Verdict.DIFFERENT
+        return Sameness.DIFFERENT
     if has_same_numbers and has_same_start:
-        return Verdict.OTHER_DURATION
+        return Sameness.OTHER_DURATION
     if apart_ms(new, earlier) > NEAR_MS:
-        return Verdict.DIFFERENT
+        return Sameness.DIFFERENT
     if new.layout == earlier.layout:
         # Such files write numbers and durations alike.
         has_other_clock = has_same_called and has_same_caller and has_same_duration
-        return Verdict.OTHER_TIME if has_other_clock else Verdict.DIFFERENT
+        return Sameness.OTHER_TIME if has_other_clock else Sameness.DIFFERENT
     if not has_same_numbers:
         is_translated = (has_same_called or has_same_caller) and has_same_start and has_same_duration
-        return Verdict.OTHER_NUMBER if is_translated else Verdict.DIFFERENT
+        return Sameness.OTHER_NUMBER if is_translated else Sameness.DIFFERENT
     may_be_rounded = has_same_caller and abs(new.talk_ms - earlier.talk_ms) <= MINUTE_MS
-    return Verdict.OTHER_TIME if has_same_duration or may_be_rounded else Verdict.DIFFERENT
+    return Sameness.OTHER_TIME if has_same_duration or may_be_rounded else Sameness.DIFFERENT
 
 
 def _have_same_result(new: Fingerprint, earlier: Fingerprint) -> bool:

@@ -139,7 +139,7 @@ def _parse_trunks(call: SourceCall, sides: CallSides) -> list[Trunk]:
     return trunks_of_call(call)
 
 
-class Verdict(NamedTuple):
+class ExaminedCall(NamedTuple):
     """The numbers to record a call with, and what keeps it out of an account."""
 
     sides: dict[tuple[str, str], SideOfCall]
@@ -147,7 +147,9 @@ class Verdict(NamedTuple):
     open_sides: list[OpenSide]
 
 
-def judge_calls(calls: Sequence[ReadCall], price_calls: PriceCalls, table: RoutingTable, now_ms: int) -> list[Verdict]:
+def judge_calls(
+    calls: Sequence[ReadCall], price_calls: PriceCalls, table: RoutingTable, now_ms: int
+) -> list[ExaminedCall]:
     """Return the verdict on each call. Only calls with an open side are priced, all at once."""
     wanted = [
         priced
@@ -166,8 +168,8 @@ def judge_calls(calls: Sequence[ReadCall], price_calls: PriceCalls, table: Routi
     return [_judge(read, prices, table, now_ms) for read in calls]
 
 
-def _judge(read: ReadCall, prices: dict[QuotedCall, Quote | None], table: RoutingTable, now_ms: int) -> Verdict:
-    verdict = Verdict({}, [])
+def _judge(read: ReadCall, prices: dict[QuotedCall, Quote | None], table: RoutingTable, now_ms: int) -> ExaminedCall:
+    verdict = ExaminedCall({}, [])
     is_answered = talk_seconds(read.call) > 0
     figures = find_side_figures(read.call)
     for route, direction in zip(read.route.routes, read.route.directions, strict=True):

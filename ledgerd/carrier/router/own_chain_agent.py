@@ -29,7 +29,7 @@ from ledgerd.intake.agent.delivery.node_selection import BACKOFF_MS_MAX
 from ledgerd.intake.agent.delivery.outbox import SignedTransaction
 from ledgerd.intake.agent.delivery.record_window import WaitingCallScanner
 from ledgerd.intake.agent.delivery.routed_batches import read_last_batch, save_batch
-from ledgerd.intake.agent.recorder import Batch, CandidateRecord, PriceRecords
+from ledgerd.intake.agent.recorder import BuiltBatch, CandidateRecord, PriceRecords
 from ledgerd.intake.agent.spool.frames import Frame, detach_slip
 from ledgerd.intake.agent.spool.spool import has_spool
 from ledgerd.intake.agent.spool_processor import AHEAD_RECORDS_MAX
@@ -168,7 +168,7 @@ class OwnChainAgent(ChainAgent):
             self._commit_late(batch)
         return True
 
-    def _commit_late(self, batch: Batch) -> list[SignedTransaction]:
+    def _commit_late(self, batch: BuiltBatch) -> list[SignedTransaction]:
         outgoing, _ = self._commit(batch)
         if outgoing:
             self._last_late_batch = self._last_batch
@@ -181,13 +181,13 @@ class OwnChainAgent(ChainAgent):
         """Return the number of the last late batch with records since the start; 0 if there was none."""
         return self._last_late_batch
 
-    def _begin_batch(self) -> Batch:
+    def _begin_batch(self) -> BuiltBatch:
         self._check_free_space()
         if self._outbox.records >= AHEAD_RECORDS_MAX:
             raise StoreError("too many records are not final", where=str(self.directory), actual=self._outbox.records)
-        return Batch(self._clock.now_ms())
+        return BuiltBatch(self._clock.now_ms())
 
-    def _commit(self, batch: Batch) -> tuple[list[SignedTransaction], list[bytes]]:
+    def _commit(self, batch: BuiltBatch) -> tuple[list[SignedTransaction], list[bytes]]:
         """Commit a batch under the next number; return its transactions, and the IDs of all that no manifest has."""
         number = self._last_batch + 1
         unmanifested = list[bytes]()

@@ -15,7 +15,7 @@ from typing import Final
 import msgspec
 
 from ledgerd.carrier.duplicates.fingerprints import FingerprintKeys, make_fingerprints
-from ledgerd.carrier.routed_calls.examination import Examination, ReadCall, Verdict, examine_calls, judge_calls
+from ledgerd.carrier.routed_calls.examination import Examination, ExaminedCall, ReadCall, examine_calls, judge_calls
 from ledgerd.carrier.routed_calls.fingerprint import Fingerprint
 from ledgerd.carrier.routed_calls.held_calls import PreparedSide
 from ledgerd.carrier.routed_calls.quotes import without_rates
@@ -102,7 +102,7 @@ class Preparer:
         return make_fingerprints(self.fingerprint_keys, [read.call for read in reads], [read.trunks for read in reads])
 
 
-def _sides_of(read: ReadCall, verdict: Verdict) -> list[PreparedSide]:
+def _sides_of(read: ReadCall, verdict: ExaminedCall) -> list[PreparedSide]:
     call = read.call
     for direction in read.route.directions:
         if read.called[direction].is_in_doubt and talk_seconds(call):

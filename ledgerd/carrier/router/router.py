@@ -50,7 +50,7 @@ from ledgerd.intake.agent.agent_service import VaultLocation
 from ledgerd.intake.agent.building.call_assembly import JoinTimeouts
 from ledgerd.intake.agent.building.pending_documents import PendingDocuments
 from ledgerd.intake.agent.dead_letters.erasure import DocumentParser, erase_expired_letters
-from ledgerd.intake.agent.spool.spool import RESERVE_BYTES, Batch
+from ledgerd.intake.agent.spool.spool import RESERVE_BYTES, SpoolBatch
 from ledgerd.intake.agent.spool_service import SpoolService
 from ledgerd.intake.cdr.emergency import documents_with, emergency_search_texts
 from ledgerd.intake.cdr.partner_references import PartnerReferences
@@ -392,7 +392,7 @@ class Router(SpoolService):
         step.repeats.begin_deliveries()
         return _StepEnd(batch.end, page.last_number)
 
-    def _read_spool(self) -> Batch:
+    def _read_spool(self) -> SpoolBatch:
         return self._spool.read(self._position, count_max=READ_DOCUMENTS_MAX, bytes_max=READ_BYTES)
 
     async def _deliver(self, chain: str, inlet: ChainInlet, step: SortedCalls) -> None:

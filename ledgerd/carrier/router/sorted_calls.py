@@ -13,7 +13,7 @@ import msgspec
 
 from ledgerd.carrier.duplicates.repeats import RepeatFinder, StepCall
 from ledgerd.carrier.duplicates.same_call import Doubt
-from ledgerd.carrier.routed_calls.examination import ReadCall, Verdict, judge_calls
+from ledgerd.carrier.routed_calls.examination import ExaminedCall, ReadCall, judge_calls
 from ledgerd.carrier.routed_calls.held_calls import RoutedCall
 from ledgerd.carrier.routed_calls.manifests import RowCount, RowFate, RowSource, count_rows
 from ledgerd.carrier.routed_calls.open_sides import NUMBER_FORMAT
@@ -28,7 +28,7 @@ from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.intake.cdr.trunks.assigned import Trunk, trunks_of_call
 from ledgerd.intake.cdr.trunks.call_numbers import NumberReader
 
-_AS_PREPARED: Final = Verdict({}, [])
+_AS_PREPARED: Final = ExaminedCall({}, [])
 """For a call without an open side, whose numbers are already in its routing slips."""
 
 
@@ -146,7 +146,7 @@ class SortedCalls:
             deliveries = self._act_on(routed, read, verdict)
             self.repeats.note(index, deliveries)
 
-    def _judge_undecided(self, price_calls: PriceCalls) -> dict[int, Verdict]:
+    def _judge_undecided(self, price_calls: PriceCalls) -> dict[int, ExaminedCall]:
         """Return, by index, the verdicts that ``Preparer`` has not reached, because it has no rates."""
         undecided = {
             index: call.read
@@ -156,7 +156,7 @@ class SortedCalls:
         verdicts = judge_calls(list(undecided.values()), price_calls, self.table, self.now_ms)
         return dict(zip(undecided, verdicts, strict=True))
 
-    def _act_on(self, routed: RoutedCall, read: ReadCall, verdict: Verdict) -> tuple[Delivery, ...]:
+    def _act_on(self, routed: RoutedCall, read: ReadCall, verdict: ExaminedCall) -> tuple[Delivery, ...]:
         """Add a call to the results; return its deliveries."""
         route = read.route
         if verdict.open_sides:

@@ -22,7 +22,7 @@ from ledgerd.intake.agent.building.call_assembly import AssembledCall, JoinTimeo
 from ledgerd.intake.agent.building.pending_documents import DocumentRole, NewDocument, PendingDocument, PendingDocuments
 from ledgerd.intake.agent.dead_letters.queue import DeadLetter
 from ledgerd.intake.agent.spool.frames import Frame
-from ledgerd.intake.agent.spool.spool import Batch
+from ledgerd.intake.agent.spool.spool import SpoolBatch
 from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX, Adapter
 from ledgerd.intake.cdr.platforms.parsed_calls import Source, SourceCall, decode_call, merge_key
 from ledgerd.intake.cdr.rows.export_ids import EXPORT_ID_FIELD, export_number
@@ -42,7 +42,7 @@ class CallSorter:
         self._parts = parts
         self._times = times
 
-    def sort_new(self, batch: Batch, step: SortedCalls, trunks_version: bytes) -> None:
+    def sort_new(self, batch: SpoolBatch, step: SortedCalls, trunks_version: bytes) -> None:
         """Route the complete calls in a batch of the spool, and the calls whose parts have waited long enough.
 
         trunks_version: as in ``WorkPlan``, of the step's table.

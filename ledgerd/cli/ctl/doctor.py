@@ -21,7 +21,7 @@ from ledgerd.cli.common.output import escape_unprintable, print_json, print_line
 from ledgerd.cli.verify.auditor_files import read_genesis
 from ledgerd.client.default_tokens import use_default_tokens
 from ledgerd.doctor.examine import examine
-from ledgerd.doctor.findings import EXIT_STATUS, Finding, Level, worst_level
+from ledgerd.doctor.findings import EXIT_STATUS, DoctorFinding, Level, worst_level
 from ledgerd.doctor.gather import gather
 from ledgerd.remote.certificate_errors import explain_certificate_error
 from ledgerd.setup.carrier_location import SETTINGS_FILE, home_path, is_in_use, is_standby, is_worker
@@ -90,7 +90,7 @@ def doctor(
     raise typer.Exit(EXIT_STATUS[level])
 
 
-def _examine_carrier(home: Path | None, chain: str, timeout_s: float) -> list[Finding]:
+def _examine_carrier(home: Path | None, chain: str, timeout_s: float) -> list[DoctorFinding]:
     from ledgerd.carrier.installation.directory import Carrier
     from ledgerd.doctor.file_findings import damaged_file
     from ledgerd.doctor.service_findings import examine_service
@@ -111,7 +111,7 @@ def _examine_carrier(home: Path | None, chain: str, timeout_s: float) -> list[Fi
     return examine_service(carrier, timeout_s=timeout_s, chain_name=chain and carrier.chain(chain).name)
 
 
-def _examine_certificates(urls: Sequence[str]) -> list[Finding]:
+def _examine_certificates(urls: Sequence[str]) -> list[DoctorFinding]:
     if not any(url.startswith("https://") for url in urls):
         return []
     from ledgerd.doctor.certificate_findings import examine_certificates_at
@@ -119,7 +119,7 @@ def _examine_certificates(urls: Sequence[str]) -> list[Finding]:
     return list(examine_certificates_at(urls))
 
 
-def _explain_untrusted_certificate(finding: Finding) -> Finding:
+def _explain_untrusted_certificate(finding: DoctorFinding) -> DoctorFinding:
     """Return a finding, with an explanation if its cause is a server's TLS certificate that is not trusted."""
     error = explain_certificate_error(LedgerError(finding.what, where=finding.about))
     if error.what == finding.what:
@@ -128,14 +128,14 @@ def _explain_untrusted_certificate(finding: Finding) -> Finding:
     return replace(finding, what=error.what + whose, todo=error.hint)
 
 
-def format_finding(finding: Finding) -> str:
+def format_finding(finding: DoctorFinding) -> str:
     """Return a finding as text: a line, and a second one with what to do."""
     found = escape_unprintable(f"{finding.about}: {finding.what}")
     line = f"{finding.level.name:<5} {finding.check:<{CHECK_COLUMNS}} {found}"
     return f"{line}\n{'':<6}-> {escape_unprintable(finding.todo)}" if finding.todo else line
 
 
-def summarize_findings(findings: Sequence[Finding], *, is_proven: bool) -> str:
+def summarize_findings(findings: Sequence[DoctorFinding], *, is_proven: bool) -> str:
     """Return the last line: the number of findings of each level.
 
     is_proven: whether there was a genesis file to check proofs of final blocks; if not, the line says so.

@@ -91,7 +91,7 @@ class CandidateRecord(msgspec.Struct, frozen=True, gc=False):
 
 
 @dataclass(slots=True)
-class Batch:
+class BuiltBatch:
     """The results of building the records of some documents, which are written in one commit."""
 
     now_ms: int
@@ -205,11 +205,11 @@ class Recorder:
         self.builder = RecordBuilder(**{**self.builder.settings._asdict(), "profile": profile}, chain=chain)
         self.pool = make_pool(self.builder) if make_pool is not None else None
 
-    def add_documents(self, batch: Batch, frames: Sequence[Frame]) -> None:
+    def add_documents(self, batch: BuiltBatch, frames: Sequence[Frame]) -> None:
         """Build the records of documents, and add them to a batch."""
         self.add_built(batch, frames, self.builder.build_all(frames, batch.now_ms))
 
-    def add_built(self, batch: Batch, frames: Sequence[Frame], made: Sequence[BuildResult]) -> None:
+    def add_built(self, batch: BuiltBatch, frames: Sequence[Frame], made: Sequence[BuildResult]) -> None:
         """Add documents to a batch, given the build result of each."""
         for frame, outcome in zip(frames, made, strict=True):
             if isinstance(outcome, BuiltRecord):
@@ -232,7 +232,7 @@ class Recorder:
                     )
                 )
 
-    def add_due_calls(self, batch: Batch, due_ms: int) -> None:
+    def add_due_calls(self, batch: BuiltBatch, due_ms: int) -> None:
         """Build the calls that have waited long enough by ``due_ms``, and add them to a batch. Raises StoreError."""
         for waiters in self._waiting.due_calls(due_ms, CALLS_DUE):
             sources: list[tuple[PendingDocument, Source]] = []
@@ -260,7 +260,7 @@ class Recorder:
                     batch.reject(parts, outcome.reason)
 
     def commit(
-        self, batch: Batch, also: SaveMore, progress: tuple[bytes, SpoolPosition] | None = None
+        self, batch: BuiltBatch, also: SaveMore, progress: tuple[bytes, SpoolPosition] | None = None
     ) -> list[SignedTransaction]:
         """Sign the new records of a batch, and store all its results in one commit; return the transactions.
 
@@ -295,7 +295,7 @@ class Recorder:
         The documents stay in their spool, and are recognized as built when it is their turn. Calls that cannot be built
         yet wait until then. If this raises StoreError, nothing was changed.
         """
-        batch = Batch(now_ms)
+        batch = BuiltBatch(now_ms)
         made = zip(self.builder.build_all(documents, batch.now_ms), documents, strict=True)
         ready = {
             outcome.entry.record_key: CandidateRecord(outcome, (frame,))
@@ -312,7 +312,7 @@ class Recorder:
         self._update_counters(batch)
         return [transaction.tx_id for transaction in outgoing]
 
-    def _update_counters(self, batch: Batch) -> None:
+    def _update_counters(self, batch: BuiltBatch) -> None:
         self.counters.built += len(batch.items)
         self.counters.known += batch.known
         contradictions = [warning for warning in batch.warnings if warning != UNREAD_NUMBER]
@@ -329,7 +329,7 @@ class Recorder:
             shown = list(dict.fromkeys(contradictions))[:WARNINGS_SHOWN_MAX]
             self._log.debug("records built without contradictory data", records=len(contradictions), why=shown)
 
-    def _save_waiting(self, db: sqlite3.Connection, batch: Batch) -> None:
+    def _save_waiting(self, db: sqlite3.Connection, batch: BuiltBatch) -> None:
         """Write the changes to the waiting documents, inside the commit."""
         if batch.is_waiting_changed:
             added = self._waiting.add(db, batch.new, lambda known: batch.repeated_slips.append(known.slip))
@@ -339,7 +339,7 @@ class Recorder:
             batch.waiting = self._waiting.count + added - gone
             self._waiting.purge_finished(db, batch.now_ms)
 
-    def _select_new_records(self, candidates: Sequence[CandidateRecord], batch: Batch) -> None:
+    def _select_new_records(self, candidates: Sequence[CandidateRecord], batch: BuiltBatch) -> None:
         """Add to ``batch`` those candidates that the vault does not have yet, each once."""
         keys = [candidate.made.entry.record_key for candidate in candidates]
         keys += [candidate.made.onward.entry.record_key for candidate in candidates if candidate.made.onward]

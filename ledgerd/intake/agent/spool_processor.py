@@ -23,7 +23,7 @@ from ledgerd.intake.agent.building.read_ahead import ReadAhead
 from ledgerd.intake.agent.call_counts import DUPLICATE, CountChanges
 from ledgerd.intake.agent.dead_letters.queue import DeadLetter
 from ledgerd.intake.agent.delivery.outbox import Outbox
-from ledgerd.intake.agent.recorder import Batch, Recorder
+from ledgerd.intake.agent.recorder import BuiltBatch, Recorder
 from ledgerd.intake.agent.spool.spool import Spool
 
 AHEAD_RECORDS_MAX: Final = 2_000_000
@@ -88,7 +88,7 @@ class SpoolProcessor:
             return False
         if self._outbox.records >= AHEAD_RECORDS_MAX:
             return False
-        batch = Batch(self._clock.now_ms(), has_gap=read_gap(self._spool.directory) is not None)
+        batch = BuiltBatch(self._clock.now_ms(), has_gap=read_gap(self._spool.directory) is not None)
         readings = self._ahead.next_batches(self._position, batch.now_ms)
         end = readings[-1].batch.end if readings else self._position
         taken_ms = next((reading.batch.frames[0].time_ms for reading in readings if reading.batch.frames), None)
@@ -107,7 +107,7 @@ class SpoolProcessor:
             self._commit(batch, end)
         return True
 
-    def _commit(self, batch: Batch, end: SpoolPosition) -> None:
+    def _commit(self, batch: BuiltBatch, end: SpoolPosition) -> None:
         """Write the results of a batch that ends at ``end``; meanwhile, start with the next one."""
         with ThreadPoolExecutor(1, thread_name_prefix="ahead") as beside:
 

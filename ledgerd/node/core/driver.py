@@ -16,7 +16,15 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Protocol, TypeVar
 
 from consensus.engine import Engine
-from consensus.engine_output import BlockFinal, Event, FaultProven, HeadChanged, StepOutput, TransactionDropped, Verdict
+from consensus.engine_output import (
+    BlockFinal,
+    Event,
+    FaultProven,
+    HeadChanged,
+    MessageVerdict,
+    StepOutput,
+    TransactionDropped,
+)
 from consensus.pending_transactions import PENDING
 from ledger.block import Block, Vote, block_id_of
 from ledger.errors import LedgerError, ProgramTooOld, StoreError, StoreFull, UnknownParent
@@ -304,7 +312,7 @@ class Driver:
         for message, peer_id in self._inbox.take():
             try:
                 if any(intercept(message, peer_id) for intercept in self.interceptors):
-                    self._inbox.verdict = Verdict.ACCEPT
+                    self._inbox.verdict = MessageVerdict.ACCEPT
                     continue
                 if isinstance(message, Seen):
                     self.seen.receive(message, peer_id, wall_ms=self._clock())
@@ -376,7 +384,7 @@ class Driver:
     def _receive_block(self, block: Block, sender: PeerId) -> bool:
         """Pass a block from gossip to the engine; return whether the engine accepted it."""
         try:
-            if self.engine.receive_block(block, now_ms=self._clock()) is Verdict.ACCEPT:
+            if self.engine.receive_block(block, now_ms=self._clock()) is MessageVerdict.ACCEPT:
                 log_block("block accepted", block)
                 self.gossip.block_accepted(block, sender, now_ms=steady_ms())
                 return True
@@ -400,7 +408,7 @@ class Driver:
             self.gossip.forget_vote(vote)
             return False
         try:
-            if self.engine.receive_vote(vote, now_ms=self._clock()) is Verdict.ACCEPT:
+            if self.engine.receive_vote(vote, now_ms=self._clock()) is MessageVerdict.ACCEPT:
                 self.counters.count_vote(vote)
                 self.gossip.vote_accepted(vote, sender, now_ms=steady_ms())
                 return True
@@ -535,7 +543,7 @@ class Driver:
             self._log.warning("no peer has a complete block", height=ready.gap)
         for block, sender in ready.blocks:
             try:
-                if self.engine.receive_block(block, now_ms=self._clock()) is Verdict.ACCEPT:
+                if self.engine.receive_block(block, now_ms=self._clock()) is MessageVerdict.ACCEPT:
                     log_block("block accepted", block)
             except FATAL_ERRORS:
                 raise

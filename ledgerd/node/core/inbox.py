@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from consensus.engine_output import Verdict
+from consensus.engine_output import MessageVerdict
 from ledger.block import Block, block_id_of
 from ledger.util.caches import drop_oldest
 from ledgerd.base.runtime.clock import steady_ms
@@ -49,7 +49,7 @@ class Inbox:
     """
 
     def __init__(self, wasted_time: WastedTime) -> None:
-        self.verdict = Verdict.IGNORE
+        self.verdict = MessageVerdict.IGNORE
         self._wasted_time = wasted_time
         self._messages: deque[tuple[Message, PeerId, int]] = deque()
         self._size = 0
@@ -80,7 +80,7 @@ class Inbox:
         began_ns = time.thread_time_ns()
         while self._messages:
             message, peer_id, octets = self._messages.popleft()
-            self.verdict = Verdict.IGNORE
+            self.verdict = MessageVerdict.IGNORE
             yield message, peer_id
             # Each call takes half a microsecond or more: where one message ends, the next begins.
             now_ns = time.thread_time_ns()
@@ -88,7 +88,7 @@ class Inbox:
             began_ns = now_ns
             if isinstance(message, Request):
                 self._add_wasted(peer_id, (spent_us + REQUEST_US) // limits.ANSWERS_DIVISOR)
-            elif self.verdict is Verdict.IGNORE:
+            elif self.verdict is MessageVerdict.IGNORE:
                 self._add_wasted(peer_id, spent_us)
             elif isinstance(message, Block):
                 self._blocks_us[block_id_of(message.sealed.header)] = spent_us

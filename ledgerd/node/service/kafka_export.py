@@ -34,7 +34,7 @@ from ledgerd.intake.config.options import NodeConfig
 from ledgerd.intake.kafka.topic_address import TopicAddress, parse_topic_address
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.core.monitoring.node_status import KafkaExportStatus
-from ledgerd.node.service.kafka_export_worker import Batch, BatchResult, ExportTarget, ProvenTransaction
+from ledgerd.node.service.kafka_export_worker import BatchResult, ExportBatch, ExportTarget, ProvenTransaction
 from ledgerd.node.service.node import Node
 
 ROW: Final = KeySpace.META.value + b"handed-on"
@@ -69,7 +69,7 @@ class PublishingProcess(ChildProcess):
         super().__init__("ledgerd.node.service.kafka_export_worker")
         self.send(msgspec.msgpack.encode(ExportTarget(address.brokers, address.topic, str(kafka_config or ""))))
 
-    def publish(self, batch: Batch) -> BatchResult:
+    def publish(self, batch: ExportBatch) -> BatchResult:
         """Publish a batch and return the result. Raises OSError or EOFError if the process has ended."""
         self.send(msgspec.msgpack.encode(batch))
         return msgspec.msgpack.decode(self.receive(), type=BatchResult)
@@ -78,7 +78,7 @@ class PublishingProcess(ChildProcess):
 class _NextBatch(NamedTuple):
     """The records to publish next, and the last block that was searched for them."""
 
-    batch: Batch
+    batch: ExportBatch
     height: int
     """Height of the last block that was searched."""
 
@@ -196,7 +196,7 @@ class KafkaExport:
         view = self._reader.final_block()
         if view is None or view.header.height <= self._height:
             return None
-        batch = Batch([])
+        batch = ExportBatch([])
         records = 0
         height = self._height
         while height < min(view.header.height, self._height + BATCH_BLOCKS) and records < BATCH_RECORDS:
@@ -204,7 +204,7 @@ class KafkaExport:
             records += self._add_block(batch, view, height, member_id)
         return _NextBatch(batch, height)
 
-    def _add_block(self, batch: Batch, view: FinalBlock, height: int, member_id: str | None) -> int:
+    def _add_block(self, batch: ExportBatch, view: FinalBlock, height: int, member_id: str | None) -> int:
         block_id = read_final_id(self._store, height)
         block = None if block_id is None else read_block(self._store, block_id)
         if block is None:

@@ -1,8 +1,8 @@
 """The process that publishes final records to a Kafka topic, started by the node.
 
 It is a process of its own because writing the receipts takes more CPU time than all other work on a record. Standard
-input is a socket to the node: the first message is an ``ExportTarget``, every other one a ``Batch``, answered when the
-brokers have all of its records. The process ends when the socket is closed.
+input is a socket to the node: the first message is an ``ExportTarget``, every other one a ``ExportBatch``, answered
+when the brokers have all of its records. The process ends when the socket is closed.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class ProvenTransaction(msgspec.Struct, array_like=True):
     """Private fields for the receipts, by index of the record."""
 
 
-class Batch(msgspec.Struct, array_like=True):
+class ExportBatch(msgspec.Struct, array_like=True):
     """Final transactions, in the order of the chain."""
 
     transactions: list[ProvenTransaction]
@@ -66,7 +66,7 @@ class BatchResult(msgspec.Struct, array_like=True):
     """Why publishing failed, as a sentence; else empty."""
 
 
-def kafka_messages_of(batch: Batch) -> Iterator[ProducerMessage]:
+def kafka_messages_of(batch: ExportBatch) -> Iterator[ProducerMessage]:
     """Yield a Kafka message for each record that is not a duplicate."""
     for one in batch.transactions:
         for proven in make_receipts(
@@ -81,7 +81,7 @@ async def serve(node: Channel) -> None:
     file = Path(target.kafka_config) if target.kafka_config else None
     producer = Producer(TopicAddress(target.brokers, target.topic), file)
     while True:
-        batch = msgspec.msgpack.decode(await asyncio.to_thread(node.receive), type=Batch)
+        batch = msgspec.msgpack.decode(await asyncio.to_thread(node.receive), type=ExportBatch)
         try:
             answer = BatchResult(await producer.publish(kafka_messages_of(batch)))
         except LedgerError as error:

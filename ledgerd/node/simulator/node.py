@@ -12,7 +12,7 @@ from random import Random
 from typing import Any, Protocol
 
 from consensus.engine import Engine
-from consensus.engine_output import Event, Verdict
+from consensus.engine_output import Event, MessageVerdict
 from ledger.block import Block, Vote, block_id_of
 from ledger.crypto import PrivateKey
 from ledger.errors import InvalidBlock, InvalidVote, ProgramTooOld, RuleViolation, UnknownParent, UnusableTransaction
@@ -426,7 +426,7 @@ class SimNode:
             self._answer(sender, WantTransactions(missing))
             return
         try:
-            if engine.receive_block(block, now_ms=self.now_ms) is Verdict.ACCEPT:
+            if engine.receive_block(block, now_ms=self.now_ms) is MessageVerdict.ACCEPT:
                 self.relay(block, sender, number_of_key(block.sealed.header.producer_key_id))
         except UnknownParent:
             self._answer(sender, WantBlock(block.sealed.header.parent_id))
@@ -436,7 +436,10 @@ class SimNode:
 
     def _receive_vote(self, engine: Engine, vote: Vote, sender: int) -> None:
         try:
-            if engine.receive_vote(vote, now_ms=self.now_ms) is Verdict.ACCEPT and self._random() < VOTE_RELAY_SHARE:
+            if (
+                engine.receive_vote(vote, now_ms=self.now_ms) is MessageVerdict.ACCEPT
+                and self._random() < VOTE_RELAY_SHARE
+            ):
                 self.relay(vote, sender, number_of_key(vote.key_id))
         except InvalidVote as error:
             self._observer.on_reject(self, sender, error.sentence())

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any
 
 from consensus.engine import Engine
-from consensus.engine_output import Verdict
+from consensus.engine_output import MessageVerdict
 from ledger.block import Block, Vote
 from ledger.errors import (
     InvalidBlock,
@@ -341,7 +341,7 @@ class PeeringNode(SimNode):
 
     def _receive_gossiped_block(self, engine: Engine, block: Block, sender: bytes) -> None:
         try:
-            if engine.receive_block(block, now_ms=self.now_ms) is Verdict.ACCEPT:
+            if engine.receive_block(block, now_ms=self.now_ms) is MessageVerdict.ACCEPT:
                 self.gossip.block_accepted(block, sender, now_ms=self.now_ms)
         except UnknownParent:
             self.gossip.forget_block(block)
@@ -353,7 +353,7 @@ class PeeringNode(SimNode):
 
     def _receive_gossiped_vote(self, engine: Engine, vote: Vote, sender: bytes) -> None:
         try:
-            if engine.receive_vote(vote, now_ms=self.now_ms) is Verdict.ACCEPT:
+            if engine.receive_vote(vote, now_ms=self.now_ms) is MessageVerdict.ACCEPT:
                 self.gossip.vote_accepted(vote, sender, now_ms=self.now_ms)
             else:
                 self.gossip.forget_vote(vote)

@@ -58,7 +58,7 @@ from ledgerd.doctor.answers import (
     summarize_headers,
 )
 from ledgerd.doctor.examine import examine, findings_of_agent
-from ledgerd.doctor.findings import CHECKS, Finding, Level, bytes_text, duration_text, worst_level
+from ledgerd.doctor.findings import CHECKS, DoctorFinding, Level, bytes_text, duration_text, worst_level
 from ledgerd.node.core.monitoring.node_status import ArchiveStatus, ScrubStatus, SyncState
 from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
 from p2p.links import LinkReport
@@ -144,7 +144,7 @@ def four(**of_delta: Any) -> list[NodeAnswers]:
     return [*map(node, NAMES[:3]), node("delta", **of_delta)]
 
 
-def told(answers: Answers) -> list[Finding]:
+def told(answers: Answers) -> list[DoctorFinding]:
     """Return what is said that is not well."""
     return [each for each in examine(answers) if each.level is not Level.OK]
 
@@ -247,7 +247,7 @@ def test_pool_of_a_syncing_node_causes_no_finality_finding() -> None:
 
 def test_no_response_is_the_only_finding_if_no_node_responds() -> None:
     found = examine(Answers([], silent=[NoAnswer("http://x:1", "no response from the node", "start it")]))
-    assert found == [Finding(Level.BAD, "answer", "http://x:1", "no response from the node", "start it")]
+    assert found == [DoctorFinding(Level.BAD, "answer", "http://x:1", "no response from the node", "start it")]
 
 
 # -- each by itself --------------------------------------------------------------------------------------------------
@@ -868,7 +868,7 @@ def test_durations_sizes_and_counts_are_formatted_with_units() -> None:
 
 
 def test_overall_level_is_that_of_the_worst_finding() -> None:
-    bad, warning, well = (Finding(level, "answer", "", "") for level in (Level.BAD, Level.WARN, Level.OK))
+    bad, warning, well = (DoctorFinding(level, "answer", "", "") for level in (Level.BAD, Level.WARN, Level.OK))
     assert [worst_level(each) for each in ([well, warning, bad], [warning, well], [well], [])] == [
         Level.BAD,
         Level.WARN,

@@ -23,7 +23,7 @@ from ledgerd.carrier.accounts.alerts import AlertSender
 from ledgerd.carrier.alarms.alarm_log import Alarm, update_alarms
 from ledgerd.carrier.alarms.credit import CREDIT_KINDS, CREDIT_LOW, find_low_credit, read_allowances, sum_owed
 from ledgerd.carrier.alarms.detectors import Detectors
-from ledgerd.carrier.alarms.findings import Calls, Finding
+from ledgerd.carrier.alarms.findings import AlarmFinding, Calls
 from ledgerd.carrier.alarms.fraud_patterns import TITLES, describe_pattern
 from ledgerd.carrier.alarms.service.views import describe_alarm
 from ledgerd.carrier.books.service.money import MoneyKeeper
@@ -135,7 +135,7 @@ class AlarmWatch:
         if is_quiet and not announced:
             return
 
-        def check(source: LegCalls, is_complete: bool) -> tuple[list[Finding], frozenset[str]]:
+        def check(source: LegCalls, is_complete: bool) -> tuple[list[AlarmFinding], frozenset[str]]:
             if (rates := traffic.read_rates()).rates != self._rates.rates:
                 self._rates = rates
                 self._changed_ms = now_ms()
@@ -178,7 +178,7 @@ class AlarmWatch:
         self._credit_books = books if is_settled else None
         self._update(findings, CREDIT_KINDS if is_complete else ())
 
-    def _update(self, findings: Iterable[Finding], checked: Collection[str]) -> None:
+    def _update(self, findings: Iterable[AlarmFinding], checked: Collection[str]) -> None:
         self.alarms = update_alarms(self.alarms, findings, checked, now_ms())
 
     def _send(self, sender: AlertSender) -> None:
@@ -215,7 +215,7 @@ def _is_open_credit_alarm(alarm: Alarm) -> bool:
     return alarm.finding.kind in CREDIT_KINDS and not alarm.has_ended
 
 
-def _describe_call_alarm(calls: Calls, chain: str, incident: str, alarm: CallAlarm) -> Finding:
+def _describe_call_alarm(calls: Calls, chain: str, incident: str, alarm: CallAlarm) -> AlarmFinding:
     """Return a node's alarm without its telephone numbers."""
     finding = describe_pattern(calls, alarm.kind, alarm.why, country_code_of(alarm.callee))
     text = f"{finding.text} The numbers are listed at /chains/{chain}/v1/calls/alarms."

@@ -37,7 +37,7 @@ class LeftOut(NamedTuple):
     is_stream: bool
 
 
-class Batch(msgspec.Struct, gc=False):
+class LegBatch(msgspec.Struct, gc=False):
     """What the records of one transaction add to the accounts."""
 
     legs: list[Leg]
@@ -72,7 +72,7 @@ class PendingBatches:
         """Store sealed batches by their transactions' IDs, in the open transaction of ``db``."""
         db.executemany("INSERT OR REPLACE INTO pending_legs (tx_id, batch) VALUES (?, ?)", sealed.items())
 
-    def find(self, tx_id: bytes, terms_version: bytes) -> Batch | None:
+    def find(self, tx_id: bytes, terms_version: bytes) -> LegBatch | None:
         """Return the batch of a transaction; None if it has none, or one that is damaged or priced by other terms."""
         with self._vault.read_connection() as db:
             row = db.execute("SELECT batch FROM pending_legs WHERE tx_id = ?", (tx_id,)).fetchone()
@@ -95,7 +95,7 @@ class PendingBatches:
                 db.execute(orphans, (max(done),))
 
 
-def _batch_of(tx_id: str, outcomes: Sequence[Outcome]) -> Batch:
+def _batch_of(tx_id: str, outcomes: Sequence[Outcome]) -> LegBatch:
     """Give a transaction's legs their places, and return them in the order of a rebuild: by partner and day."""
     by_account = defaultdict[tuple[str, int], list[Leg]](list)
     left_out = []
@@ -105,4 +105,4 @@ def _batch_of(tx_id: str, outcomes: Sequence[Outcome]) -> Batch:
             by_account[outcome.partner, outcome.start_ms // DAY_MS].append(outcome)
         elif outcome is not None:
             left_out.append(outcome)
-    return Batch(list(chain.from_iterable(by_account.values())), left_out)
+    return LegBatch(list(chain.from_iterable(by_account.values())), left_out)

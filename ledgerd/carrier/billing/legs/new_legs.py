@@ -21,7 +21,7 @@ from ledger.state.transition import block_time_ms
 from ledger.transaction import Kind, Transaction
 from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.carrier.billing.journal.own_journal import Move
-from ledgerd.carrier.billing.legs.batches import Batch, PendingBatches
+from ledgerd.carrier.billing.legs.batches import LegBatch, PendingBatches
 from ledgerd.carrier.billing.legs.leg import Leg
 from ledgerd.carrier.billing.legs.making import LegMaker
 from ledgerd.carrier.billing.legs.new_records import NewRecordReader
@@ -39,7 +39,7 @@ class BlockLegs(NamedTuple):
 
     height: int
     time_ms: int
-    batch: Batch
+    batch: LegBatch
     tx_ids: list[bytes]
 
 
@@ -106,7 +106,7 @@ class NewLegs:
         pricing = self._pricing
         if pricing is None or not items or any(item.void_bitmap for item in items):
             return None
-        whole = Batch([], [])
+        whole = LegBatch([], [])
         for item, transaction in zip(items, block.transactions, strict=True):
             if (batch := self._batches.find(item.tx_id, pricing.version)) is not None:
                 whole.legs += batch.legs

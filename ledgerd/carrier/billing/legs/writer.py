@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from ledger.errors import StoreError
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.batch_turns import batch_turn
-from ledgerd.carrier.billing.legs.batches import Batch
+from ledgerd.carrier.billing.legs.batches import LegBatch
 from ledgerd.carrier.billing.legs.call_database import CallDatabase
 from ledgerd.carrier.billing.legs.call_quality import Score, add_quality
 from ledgerd.carrier.billing.legs.called_numbers import (
@@ -66,7 +66,7 @@ class LegWriter:
         """Set the terms by which legs are priced. Those without terms have no price."""
         self.maker = LegMaker(terms)
 
-    def add_batch(self, batch: Batch, height: int, time_ms: int) -> None:
+    def add_batch(self, batch: LegBatch, height: int, time_ms: int) -> None:
         """Add the legs that came with the records of final blocks up to ``height``."""
         self._store(batch, (), *self._advancing_to(height, time_ms))
 
@@ -94,7 +94,7 @@ class LegWriter:
         time_ms = max(time_ms, self._tables.read_position().time_ms + 1)
         return time_ms, f"height = {height}, time_ms = {time_ms}"
 
-    def _store(self, batch: Batch, events: Sequence[ChainEvent], time_ms: int, progress: str) -> None:
+    def _store(self, batch: LegBatch, events: Sequence[ChainEvent], time_ms: int, progress: str) -> None:
         """Write a batch. progress: SQL that updates the table ``about``."""
         tables = self._tables
         legs = batch.legs
@@ -116,7 +116,7 @@ class LegWriter:
                     tables.db.execute("INSERT OR IGNORE INTO book.event VALUES (?, ?, ?, ?, ?, ?)", list(event))
                 tables.db.execute(f"UPDATE book.about SET {progress}, last_id = {last_id + len(legs)}")
 
-    def _rebuild(self, records: Sequence[RecordToMatch], moved: Mapping[_Place, KnownNumber]) -> Batch:
+    def _rebuild(self, records: Sequence[RecordToMatch], moved: Mapping[_Place, KnownNumber]) -> LegBatch:
         """Return the batch of some records, from the vault and from what is known of erased numbers."""
         linked = [record for record in records if record.partner]
         with writing_errors(), batch_turn(len(linked)):
@@ -125,7 +125,7 @@ class LegWriter:
             self.unreadable |= made.unreadable
             pairs = zip(made.legs, numbers, strict=True)
             self._restore_billed([leg for leg, called in pairs if lacks_number(leg, called, moved)])
-        return Batch(made.legs, left_out_of(records))
+        return LegBatch(made.legs, left_out_of(records))
 
     def _find_numbers(
         self, records: Sequence[RecordToMatch], moved: Mapping[_Place, KnownNumber]

@@ -17,7 +17,7 @@ from ledgerd.base.runtime.spool_files import SpoolPosition
 from ledgerd.intake.agent.building.build_results import BuildResult
 from ledgerd.intake.agent.building.record_builder import RecordBuilder
 from ledgerd.intake.agent.building.worker_pool import WorkerPool
-from ledgerd.intake.agent.spool.spool import Batch, Spool
+from ledgerd.intake.agent.spool.spool import Spool, SpoolBatch
 
 BATCH_DOCUMENTS: Final = 1_000
 """The most documents in a batch, which fill one transaction."""
@@ -37,7 +37,7 @@ class PreparedBatch:
     """A batch of documents, and the build result of each."""
 
     start: SpoolPosition
-    batch: Batch
+    batch: SpoolBatch
     made: Future[list[BuildResult]]
 
 
@@ -117,7 +117,7 @@ class ReadAhead:
             unbegun.made = self._build_here(unbegun.batch, now_ms)
         first.made.result()
 
-    def _build_here(self, batch: Batch, now_ms: int) -> Future[list[BuildResult]]:
+    def _build_here(self, batch: SpoolBatch, now_ms: int) -> Future[list[BuildResult]]:
         made: Future[list[BuildResult]] = Future()
         made.set_result(self.builder.build_all(batch.frames, now_ms))
         self._is_mostly_prepared = self.builder.is_mostly_prepared
@@ -136,7 +136,7 @@ class ReadAhead:
             self._pool.start()
         return self._pool.ready
 
-    def _read_batch(self, start: SpoolPosition) -> Batch:
+    def _read_batch(self, start: SpoolPosition) -> SpoolBatch:
         return self._spool.read(start, count_max=BATCH_DOCUMENTS, bytes_max=BATCH_BYTES)
 
     def _queue_next_batch(self, start: SpoolPosition, now_ms: int, workers: int) -> bool:

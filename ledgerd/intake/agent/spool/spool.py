@@ -115,7 +115,7 @@ class DamagedBytes:
 
 
 @dataclass(frozen=True, slots=True)
-class Batch:
+class SpoolBatch:
     """The documents and damaged parts that one read returned, and the position after them."""
 
     end: SpoolPosition
@@ -270,7 +270,7 @@ class Spool:
         """Whether the parsed forms of further documents may soon be dropped, unless the reader catches up."""
         return self._readings.is_crowded
 
-    def read(self, start: SpoolPosition, *, count_max: int, bytes_max: int = DOCUMENT_BYTES_MAX) -> Batch:
+    def read(self, start: SpoolPosition, *, count_max: int, bytes_max: int = DOCUMENT_BYTES_MAX) -> SpoolBatch:
         """Return the documents from ``start`` on, at least one if there is any, and the damaged parts between them.
 
         Stops after ``count_max`` documents, or when ``bytes_max`` is reached. Raises StoreError.
@@ -297,7 +297,7 @@ class Spool:
             frames += self._readings.take(found)
             if not found:
                 position = self._skip_damaged_bytes(position, stop, limit, damages)
-        return Batch(position, frames, damages)
+        return SpoolBatch(position, frames, damages)
 
     def _next_segment(
         self, position: SpoolPosition, limit: SpoolPosition, damages: list[DamagedBytes]

@@ -41,7 +41,7 @@ class ObservedCall(msgspec.Struct, gc=False):
         return self.ended_ms - self.answered_ms if self.answered_ms else 0
 
 
-class Finding(NamedTuple):
+class FraudFinding(NamedTuple):
     """Likely fraud that a detector has found."""
 
     kind: str

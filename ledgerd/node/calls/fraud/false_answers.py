@@ -9,7 +9,7 @@ import msgspec
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.node.calls.fraud.baseline import BASELINE_MS, DecayingSum, surprise_of_share
-from ledgerd.node.calls.fraud.detector_types import SURPRISE_MIN, Finding, LRUTable, ObservedCall, add_example
+from ledgerd.node.calls.fraud.detector_types import SURPRISE_MIN, FraudFinding, LRUTable, ObservedCall, add_example
 
 FALSE_ANSWERS: Final = "false-answers"
 COUNTRIES_MAX: Final = 2_000
@@ -56,7 +56,7 @@ class FalseAnswerDetector:
     def __init__(self) -> None:
         self.countries = LRUTable(CountryCallStatistics, COUNTRIES_MAX)
 
-    def on_call_ended(self, call: ObservedCall) -> Sequence[Finding]:
+    def on_call_ended(self, call: ObservedCall) -> Sequence[FraudFinding]:
         """Process a call that has ended; return a finding if it shows likely fraud."""
         if not call.is_abroad:
             return ()
@@ -77,7 +77,7 @@ class FalseAnswerDetector:
                 usual = share.usual.value_at(now_ms, BASELINE_MS) / (known + 1) * count
                 what = f"of {round(count)} calls in a day {how}"
                 found.append(
-                    Finding(
+                    FraudFinding(
                         kind=FALSE_ANSWERS,
                         caller="",
                         callees=call.country,

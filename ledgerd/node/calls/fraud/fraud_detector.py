@@ -14,7 +14,7 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.node.calls.fraud.baseline import WeekProfile
 from ledgerd.node.calls.fraud.baseline_file import Baselines
 from ledgerd.node.calls.fraud.countries import country_code_of
-from ledgerd.node.calls.fraud.detector_types import Finding, LRUTable, ObservedCall
+from ledgerd.node.calls.fraud.detector_types import FraudFinding, LRUTable, ObservedCall
 from ledgerd.node.calls.fraud.false_answers import FalseAnswerDetector
 from ledgerd.node.calls.fraud.irsf import IrsfDetector
 from ledgerd.node.calls.fraud.robocalls import RobocallDetector
@@ -97,7 +97,7 @@ class FraudDetector:
         )
         drop_oldest(self._open, OPEN_MAX)
 
-    def on_call_answered(self, call_handle: bytes, now_ms: int) -> list[Finding]:
+    def on_call_answered(self, call_handle: bytes, now_ms: int) -> list[FraudFinding]:
         """Process the answer of a call; return new findings."""
         call = self._open.get(call_handle)
         if call is None or call.answered_ms:
@@ -105,7 +105,7 @@ class FraudDetector:
         call.answered_ms = now_ms
         return self._unreported(self._irsf.on_call_answered(call), now_ms)
 
-    def on_call_ended(self, call_handle: bytes, now_ms: int) -> list[Finding]:
+    def on_call_ended(self, call_handle: bytes, now_ms: int) -> list[FraudFinding]:
         """Process the end of a call; return new findings."""
         call = self._open.pop(call_handle, None)
         if call is None:
@@ -114,12 +114,12 @@ class FraudDetector:
         detectors = (self._irsf, self._wangiri, self._robocalls, self._false_answers)
         return self._unreported([finding for detector in detectors for finding in detector.on_call_ended(call)], now_ms)
 
-    def _unreported(self, findings: Sequence[Finding], now_ms: int) -> list[Finding]:
+    def _unreported(self, findings: Sequence[FraudFinding], now_ms: int) -> list[FraudFinding]:
         """Return the findings that are new: the same fraud was not found in the 24 hours before.
 
         Returns none while the baselines are being learned.
         """
-        new: list[Finding] = []
+        new: list[FraudFinding] = []
         for finding in findings:
             key = finding.kind, finding.caller, "" if finding.caller else finding.callees
             last_ms = self._reported.get(key, now_ms - DAY_MS)

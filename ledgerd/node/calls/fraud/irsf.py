@@ -13,7 +13,7 @@ import msgspec
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.node.calls.fraud.baseline import BASELINE_MS, DecayingSum, WeekProfile, surprise
 from ledgerd.node.calls.fraud.countries import number_block_of
-from ledgerd.node.calls.fraud.detector_types import SURPRISE_MIN, Finding, LRUTable, ObservedCall, add_example
+from ledgerd.node.calls.fraud.detector_types import SURPRISE_MIN, FraudFinding, LRUTable, ObservedCall, add_example
 
 DEAR_NUMBERS: Final = "dear-numbers"
 LONG_CALLS: Final = "long-calls"
@@ -58,7 +58,7 @@ class IrsfDetector:
         self._week = week
         self.pairs = LRUTable(CustomerCountryCallStatistics, PAIRS_MAX)
 
-    def on_call_answered(self, call: ObservedCall) -> Sequence[Finding]:
+    def on_call_answered(self, call: ObservedCall) -> Sequence[FraudFinding]:
         """Process a call that was answered; return a finding if it shows likely fraud."""
         if not call.is_abroad or not call.caller:
             return ()
@@ -77,7 +77,7 @@ class IrsfDetector:
             return ()
         what = "answered calls in an hour, several at once"
         return (
-            Finding(
+            FraudFinding(
                 kind=DEAR_NUMBERS,
                 caller=call.caller,
                 callees=pair.block,
@@ -88,7 +88,7 @@ class IrsfDetector:
             ),
         )
 
-    def on_call_ended(self, call: ObservedCall) -> Sequence[Finding]:
+    def on_call_ended(self, call: ObservedCall) -> Sequence[FraudFinding]:
         """Process a call that has ended; return a finding if it shows likely fraud."""
         if not call.is_abroad or not call.caller or not call.answered_ms:
             return ()
@@ -103,7 +103,7 @@ class IrsfDetector:
         hours = round(talk_ms / HOUR_MS)
         usual = expected_ms / HOUR_MS
         return (
-            Finding(
+            FraudFinding(
                 kind=LONG_CALLS,
                 caller=call.caller,
                 callees=pair.block,

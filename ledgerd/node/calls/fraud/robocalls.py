@@ -9,7 +9,7 @@ import msgspec
 
 from ledger.util.time_units import MINUTE_MS
 from ledgerd.node.calls.fraud.baseline import BASELINE_MS, DecayingSum, WeekProfile, surprise
-from ledgerd.node.calls.fraud.detector_types import SURPRISE_MIN, Finding, LRUTable, ObservedCall, add_example
+from ledgerd.node.calls.fraud.detector_types import SURPRISE_MIN, FraudFinding, LRUTable, ObservedCall, add_example
 
 COLD_CALLS: Final = "cold-calls"
 CALLERS_MAX: Final = 200_000
@@ -41,7 +41,7 @@ class RobocallDetector:
         self._week = week
         self.lines = LRUTable(CustomerCallStatistics, CALLERS_MAX)
 
-    def on_call_ended(self, call: ObservedCall) -> Sequence[Finding]:
+    def on_call_ended(self, call: ObservedCall) -> Sequence[FraudFinding]:
         """Process a call that has ended; return a finding if it shows likely fraud.
 
         Calls without the caller's number are ignored.
@@ -68,7 +68,7 @@ class RobocallDetector:
             return ()
         what = "calls in half an hour, most of them unanswered or very short"
         return (
-            Finding(
+            FraudFinding(
                 kind=COLD_CALLS,
                 caller=call.caller,
                 callees="",

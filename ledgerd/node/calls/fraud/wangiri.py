@@ -10,7 +10,7 @@ import msgspec
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.node.calls.fraud.baseline import BASELINE_MS, DecayingSum, WeekProfile, surprise
 from ledgerd.node.calls.fraud.countries import number_block_of
-from ledgerd.node.calls.fraud.detector_types import SURPRISE_MIN, Finding, LRUTable, ObservedCall, add_example
+from ledgerd.node.calls.fraud.detector_types import SURPRISE_MIN, FraudFinding, LRUTable, ObservedCall, add_example
 
 CALL_BACKS: Final = "call-backs"
 BLOCKS_MAX: Final = 50_000
@@ -44,7 +44,7 @@ class WangiriDetector:
         self._week = week
         self.blocks = LRUTable(NumberBlockCallStatistics, BLOCKS_MAX)
 
-    def on_call_ended(self, call: ObservedCall) -> Sequence[Finding]:
+    def on_call_ended(self, call: ObservedCall) -> Sequence[FraudFinding]:
         """Process a call that has ended; return a finding if it shows likely fraud."""
         if not call.is_abroad or not call.answered_ms:
             return ()
@@ -70,7 +70,7 @@ class WangiriDetector:
             return ()
         what = "customers called in a day"
         return (
-            Finding(
+            FraudFinding(
                 kind=CALL_BACKS,
                 caller="",
                 callees=number_block_of(call.callee),

@@ -24,7 +24,7 @@ from ledgerd.base.runtime.logs import get_log
 from ledgerd.node.calls.alarms import Alarm
 from ledgerd.node.calls.fraud.baseline_file import decode_baselines, encode_baselines
 from ledgerd.node.calls.fraud.countries import region_country_code
-from ledgerd.node.calls.fraud.detector_types import Finding
+from ledgerd.node.calls.fraud.detector_types import FraudFinding
 from ledgerd.node.calls.fraud.fraud_detector import FraudDetector
 
 FILE: Final = "usual-calls"
@@ -113,7 +113,7 @@ class FraudMonitor:
         """Process all events that have been added, and raise alarms."""
         if not self._events:
             return
-        findings: list[Finding] = []
+        findings: list[FraudFinding] = []
         with self._lock:
             events = self._events
             self._events = []
@@ -143,7 +143,7 @@ class FraudMonitor:
             self._detector.on_clock_set(by_ms, now_ms())
         return self._offset_ms
 
-    def _report(self, findings: Sequence[Finding]) -> None:
+    def _report(self, findings: Sequence[FraudFinding]) -> None:
         for found in findings:
             why = found.why
             self._log.warning(found.kind, why=why, numbers=found.callees)

@@ -4,12 +4,14 @@ from msgspec.structs import replace
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.carrier.alarms.alarm_log import update_alarms
-from ledgerd.carrier.alarms.findings import Finding, Money
+from ledgerd.carrier.alarms.findings import AlarmFinding, Money
 
 
 def finding(kind, subject="Cuba", units=100):
     stake = Money(units, "EUR")
-    return Finding(kind=kind, partner="beta", subject=subject, title="", text="", stake=stake, since_ms=0, filters={})
+    return AlarmFinding(
+        kind=kind, partner="beta", subject=subject, title="", text="", stake=stake, since_ms=0, filters={}
+    )
 
 
 def test_failing_supplier_is_one_alarm_that_is_sent_at_most_hourly():

@@ -10,7 +10,7 @@ import pytest
 from msgspec import structs
 
 from consensus import transaction_pool as pending_module
-from consensus.engine_output import Verdict
+from consensus.engine_output import MessageVerdict
 from consensus.rows import DROPPED, DroppedBlocksRow, vote_guard_key
 from consensus.votes import VoteGuard
 from ledger.block import Block, SealedHeader, Vote
@@ -268,7 +268,7 @@ async def test_no_bodies_are_read_for_headers() -> None:
     sealed = headers[0].sealed if headers[0] else None
     assert sealed is not None
     late = SealedHeader(structs.replace(sealed.header, tx_count=0, slot=999), sealed.signature, None)
-    assert node.engine.receive_block(Block(late, []), now_ms=now_ms()) is Verdict.IGNORE
+    assert node.engine.receive_block(Block(late, []), now_ms=now_ms()) is MessageVerdict.IGNORE
     assert store.read == {KeySpace.HEIGHT.value, KeySpace.HEADER.value}
 
 

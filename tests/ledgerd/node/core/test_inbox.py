@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from consensus.engine_output import Verdict
+from consensus.engine_output import MessageVerdict
 from ledger.block import Block
 from ledgerd.node.core import inbox as inbox_module
 from ledgerd.node.core.inbox import Inbox
@@ -39,7 +39,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
     return clock
 
 
-def handle(inbox: Inbox, clock: Clock, message: Message, verdict: Verdict, took_ms: int = LONG_MS) -> None:
+def handle(inbox: Inbox, clock: Clock, message: Message, verdict: MessageVerdict, took_ms: int = LONG_MS) -> None:
     """Let a message come from PEER and take its time."""
     inbox.put(message, PEER, 0)
     for _ in inbox.take():
@@ -58,9 +58,9 @@ def pauses(inbox: Inbox, peer: bytes = PEER) -> bool:
 
 def test_peer_that_sends_useless_messages_is_paused(clock: Clock) -> None:
     inbox = Inbox(WastedTime())
-    handle(inbox, clock, NEWS, Verdict.ACCEPT)
+    handle(inbox, clock, NEWS, MessageVerdict.ACCEPT)
     assert not pauses(inbox)
-    handle(inbox, clock, NEWS, Verdict.IGNORE)
+    handle(inbox, clock, NEWS, MessageVerdict.IGNORE)
     assert pauses(inbox)
     assert not pauses(inbox, OTHER)
 
@@ -69,9 +69,9 @@ def test_time_spent_answering_a_peer_counts_at_a_reduced_rate(clock: Clock) -> N
     """An honest peer that catches up asks for everything there is."""
     inbox = Inbox(WastedTime())
     question = GetTransactions([bytes(32)])
-    handle(inbox, clock, question, Verdict.ACCEPT)
+    handle(inbox, clock, question, MessageVerdict.ACCEPT)
     assert not pauses(inbox)
-    handle(inbox, clock, question, Verdict.ACCEPT, limits.ANSWERS_DIVISOR * LONG_MS)
+    handle(inbox, clock, question, MessageVerdict.ACCEPT, limits.ANSWERS_DIVISOR * LONG_MS)
     assert pauses(inbox)
 
 
@@ -80,7 +80,7 @@ def test_flood_of_cheap_requests_pauses_the_peer(clock: Clock) -> None:
     inbox = Inbox(WastedTime())
     question = GetTransactions([bytes(32)])
     for _ in range(limits.WASTED_BURST_MS * 1_000 * limits.ANSWERS_DIVISOR // inbox_module.REQUEST_US + 1):
-        handle(inbox, clock, question, Verdict.ACCEPT, took_ms=0)
+        handle(inbox, clock, question, MessageVerdict.ACCEPT, took_ms=0)
     assert pauses(inbox)
 
 
@@ -88,7 +88,7 @@ def test_flood_of_cheap_requests_pauses_the_peer(clock: Clock) -> None:
 def test_time_spent_on_a_block_counts_only_if_the_block_is_useless(clock: Clock, is_useful: bool) -> None:
     """Sixty thousand final transactions in one that is too old: to look for them takes half a second."""
     inbox = Inbox(WastedTime())
-    handle(inbox, clock, BLOCK, Verdict.ACCEPT)
+    handle(inbox, clock, BLOCK, MessageVerdict.ACCEPT)
     assert not pauses(inbox)
     with inbox.measure(PEER, BLOCK) as work:
         work.is_useful = is_useful

@@ -20,7 +20,7 @@ from ledgerd.intake.kafka.producer import ProducerMessage
 from ledgerd.intake.kafka.topic_address import TopicAddress
 from ledgerd.node.service import kafka_export
 from ledgerd.node.service.kafka_export import ROW, KafkaExport
-from ledgerd.node.service.kafka_export_worker import Batch, BatchResult, kafka_messages_of
+from ledgerd.node.service.kafka_export_worker import BatchResult, ExportBatch, kafka_messages_of
 from tests.ledgerd.audit.chains import Cluster, fill, make_genesis
 
 
@@ -36,7 +36,7 @@ class Topic:
         self.workers += 1
         return self
 
-    def publish(self, part: Batch) -> BatchResult:
+    def publish(self, part: ExportBatch) -> BatchResult:
         messages = list(kafka_messages_of(part))
         if self.failure:
             # Some of them got there.

@@ -44,7 +44,7 @@ PARTITION_OPTIONS: Final = (
 
 
 @dataclass(slots=True)
-class Batch:
+class BlockBatch:
     """Consecutive final blocks of one day.
 
     Attributes:
@@ -70,9 +70,9 @@ class FinalBlocks:
     store: Store
     genesis: Genesis
 
-    def read_batch(self, csv: Path, *, after: int, rows_max: int, last: int | None = None) -> Batch:
+    def read_batch(self, csv: Path, *, after: int, rows_max: int, last: int | None = None) -> BlockBatch:
         """Read the blocks above ``after``, up to the one that reaches ``rows_max`` or ``last``. Raises StoreError."""
-        batch = Batch(csv, after)
+        batch = BlockBatch(csv, after)
         last = min(last or after + STEP_BLOCKS, after + STEP_BLOCKS)
         with csv.open("wb") as file:
             while batch.rows < min(rows_max, STEP_RECORDS) and batch.height < last:
@@ -101,7 +101,7 @@ class FinalBlocks:
         return time_ms // DAY_MS * DAY_MS
 
 
-def write_segment(session: Session, batch: Batch, partition_height: int) -> RecordFile:
+def write_segment(session: Session, batch: BlockBatch, partition_height: int) -> RecordFile:
     """Write the records of a batch, and check their number against the blocks' headers. Raises StoreError."""
     draft, first_ms, last_ms = _convert(session, batch)
     name = _segment_name(batch.heights[0])
@@ -118,7 +118,7 @@ def write_segment(session: Session, batch: Batch, partition_height: int) -> Reco
     )
 
 
-def _convert(session: Session, batch: Batch) -> tuple[Path, int, int]:
+def _convert(session: Session, batch: BlockBatch) -> tuple[Path, int, int]:
     """Convert a batch to a temporary Parquet file; return it with the earliest and the latest setup time."""
     columns = SHORTENED_COLUMNS if session.snapshot.progress.has_short_links else "*"
     draft = session.copy(f"SELECT {columns} FROM {read_rows_sql(batch.csv)}", PARTITION_OPTIONS)

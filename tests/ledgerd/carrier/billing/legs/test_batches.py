@@ -5,7 +5,7 @@ from contextlib import closing
 import msgspec
 import pytest
 
-from ledgerd.carrier.billing.legs.batches import Batch, LeftOut, PendingBatches
+from ledgerd.carrier.billing.legs.batches import LeftOut, LegBatch, PendingBatches
 from ledgerd.carrier.billing.legs.leg import Leg
 from ledgerd.carrier.billing.legs.leg_facts import LegFacts
 from ledgerd.carrier.erasures.routed_trunks import erase_routed_trunks
@@ -43,7 +43,7 @@ def commit(vault, *tx_ids, in_outbox=()):
 def test_a_batch_is_found_only_with_its_terms_and_is_encrypted(vault):
     batches = commit(vault, b"one")
     legs = [msgspec.structs.replace(LEG, place=f"{b'one'.hex()}/{index}") for index in (0, 3)]
-    assert batches.find(b"one", b"terms") == Batch(legs, [LEFT_OUT])
+    assert batches.find(b"one", b"terms") == LegBatch(legs, [LEFT_OUT])
     assert (batches.find(b"one", b"later terms"), batches.find(b"two", b"terms")) == (None, None)
     assert not any(b"paris" in file.read_bytes() for file in vault.directory.iterdir())
 

@@ -22,7 +22,7 @@ from ledger.errors import EncodingError, StoreDamaged, StoreError, StoreFull, St
 from ledgerd.base.runtime.spool_files import SpoolPosition
 from ledgerd.intake.agent.spool import spool as spool_module
 from ledgerd.intake.agent.spool.frames import HEADER_BYTES, Frame
-from ledgerd.intake.agent.spool.spool import Batch, Spool
+from ledgerd.intake.agent.spool.spool import Spool, SpoolBatch
 from ledgerd.intake.cdr.platforms.base import DOCUMENT_BYTES_MAX, DocumentKind
 
 ROOT = Path(__file__).parents[5]
@@ -36,10 +36,10 @@ def put(spool: Spool, *documents: bytes, time_ms: int = 1) -> None:
     spool.append([(DocumentKind.KAMAILIO, document) for document in documents], time_ms=time_ms)
 
 
-def read_all(spool: Spool, start: SpoolPosition | None = None, count_max: int = 7) -> Batch:
+def read_all(spool: Spool, start: SpoolPosition | None = None, count_max: int = 7) -> SpoolBatch:
     """Read to the end in small steps, as the builder does."""
     position = start or spool.cursor
-    everything = Batch(spool.end)
+    everything = SpoolBatch(spool.end)
     while True:
         batch = spool.read(position, count_max=count_max, bytes_max=5_000)
         if batch.end == position:
@@ -49,7 +49,7 @@ def read_all(spool: Spool, start: SpoolPosition | None = None, count_max: int = 
         position = batch.end
 
 
-def documents_of(batch: Batch) -> list[bytes]:
+def documents_of(batch: SpoolBatch) -> list[bytes]:
     return [frame.document for frame in batch.frames]
 
 
@@ -132,7 +132,7 @@ def test_idle_spool_deletes_all_delivered_segments(tmp_path: Path) -> None:
     assert (spool.backlog, spool.end) == (0, SpoolPosition(3, 0, 3))
     put(spool, b"c")
     # Who stood at the old end finds what came then.
-    assert read_all(spool, old) == Batch(spool.end, [Frame(3, 1, DocumentKind.KAMAILIO, b"c")], [])
+    assert read_all(spool, old) == SpoolBatch(spool.end, [Frame(3, 1, DocumentKind.KAMAILIO, b"c")], [])
     spool.close()
     spool = open_spool(tmp_path)
     assert (documents_of(read_all(spool)), spool.notices) == ([b"c"], [])

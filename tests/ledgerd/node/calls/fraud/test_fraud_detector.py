@@ -11,7 +11,7 @@ from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from ledgerd.node.calls.fraud.baseline import DecayingSum, surprise, surprise_of_share
 from ledgerd.node.calls.fraud.baseline_file import decode_baselines, encode_baselines
 from ledgerd.node.calls.fraud.countries import country_code_of, number_block_of, region_country_code
-from ledgerd.node.calls.fraud.detector_types import Finding
+from ledgerd.node.calls.fraud.detector_types import FraudFinding
 from ledgerd.node.calls.fraud.fraud_detector import FraudDetector
 
 BEGIN_MS = 1_796_601_600_000
@@ -29,14 +29,14 @@ class Customers:
 
     def call(
         self, at_ms: int, callee: str, talk_s: int, caller: str = OFFICE, ring_s: int = 9, end: bool = True
-    ) -> list[Finding]:
+    ) -> list[FraudFinding]:
         self.count += 1
         name = self.count.to_bytes(4, "big")
         self.watch.on_call_started(name, caller, callee, at_ms, f"call-{self.count}")
         found = self.watch.on_call_answered(name, at_ms + ring_s * 1000) if talk_s else []
         return found + (self.watch.on_call_ended(name, at_ms + (ring_s + talk_s) * 1000) if end else [])
 
-    def live(self, days: int) -> list[Finding]:
+    def live(self, days: int) -> list[FraudFinding]:
         """Let an office call at home and in Germany, of which every other call is answered."""
         found = []
         for day in range(days):
@@ -57,7 +57,7 @@ def customers() -> Customers:
 NIGHT_MS = BEGIN_MS + 14 * DAY_MS + 2 * HOUR_MS
 
 
-def kinds(found: list[Finding]) -> list[tuple[str, str, str]]:
+def kinds(found: list[FraudFinding]) -> list[tuple[str, str, str]]:
     return [(one.kind, one.caller, one.callees) for one in found]
 
 
