@@ -1,4 +1,4 @@
-"""Project rules that no other tool checks: size limits, integer-only code and accurate documents."""
+"""Project rules that no other tool checks: the layout, integer-only code and accurate documents."""
 
 from __future__ import annotations
 
@@ -15,7 +15,6 @@ from tests.project_files import PACKAGES, ROOT, anchors_of, named, prose_of, tra
 
 INTEGERS_ONLY = ("ledger/rules", "ledger/models", "consensus")
 
-FUNCTION_LINES_MAX = 70
 DIRECTORY_FILES_MAX = 35
 LONG_DIRECTORIES = {"scripts/benchmarks", "docs/adr"}
 """Lists of things of one kind, which subdirectories would not make clearer."""
@@ -39,15 +38,6 @@ def markdown_files() -> list[Path]:
     return [path for path in tracked_files() if path.suffix == ".md"]
 
 
-def long_functions(source: str) -> list[tuple[str, int]]:
-    """Return the functions longer than a screen, with their lines from ``def`` to the end."""
-    functions = [
-        node for node in ast.walk(ast.parse(source)) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
-    ]
-    sizes = [(node.name, (node.end_lineno or 0) - node.lineno + 1) for node in functions]
-    return [(name, lines) for name, lines in sizes if lines > FUNCTION_LINES_MAX]
-
-
 def floats(source: str) -> list[tuple[int, str]]:
     """Return where ``source`` makes a float: constants, true division, conversions."""
     found = []
@@ -62,10 +52,6 @@ def floats(source: str) -> list[tuple[int, str]]:
 
 
 def test_project_checks_detect_sample_violations() -> None:
-    body = "    pass\n" * FUNCTION_LINES_MAX
-    assert long_functions(f"def f():\n{body}") == [("f", FUNCTION_LINES_MAX + 1)]
-    assert long_functions(f"async def f():\n{body}") == [("f", FUNCTION_LINES_MAX + 1)]
-    assert long_functions(f"def f():\n{body[9:]}") == []
     assert floats("a = 1\nb = a / 2\nb /= 2\nc = 1e3\nd = float(a)\ne = a // 2") == [
         (2, "/"),
         (3, "/"),
@@ -81,12 +67,6 @@ def test_project_checks_detect_sample_violations() -> None:
         "scripts/sip-lab",
         ".ci/run",
     ]
-
-
-@pytest.mark.slow
-def test_no_function_exceeds_the_line_limit() -> None:
-    found = {named(path): long_functions(path.read_text()) for path in package_modules()}
-    assert {name: functions for name, functions in found.items() if functions} == {}
 
 
 def test_no_directory_has_too_many_files() -> None:

@@ -22,16 +22,28 @@ from ledger.rules.figure_formatting import format_milli
 _NAME: Final = "energy"
 
 
-def _compile(parameters: Mapping[str, int], context: RuleContext) -> Check:
-    pue_max = parameters["pue_milli_max"]
-    power_mw_of = dict(DEVICE_POWER_MW)
+def _network_coefficients() -> dict[int, dict[int, tuple[int, int, int]]]:
+    """Return the coefficients by method and boundary. Nested, they are looked up without a tuple for each record."""
     coefficients_of: dict[int, dict[int, tuple[int, int, int]]] = {}
     for (method, boundary), coefficients in NETWORK_COEFFICIENTS.items():
         coefficients_of.setdefault(method, {})[boundary] = coefficients
+    return coefficients_of
+
+
+def _intensities(context: RuleContext) -> dict[str, dict[str, int]]:
+    """Return the carbon intensities that the chain allows, by table and zone."""
     zones_of: dict[str, dict[str, int]] = {table: {} for table in context.carbon_tables}
     for (table, zone), mg_per_kwh in INTENSITY_MG_PER_KWH.items():
         if table in zones_of:
             zones_of[table][zone] = mg_per_kwh
+    return zones_of
+
+
+def _compile(parameters: Mapping[str, int], context: RuleContext) -> Check:
+    pue_max = parameters["pue_milli_max"]
+    power_mw_of = dict(DEVICE_POWER_MW)
+    coefficients_of = _network_coefficients()
+    zones_of = _intensities(context)
     no_device = DeviceClass.NONE.value
     metered = EnergyMethod.METERED.value
     pue_min = PUE_MILLI_MIN

@@ -47,15 +47,21 @@ def http_interface(document, *, follow_references, prefix=""):
     for path, methods in document["paths"].items():
         for method, operation in methods.items():
             route = f"{prefix}route {method.upper()} {path}"
-            parts, required = [f"id {operation['operationId']}"], []
-            for parameter in operation.get("parameters", ()):
-                name = f"{parameter['in']} {parameter['name']}"
-                parts += [name, *parts_of(parameter["schema"], f"{name} ")]
-                required += [name] if parameter.get("required") else []
-            for status, body in {"request": operation.get("requestBody"), **operation["responses"]}.items():
-                parts += [status] if body else []
-                for media_type, content in (body or {}).get("content", {}).items():
-                    parts += [f"{status} {media_type}", *parts_of(content["schema"], f"{status} ")]
-                    required += resolve(content["schema"]).get("required", []) if status == "request" else []
+            parts, required = _operation_entries(operation, parts_of, resolve)
             yield route, parts
             yield f"required by {route}", required
+
+
+def _operation_entries(operation, parts_of, resolve):
+    """Return what a route accepts and returns, and what a request must have."""
+    parts, required = [f"id {operation['operationId']}"], []
+    for parameter in operation.get("parameters", ()):
+        name = f"{parameter['in']} {parameter['name']}"
+        parts += [name, *parts_of(parameter["schema"], f"{name} ")]
+        required += [name] if parameter.get("required") else []
+    for status, body in {"request": operation.get("requestBody"), **operation["responses"]}.items():
+        parts += [status] if body else []
+        for media_type, content in (body or {}).get("content", {}).items():
+            parts += [f"{status} {media_type}", *parts_of(content["schema"], f"{status} ")]
+            required += resolve(content["schema"]).get("required", []) if status == "request" else []
+    return parts, required

@@ -209,12 +209,7 @@ def read_payload(kind: int, items: list[bytes], chain_id: bytes, version: int = 
     except Refused as error:
         raise error if error.where else Refused(PAYLOADS[kind].name, error.what) from None
     if kind == 2:
-        for index, change in enumerate(payload.changes):
-            is_given = change.public_key is not None, change.roles > 0, change.key_id is not None
-            if is_given != ((True, True, False), (True, False, True), (False, False, True))[change.operation - 1]:
-                raise Refused(f"changes[{index}]", "invalid fields for this operation")
-            if change.public_key is not None and load_key(change.public_key) is None:
-                raise Refused(f"changes[{index}].public_key", "invalid P-256 public key")
+        _check_key_changes(payload.changes)
     elif kind == 4:
         names = [part.candidate_id for part in payload.parts]
         if names != sorted(set(names)):
@@ -236,6 +231,15 @@ def read_payload(kind: int, items: list[bytes], chain_id: bytes, version: int = 
     elif kind == ANCHOR:
         check_ranges(payload)
     return payload
+
+
+def _check_key_changes(changes: list[Any]) -> None:
+    for index, change in enumerate(changes):
+        is_given = change.public_key is not None, change.roles > 0, change.key_id is not None
+        if is_given != ((True, True, False), (True, False, True), (False, False, True))[change.operation - 1]:
+            raise Refused(f"changes[{index}]", "invalid fields for this operation")
+        if change.public_key is not None and load_key(change.public_key) is None:
+            raise Refused(f"changes[{index}].public_key", "invalid P-256 public key")
 
 
 def _check_proposal(proposal: Any, version: int) -> None:

@@ -265,6 +265,12 @@ def _delivered_calls(flow: CallFlow) -> dict[tuple[int, str], _Delivered]:
     for count in flow.closed_letters:
         if count.outcome == call_counts.RETRIED:
             note_pending(count, chains[count.chain])
+    _add_outcomes_on_chains(flow, found)
+    return found
+
+
+def _add_outcomes_on_chains(flow: CallFlow, found: defaultdict[tuple[int, str], _Delivered]) -> None:
+    """Add what became of the delivered calls, by the chains' counts, their accounts and the dead letters."""
     for count in flow.counts_of_chains:
         if count.outcome == call_counts.CORRECTED:
             found[count.day, count.partner].outcomes["corrected"] += _size_of(count)
@@ -277,7 +283,6 @@ def _delivered_calls(flow: CallFlow) -> dict[tuple[int, str], _Delivered]:
     for call in flow.dead:
         if call.is_routed:
             found[call.time_ms // DAY_MS, call.partner].outcomes["dead_letters"] += call.size
-    return found
 
 
 def _explain(delivered: _Delivered, day: int, partner: str, now_ms: int) -> Iterator[Finding]:

@@ -1,7 +1,7 @@
 """The process that publishes final records to a Kafka topic, started by the node.
 
 It is a process of its own because writing the receipts takes more CPU time than all other work on a record. Standard
-input is a socket to the node: the first message is an ``ExportTarget``, every other one a ``ExportBatch``, answered
+input is a socket to the node: the first message is an ``ExportTarget``, every other one an ``ExportBatch``, answered
 when the brokers have all of its records. The process ends when the socket is closed.
 """
 

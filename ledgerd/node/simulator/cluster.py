@@ -201,28 +201,13 @@ class Simulation:
 
     def apply(self, event: AnyEvent) -> None:
         """Apply an event of the plan."""
-        network = self.network
         if not isinstance(event, SubmitRecords):
             self._log(str(event))
         match event:
             case SubmitRecords():
                 self._submit_records(event)
-            case Loss():
-                network.faults.loss_milli = event.milli
-            case Delay():
-                network.faults.delay_max_ms = event.max_ms
-            case Duplicate():
-                network.faults.duplicate_milli = event.milli
-            case Partition():
-                network.groups = dict(enumerate(event.groups))
-                self._count_partition(event.groups)
-            case OneWay():
-                network.cut = set(event.links)
-            case SlowLink():
-                network.slow = set(event.links)
-            case NarrowLink():
-                network.limit(event.node, kbit_per_s=event.kbit_per_s, queue_ms=event.queue_ms)
-                self.watch.seen["narrow link"] += 1
+            case Loss() | Delay() | Duplicate() | Partition() | OneWay() | SlowLink() | NarrowLink():
+                self._change_network(event)
             case LoseConnections():
                 self._lose_connections(event)
             case Crash():
@@ -247,6 +232,26 @@ class Simulation:
                 self._grant_number_range(event)
             case _:
                 self._submit_governance(event)
+
+    def _change_network(self, event: Loss | Delay | Duplicate | Partition | OneWay | SlowLink | NarrowLink) -> None:
+        network = self.network
+        match event:
+            case Loss():
+                network.faults.loss_milli = event.milli
+            case Delay():
+                network.faults.delay_max_ms = event.max_ms
+            case Duplicate():
+                network.faults.duplicate_milli = event.milli
+            case Partition():
+                network.groups = dict(enumerate(event.groups))
+                self._count_partition(event.groups)
+            case OneWay():
+                network.cut = set(event.links)
+            case SlowLink():
+                network.slow = set(event.links)
+            case NarrowLink():
+                network.limit(event.node, kbit_per_s=event.kbit_per_s, queue_ms=event.queue_ms)
+                self.watch.seen["narrow link"] += 1
 
     def _submit_records(self, event: SubmitRecords) -> None:
         node = self.nodes[event.node]

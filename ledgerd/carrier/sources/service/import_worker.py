@@ -115,13 +115,8 @@ def _read_calls(
             reading = encode_call(source, document.document) if isinstance(source, SourceCall) else b""
             batch.documents.append(ReadDocument(document.document, document.line, fault, reading))
             if undeclared and isinstance(source, SourceCall):
-                fields = {trunk.field for trunk in trunks_of_call(source)}
-                if used := [name for name, trunk in undeclared.items() if fields.issuperset(trunk.fields)]:
-                    yield NewTrunks({name: undeclared.pop(name) for name in used})
-        valid = report.calls + report.parts
-        invalid = sum(report.unreadable.values())
-        if has_too_many_invalid(valid=valid, invalid=invalid):
-            raise too_many_invalid_error(EncodingError, valid=valid, invalid=invalid)
+                yield from _declare_used_trunks(source, undeclared)
+        _check_invalid_rows(report)
         if batch.rows:
             batch = _with_trunks(batch, calls)
             yield replace(batch, layout=report.source.layout, begin_ms=report.begin_ms, percent=percent)
@@ -135,6 +130,21 @@ def _read_calls(
     before_ms = TIME_MS_MAX if request.before_ms is None else request.before_ms
     report.doubts = [each for each in report.doubts if each.until_ms > job.oldest_end_ms and each.from_ms < before_ms]
     return None if sampler is None else route_charges(sampler.sample, table, job.region)
+
+
+def _declare_used_trunks(call: SourceCall, undeclared: dict[str, TrunkDeclaration]) -> Iterator[NewTrunks]:
+    """Yield the trunks that this call is the first to need, and remove them from ``undeclared``."""
+    fields = {trunk.field for trunk in trunks_of_call(call)}
+    if used := [name for name, trunk in undeclared.items() if fields.issuperset(trunk.fields)]:
+        yield NewTrunks({name: undeclared.pop(name) for name in used})
+
+
+def _check_invalid_rows(report: ImportReport) -> None:
+    """Raise EncodingError if too many of the rows so far are unreadable."""
+    valid = report.calls + report.parts
+    invalid = sum(report.unreadable.values())
+    if has_too_many_invalid(valid=valid, invalid=invalid):
+        raise too_many_invalid_error(EncodingError, valid=valid, invalid=invalid)
 
 
 def _sampler_for(file: OpenCallFile, job: ImportJob, platform: str) -> StatedSampler | None:
