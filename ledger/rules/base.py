@@ -68,5 +68,5 @@ class RuleModule:
     """A description of each rule, by the name of the rule without the module's name."""
     compile_check: Callable[[Mapping[str, int], RuleContext], Check]
     """Returns the function that checks records, for given parameters and properties of the chain."""
-    since: int = 1
-    """The first version of the protocol that can use the module."""
+    since: int
+    """The first protocol version whose new chains pin the module. Every release that speaks it must have the module."""

@@ -256,5 +256,6 @@ MODULE: Final = RuleModule(
         }
     ),
     compile_check=_compile,
+    since=1,
 )
 """These rules as a module that a chain can use."""

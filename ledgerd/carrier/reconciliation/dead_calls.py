@@ -15,7 +15,7 @@ from ledgerd.carrier.installation.reconciliation import Size
 from ledgerd.carrier.routed_calls.table import RoutingTable
 from ledgerd.intake.agent.call_counts import CallCount
 from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, letters_file
-from ledgerd.intake.agent.dead_letters.unbilled_calls import NOT_CALLS, answered_call_of, parse_letter
+from ledgerd.intake.agent.dead_letters.unbilled_calls import answered_call_of, may_be_call, parse_letter
 from ledgerd.intake.cdr.call_routes import RoutingSlip, decode_slip, talk_seconds
 from ledgerd.intake.cdr.platforms.base import Adapter
 from ledgerd.intake.cdr.platforms.parsed_calls import Source
@@ -81,7 +81,7 @@ def calls_in(letter: QueueEvent, adapters: Mapping[int, Adapter], table: Routing
             size = Size(1, slip.seconds)
             yield DeadCall(name, slip.setup_ms, size, is_routed=True, new_partner=new_partners.get(name, ""))
         return
-    if letter.kind in NOT_CALLS:
+    if not may_be_call(letter, adapters):
         return
     if (source := parse_letter(letter, adapters)) is None:
         yield DeadCall("", letter.time_ms, Size(1), has_time=False)

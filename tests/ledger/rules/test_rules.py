@@ -167,6 +167,15 @@ def test_every_rule_has_a_vector_that_it_refuses(module):
     assert len(cases) == len({case["name"] for case in cases})
 
 
+@pytest.mark.parametrize(
+    ("version", "added"),
+    [(1, set()), (2, {"streaming"}), *((version, {"streaming", "limits"}) for version in (3, 4, 5))],
+)
+def test_new_chains_of_a_released_version_pin_only_what_its_first_release_has(version, added):
+    expected = {(name, 1) for name in {"call-shape", "energy", "levels", "voice-quality"} | added}
+    assert {(pin.module, pin.version) for pin in default_rule_set_pin("lifecycle", version).modules} == expected
+
+
 def cases_of(module):
     """Return each conformance vector of a module with its record, and what the rules of its time say about that."""
     document = json.loads(read_vectors(module.name, module.version))

@@ -44,7 +44,7 @@ from ledgerd.intake.agent.dead_letters.causes import cause_of
 from ledgerd.intake.agent.inputs.intake import validate_document
 from ledgerd.intake.cdr.call_routes import talk_seconds
 from ledgerd.intake.cdr.invalid_record_limit import has_too_many_invalid, too_many_invalid_error
-from ledgerd.intake.cdr.platforms.base import OPTION_DEPENDENT_KINDS, TIME_MS_MAX, Adapter, FoundDocument
+from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX, Adapter, FoundDocument
 from ledgerd.intake.cdr.platforms.leg_direction import INCOMING
 from ledgerd.intake.cdr.platforms.parsed_calls import CUMULATIVE, Source, SourceCall, encode_call
 from ledgerd.intake.cdr.trunks.assigned import IMPORTED, trunks_of_call
@@ -163,7 +163,7 @@ def _with_trunks(batch: Batch, calls: Sequence[SourceCall]) -> Batch:
 
 
 def _digest_of(source: Source | str, adapter: Adapter) -> RowDigest | None:
-    if not isinstance(source, SourceCall) or adapter.kind not in OPTION_DEPENDENT_KINDS:
+    if not isinstance(source, SourceCall) or not adapter.depends_on_options:
         return None
     return RowDigest.of(source, adapter)
 

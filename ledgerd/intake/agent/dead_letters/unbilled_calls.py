@@ -7,21 +7,20 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Final
 
 from ledger.errors import LedgerError
 from ledgerd.intake.agent.call_counts import ERASED_LETTER, ERASED_UNDATED, CountChanges
 from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, QueueEvent
 from ledgerd.intake.cdr.call_routes import talk_seconds
-from ledgerd.intake.cdr.platforms.base import Adapter, DocumentKind
+from ledgerd.intake.cdr.platforms.base import Adapter
 from ledgerd.intake.cdr.platforms.parsed_calls import PartRole, Source, SourceCall
 from ledgerd.intake.cdr.sensitive_calls import parse_stored
 from ledgerd.intake.vault.vault import Vault
 
-NOT_CALLS: Final = frozenset({
-    DocumentKind.RTPENGINE, DocumentKind.CUCM_CMR, DocumentKind.VQ_REPORT, DocumentKind.RTCP_XR, DocumentKind.PLAYER,
-    DocumentKind.CMCD,
-})  # fmt: skip
+
+def may_be_call(letter: QueueEvent, adapters: Mapping[int, Adapter]) -> bool:
+    """Return whether a dead letter may be a CDR. One whose document was lost has no adapter, and may be."""
+    return letter.kind not in adapters or adapters[letter.kind].has_calls
 
 
 def parse_letter(letter: QueueEvent, adapters: Mapping[int, Adapter]) -> Source | None:
@@ -66,7 +65,7 @@ class CountingQueue(DeadLetterQueue):
 
     def _count(self, letter: QueueEvent, changes: CountChanges) -> None:
         # The queue itself sums the calls that were delivered to a chain.
-        if letter.slip or letter.kind in NOT_CALLS:
+        if letter.slip or not may_be_call(letter, self._adapters):
             return
         if (source := parse_letter(letter, self._adapters)) is None:
             changes.add_without_duration(ERASED_UNDATED, letter.time_ms, "")

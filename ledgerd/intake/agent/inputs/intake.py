@@ -25,7 +25,7 @@ from ledgerd.intake.agent.inputs.sensitive_documents import remove_sensitive_par
 from ledgerd.intake.agent.spool.spool import DISK_FULL_HINT
 from ledgerd.intake.agent.spool.writer import SpoolWriter
 from ledgerd.intake.cdr.invalid_record_limit import check_line_count, check_skipped_rows, has_too_many_invalid
-from ledgerd.intake.cdr.platforms.base import DOCUMENT_BYTES_MAX, OPTION_DEPENDENT_KINDS, Adapter, FoundDocument
+from ledgerd.intake.cdr.platforms.base import DOCUMENT_BYTES_MAX, Adapter, FoundDocument
 from ledgerd.intake.cdr.platforms.kamailio.tolerant import MISSPELLING
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall, encode_call
 from ledgerd.intake.cdr.sensitive_calls import NO_LIST, SensitiveCallDetector
@@ -51,7 +51,7 @@ DEAD_BODY_BYTES_MAX: Final = 4 * 1024 * 1024
 AddNewDeadLetters = Callable[[int, list[tuple[bytes, str]]], Awaitable[None]]
 """Stores documents of one kind as dead letters, each with the reason; they are on disk on return. Raises StoreError."""
 RowFilter = Callable[[Adapter, Sequence[FoundDocument]], Awaitable[list[bool]]]
-"""Returns whether to store each validated row of one of ``OPTION_DEPENDENT_KINDS``. Raises StoreError."""
+"""Returns whether to store each validated row of an adapter that ``depends_on_options``. Raises StoreError."""
 
 
 def validate_document(adapter: Adapter, one: FoundDocument) -> FoundDocument:
@@ -217,13 +217,11 @@ class Intake:
         is_unmarked = not self.sensitive.may_occur_in(body)
         if is_unmarked and adapter.is_ordinary(body):
             self.figures.add_ordinary(adapter, body)
-            self._write_post(int(adapter.kind), [body], (), _ONE_STORED, answer, sender)
+            self._write_post(adapter, [body], (), _ONE_STORED, answer, sender)
             return
         if is_unmarked and len(body) <= PLAIN_BYTES_MAX and (documents := adapter.split_ordinary(body)):
             self.figures.add_ordinary(adapter, *documents)
-            self._write_post(
-                int(adapter.kind), documents, (), IntakeResult(is_array=True, kept=len(documents)), answer, sender
-            )
+            self._write_post(adapter, documents, (), IntakeResult(is_array=True, kept=len(documents)), answer, sender)
             return
         post = self._split_usual_post(adapter, body) if is_unmarked else None
         found = []
@@ -237,15 +235,15 @@ class Intake:
         result = IntakeResult(post.is_array, len(found), warnings=missing_party_warnings(found))
         self.figures.add(adapter, found)
         self._write_post(
-            int(adapter.kind), [one.document for one in found], _encode_parsed_documents(found), result, answer, sender
+            adapter, [one.document for one in found], _encode_parsed_documents(found), result, answer, sender
         )
 
     def _filter_for(self, adapter: Adapter) -> RowFilter | None:
-        return self.row_filter if adapter.kind in OPTION_DEPENDENT_KINDS else None
+        return self.row_filter if adapter.depends_on_options else None
 
     def _write_post(
         self,
-        kind: int,
+        adapter: Adapter,
         documents: list[bytes],
         readings: Sequence[bytes],
         result: IntakeResult,
@@ -253,6 +251,7 @@ class Intake:
         sender: str,
     ) -> None:
         """Write valid documents with the next disk sync, and then call ``answer`` with ``result``."""
+        kind = int(adapter.kind)
 
         def finish(failure: Exception | None) -> None:
             if failure is not None:
@@ -264,7 +263,7 @@ class Intake:
             self._on_stored(kind, documents)
 
         if self.senders is not None:
-            self.senders.add(kind, documents, sender)
+            self.senders.add(adapter, documents, sender)
         try:
             self._writer.put([(kind, document) for document in documents], finish, readings)
         except StoreError as error:
@@ -373,7 +372,7 @@ class Intake:
         good = [one for one in compress(validated, are_kept) if one.fault is None]
         bad = [(one.document, describe_fault(one.fault, one.line)) for one in validated if one.fault is not None]
         if self.senders is not None:
-            self.senders.add(kind, (one.document for one in good), sender)
+            self.senders.add(adapter, (one.document for one in good), sender)
         try:
             # The space for valid and invalid documents is checked before any are written, so that no post is stored in
             # part.

@@ -10,11 +10,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from ledgerd.intake.cdr.platforms.base import DocumentKind
+from ledgerd.intake.cdr.platforms.base import Adapter
 
 GENERATION_DOCUMENTS: Final = 50_000
-_FROM_DEVICES: Final = frozenset({DocumentKind.PLAYER, DocumentKind.VQ_REPORT, DocumentKind.RTCP_XR})
-"""The address of their sender may be a person's."""
 
 
 class Senders:
@@ -24,9 +22,9 @@ class Senders:
         self._recent = dict[int, str]()
         self._older = dict[int, str]()
 
-    def add(self, kind: int, documents: Iterable[bytes], sender: str) -> None:
+    def add(self, adapter: Adapter, documents: Iterable[bytes], sender: str) -> None:
         """Note the address or the watch that documents are from."""
-        if sender and kind not in _FROM_DEVICES:
+        if sender and not adapter.is_sent_by_devices:
             if len(self._recent) >= GENERATION_DOCUMENTS:
                 self._older = self._recent
                 self._recent = {}

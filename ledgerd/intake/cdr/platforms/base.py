@@ -89,13 +89,6 @@ class DocumentKind(IntEnum):
     """A call from mirrored SIP traffic, as a JSON object that the agent made."""
 
 
-OPTION_DEPENDENT_KINDS: Final = frozenset({
-    DocumentKind.ASTERISK_CSV, DocumentKind.ASTERISK_JSON, DocumentKind.CUCM_CDR, DocumentKind.MAPPED,
-    DocumentKind.RADIUS,
-})  # fmt: skip
-"""The kinds whose options can give a document other times, numbers or another Call-ID, and so make it another call."""
-
-
 class FoundDocument(NamedTuple):
     """A document found in a file or request body, with its position."""
 
@@ -154,6 +147,12 @@ class Adapter:
         table: the format of its tables, None for a platform without tables.
         has_json: the platform writes JSON; a file or post may have any number of documents.
         is_plain: ``split`` finds every document of a valid post, and skips none. False for tables, for example.
+        depends_on_options: its options can give a document other times, numbers or another Call-ID. The service then
+            recognises a repeated row by its text, because other options would make it look like another call.
+        has_calls: its documents are CDRs, so a dead letter may be an unbilled call and can stop a closing. False for
+            quality reports and streaming sessions.
+        is_sent_by_devices: phones or players send its documents. Their addresses may be personal data, so they are
+            not used to name a source.
     """
 
     is_plain = True
@@ -167,6 +166,9 @@ class Adapter:
         *,
         media_types: frozenset[str] = frozenset({JSON}),
         table: TableFormat | None = None,
+        depends_on_options: bool = False,
+        has_calls: bool = True,
+        is_sent_by_devices: bool = False,
     ) -> None:
         """split: returns the documents in a post; by default those in a JSON object or an array of objects."""
         self.name = name
@@ -174,6 +176,9 @@ class Adapter:
         self.media_types = media_types
         self.read = read
         self.table = table
+        self.depends_on_options = depends_on_options
+        self.has_calls = has_calls
+        self.is_sent_by_devices = is_sent_by_devices
         self.is_plain = self.is_plain and table is None
         self.has_json = JSON in media_types
         self._split = split or split_json

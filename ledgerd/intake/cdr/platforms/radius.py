@@ -106,7 +106,9 @@ class RadiusAdapter(Adapter):
 
     def __init__(self, mapping: CdrMapping, other_leg: str) -> None:
         """other_leg: which of the two legs of a gateway's call is not recorded, ``answer`` or ``originate``."""
-        super().__init__(NAME, DocumentKind.RADIUS, partial(read_request, mapping), split_json_lines)
+        super().__init__(
+            NAME, DocumentKind.RADIUS, partial(read_request, mapping), split_json_lines, depends_on_options=True
+        )
         self._other_leg = other_leg
 
     def skip_reason(self, document: bytes) -> str:

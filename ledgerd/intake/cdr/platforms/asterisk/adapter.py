@@ -114,7 +114,12 @@ def make_asterisk(options: Mapping[str, Any]) -> Adapter:
     table = replace(asterisk_table(settings.columns), is_no_call=partial(_is_inner_channel_row, settings.columns))
     read = partial(read_csv_row, settings)
     return Adapter(
-        NAME, DocumentKind.ASTERISK_CSV, read, media_types=frozenset({"text/csv", "text/plain"}), table=table
+        NAME,
+        DocumentKind.ASTERISK_CSV,
+        read,
+        media_types=frozenset({"text/csv", "text/plain"}),
+        table=table,
+        depends_on_options=True,
     )
 
 
@@ -124,7 +129,9 @@ def make_asterisk_json(options: Mapping[str, Any]) -> Adapter:
     Raises ConfigError naming the option.
     """
     settings = _settings(options, JSON_NAME, _JSON_OPTIONS)
-    return _JsonAdapter(JSON_NAME, DocumentKind.ASTERISK_JSON, partial(read_json, settings), split_json_lines)
+    return _JsonAdapter(
+        JSON_NAME, DocumentKind.ASTERISK_JSON, partial(read_json, settings), split_json_lines, depends_on_options=True
+    )
 
 
 class _JsonAdapter(Adapter):

@@ -124,7 +124,9 @@ def make_cucm_cdr(options: Mapping[str, Any]) -> Adapter:
     """
     check_options(CDR_NAME, options, frozenset({"cluster", TRUNKS}))
     read = partial(read_cdr, _cluster_option(options, CDR_NAME), parse_trunks(options, CDR_NAME))
-    return Adapter(CDR_NAME, DocumentKind.CUCM_CDR, read, media_types=MEDIA_TYPES, table=CUCM_CDR)
+    return Adapter(
+        CDR_NAME, DocumentKind.CUCM_CDR, read, media_types=MEDIA_TYPES, table=CUCM_CDR, depends_on_options=True
+    )
 
 
 def make_cucm_cmr(options: Mapping[str, Any]) -> Adapter:
@@ -136,7 +138,7 @@ def make_cucm_cmr(options: Mapping[str, Any]) -> Adapter:
     check_options(CMR_NAME, options, frozenset({"cluster", "latency"}))
     latency_ways = choose_option(CMR_NAME, options, "latency", {"one-way": 2, "round-trip": 1})
     read = partial(read_cmr, _cluster_option(options, CMR_NAME), latency_ways)
-    return Adapter(CMR_NAME, DocumentKind.CUCM_CMR, read, media_types=MEDIA_TYPES, table=CUCM_CMR)
+    return Adapter(CMR_NAME, DocumentKind.CUCM_CMR, read, media_types=MEDIA_TYPES, table=CUCM_CMR, has_calls=False)
 
 
 def _cluster_option(options: Mapping[str, Any], adapter: str) -> str:

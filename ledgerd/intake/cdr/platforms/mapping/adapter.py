@@ -67,7 +67,9 @@ class MappedAdapter(Adapter):
     def __init__(self, mapping: CdrMapping) -> None:
         table = None if mapping.is_json else _table_format(mapping)
         types = CSV_TYPES if table else MAPPED_JSON_TYPES
-        super().__init__(mapping.name, DocumentKind.MAPPED, self.read_row, media_types=types, table=table)
+        super().__init__(
+            mapping.name, DocumentKind.MAPPED, self.read_row, media_types=types, table=table, depends_on_options=True
+        )
         self.mapping = mapping
 
     def skip_reason(self, document: bytes) -> str:
@@ -120,7 +122,7 @@ class MappingAdapters(Adapter):
     """Reads the CDRs of all platforms with a mapping file: passes each document to the adapter of its mapping."""
 
     def __init__(self, mappings: Mapping[str, MappedAdapter] = MappingProxyType({})) -> None:
-        super().__init__("mapped", DocumentKind.MAPPED, self.read_row, _split_mapped)
+        super().__init__("mapped", DocumentKind.MAPPED, self.read_row, _split_mapped, depends_on_options=True)
         self.has_json = False
         self.mappings = mappings
 

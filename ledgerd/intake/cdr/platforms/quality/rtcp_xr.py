@@ -70,7 +70,7 @@ _MEANS: Final = frozenset({"mos_lq", "mos_cq"})
 def make_rtcp_xr(options: Mapping[str, Any]) -> Adapter:
     """Return the adapter for RTCP reports. Raises ConfigError if any option is set."""
     check_options(NAME, options)
-    return Adapter(NAME, DocumentKind.RTCP_XR, read_metrics)
+    return Adapter(NAME, DocumentKind.RTCP_XR, read_metrics, has_calls=False, is_sent_by_devices=True)
 
 
 def read_metrics(document: bytes) -> SourcePart:

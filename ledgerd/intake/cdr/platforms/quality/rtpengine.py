@@ -48,7 +48,12 @@ UNITS: Final = (100, 1, 1000, 10_000)
 
 def make_rtpengine(options: Mapping[str, Any]) -> Adapter:
     """Return the adapter for rtpengine's answers. Raises ConfigError. options: see ``method_of_options``."""
-    return Adapter(NAME, DocumentKind.RTPENGINE, partial(read_rtpengine_response, method_of_options(NAME, options)))
+    return Adapter(
+        NAME,
+        DocumentKind.RTPENGINE,
+        partial(read_rtpengine_response, method_of_options(NAME, options)),
+        has_calls=False,
+    )
 
 
 @dataclass(frozen=True, slots=True)

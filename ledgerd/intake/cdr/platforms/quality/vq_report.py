@@ -155,7 +155,15 @@ _ADDRESS: Final = re.compile(r"<([^<>]*)>")
 def make_vq_report(options: Mapping[str, Any]) -> Adapter:
     """Return the adapter for voice quality reports. Raises ConfigError if any option is set."""
     check_options(NAME, options)
-    return Adapter(NAME, DocumentKind.VQ_REPORT, read_report, split_reports, media_types=MEDIA_TYPES)
+    return Adapter(
+        NAME,
+        DocumentKind.VQ_REPORT,
+        read_report,
+        split_reports,
+        media_types=MEDIA_TYPES,
+        has_calls=False,
+        is_sent_by_devices=True,
+    )
 
 
 def split_reports(body: bytes) -> tuple[list[bytes], bool]:

@@ -95,7 +95,7 @@ class StreamingLogAdapter(Adapter):
     def __init__(self, ladder: Mapping[int, Shown], audio: AudioCodec) -> None:
         """ladder: the configured versions of the videos, by bitrate in kbit/s. audio: the codec of their sound."""
         media_types = frozenset({"text/plain", "application/x-ndjson"})
-        super().__init__(NAME, DocumentKind.CMCD, self.read_session, media_types=media_types)
+        super().__init__(NAME, DocumentKind.CMCD, self.read_session, media_types=media_types, has_calls=False)
         self._ladder = ladder
         self._audio = audio
 

@@ -74,7 +74,7 @@ _NO: Final = frozenset({"false", "0", "no", "vod"})
 def make_player(options: Mapping[str, Any]) -> Adapter:
     """Return the adapter for the reports of players. Raises ConfigError if any option is set."""
     check_options(NAME, options)
-    return Adapter(NAME, DocumentKind.PLAYER, read_session, split_json_lines)
+    return Adapter(NAME, DocumentKind.PLAYER, read_session, split_json_lines, has_calls=False, is_sent_by_devices=True)
 
 
 def read_session(document: bytes) -> SourceCall:
