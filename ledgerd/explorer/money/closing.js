@@ -131,7 +131,7 @@ function showReports(page, result, { own, partners, lastDay }, signal) {
       await showJob(job);
       await preview(partners.filter((partner) => !job.partners.includes(partner)).toSorted());
     } else {
-      setContent(lastJob, lastJobNote(job));
+      setContent(lastJob, lastJobNote(job), lastClosedPanel(job, own));
       await preview(partners.toSorted());
       draw();
     }
@@ -231,4 +231,14 @@ function amountTable(reports, own, numbers) {
       ? "No period can be closed yet."
       : "There are no open periods to close.",
   );
+}
+
+/** Return the periods that the last job closed, for a user who had left the page; null if there are none. */
+function lastClosedPanel(job, own) {
+  const periods = job?.report?.periods.filter((row) => row.state !== "blocked") ?? [];
+  if (!periods.length) return null;
+  const summary = `The last closing up to ${periodName(job.last_day)} closed ${f.plural(periods.length, "period")}`;
+  const table = h("div");
+  const ontoggle = () => setContent(table, amountTable([{ periods, problems: [] }], own, new Map()));
+  return h("details", { class: "note", ontoggle }, h("summary", null, summary), table);
 }

@@ -74,7 +74,12 @@ async def test_a_cause_is_shown_once_and_its_button_leads_to_the_fix(alpha, page
     await analyst.press("Close 5 periods")
     await analyst.sees("beta-0002")
     revenue, cost = amounts_of(EARLIER + CALLS).values()
-    await expect(page.get_by_role("row", name="Total")).to_have_text(f"Total in EUR{revenue:.2f} EUR{cost:.2f} EUR")
+    totals = f"Total in EUR{revenue:.2f} EUR{cost:.2f} EUR"
+    await expect(page.get_by_role("row", name="Total")).to_have_text(totals)
+    # One who comes back later can still see the result.
+    await page.reload()
+    await page.get_by_text("closed 5 periods").click()
+    await expect(page.get_by_role("group").get_by_role("row", name="Total")).to_have_text(totals)
 
     await page.goto(f"{alpha.carrier.api_url}/#/account?partner=beta")
     await analyst.press("Payment")

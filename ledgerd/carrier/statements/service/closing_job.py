@@ -10,8 +10,9 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+from contextlib import suppress
 from datetime import date
-from typing import Final, Literal
+from typing import Annotated, Final, Literal
 
 import msgspec
 from aiohttp import web
@@ -21,13 +22,17 @@ from ledgerd.base.http.errors import ChangeNotAllowed
 from ledgerd.base.http.routes import Content, Route
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.tasks import cancel_tasks
+from ledgerd.base.runtime.ticks import poll_until
 from ledgerd.carrier.books.requests import ShortText
 from ledgerd.carrier.books.service.money_routes import author_of, check_partner
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
+from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.json_requests import read_json
 from ledgerd.carrier.statements.service.period_closing import ClosingReport, ClosingRequest, ClosingRun, close_periods
 
 PATH: Final = "/v1/books/closing-job"
+START_WAIT_S: Final = 60
+START_POLL_S: Final = 0.2
 
 
 class ClosingJobRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -35,8 +40,8 @@ class ClosingJobRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
 
     last_day: date
     """Close the periods that end on or before this day."""
-    partners: list[str] = []
-    """Defaults to all partners."""
+    partners: Annotated[list[str], msgspec.Meta(min_length=1)] | None = None
+    """Defaults to all partners. An empty list is invalid, so that a filter that matches nobody closes nothing."""
     person: ShortText = ""
     """Who closes the periods, if the token is shared."""
 
@@ -72,9 +77,9 @@ class _Job:
         self._id = secrets.token_hex(8)
         self._last_day = asked.last_day
         self._actor = actor
-        self._run = ClosingRun(frozenset(asked.partners))
+        self._run = ClosingRun(frozenset(asked.partners or ()))
         runners = [runner for name, runner in service.chains.items() if name not in service.closed]
-        self._partners = sorted(set(asked.partners) or {name for runner in runners for name in runner.partners})
+        self._partners = sorted(self._run.partners or {name for runner in runners for name in runner.partners})
         self._report: ClosingReport | None = None
         self._error = ""
         self.task = asyncio.create_task(self._close(service))
@@ -105,6 +110,7 @@ class _Job:
 
     async def _close(self, service: CarrierService) -> None:
         try:
+            await self._wait_for_chains(service)
             self._report = await close_periods(service, ClosingRequest(self._last_day), self._actor, self._run)
         except LedgerError as error:
             self._error = error.what
@@ -112,6 +118,23 @@ class _Job:
         except Exception as error:  # noqa: BLE001 - no request is waiting that could report it
             self._error = "internal error; see the service's log for details"
             get_log("service").error("closing failed", exc_info=error)
+
+    async def _wait_for_chains(self, service: CarrierService) -> None:
+        """Wait for the chains that are still starting. The report names any that has failed, or takes too long."""
+
+        def have_started() -> bool:
+            runners = [runner for name, runner in service.chains.items() if name not in service.closed]
+            return not any(_is_starting(runner) for runner in runners if any(map(self._run.includes, runner.partners)))
+
+        if not have_started():
+            with suppress(TimeoutError):
+                async with asyncio.timeout(START_WAIT_S):
+                    await poll_until(have_started, START_POLL_S)
+
+
+def _is_starting(runner: ChainRunner) -> bool:
+    has_failed = runner.error or runner.settlement_error
+    return not has_failed and (runner.running is None or runner.settlement.pages is None)
 
 
 class _Jobs:
@@ -136,7 +159,7 @@ async def post_closing_job(request: web.Request) -> ClosingJob:
     service = request.app[SERVICE]
     bearer = service.tokens.require(request, "settle")
     asked = await read_json(request, ClosingJobRequest)
-    for partner in set(asked.partners):
+    for partner in set(asked.partners or ()):
         check_partner(request, partner)
     jobs = request.app[_JOBS]
     if jobs.latest is not None and not jobs.latest.task.done():

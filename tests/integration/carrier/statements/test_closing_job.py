@@ -1,5 +1,6 @@
 """A closing runs in the service, reads the vault once, and sees every change that is made while it runs."""
 
+import asyncio
 import threading
 from collections import Counter
 from decimal import Decimal
@@ -9,6 +10,7 @@ import pytest
 from ledger.errors import StoreFull
 from ledgerd.carrier.billing.journal.own_journal import OwnJournal
 from ledgerd.carrier.billing.member_client import MemberClient
+from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.statements.own_account_log import OwnAccountLog
 from ledgerd.carrier.statements.service.period_closing import _ChainCloser
 from ledgerd.carrier.statements.sorted_numbers import SortedNumbers
@@ -105,6 +107,8 @@ def test_the_vault_is_read_once_each_period_is_reconciled_once_and_no_terms_are_
 def test_only_the_named_partners_are_closed_and_only_one_job_runs(alpha, monkeypatch):
     with pytest.raises(RefusedError, match="no such partner"):
         start(alpha, partners=["delta"])
+    with pytest.raises(RefusedError, match="partners"):
+        start(alpha, partners=[])
     start(alpha, partners=["beta"])
     assert list(closed_amounts(finish(alpha))) == ["beta"]
 
@@ -113,6 +117,21 @@ def test_only_the_named_partners_are_closed_and_only_one_job_runs(alpha, monkeyp
             start(alpha)
 
     assert list(closed_amounts(close_with_change(alpha, monkeypatch, start_another))) == ["gamma"]
+
+
+def test_a_job_that_is_started_with_the_service_waits_for_its_chain(alpha, monkeypatch):
+    run_settlement = ChainRunner._run_settlement
+
+    async def run_late(runner, *arguments):
+        await asyncio.sleep(10)
+        await run_settlement(runner, *arguments)
+
+    alpha.stop()
+    monkeypatch.setattr(ChainRunner, "_run_settlement", run_late)
+    alpha.start()
+    start(alpha)
+    alpha.advance(15)
+    assert closed_amounts(finish(alpha)) == amounts_of(CALLS)
 
 
 def test_an_erasure_during_the_job_makes_the_copied_numbers_unreadable(alpha, monkeypatch):

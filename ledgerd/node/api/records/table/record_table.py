@@ -106,7 +106,10 @@ class RecordTable:
     def require_enabled(self) -> None:
         """Raise NotConfigured if the node keeps no table."""
         if not self.is_enabled:
-            raise NotConfigured("the records table is turned off on this node", hint="Use another node")
+            raise NotConfigured(
+                "the records table is turned off on this node",
+                hint="Use another node, or start this one with --records-table on",
+            )
 
     def catalogue(self) -> Catalogue:
         """Return the catalogue. Raises StoreError."""
