@@ -1,5 +1,6 @@
 """A bookkeeper closes the period for all partners, and keeps a supplier's account."""
 
+import asyncio
 from datetime import UTC, datetime
 
 import pytest
@@ -8,7 +9,7 @@ from playwright.async_api import expect
 from ledgerd.node.backup.books_gap import open_books_gap
 from tests.browser.kit import BROWSER
 from tests.browser.month_kit import Analyst
-from tests.integration.service.books_kit import carrier_with_open_periods, periods_before
+from tests.integration.service.books_kit import carrier_with_open_periods, check_invoice, periods_before
 from tests.virtual.dates import PRESENT
 
 FIRST, SECOND, LAST_MONTH = periods_before(PRESENT)
@@ -82,5 +83,19 @@ async def test_period_is_closed_and_the_account_is_kept(alpha, page, faults):
     await enter(page, "Account names", "names were saved", partner="70001")
     await page.get_by_label("First day").fill(FIRST)
     await page.get_by_label("Last day").fill(f"{datetime.now(UTC):%F}")
-    await page.get_by_label("Format").select_option("By month of the calls: hledger")
+    await page.get_by_label("Format").select_option("By month of the calls: plain text, for the program hledger")
     assert b"    70001  " in await analyst.download("Download the journal")
+
+
+async def test_a_credit_note_for_a_disputed_invoice_cancels_only_its_excess(alpha, page, faults):
+    await asyncio.to_thread(alpha.request, "POST", "/v1/books/closing", {"last_day": SECOND, "partner": "gamma"})
+    await asyncio.to_thread(check_invoice, alpha, SECOND)
+    await page.goto(f"{alpha.carrier.api_url}/#/account?partner=gamma")
+    await page.get_by_label("Token").fill(alpha.carrier.read_admin_token())
+    await Analyst(page).press("Sign in")
+    note = {"creditor": "partner", "credited": "0", "amount": "4", "reference": "C1"}
+    await enter(page, "Note or fee", "The balance is unchanged", **note)
+    faults[:] = [fault for fault in faults if "401" not in fault]
+    await expect(page.get_by_role("main")).to_contain_text("You owe gamma 20.00")
+    statement = await asyncio.to_thread(alpha.request, "GET", "/v1/books/accounts/gamma")
+    assert (statement["held"], statement["disputed_invoices"]) == ([], [])

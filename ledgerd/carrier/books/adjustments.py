@@ -23,6 +23,7 @@ from ledgerd.carrier.books.requests import (
     parse_money,
     require_text,
 )
+from ledgerd.carrier.books.views import DisputedInvoice
 from ledgerd.rating.currencies import format_money
 from ledgerd.rating.money import AMOUNT
 from ledgerd.rating.periods import (
@@ -104,6 +105,19 @@ def warn_of_duplicate(books: CarrierBooks, entry: Entry) -> str:
         f"“{other.shown_reference}” of {format_day(other.day)} has the same amount. "
         "Both count, so reverse the new entry if it is a duplicate."
     )
+
+
+def warn_of_unbooked_invoice(entry: Entry, disputed: Iterable[DisputedInvoice]) -> list[str]:
+    """Return a warning if a supplier's credit note may be for an invoice whose excess is not in the balance."""
+    if (entry.kind, entry.creditor) != ("credit_note", "partner"):
+        return []
+    days = entry.shares[0].days
+    return [
+        f"The disputed invoice for {invoice.period} is not in the books, so this note reduces your own figure. "
+        f"If the note is for that invoice, accept the invoice in full: {invoice.total} {invoice.currency}."
+        for invoice in disputed
+        if invoice.currency == entry.currency and (days is None or overlaps(days, parse_period_days(invoice.period)))
+    ]
 
 
 def warn_of_number(typed: str, shown: str) -> list[str]:

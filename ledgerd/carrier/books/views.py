@@ -219,6 +219,17 @@ class HeldAmount(msgspec.Struct, frozen=True):
     amount: str
 
 
+class DisputedInvoice(msgspec.Struct, frozen=True):
+    """A supplier's invoice that its check disputes, and that is not in the books. The balance has our own figure."""
+
+    period: str
+    currency: str
+    total: str
+    """Without tax."""
+    difference: str
+    """The supplier's amount for the calls, less ours."""
+
+
 class MonthlyFeeView(msgspec.Struct, frozen=True):
     """A monthly fee."""
 
@@ -242,3 +253,4 @@ class StatementOfAccount(msgspec.Struct, frozen=True):
     """As of today, whichever days the statement covers."""
     monthly_fees: list[MonthlyFeeView]
     problems: list[MoneyProblem]
+    disputed_invoices: list[DisputedInvoice] = []

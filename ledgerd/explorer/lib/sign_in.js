@@ -8,7 +8,7 @@ export const ADMIN_ROLES = ["settle", "private", "submit"];
 export const LEVELS = [
   ["settle-read", "View accounts"],
   ["settle", "View and change accounts"],
-  ["settle private", "Change accounts, and see numbers"],
+  ["settle private", "Change accounts, and see telephone numbers"],
   [ADMIN_ROLES.join(" "), "Administrator"],
   ["cdr", "Submit CDRs (for a platform)"],
 ];

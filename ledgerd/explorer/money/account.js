@@ -36,7 +36,8 @@ export async function mountAccount(page, { query, mayEdit }, signal) {
   async function draw(message = "") {
     const statement = await fetchJson(`${path}${queryString(range)}`, { signal });
     const { periods, on_account: onAccount } = await fetchJson(`v1/payments${queryString({ partner })}`, { signal });
-    const account = { partner, periods, currencies: statement.currencies.map((each) => each.currency) };
+    const currencies = statement.currencies.map((each) => each.currency);
+    const account = { partner, periods, currencies, disputed: statement.disputed_invoices };
     const reverse = (line) =>
       mayEdit && reversalButton({ id: line.id, noun: "entry", text: `${line.description}, ${line.reference}` }, draw);
     setContent(

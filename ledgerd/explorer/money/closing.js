@@ -63,7 +63,14 @@ export function mountClosing(page, { own, partners, chains, mayEdit, lastDay, ga
     mayEdit ? result : readOnlyNote(),
     allStatementsForm(chains, signal),
     mayEdit ? statementMailsForm(own, chains, signal) : null,
-    h("p", null, link("reconciliation", "Reconciliation"), muted(" shows what became of each day's calls.")),
+    h(
+      "p",
+      null,
+      link("reconciliation", "Reconciliation"),
+      muted(" shows what became of each day's calls. "),
+      link("payments", "The journal for finance"),
+      muted(" has the closed periods."),
+    ),
   );
   // A closing that is running decides which day is shown first, unless the user has been quicker.
   const first = check;

@@ -1,5 +1,6 @@
 // The forms that add to the account with one partner.
-// `account` has the partner, its currencies and its periods. `done` takes a sentence about the result.
+// `account` has the partner, its currencies, its periods and its disputed invoices.
+// `done` takes a sentence about the result.
 
 import { fetchJson } from "../lib/api.js";
 import { field } from "../lib/components.js";
@@ -51,13 +52,25 @@ function periodField({ periods }, none, value = "") {
   );
 }
 
-function entryForm({ title, fixed, fields, remark }, { partner }, done) {
+/**
+ * Book the disputed invoice that a credit note is for, and return the note's period and currency. The balance has our
+ * own figure, so without the invoice the note would deduct an excess that was never added.
+ */
+async function bookCreditedInvoice({ period, currency, total }, { date, reference }, partner, requestId) {
+  const invoice = { kind: "invoice", period, currency, amount: total, hold_back: "difference", date, reference };
+  await fetchJson("v1/books/entries", { body: { ...invoice, partner, request_id: `${requestId}-invoice` } });
+  return { period, currency };
+}
+
+function entryForm({ title, fixed, fields, remark }, { partner, disputed = [] }, done) {
   const requestId = newRequestId();
-  const submit = ({ dispute, ...values }, form) =>
+  const submit = ({ dispute, credited, ...values }, form) =>
     runForm(form, async () => {
       const heldBack = dispute === "difference" ? { hold_back: dispute } : {};
+      const invoice = disputed[credited];
+      const ofInvoice = invoice ? await bookCreditedInvoice(invoice, values, partner, requestId) : {};
       const entry = await fetchJson("v1/books/entries", {
-        body: { ...values, ...heldBack, ...fixed, partner, request_id: requestId },
+        body: { ...values, ...heldBack, ...ofInvoice, ...fixed, partner, request_id: requestId },
       });
       const change = `changes by ${headlineMoney(entry.amount.replace("-", ""), entry.currency)} in ${entry.amount.startsWith("-") ? `${displayName(partner)}'s` : "your"} favour`;
       await done(
@@ -74,8 +87,17 @@ function entryForm({ title, fixed, fields, remark }, { partner }, done) {
   );
 }
 
-export const noteForm = (account, done) =>
-  entryForm(
+export function noteForm(account, done) {
+  const credited = requiredSelect("credited", [
+    ...(account.disputed ?? []).map(({ period, total, currency }, index) => [
+      String(index),
+      `The disputed invoice for ${periodName(period)}, ${headlineMoney(total, currency)}`,
+    ]),
+    ["none", "Something else"],
+  ]);
+  const creditedField = field("The note is for", credited);
+  const period = periodField(account, "None");
+  const form = entryForm(
     {
       title: "Note or one-off fee",
       fixed: {},
@@ -93,9 +115,10 @@ export const noteForm = (account, done) =>
           ),
         ),
         creditorField("Issued by", account),
+        creditedField,
         amountField("Amount"),
         currencyField(account),
-        periodField(account, "None"),
+        period,
       ],
       remark:
         "Enter the amount without tax. It is not sent to the partner. Do not enter a note that is already a line on a statement.",
@@ -103,6 +126,17 @@ export const noteForm = (account, done) =>
     account,
     done,
   );
+  const showFields = () => {
+    const values = new FormData(form);
+    const isSuppliersCredit = values.get("kind") === "credit_note" && values.get("creditor") === "partner";
+    credited.disabled = !(isSuppliersCredit && account.disputed?.length);
+    creditedField.hidden = credited.disabled;
+    period.hidden = !credited.disabled && credited.value !== "none";
+  };
+  form.addEventListener("change", showFields);
+  showFields();
+  return form;
+}
 
 export const openingForm = (account, done) =>
   entryForm(

@@ -11,7 +11,7 @@ import { buttons, grid, note, rowButton, saveOrCancel } from "./book_forms.js";
 const FORMATS = [
   ["xlsx balanced", "By month of the calls: Excel"],
   ["csv balanced", "By month of the calls: CSV"],
-  ["journal", "By month of the calls: hledger"],
+  ["journal", "By month of the calls: plain text, for the program hledger"],
   ["xlsx", "By day of booking: Excel"],
   ["csv", "By day of booking: CSV"],
 ];
@@ -39,7 +39,7 @@ export function journalForm(isIncomplete, onAccounts) {
     });
   const last = f.utcDay(new Date().setUTCDate(0));
   const form = signingForm(
-    "Journal",
+    "Journal for finance",
     submit,
     grid(
       field("First day", dateInput("first_day", { value: `${last.slice(0, 8)}01`, required: true })),

@@ -2,7 +2,7 @@
 
 import { fetchJson, queryString, serviceUrl, viewUrl } from "../lib/api.js";
 import { pairedBarChart, withLabels } from "../lib/charts.js";
-import { emptyCell } from "../lib/components.js";
+import { emptyCell, muted } from "../lib/components.js";
 import { h } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { displayName } from "../lib/service_menu.js";
@@ -130,7 +130,14 @@ export function totalsTable({ totals, days }) {
     const rows = days.filter((row) => row.currency === currency);
     const negated = (amount) => (amount.startsWith("-") ? amount.slice(1) : `-${amount}`);
     return rows.length
-      ? h("strong", null, headlineAmount(sumAmounts(rows.flatMap((row) => [row.revenue, negated(row.cost)])), currency))
+      ? [
+          muted(`All ${currency} calls: `),
+          h(
+            "strong",
+            null,
+            headlineAmount(sumAmounts(rows.flatMap((row) => [row.revenue, negated(row.cost)])), currency),
+          ),
+        ]
       : emptyCell();
   };
   const fields = used.map((column) => column.fields[0][0]);

@@ -225,12 +225,19 @@ export function productWarning(allTrunks, partner, product) {
 }
 
 function uploadList({ partner, mayEdit, path, uploads, done }) {
-  const undoButtonOf = ({ number }) =>
+  const effectOf = (upload) => {
+    const isAlike = (other) => other.direction === upload.direction && other.product === upload.product;
+    const hasOther = uploads.some((other) => other !== upload && other.undone_ms === null && isAlike(other));
+    const lastDeck =
+      "No other deck prices these calls, so they may count as free until you upload one. If a closed period has billed them, the next statement would then credit them.";
+    return hasOther ? "Its calls will be rerated. Later uploads stay in place." : lastDeck;
+  };
+  const undoButtonOf = (upload) =>
     undoButton({
-      subject: `upload ${number}`,
-      effect: "Its calls will be rerated. Later uploads stay in place.",
-      undo: () => fetchJson(`${path}/${number}/undo`, { body: {} }),
-      onDone: () => done([`Upload ${number} was undone.`]),
+      subject: `upload ${upload.number}`,
+      effect: effectOf(upload),
+      undo: () => fetchJson(`${path}/${upload.number}/undo`, { body: {} }),
+      onDone: () => done([`Upload ${upload.number} was undone.`]),
     });
   const state = (upload) => {
     if (upload.undone_ms !== null) return [tag("undone"), h("span", { class: "second" }, upload.undone_by)];

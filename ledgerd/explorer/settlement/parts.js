@@ -120,7 +120,7 @@ const PERIOD_STATES = {
 };
 
 /** The same if one signature closes a period. */
-const CLOSING_STATES = { ...PERIOD_STATES, due: ["ready to close", "warn-tag"], agreed: ["closed", "good"] };
+const CLOSING_STATES = { ...PERIOD_STATES, due: ["to be closed", "warn-tag"], agreed: ["closed", "good"] };
 
 export const periodTag = (state) => tag(...(allows("approve") ? PERIOD_STATES : CLOSING_STATES)[state]);
 

@@ -81,7 +81,7 @@ async def test_totals_have_a_row_for_each_currency_with_its_margin(page):
     }"""
     assert await page.evaluate(script, {"totals": totals, "days": days}) == [
         ["Total", "Overdue", "Not yet billed", "Margin, 35 days"],
-        ["Owed to you, EUR", "\u2013", "30.00", "17.50"],
+        ["Owed to you, EUR", "\u2013", "30.00", "All EUR calls: 17.50"],
         ["You owe, EUR", "\u2013", "12.50", ""],
         ["You owe, USD", "7.00", "\u2013", "\u2013"],
     ]
@@ -93,4 +93,4 @@ async def test_a_service_names_permissions_as_its_team_page_does(page):
         document.body.append(Object.assign(document.createElement("nav"), { className: "service" }));
         return (await import("/lib/sign_in.js")).tokenWith("settle private");
     }"""
-    assert await page.evaluate(script) == "a token with the permissions “Change accounts, and see numbers”"
+    assert await page.evaluate(script) == "a token with the permissions “Change accounts, and see telephone numbers”"

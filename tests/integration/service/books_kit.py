@@ -1,5 +1,6 @@
 """A carrier with three partners that are billed daily, and two days of calls to close."""
 
+from base64 import b64encode
 from contextlib import contextmanager
 from datetime import timedelta
 
@@ -56,3 +57,11 @@ def carrier_with_open_periods(folder, monkeypatch):
         yield service
     finally:
         service.stop()
+
+
+def check_invoice(alpha, day):
+    """Have gamma's invoice for a day disputed: it charges 14.00 EUR."""
+    text = f"Billing period: {day} to {day}\n\nDestination,Calls,Minutes,Rate,Amount EUR\nFrance,1,100,0.14,14.00\n"
+    file = {"name": "invoice.csv", "data": b64encode(text.encode()).decode()}
+    result = alpha.request("POST", "/v1/chains/gamma-own/invoice-checks", {"partner": "gamma", "file": file})
+    assert result["check"]["state"] == "disputed", result["outcome"]["findings"]["questions"]

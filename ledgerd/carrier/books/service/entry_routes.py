@@ -19,7 +19,12 @@ from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.typed_numbers import mask_telephone_numbers
 from ledgerd.base.schemas.types import MemberName
 from ledgerd.carrier.books.account_statement import STATEMENT_COLUMNS, make_statement, statement_rows
-from ledgerd.carrier.books.adjustments import make_adjustment, warn_of_duplicate, warn_of_number
+from ledgerd.carrier.books.adjustments import (
+    make_adjustment,
+    warn_of_duplicate,
+    warn_of_number,
+    warn_of_unbooked_invoice,
+)
 from ledgerd.carrier.books.balances import compute_balances
 from ledgerd.carrier.books.books import CarrierBooks
 from ledgerd.carrier.books.monthly_fees import end_fee, last_days, start_fee
@@ -133,6 +138,7 @@ async def _read_statement(request: web.Request, query: _Range) -> StatementOfAcc
         ],
         monthly_fees=_list_fees(books, partner),
         problems=[problem for problem in problems if problem.chain not in unrelated],
+        disputed_invoices=keeper.disputed_invoices(partner),
     )
 
 
@@ -168,7 +174,9 @@ async def post_entry(request: web.Request) -> RecordedEntry:
     currencies = keeper.currencies(asked.partner)
     with as_invalid_input():
         entry, is_new = keeper.books.enter(lambda books: make_adjustment(books, asked, author, currencies))
-    return _describe_entry(keeper.books.read(), entry, is_new=is_new)
+    recorded = _describe_entry(keeper.books.read(), entry, is_new=is_new)
+    warnings = warn_of_unbooked_invoice(entry, keeper.disputed_invoices(asked.partner))
+    return msgspec.structs.replace(recorded, warnings=[*recorded.warnings, *warnings])
 
 
 async def post_entry_reversal(request: web.Request) -> RecordedEntry:

@@ -26,14 +26,14 @@ from ledgerd.carrier.books.facts import FINAL_PERIODS_FILE, AccountFacts, Billed
 from ledgerd.carrier.books.invoice_offsets import due_offsets, with_expected_offsets
 from ledgerd.carrier.books.monthly_fees import due_fees, find_upcoming_fees
 from ledgerd.carrier.books.positions import find_tasks, sum_days, sum_positions
-from ledgerd.carrier.books.views import MoneyOverview, MoneyProblem
+from ledgerd.carrier.books.views import DisputedInvoice, MoneyOverview, MoneyProblem
 from ledgerd.carrier.installation.directory import Chain
 from ledgerd.carrier.installation.invoice_checks import CheckSummary, StoredChecks, open_disputes
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.statements.closed_files import closed_digests, format_agreed_number, format_own_number
 from ledgerd.carrier.statements.period_totals import with_due_adjustments, with_due_totals
 from ledgerd.rating.money import to_call_units
-from ledgerd.rating.periods import EPOCH, Days, format_day
+from ledgerd.rating.periods import EPOCH, Days, format_day, format_period
 
 PAGE_WAIT_S: Final = 0.2
 """How long the overview waits for changed chains, before it answers with their previous amounts."""
@@ -133,7 +133,7 @@ class MoneyKeeper:
     def _read_disputes(self, name: str, problems: list[MoneyProblem]) -> list[AccountFacts]:
         """Return the disputed amounts of the invoices of a chain's suppliers."""
         try:
-            disputes = open_disputes(StoredChecks(Chain(self._service.carrier, name).settlement).read())
+            disputes = self._unbooked_disputes(name)
         except StoreError as error:
             problems.append(MoneyProblem(name, error.what))
             return []
@@ -142,7 +142,29 @@ class MoneyKeeper:
                 each.partner, open=[OpenAmount("claim", each.currency, to_call_units(Decimal(each.difference)))]
             )
             for each in disputes
-            if not self.has_accepted_invoice(each)
+        ]
+
+    def _unbooked_disputes(self, chain: str) -> list[CheckSummary]:
+        checks = StoredChecks(Chain(self._service.carrier, chain).settlement).read()
+        return [check for check in open_disputes(checks) if not self.has_accepted_invoice(check)]
+
+    def disputed_invoices(self, partner: str) -> list[DisputedInvoice]:
+        """Return a supplier's disputed invoices that are not in the books."""
+        disputes = list[CheckSummary]()
+        for name, runner in self._service.chains.items():
+            if partner in runner.partners:
+                # ``refresh`` reports a list that cannot be read.
+                with suppress(StoreError):
+                    disputes += self._unbooked_disputes(name)
+        return [
+            DisputedInvoice(
+                period=format_period(((check.first_day - EPOCH).days, (check.last_day - EPOCH).days)),
+                currency=check.currency,
+                total=check.net_total or check.amount_theirs,
+                difference=check.difference,
+            )
+            for check in disputes
+            if check.partner == partner and check.kind == "invoice"
         ]
 
     def has_accepted_invoice(self, check: CheckSummary) -> bool:

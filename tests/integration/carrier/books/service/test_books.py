@@ -3,14 +3,13 @@
 import csv
 import json
 import shlex
-from base64 import b64encode
 from decimal import Decimal
 
 import pytest
 from typer.testing import CliRunner
 
 from ledgerd.cli import ledgerctl
-from tests.integration.service.books_kit import carrier_with_open_periods, periods_before
+from tests.integration.service.books_kit import carrier_with_open_periods, check_invoice, periods_before
 from tests.integration.service.whole_way_kit import RefusedError, until, until_equal
 from tests.virtual.dates import START
 
@@ -45,15 +44,6 @@ def start_page(alpha, column):
     }
 
 
-def check_invoice(alpha):
-    text = (
-        f"Billing period: {SECOND} to {SECOND}\n\nDestination,Calls,Minutes,Rate,Amount EUR\nFrance,1,100,0.14,14.00\n"
-    )
-    file = {"name": "invoice.csv", "data": b64encode(text.encode()).decode()}
-    result = alpha.request("POST", "/v1/chains/gamma-own/invoice-checks", {"partner": "gamma", "file": file})
-    assert result["check"]["state"] == "disputed", result["outcome"]["findings"]["questions"]
-
-
 def test_all_views_have_the_same_closing_balance(alpha, tmp_path):
     def run(line):
         return alpha.command(*shlex.split(line))
@@ -83,7 +73,7 @@ def test_all_views_have_the_same_closing_balance(alpha, tmp_path):
     assert "1000 + charges 722 + notes 43 - payments 330 = closing balance 1435" in run("books statement beta")
 
     assert "0.02 EUR in gamma's favour" in run(f"books accept-invoice gamma {FIRST} 10.02 --reference I1")
-    check_invoice(alpha)
+    check_invoice(alpha, SECOND)
     assert start_page(alpha, "in_doubt")["gamma"] == 4
     run(f"books accept-invoice gamma {SECOND} 14 --hold-back difference --reference I2")
     run(f"books credit-note gamma 2.50 --issued-by partner --period {SECOND} --reference C1")
@@ -113,3 +103,14 @@ def test_all_views_have_the_same_closing_balance(alpha, tmp_path):
             alpha.request("POST", f"/v1/books/{path}", {}, token=token)
     with pytest.raises(RefusedError, match=r"^404"):
         alpha.request("GET", "/v1/books/accounts/nobody")
+
+
+def test_a_credit_note_for_a_disputed_invoice_outside_the_books_gets_a_warning(alpha):
+    close_all(alpha)
+    check_invoice(alpha, SECOND)
+    note = {"partner": "gamma", "kind": "credit_note", "creditor": "partner", "amount": "4", "date": SECOND}
+    assert alpha.request("POST", "/v1/books/entries", note | {"period": FIRST, "reference": "C1"})["warnings"] == []
+    (warning,) = alpha.request("POST", "/v1/books/entries", note | {"period": SECOND, "reference": "C2"})["warnings"]
+    assert "accept the invoice in full: 14.00 EUR" in warning
+    alpha.command("books", "accept-invoice", "gamma", SECOND, "14", "--reference", "I1")
+    assert start_page(alpha, "balance")["gamma"] == -(10 - 4) - (14 - 4)
