@@ -1,7 +1,36 @@
-"""The consensus of one node: processes blocks and votes of others, and makes its own.
+"""The consensus of one node: processes the blocks and votes of others, and makes its own.
 
-A state machine without I/O and without a clock. Time is an argument, and ``take_ready`` returns first what has to be
-written, then what has to be sent. The same class runs in a node and in the simulator.
+The engine is a state machine without I/O and without a clock. Time is an argument, and ``take_ready`` returns first
+what has to be written, then what has to be sent. That is why the same class runs in a node and in the simulator.
+
+Terms (``consensus.votes`` explains votes, links and certificates):
+
+- A *slot* is an interval of time in which one producer may *seal* (build and sign) one block.
+- The *tree* holds the latest final block, which is its root, and all branches above it. The *head* is the latest block
+  of the best branch. An *orphan* is a block that arrived before its parent.
+- The *guard* limits what this node may still sign, so that it never contradicts itself.
+
+The ordinary case, for block 8 on a chain whose block 7 is certified and whose block 6 is final:
+
+1. ``handle_timer`` finds that the slot belongs to this node, and ``_seal`` builds block 8 with the certificate of
+   block 7. Or another producer has sealed it, and ``receive_block`` validates it.
+2. ``_insert`` adds the block to the tree, and ``_update_head`` makes it the head.
+3. ``take_ready`` votes for the head. The caller writes the rows, calls ``written``, and sends the vote.
+4. ``receive_vote`` counts the votes of the others. Those of a quorum form the certificate of block 8.
+5. Block 8 is the direct child of block 7, so ``_apply_certificate`` makes block 7 final, and the root of the tree.
+
+Invariants:
+
+- A final block is never abandoned. Branches that do not descend from it are deleted.
+- The guard is raised before anything is signed, and is on disk before the signature is sent.
+- ``tree.root`` is the latest block that is final in memory. ``final`` follows it only once that is on disk.
+
+A crash before the write loses a step of which no peer has heard. After a later crash, the stored guard covers all that
+may have been sent, and ``_restore_unfinal`` rebuilds the tree from the stored blocks.
+
+A comment ``[IGNORE]`` or ``[REJECT]`` states what a message must satisfy. A message that fails the first kind of check
+is of no use, through no fault of its sender. One that fails the second kind raises an error, and its sender is
+penalised.
 
 Source: docs/spec/consensus.md.
 """
@@ -71,13 +100,13 @@ class Engine(KnownChain):
     """Follows the chain for one node, makes its blocks and votes, and decides which blocks are final.
 
     Attributes:
-        pending: transactions that are not final yet.
-        votes: verified votes for blocks above the final one.
-        best_certificate: the certificate for the highest block, even if no block contains the certificate yet.
-        signing: decides whether this node's keys may sign. After a start, this depends on reports from peers.
-        faults: evidence against producers.
-        rule_changes: which nodes support the decisions that members made on the rules.
-        discarded: the invalid blocks that were found in the store at the start: height, id and reason.
+        pending: The transactions that are not final yet.
+        votes: The verified votes for blocks above the final one.
+        best_certificate: The certificate for the highest block, even if no block contains the certificate yet.
+        signing: Decides whether this node's keys may sign. After a start, this depends on reports from peers.
+        faults: The evidence against producers that have contradicted themselves.
+        rule_changes: Tracks which nodes support the members' decisions to change the rules.
+        discarded: The invalid blocks that were found in the store at the start, each as height, id and reason.
     """
 
     def __init__(
@@ -94,30 +123,48 @@ class Engine(KnownChain):
     ) -> None:
         """Load the chain, the pending transactions and the limits for this node's signatures from ``store``.
 
-        key: signs this node's blocks and votes; None for a node that only follows the chain.
-        next_key: the key that replaces ``key`` during a rotation; until that is complete, either may have to sign.
-        check: checks a transaction without its block.
-        supported_rules: the rules that this program supports. Raises ProgramTooOld if those of the final block are not
-            among them.
-        is_cautious: after a start, sign nothing until peers have reported which signatures of this node they have seen.
+        Args:
+            genesis: The definition of the chain.
+            store: The engine only reads it. The caller writes the rows that ``take_ready`` returns.
+            key: Signs this node's blocks and votes. It is None for a node that only follows the chain.
+            next_key: Replaces ``key`` in a rotation. Until that is complete, either key may have to sign.
+            check: Checks a transaction without its block.
+            supported_rules: The rules that this program supports. By default, it supports all.
+            is_valid: Verifies a signature.
+            is_cautious: If true, peers must first report which signatures of this node they have seen; see
+                docs/spec/consensus.md, "After a start".
+
+        Raises:
+            ProgramTooOld: The rules of the final block are not among ``supported_rules``.
         """
         supported_rules = AllRulesSupported() if supported_rules is None else supported_rules
-        keys = {k.key_id: k for k in (key, next_key) if k is not None}
+        keys = {node_key.key_id: node_key for node_key in (key, next_key) if node_key is not None}
         super().__init__(genesis, store, keys, check, supported_rules.check_version)
+        # This is called only for the error that it raises if the rules are not supported.
         supported_rules.rules_of(self.head.chain.state)
+
         self._is_valid = is_valid
         self._output = EngineOutput()
         self._orphans = Orphans()
         self._heard: dict[bytes, int] = {}
-        """When something last came from each node key."""
+        """The time of the last message or block from each node, by its key id."""
         self._own_votes: list[Vote] = []
-        self._sent_slot = self._timer_slot = self._now_slot = -1
+        """This node's latest vote, once for each key that signed it. It is kept in order to send it again."""
+        self._sent_slot = -1
+        """The slot in which ``_own_votes`` were last sent."""
+        self._timer_slot = -1
+        """The slot in which ``handle_timer`` last ran."""
+        self._now_slot = -1
+        """The current slot, as of the last timer or received block."""
         self._is_slot_unused = False
         """Whether this node may still seal a block in the current slot: at its start there was nothing to seal."""
         self._is_block_due = False
         """Whether a transaction has come that may be sealed in the current slot."""
         self._taken_final = self.tree.root
+        """The final block at the last ``take_ready``. It is on disk once ``written`` is called."""
         self._has_left_branch = False
+        """Whether finality has deleted the head's branch, which ``_update_head`` must still report."""
+
         self.pending = PendingTransactions(store, self.index, self, self._output)
         self.votes = VotePool(self.chain_id, is_valid)
         self.rule_changes = RuleChangeSupport(self, supported_rules, self.pending, self.votes, is_valid)
@@ -131,6 +178,7 @@ class Engine(KnownChain):
             store, self._output, self.head.chain, key_of=self.key_entry, is_valid=is_valid
         )
         self._validator = BlockValidator(genesis, self.tree, self.index, self.pending, self.votes, is_valid)
+
         self.discarded: list[tuple[int, bytes, InvalidBlock]] = []
         self._restore_unfinal()
 
@@ -145,9 +193,9 @@ class Engine(KnownChain):
 
     def has_active_quorum(self, now_ms: int) -> bool:
         """Return whether a quorum of producers is connected (see CONNECTED_SLOTS). This node counts as well."""
-        since = now_ms - CONNECTED_SLOTS * self.genesis.parameters.slot_ms
-        heard = self._keys.keys() | {key_id for key_id, at_ms in self._heard.items() if at_ms >= since}
-        return self.is_quorum(heard | self.head.voting_keys_of_owners(heard))
+        since_ms = now_ms - CONNECTED_SLOTS * self.genesis.parameters.slot_ms
+        connected_keys = self._keys.keys() | {key_id for key_id, at_ms in self._heard.items() if at_ms >= since_ms}
+        return self.is_quorum(connected_keys | self.head.voting_keys_of_owners(connected_keys))
 
     def is_stalled(self, now_ms: int) -> bool:
         """Return whether the chain is stalled, see STALL_SLOTS."""
@@ -164,7 +212,7 @@ class Engine(KnownChain):
         self._heard[key_id] = now_ms
 
     def set_supported_decisions(self, key_id: bytes, decision_ids: Iterable[bytes]) -> None:
-        """Record which decisions (changes of the rules) a node supports; ``key_id``: id of its node key."""
+        """Record which decisions (changes of the rules) the node with the key ``key_id`` supports."""
         self.rule_changes.set_supported(key_id, decision_ids)
         self._update_head()
 
@@ -184,37 +232,52 @@ class Engine(KnownChain):
         """
         header = block.sealed.header
         block_id = block_id_of(header)
+
         # [IGNORE] It is new and above the final block
         if block_id in self.tree.nodes or block_id in self.rule_changes.unsupported:
             return MessageVerdict.IGNORE
         if header.height <= self.tree.root.height:
+            # It comes too late for the chain, but may still prove that its producer sealed two blocks.
             self.faults.check_late_header(block.sealed)
             return MessageVerdict.IGNORE
+
         # [REJECT] Its producer, if known here by now, sealed it for this chain
         self._now_slot = self.slot_at(now_ms)
         is_signed = self.check_header(block.sealed)
-        # [IGNORE] Its slot has begun, give or take
+
+        # [IGNORE] Its slot has begun, or is at most AHEAD_SLOTS_MAX ahead
         if header.slot > self._now_slot + AHEAD_SLOTS_MAX:
             return MessageVerdict.IGNORE
-        # [IGNORE] At most two by one producer in one slot, unless others built on it
-        same_slot = [n.block.sealed.header for n in self.tree.nodes.values() if n.slot == header.slot and n.block]
+
+        # [IGNORE] Its producer has at most two blocks in this slot, unless others have built on this one
+        same_slot = [
+            known.block.sealed.header for known in self.tree.nodes.values() if known.slot == header.slot and known.block
+        ]
         rivals = [other for other in same_slot if other.producer_key_id == header.producer_key_id]
         if len(rivals) >= BLOCKS_PER_SLOT_MAX and not self._orphans.is_awaited(block_id):
             return MessageVerdict.IGNORE
+
         # [IGNORE] This program supports the rules that it follows
         if header.parent_id in self.rule_changes.unsupported:
             if is_signed:
                 self.rule_changes.unsupported.add_header(block.sealed)
             return MessageVerdict.IGNORE
+
+        # Without its parent, a block cannot be validated. It is kept only if its signature could be verified.
         if header.parent_id not in self.tree.nodes:
             if is_signed:
                 self._orphans.add(block)
             raise UnknownParent("unknown parent block", where="parent_id", actual=header.parent_id)
+
+        # [REJECT] It is valid on top of its parent
         node = self._validator.validate(block, is_signed=is_signed)
         if not self.rule_changes.can_build_on(node):
             return MessageVerdict.IGNORE
+
         self._insert(node)
-        if header.slot >= self._now_slot - CONNECTED_SLOTS:
+        # An old block, such as one from sync, does not show that its producer is still there.
+        is_recent = header.slot >= self._now_slot - CONNECTED_SLOTS
+        if is_recent:
             self.note_message_from(header.producer_key_id, now_ms=now_ms)
         self._insert_orphans(block_id)
         self._update_head()
@@ -228,25 +291,35 @@ class Engine(KnownChain):
         """
         link = link_of(vote)
         target = self.tree.get(link.target.block_id)
+
         # [IGNORE] The voter is in a voting set, and the target is above the final block and near enough
         public_key = self._voter_key(vote.key_id, target)
         is_near = self.tree.root.height < link.target.height <= self.tree.root.height + TARGET_AHEAD_MAX
         # [IGNORE] The voter does not flood everybody with votes on blocks or sources that nobody knows
-        is_flood = (target is None or target.link != link) and self.votes.is_full_for(vote.key_id)
+        is_unknown_link = target is None or target.link != link
+        is_flood = is_unknown_link and self.votes.is_full_for(vote.key_id)
         if public_key is None or not is_near or is_flood:
+            # It does not count, but may still prove that its producer contradicted itself.
             self.faults.check_late_vote(vote)
             return MessageVerdict.IGNORE
+
         # [REJECT] The target is above the source
         if link.source.height >= link.target.height:
             raise InvalidVote(
                 "the vote's target block must be higher than its source block", where="t_height", actual=vote.t_height
             )
+
+        # [REJECT] The signature is valid
+        # [IGNORE] The vote is new
         if not self.votes.add(vote, public_key):
             return MessageVerdict.IGNORE
+
         self.signing.add_vote(link, vote.key_id, vote.signature)
         self.note_message_from(vote.key_id, now_ms=now_ms)
         self.faults.add_vote(vote, public_key)
         self.rule_changes.unsupported.check_votes(link)
+
+        # A vote may arrive before its block. It then stays in the pool, and ``_insert`` counts it.
         if target is not None and target.link == link:
             self._certify_from_votes(target)
             self._update_head()
@@ -258,26 +331,39 @@ class Engine(KnownChain):
         is_new_slot = slot != self._timer_slot
         is_late = not is_new_slot and self._is_too_late_to_seal(now_ms)
         self.signing.update_waits(slot)
-        # If the clock was set back, these two go back as well. V3 still prevents a second block in one slot.
+
+        # If the clock was set back, these two go back as well. The guard still prevents two blocks in one slot.
         self._timer_slot = slot
         self._sent_slot = min(self._sent_slot, slot)
+
+        # If the head seems much older than a heartbeat, this clock may be ahead, or blocks may be missing that contain
+        # an expired transaction. Nothing is dropped then.
         is_in_step = slot <= self.head.slot + LATE_HEARTBEATS * self.head.chain.state.parameters.heartbeat_slots
         if is_in_step:
-            # Otherwise this clock may be ahead, or blocks may be missing that contain an expired transaction.
             self.pending.drop_expired(now_ms, lambda tx_id: self.unfinal_height(tx_id) is not None)
-        votes = [vote for vote in self._own_votes if vote.t_height > self.tree.root.height]
-        if votes and slot >= self._sent_slot + RESEND_SLOTS:
-            for vote in votes:
+
+        unfinal_votes = [vote for vote in self._own_votes if vote.t_height > self.tree.root.height]
+        if unfinal_votes and slot >= self._sent_slot + RESEND_SLOTS:
+            for vote in unfinal_votes:
                 self._output.send(vote)
             self._sent_slot = slot
+
         key = None if is_late else self._sealing_key(slot)
-        self._is_slot_unused = key is not None and not self._seal(key, slot, now_ms)
+        if key is None:
+            self._is_slot_unused = False
+        else:
+            has_sealed = self._seal(key, slot, now_ms)
+            self._is_slot_unused = not has_sealed
         self._is_block_due = False
+
         if is_new_slot:
             self._review_pending(now_ms, is_in_step=is_in_step)
 
     def _review_pending(self, now_ms: int, *, is_in_step: bool) -> None:
-        """Review overdue transactions. is_in_step: False if later blocks, possibly with other rules, may be missing."""
+        """Review the transactions that are overdue; see docs/spec/consensus.md, "Pending transactions".
+
+        ``is_in_step`` is false if later blocks, possibly with other rules, may be missing.
+        """
         protocol = self.tree.root.chain.state.protocol
         are_rules_final = is_in_step and all(tip.chain.state.protocol == protocol for tip in self.tree.tips())
         unfinal = RecordsOnBranch(self.index, self.tree.overlays(self.head)).unfinal_transactions()
@@ -291,13 +377,20 @@ class Engine(KnownChain):
         """Return the time before which ``handle_timer`` has nothing to do unless there is input; None if it may have.
 
         A caller that skips timers must call ``handle_timer`` before the next input.
-        is_delivered: returns whether all peers have a vote of this node.
+        ``is_delivered`` returns whether all peers have a given vote of this node.
         """
         root = self.tree.root
-        if self.pool or needs_votes(self.head, root) or not all(map(self.signing.may_vote, self._keys)):
+        has_work = self.pool or needs_votes(self.head, root)
+        if has_work:
             return None
-        if any(vote.t_height > root.height and not is_delivered(vote) for vote in self._own_votes):
+        is_waiting_to_sign = not all(map(self.signing.may_vote, self._keys))
+        if is_waiting_to_sign:
             return None
+        must_resend_vote = any(vote.t_height > root.height and not is_delivered(vote) for vote in self._own_votes)
+        if must_resend_vote:
+            return None
+
+        # The next thing to do is the empty block that an idle chain seals as its heartbeat.
         return block_time_ms(self.genesis, self.head.slot + self.head.chain.state.parameters.heartbeat_slots)
 
     def take_ready(self) -> StepOutput:
@@ -339,6 +432,7 @@ class Engine(KnownChain):
         while waiting:
             block = waiting.pop()
             child_id = block_id_of(block.sealed.header)
+            # Inserting a block can make another one final, which may have removed this parent from the tree.
             if block.sealed.header.parent_id not in self.tree.nodes or child_id in self.tree.nodes:
                 continue
             try:
@@ -357,12 +451,14 @@ class Engine(KnownChain):
         self.signing.add_header(node.block.sealed)
         self.faults.add_block(node, self.tree)
         self._output.ready.puts.extend(unfinal_block_rows(node.block_id, node.block))
+
         certificate = node.block.sealed.certificate
         if certificate is not None:
             self._apply_certificate(certificate)
         self._certify_from_votes(node)
 
     def _certify_from_votes(self, node: BlockNode) -> None:
+        """Certify a block if it has no certificate yet, and the pool has the votes of a quorum for it."""
         if not node.certified and node is not self.tree.root:
             certificate = self.votes.certificate(node.link, node.voting)
             if certificate is not None:
@@ -375,10 +471,13 @@ class Engine(KnownChain):
         if best is None or certificate.t_height > best.t_height:
             self.best_certificate = certificate
             self._output.put(BEST_CERTIFICATE, encode(certificate))
+
         target = self.tree.get(link.target.block_id)
         if target is not None:
             self.signing.add_certificate(certificate, target.voting)
             self.tree.mark_certified(target)
+
+        # A source that is the root, or below it, is final already.
         source = self.tree.get(link.source.block_id)
         if makes_final(link) and source is not None and source is not self.tree.root:
             self._output.put(FINAL_CERTIFICATE, encode(certificate))
@@ -387,24 +486,32 @@ class Engine(KnownChain):
 
     def _finalise(self, node: BlockNode) -> None:
         """Make ``node`` and its ancestors final, which cannot be undone."""
-        old = self.tree.root
+        old_root = self.tree.root
         path, abandoned = self.tree.make_final(node)
         puts = self._output.ready.puts
-        for here in path:
-            assert here.block is not None
-            puts.extend(self.index.add(here.height, here.overlay))
-            puts.extend(final_block_rows(here.height, here.block_id))
-            self.pending.remove_final(item.tx_id for item in here.block.body)
-            self._output.report(BlockFinal(here, here.block))
-        for lost in abandoned:
-            puts.extend(abandoned_block_rows(lost.height, lost.block_id))
+
+        for final_node in path:
+            assert final_node.block is not None
+            puts.extend(self.index.add(final_node.height, final_node.overlay))
+            puts.extend(final_block_rows(final_node.height, final_node.block_id))
+            self.pending.remove_final(item.tx_id for item in final_node.block.body)
+            self._output.report(BlockFinal(final_node, final_node.block))
+        for abandoned_node in abandoned:
+            puts.extend(abandoned_block_rows(abandoned_node.height, abandoned_node.block_id))
+
+        # The record keys of this block have moved from its overlay to the index of final records.
         node.overlay = Overlay()
-        before = EMPTY_STATE if old.block is None else old.chain.state
-        puts.extend(changed_entry_rows(state_changes(before, node.chain.state)))
+
+        # Only the changes of the state are written. That of genesis is not stored, so the first write has it all.
+        stored_state = EMPTY_STATE if old_root.block is None else old_root.chain.state
+        puts.extend(changed_entry_rows(state_changes(stored_state, node.chain.state)))
         puts.append((FINAL_POINT, encode(make_final_point(node.position, node.voting, self.tree.below.values()))))
+
         self.votes.prune(node.height)
         self.rule_changes.remove_final(self.tree)
         self.faults.drop_settled(node.chain.state, node.height)
+
+        # If the head was on an abandoned branch, the new root stands in for it until ``_update_head`` runs.
         if self.head.block_id not in self.tree.nodes:
             self.pending.forget_refusals()
             self.head = node
@@ -416,7 +523,9 @@ class Engine(KnownChain):
         if best is not self.head:
             is_reorg = self._has_left_branch or self.head not in best.branch()
             self._has_left_branch = False
-            if best.chain.state.protocol != self.head.chain.state.protocol or is_reorg:
+            # A transaction that the rules refused may be allowed under other rules, or on another branch.
+            have_rules_changed = best.chain.state.protocol != self.head.chain.state.protocol
+            if have_rules_changed or is_reorg:
                 self.pending.forget_refusals()
             self.head = best
             self._output.report(HeadChanged(best, is_reorg))
@@ -426,36 +535,48 @@ class Engine(KnownChain):
     def _voter_key(self, key_id: bytes, target: BlockNode | None) -> bytes | None:
         """Return the public key of the producer with this key id if it may vote on a block, else None.
 
-        target: the block; None if this node does not know it. The key is then returned if the producer may vote on the
-        latest known block or on the next one.
+        ``target`` is that block, or None if this node does not know it. In that case, the key is returned if the
+        producer may vote on the head or on the next block.
         """
-        sets = target.voting if target is not None else (*self.head.voting, *self.head.next_voting)
-        return next((p.public_key for voting_set in sets for p in voting_set.producers if p.key_id == key_id), None)
+        voting_sets = target.voting if target is not None else (*self.head.voting, *self.head.next_voting)
+        for voting_set in voting_sets:
+            for producer in voting_set.producers:
+                if producer.key_id == key_id:
+                    return producer.public_key
+        return None
 
     def _vote(self) -> None:
         """Vote for the latest block of the best branch, unless that would contradict an earlier vote."""
         head = self.head
         if head.block is None or head is self.tree.root or not self.guard.may_vote(head.link):
             return
+
+        # During a rotation of its key, this node may have to vote with both the old and the new one.
         voters = {producer.key_id for voting_set in head.voting for producer in voting_set.producers}
-        own = [key for key_id, key in self._keys.items() if key_id in voters and self.signing.may_vote(key_id)]
-        if not own:
+        voting_keys = [key for key_id, key in self._keys.items() if key_id in voters and self.signing.may_vote(key_id)]
+        if not voting_keys:
             return
+
+        # The new guard is in the same output as the vote, so it is written before the vote is sent.
         self._set_guard(self.guard.after_vote(head.link))
         digest = digest_of(self.chain_id, head.link)
         signed = []
-        for key in own:
+        for key in voting_keys:
             # The guard has moved on, so a missed vote is like a lost one, and is never signed again.
             with suppress(SignerUnavailable):
-                signed.append((Vote(*head.link.source, *head.link.target, key.key_id, key.sign(digest)), key))
+                vote = Vote(*head.link.source, *head.link.target, key.key_id, key.sign(digest))
+                signed.append((vote, key))
         if not signed:
             return
+
         self._own_votes = [vote for vote, _ in signed]
         self._sent_slot = self._timer_slot
         for vote, key in signed:
             self.votes.add(vote, key.public_key)
             self.faults.add_vote(vote, key.public_key)
             self._output.send(vote)
+
+        # This node's own vote may complete the quorum.
         self._certify_from_votes(head)
         self._update_head()
 
@@ -472,30 +593,35 @@ class Engine(KnownChain):
 
     def _is_too_late_to_seal(self, now_ms: int) -> bool:
         """Return whether a block sealed now might arrive after the next producer has sealed its own."""
-        part, whole = LATEST_SEAL
-        return (now_ms - block_time_ms(self.genesis, self._timer_slot)) * whole > self.genesis.parameters.slot_ms * part
+        numerator, denominator = LATEST_SEAL
+        elapsed_ms = now_ms - block_time_ms(self.genesis, self._timer_slot)
+        # The fractions are compared by multiplying, because consensus uses no floating-point numbers.
+        return elapsed_ms * denominator > self.genesis.parameters.slot_ms * numerator
 
     def _seal(self, key: PrivateKey, slot: int, now_ms: int) -> bool:
         """Seal the next block if there are transactions or an empty block is due; return whether a block was sealed."""
         parent = self.head
-        is_hearing = self.has_active_quorum(now_ms)
-        is_due = is_empty_block_due(parent, self.tree.root, slot, has_active_quorum=is_hearing)
-        if not is_due and not self.pool:
+        has_active_quorum = self.has_active_quorum(now_ms)
+        is_due_if_empty = is_empty_block_due(parent, self.tree.root, slot, has_active_quorum=has_active_quorum)
+        if not is_due_if_empty and not self.pool:
             return False
+
         certificate = certificate_to_carry(parent, self.votes, self.best_certificate)
-        begin = parent.state_before_child(slot, finality_with(parent, certificate))
-        seen = RecordsOnBranch(self.index, self.tree.overlays(parent))
+        state_before = parent.state_before_child(slot, finality_with(parent, certificate))
+        earlier_records = RecordsOnBranch(self.index, self.tree.overlays(parent))
         time_ms = block_time_ms(self.genesis, slot)
-        builder = BodyBuilder(begin, parent.height + 1, time_ms, seen, self.pending.read_items)
+        builder = BodyBuilder(state_before, parent.height + 1, time_ms, earlier_records, self.pending.read_items)
         self.pending.fill_body(builder, self.rule_changes.may_put_into_force)
-        if not builder.body and not is_due:
+        if not builder.body and not is_due_if_empty:
             return False
-        # A crash from here on leaves a slot that stays empty, never a second header for it (V3).
+
+        # A crash from here on leaves a slot that stays empty, never a second header for it (V3 of ``VoteGuard``).
         self._set_guard(self.guard.after_seal(slot))
         try:
             node = seal_block(parent, slot, key, builder, certificate)
         except SignerUnavailable:
             return False
+
         assert node.block is not None
         self._output.send(node.block)
         self._insert(node)
@@ -521,6 +647,7 @@ class Engine(KnownChain):
             if block is None:
                 continue
             header = block.sealed.header
+            # A descendant of a deleted block is deleted too. Its parent is not in the tree, so it is skipped below.
             if header.parent_id in deleted:
                 deleted.add(block_id)
                 self._output.ready.puts.extend(abandoned_block_rows(header.height, block_id))
@@ -535,6 +662,7 @@ class Engine(KnownChain):
                 continue
             if self.rule_changes.can_build_on(node):
                 self._insert(node)
+
         if self.best_certificate is not None:
             self.rule_changes.unsupported.check_certificate(self.best_certificate)
             self._apply_certificate(self.best_certificate)
