@@ -1,8 +1,24 @@
 """Counts votes, makes certificates from them, and derives which blocks are final.
 
-A vote is for one block, the target. It also names a source: the highest earlier block for which the target's own chain
-carries a certificate. So all votes for a target name the same source; the two blocks are called a link. Genesis is
-*justified*, and so is every block that has a certificate and a justified source.
+A *vote* is for one block, the *target*. It also names a *source*: the highest earlier block for which the target's own
+chain carries a certificate. The two blocks are called a *link*. A *certificate* is the signatures of a quorum on one
+link. Genesis is *justified*, and so is every block that has a certificate and a justified source. A justified block is
+*final* once its direct child is certified by a link from it.
+
+For example, with four producers, of which three are a quorum::
+
+    three votes for the link    certify    and make final
+    6 -> 7                      block 7    block 6
+    7 -> 9                      block 9    nothing, because 9 is not the direct child of 7
+    9 -> 10                     block 10   block 9, and with it blocks 7 and 8
+
+A voter cannot choose the source. All honest votes for a block therefore have the same link, and quorums do not split.
+
+Two conflicting blocks are never both final while fewer than a third of the producers break the promises of
+``VoteGuard``; docs/spec/consensus.md, "Why it is safe", has the proof. The guard must therefore survive a crash.
+``VotePool`` is only in memory, and producers send their votes again while a block is not final.
+
+In the fields of a vote or certificate, ``s_`` stands for the source and ``t_`` for the target.
 
 Source: docs/spec/consensus.md, "Quorum" and "Votes, certificates, finality".
 """
@@ -23,7 +39,7 @@ from ledger.state_entries import Producer
 FAULT_TOLERANT_MIN = 4
 """With fewer producers a chain runs but tolerates no fault."""
 VOTES_PER_PRODUCER_MAX = 256
-"""Votes kept of one producer above the final block; the oldest is dropped first. An honest one needs a handful."""
+"""The most votes that are kept of one producer. The oldest is dropped first; an honest producer needs a handful."""
 TARGET_AHEAD_MAX = 20_000
 """Votes for blocks that are more than this many heights above the final one are not kept."""
 
@@ -42,7 +58,7 @@ def quorum_of(producers: int) -> int:
 
 
 class Checkpoint(NamedTuple):
-    """Height and id of a block, by which votes name it."""
+    """The height and id of a block, by which votes name it."""
 
     height: int
     block_id: bytes
@@ -59,8 +75,8 @@ class BranchFinality(NamedTuple):
     """The highest justified and the highest final block of a branch, as the certificates in its blocks prove.
 
     Attributes:
-        justified: the highest certified block. Votes for the latest block of the branch must name it as their source.
-        final: the highest final block.
+        justified: The highest certified block. Votes for the latest block of the branch must name it as their source.
+        final: The highest final block.
     """
 
     justified: Checkpoint
@@ -81,8 +97,8 @@ class VotingSet:
     """The producers that vote on a block; a quorum of them certifies it.
 
     Attributes:
-        set_id: counted from 0 in genesis, one more for each change.
-        producers: by rank; bitmaps of signers follow this order.
+        set_id: The number of the set. It is 0 in genesis, and grows by one with each change.
+        producers: The voters, ordered by rank. A certificate's bitmap of signers follows this order.
     """
 
     set_id: int
@@ -103,16 +119,21 @@ class VoteGuard(Wire, frozen=True):
 
     New limits are written to disk before the vote or block that sets them is sent.
 
-    V1: each vote has a higher target than the one before. V2: no vote has a lower source than an earlier one.
-    V3: each block is sealed in a later slot than the one before.
+    The producer makes three promises:
+
+    - V1: each vote has a higher target than the one before.
+    - V2: no vote has a lower source than an earlier one.
+    - V3: each block is sealed in a later slot than the one before.
+
+    Each field holds the lowest value that is still allowed, so a guard of zeros allows everything (ADR 0004).
     """
 
     next_target: Count = 0
-    """Lowest height of a target block for which the producer may still vote."""
+    """The lowest height of a target block for which the producer may still vote (V1)."""
     max_source: Count = 0
-    """Lowest height of a source block that the producer's votes may still name."""
+    """The highest source that the producer has named so far, and so the lowest that it may still name (V2)."""
     next_slot: Count = 0
-    """Lowest slot in which the producer may still seal a block."""
+    """The lowest slot in which the producer may still seal a block (V3)."""
 
     def may_vote(self, link: Link) -> bool:
         """Return whether a vote for ``link`` contradicts no earlier vote (V1 and V2)."""
@@ -156,57 +177,69 @@ class VotePool:
     def __init__(self, chain_id: bytes, is_valid: SignatureCheck = is_valid_signature) -> None:
         self._chain_id = chain_id
         self._is_valid = is_valid
-        self._links: dict[Link, dict[bytes, bytes]] = {}
+        self._signatures_by_link: dict[Link, dict[bytes, bytes]] = {}
         """The signatures on each link, by key id."""
-        self._by_key: dict[bytes, list[Link]] = {}
+        self._links_by_key: dict[bytes, list[Link]] = {}
+        """The links that each key has voted for, the oldest vote first."""
 
     def is_full_for(self, key_id: bytes) -> bool:
         """Tell whether the pool holds so many votes of ``key_id`` that another one would drop the oldest."""
-        return len(self._by_key.get(key_id, ())) >= VOTES_PER_PRODUCER_MAX
+        return len(self._links_by_key.get(key_id, ())) >= VOTES_PER_PRODUCER_MAX
 
     def add(self, vote: Vote, public_key: bytes) -> bool:
         """Add a vote; return False if the pool has it already. Raises InvalidVote for a wrong signature."""
         link = link_of(vote)
         if self.signature(link, vote.key_id) is not None:
             return False
+
         # [REJECT] The signature is the producer's
         if not self._is_valid(public_key, digest_of(self._chain_id, link), vote.signature):
             raise InvalidVote("invalid signature", where="signature", actual=vote.signature)
-        self._links.setdefault(link, {})[vote.key_id] = vote.signature
-        links = self._by_key.setdefault(vote.key_id, [])
+
+        self._signatures_by_link.setdefault(link, {})[vote.key_id] = vote.signature
+        links = self._links_by_key.setdefault(vote.key_id, [])
         links.append(link)
+
+        # A faulty producer can sign any number of votes, but pushes out only its own.
         if len(links) > VOTES_PER_PRODUCER_MAX:
             oldest = links.pop(0)
-            del self._links[oldest][vote.key_id]
-            if not self._links[oldest]:
-                del self._links[oldest]
+            del self._signatures_by_link[oldest][vote.key_id]
+            if not self._signatures_by_link[oldest]:
+                del self._signatures_by_link[oldest]
         return True
 
     def certificate(self, link: Link, sets: Sequence[VotingSet]) -> Certificate | None:
         """Return the certificate for the block ``link.target``; None until a quorum of every set has voted for it.
 
-        Only votes that also name the source block of ``link`` count.
+        Only votes that also name the source block of ``link`` count. There are two ``sets`` while the voting set is
+        changing, and otherwise one.
         """
-        votes = self._links.get(link, {})
+        votes = self._signatures_by_link.get(link, {})
         parts = []
         for voting_set in sets:
-            signers = [i for i, p in enumerate(voting_set.producers) if p.key_id in votes][: voting_set.quorum]
+            voted = [rank for rank, producer in enumerate(voting_set.producers) if producer.key_id in votes]
+            # A valid certificate has exactly a quorum of signatures, so further votes are left out.
+            signers = voted[: voting_set.quorum]
             if len(signers) < voting_set.quorum:
                 return None
-            signatures = [votes[voting_set.producers[i].key_id] for i in signers]
+
+            signatures = [votes[voting_set.producers[rank].key_id] for rank in signers]
+            # The bitmap of signers has the same format as that of a transaction's void records.
             bitmap = void_bitmap(signers, len(voting_set.producers))
             parts.append(CertificatePart(voting_set.set_id, bitmap, signatures))
         return Certificate(*link.source, *link.target, parts)
 
     def signature(self, link: Link, key_id: bytes) -> bytes | None:
         """Return the verified signature on the vote of ``key_id`` for ``link``; None if there is no such vote."""
-        return self._links.get(link, {}).get(key_id)
+        return self._signatures_by_link.get(link, {}).get(key_id)
 
     def prune(self, final_height: int) -> None:
         """Drop votes for targets at or below the final block."""
-        self._links = {link: votes for link, votes in self._links.items() if link.target.height > final_height}
-        for key_id, links in self._by_key.items():
-            self._by_key[key_id] = [link for link in links if link.target.height > final_height]
+        self._signatures_by_link = {
+            link: votes for link, votes in self._signatures_by_link.items() if link.target.height > final_height
+        }
+        for key_id, links in self._links_by_key.items():
+            self._links_by_key[key_id] = [link for link in links if link.target.height > final_height]
 
 
 def check_certificate(
@@ -218,11 +251,12 @@ def check_certificate(
 ) -> None:
     """Raise InvalidVote unless ``certificate`` has valid signatures by a quorum of each of ``sets``, in their order.
 
-    verified_signature: returns the signature of a vote, given its link and key id, if this node has verified it before;
-        else None. A signature that it returns is not verified again.
+    ``verified_signature`` is given a link and a key id. It returns the signature of that vote if this node has verified
+    it before, and otherwise None. A signature that it returns is not verified again.
     """
     link = link_of(certificate)
     digest = digest_of(chain_id, link)
+
     # [REJECT] The target is above the source
     if link.target.height <= link.source.height:
         raise InvalidVote(
@@ -230,24 +264,30 @@ def check_certificate(
             where="t_height",
             expected=f"> {link.source.height}",
         )
+
     # [REJECT] It has a part for each set that must sign
     if [part.set_id for part in certificate.parts] != [voting_set.set_id for voting_set in sets]:
         raise InvalidVote(
             "the certificate was signed by the wrong voting sets",
             where="parts",
-            expected=[s.set_id for s in sets],
-            actual=[p.set_id for p in certificate.parts],
+            expected=[voting_set.set_id for voting_set in sets],
+            actual=[part.set_id for part in certificate.parts],
         )
+
     for part, voting_set in zip(certificate.parts, sets, strict=True):
         signers = bitmap_indexes(part.signers)
         size = len(voting_set.producers)
-        # [REJECT] The bitmap is of the set's size and has exactly a quorum of signers, one signature each
-        if len(part.signers) != (size + 7) // 8 or (signers and signers[-1] >= size):
+
+        # [REJECT] The bitmap has one bit for each producer of the set, rounded up to whole bytes
+        has_wrong_length = len(part.signers) != (size + 7) // 8
+        if has_wrong_length or (signers and signers[-1] >= size):
             raise InvalidVote(
                 "the bitmap does not match the size of the voting set",
                 where="parts.signers",
                 expected=f"{size} producers",
             )
+
+        # [REJECT] It has exactly a quorum of signers, with one signature each
         if len(signers) != voting_set.quorum or len(part.signatures) != len(signers):
             raise InvalidVote(
                 "the certificate does not have a quorum of signatures",
@@ -255,6 +295,7 @@ def check_certificate(
                 expected=voting_set.quorum,
                 actual=len(signers),
             )
+
         for index, signature in zip(signers, part.signatures, strict=True):
             producer = voting_set.producers[index]
             if verified_signature(link, producer.key_id) == signature:
