@@ -1,15 +1,30 @@
 """Submits the transactions in the outbox to a node, follows them until they are final, and signs expired ones again.
 
-A transaction stays in the outbox until a node reports it as final. If a node refuses a single record, that record
-becomes a dead letter, and the other records of the transaction are signed again. Otherwise, records are signed again
-only when a node has a final block that is later than the expiry of their transaction, or that revokes its key.
-No later block can contain it.
+The *outbox* is the agent's table of signed transactions. It keeps each until a node reports it as final, and not just
+as stored, because that node could still lose its disk, and with it the only copy (ADR 0012). A *dead letter* is a CDR
+that could not be recorded, and is kept for the operator. The API calls the status of a transaction a *promise*.
 
-If a record was refused because the chain's rules have changed, all records of its transaction are rebuilt from their
-documents. Only those that were built from several documents are signed again unchanged.
+``run`` repeats three kinds of task, which share the loaded transactions. In the ordinary case:
 
-Nothing is lost by a crash: the agent asks the nodes again which transactions they have, and the ledger counts a record
-once.
+1. ``submit_next`` loads a transaction from the outbox, and posts it to a node, which stores it.
+2. ``poll_submitted`` asks that node for its status, at growing intervals. Once it is final, it is deleted.
+
+The third task, ``probe_failed_nodes``, finds out when a node that has failed can be used again.
+
+What else can happen to a transaction (see ``_apply_outcome`` and ``_apply_statuses``):
+
+- The node fails, or no longer knows the transaction. The same bytes are submitted again, possibly to another node.
+- The node refuses a single record. That record becomes a dead letter, and the others are signed again.
+- The node refuses a record, and the chain's rules may have changed since it was built. All records of the transaction
+  are rebuilt from their documents. Only those that were built from several documents are signed again unchanged.
+- The transaction is too large, or has calls that are too old. It is divided, or those calls become dead letters.
+- The transaction expires, or its key is no longer valid. Its records are signed again.
+
+Two transactions with the same records should never both be able to get into a block. Expiry by the agent's clock
+is therefore not enough to replace a transaction: a node must have a final block that is at least as late as the expiry.
+
+Nothing is lost by a crash. What is known about nodes is only in memory, so the agent submits the whole outbox again. A
+node recognises the transactions that it has, and the ledger counts a record once.
 
 Source: docs/connect/agent.md, "What delivery promises".
 """
@@ -60,6 +75,7 @@ block, and validates them again at every start. Emergency calls are exempt."""
 POST_TRANSACTIONS: Final = 32
 """The most transactions in one request to a node."""
 POST_BYTES: Final = 1024 * 1024
+"""The most bytes of transactions in one request, unless it has only one."""
 SIMULTANEOUS_POSTS_MAX: Final = 3
 """The number of simultaneous requests, because a node answers each only after a disk sync."""
 STATUS_BATCH_SIZE: Final = 64
@@ -70,11 +86,14 @@ POLL_INTERVAL_MS: Final = 250
 """The time until the second status request; each later interval is a fifth longer. Most transactions are final within
 two seconds."""
 POLL_INTERVAL_MS_MAX: Final = 5_000
+"""The longest time between two status requests for a transaction."""
 RETRY_DELAY_MS: Final = 5_000
+"""The time until a transaction is submitted again if it was too early by the node's clock."""
 ALLOWANCE_MS: Final = 60_000
 """The pause after a node has refused transactions because the member has used up its daily allowance of data. It is
 short, because the members can vote for a higher allowance at any time."""
 IDLE_S: Final = 0.25
+"""The pause of a task that found nothing to do."""
 EMPTY_QUEUE_PAUSE_S: Final = 10.0
 """Replaces ``IDLE_S`` while there is nothing to deliver. A new transaction ends the pause at once."""
 CLOCK_CHECK_MS: Final = 60_000
@@ -116,6 +135,7 @@ class DeliveryCounters:
     final: int = 0
     """Records that are final. They include the duplicates, which are counted in ``void``."""
     void: int = 0
+    """Records that are final, but do not count because they are duplicates."""
     resigned: int = 0
     """Records that were signed again, because they had expired or shared a transaction with a refused one."""
 
@@ -124,16 +144,20 @@ class DeliveryCounters:
 class _LoadedTransaction:
     """A transaction loaded from the outbox."""
 
-    sent: OutboxEntry
+    entry: OutboxEntry
+    """Its row in the outbox, without the signed bytes."""
     node: str = ""
     """The address of the node that has the transaction; empty if none is known."""
     is_under_way: bool = False
+    """Whether a task is submitting it, so that no other task takes it."""
     is_counted: bool = False
+    """Whether ``DeliveryCounters.stored`` includes its records, so that a second submission does not add them."""
     not_before_ms: int = 0
     """The earliest time to submit the transaction or ask for its status, by the monotonic clock."""
-    wait_ms: int = POLL_INTERVAL_MS
+    poll_interval_ms: int = POLL_INTERVAL_MS
+    """The time between its next status request and the one after that."""
     is_signing_key_outdated: bool = False
-    """The transaction was signed with an earlier key of the agent, which a node does not accept any more."""
+    """Whether the transaction was signed with an earlier key of the agent, which a node does not accept any more."""
     key_id: bytes = b""
     """The key that signed the transaction; empty until it is submitted."""
 
@@ -142,7 +166,7 @@ class Delivery:
     """Delivers the transactions of an outbox to the ledger until it is cancelled.
 
     Attributes:
-        counters: counts since the start.
+        counters: The counts of records since the start.
     """
 
     def __init__(
@@ -160,9 +184,20 @@ class Delivery:
         remaking: RebuildCallbacks | None = None,
         adapters: Mapping[str, Adapter] = MappingProxyType({}),
     ) -> None:
-        """pause: waits for the given number of seconds. remaking: None if the rules never change.
+        """Prepare the delivery. Nothing is sent before ``run`` is called.
 
-        adapters: each adapter by its name, to find the original documents of records that have to be rebuilt.
+        Args:
+            outbox: The signed transactions to deliver.
+            waiting: The agent's pending documents, from which those of refused records are deleted.
+            targets: Chooses the node for each request, and tracks which nodes have failed.
+            signer: Signs records again with the agent's present key.
+            clock: Gives the time of new transactions. It is set by the nodes' answers.
+            ask: Sends a request to a node.
+            add_dead_letters: Stores the dead letters of refused records.
+            steady_ms: Returns the monotonic clock.
+            pause: Waits for the given number of seconds.
+            remaking: Has records rebuilt after a change of the rules. It is None if the rules never change.
+            adapters: Each adapter by its name, to find the original documents of records that have to be rebuilt.
         """
         self.counters = DeliveryCounters()
         self._outbox = outbox
@@ -176,18 +211,27 @@ class Delivery:
         self._pause = pause
         self._remaking = remaking
         self._originals = OriginalDocuments(outbox.vault, adapters)
-        self._in_hand: dict[int, _LoadedTransaction] = {}
-        self._last_number = 0
-        self._hurried: list[bytes] = []
-        self._taken = b""
+
+        self._loaded: dict[int, _LoadedTransaction] = {}
+        """The transactions that are in memory, by their number in the outbox."""
+        self._last_loaded_number = 0
+        """The number up to which the outbox has been loaded in order."""
+        self._urgent_ids: list[bytes] = []
+        """The ids of urgent transactions, which are loaded ahead of that order."""
+        self._probe_transaction = b""
         """A transaction that a node has accepted, with which failed nodes are tested."""
         self._grown = asyncio.Event()
+        """Is set when the outbox has new transactions, which ends the pause of the tasks."""
         self._is_all_loaded = False
         self._unreadable_since_ms: int | None = None
-        """Since when the outbox cannot be read. Its transactions are at least that old."""
-        self._time_due_ms = 0
+        """The time since which the outbox has been unreadable, or None. Its transactions are at least that old."""
+
+        self._clock_check_due_ms = 0
+        """When a node is next asked for its time, by the monotonic clock."""
         self._final_age_ms = 0
+        """The age of the latest final block in the last answer of a node."""
         self._no_allowance_until_ms = 0
+        """The end of the pause for a used-up allowance, by the monotonic clock."""
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="outbox")
         self._log = structlog.get_logger().bind(part="delivery")
 
@@ -195,22 +239,23 @@ class Delivery:
     def oldest_ms(self) -> int | None:
         """Return the time of arrival of the oldest document that is signed but not final; None if there is none."""
         unloaded_ms = self._unreadable_since_ms if self._outbox.records else None
-        return next((loaded.sent.taken_ms for loaded in self._in_hand.values()), unloaded_ms)
+        return next((loaded.entry.taken_ms for loaded in self._loaded.values()), unloaded_ms)
 
     @property
     def is_stalled(self) -> bool:
         """Return whether nothing becomes final, and further transactions stay in the outbox meanwhile."""
         if self._final_age_ms <= STALL_MS:
             return False
-        submitted = (loaded for loaded in self._in_hand.values() if loaded.node or loaded.is_under_way)
-        return next(islice(submitted, STALLED_TRANSACTIONS_MAX - 1, None), None) is not None
+        submitted = (loaded for loaded in self._loaded.values() if loaded.node or loaded.is_under_way)
+        # Counting stops at the limit, because thousands of transactions may be loaded.
+        return len(list(islice(submitted, STALLED_TRANSACTIONS_MAX))) == STALLED_TRANSACTIONS_MAX
 
     def notify(self, urgent: Sequence[bytes] = ()) -> None:
         """Notify the delivery of new transactions in the outbox. Call it from the event loop's thread.
 
-        urgent: ids of transactions that are submitted first.
+        ``urgent`` has the ids of the transactions that are to be submitted first.
         """
-        self._hurried += urgent
+        self._urgent_ids += urgent
         self._is_all_loaded = False
         self._grown.set()
 
@@ -240,6 +285,7 @@ class Delivery:
 
     @property
     def _is_resting(self) -> bool:
+        """Return whether there is nothing to deliver, the clock is confirmed, and no node has failed."""
         return not self._outbox.records and self._clock.is_confirmed and not any(self._targets.failure_counts.values())
 
     async def _in_thread(self, work: Callable[..., T], *arguments: Any) -> T:
@@ -251,30 +297,32 @@ class Delivery:
         """Submit the next transactions, as many as fit into one request; return whether there were any."""
         if self._steady_ms() < self._no_allowance_until_ms:
             return False
-        if self._hurried:
-            hurried = self._hurried
-            self._hurried = []
-            for sent in await self._in_thread(self._outbox.find, hurried):
-                self._in_hand.setdefault(sent.number, _LoadedTransaction(sent))
-        if not self._is_all_loaded and len(self._in_hand) < LOADED_TRANSACTIONS_MAX:
+
+        if self._urgent_ids:
+            urgent_ids = self._urgent_ids
+            self._urgent_ids = []
+            for entry in await self._in_thread(self._outbox.find, urgent_ids):
+                self._loaded.setdefault(entry.number, _LoadedTransaction(entry))
+        if not self._is_all_loaded and len(self._loaded) < LOADED_TRANSACTIONS_MAX:
             await self._load_transactions()
+
         batch = self._take_unsent()
         if not batch:
             return False
         try:
             # Read only when a node is available, because this takes megabytes, and an outage may last long.
             url = await self._choose_node()
-            raws = await self._in_thread(self._outbox.signed_bytes, [loaded.sent.number for loaded in batch])
+            raws = await self._in_thread(self._outbox.signed_bytes, [loaded.entry.number for loaded in batch])
             answer = await self._ask("POST", f"{url}/v1/transactions", msgspec.msgpack.encode(raws))
-            outcomes = [
-                self._tolerate_key_fault(outcome, raw)
-                for outcome, raw in zip(parse_submit_answer(answer, len(batch)), raws, strict=True)
-            ]
+            answers = parse_submit_answer(answer, len(batch))
+            outcomes = [self._tolerate_key_fault(outcome, raw) for outcome, raw in zip(answers, raws, strict=True)]
+
             if any(outcome.fate is SubmitOutcome.AGAIN for outcome in outcomes):
                 self._note_node_failure(url, answer, outcomes)
             else:
                 self._targets.note_success(url)
-                self._taken = raws[0]
+                self._probe_transaction = raws[0]
+
             for loaded, outcome, raw in zip(batch, outcomes, raws, strict=True):
                 loaded.key_id = decode_noncanonical(raw, Transaction).envelope.key_id
                 await self._apply_outcome(loaded, outcome, url)
@@ -285,34 +333,39 @@ class Delivery:
 
     async def _load_transactions(self) -> None:
         """Load more transactions from the outbox. Concurrent calls are safe: none loads a transaction again."""
-        room = LOADED_TRANSACTIONS_MAX - len(self._in_hand)
+        room = LOADED_TRANSACTIONS_MAX - len(self._loaded)
+        # This is set before the read, so that a ``notify`` during the read is not overwritten.
         self._is_all_loaded = True
         try:
-            found = await self._in_thread(self._outbox.load, self._last_number, room)
+            entries = await self._in_thread(self._outbox.load, self._last_loaded_number, room)
         except BaseException:
             # Otherwise, the outbox would not be read again before a new transaction arrives.
             self._is_all_loaded = False
             self._unreadable_since_ms = self._unreadable_since_ms or now_ms()
             raise
         self._unreadable_since_ms = None
-        if len(found) == room:
+
+        if len(entries) == room:
             self._is_all_loaded = False
-        for sent in found:
-            if sent.number > self._last_number:
-                self._in_hand.setdefault(sent.number, _LoadedTransaction(sent))
-                self._last_number = sent.number
+        for entry in entries:
+            if entry.number > self._last_loaded_number:
+                self._loaded.setdefault(entry.number, _LoadedTransaction(entry))
+                self._last_loaded_number = entry.number
 
     def _take_unsent(self) -> list[_LoadedTransaction]:
         """Return unsent transactions, as many as fit into one request: emergency calls first, then the oldest."""
         now_ms = self._steady_ms()
         size = 0
         batch: list[_LoadedTransaction] = []
-        urgent = [loaded for loaded in self._in_hand.values() if loaded.sent.is_urgent]
-        for loaded in chain(urgent, () if self.is_stalled else self._in_hand.values()):
+        urgent = [loaded for loaded in self._loaded.values() if loaded.entry.is_urgent]
+        in_order = () if self.is_stalled else self._loaded.values()
+        # An urgent transaction is in both. The second time, it is skipped because it is under way.
+        for loaded in chain(urgent, in_order):
             if loaded.node or loaded.is_under_way or loaded.not_before_ms > now_ms:
                 continue
-            size += loaded.sent.size
-            if batch and (size > POST_BYTES or len(batch) == POST_TRANSACTIONS):
+            size += loaded.entry.size
+            is_request_full = size > POST_BYTES or len(batch) == POST_TRANSACTIONS
+            if batch and is_request_full:
                 break
             loaded.is_under_way = True
             batch.append(loaded)
@@ -323,9 +376,10 @@ class Delivery:
 
         The transaction is then submitted again later: the key may become valid, or the node may not know it yet.
         """
-        if outcome.fate is not SubmitOutcome.KEY or decode(raw, Transaction).envelope.key_id != self._signer.key_id:
-            return outcome
-        return TransactionAnswer(SubmitOutcome.AGAIN, outcome.reason)
+        is_present_key_refused = (
+            outcome.fate is SubmitOutcome.KEY and decode(raw, Transaction).envelope.key_id == self._signer.key_id
+        )
+        return TransactionAnswer(SubmitOutcome.AGAIN, outcome.reason) if is_present_key_refused else outcome
 
     async def _choose_node(self) -> str:
         """Return the address of the node for the next request. If all have failed, wait until one may be tried."""
@@ -338,32 +392,39 @@ class Delivery:
     def _note_node_failure(self, url: str, answer: NodeAnswer, outcomes: Sequence[TransactionAnswer] = ()) -> None:
         if self._targets.note_failure(url, self._steady_ms(), is_refusing=answer.status > 0):
             # The answer of a node can be logged: transactions contain no private fields that it could quote.
-            why = next(
-                (outcome.reason for outcome in outcomes if outcome.fate is SubmitOutcome.AGAIN), failure_reason(answer)
-            )
+            reasons = (outcome.reason for outcome in outcomes if outcome.fate is SubmitOutcome.AGAIN)
+            why = next(reasons, failure_reason(answer))
             self._log.warning("delivery failed, records kept", node=url, status=answer.status, why=why)
 
     async def _apply_outcome(self, loaded: _LoadedTransaction, outcome: TransactionAnswer, url: str) -> None:
         """Apply a node's answer to a submitted transaction."""
-        sent = loaded.sent
+        if outcome.fate is SubmitOutcome.AGAIN:
+            # The transaction stays unsent, so a later request takes it again.
+            return
         if outcome.fate in {SubmitOutcome.STORED, SubmitOutcome.ENDED, SubmitOutcome.KEY}:
+            # A transaction that has expired, or whose key is outdated, may have got into a block earlier. It is polled
+            # like a stored one, and its status decides whether its records are signed again.
             loaded.is_signing_key_outdated = outcome.fate is SubmitOutcome.KEY
             if outcome.fate is SubmitOutcome.STORED and not loaded.is_counted:
                 loaded.is_counted = True
-                self.counters.stored += sent.records
+                self.counters.stored += loaded.entry.records
             loaded.node = url
-            loaded.wait_ms = POLL_INTERVAL_MS
+            loaded.poll_interval_ms = POLL_INTERVAL_MS
             loaded.not_before_ms = self._steady_ms() + FIRST_POLL_DELAY_MS
         elif outcome.fate is SubmitOutcome.LATER:
             self._log.warning("delivery too early, records kept", node=url, why=outcome.reason)
             loaded.not_before_ms = self._steady_ms() + RETRY_DELAY_MS
-            self._time_due_ms = 0
+            # The agent's clock may be ahead, so it is checked at once.
+            self._clock_check_due_ms = 0
         elif outcome.fate is SubmitOutcome.ALLOWANCE:
             if self._steady_ms() >= self._no_allowance_until_ms:
                 self._log.warning("daily allowance used up, records kept", node=url, why=outcome.reason)
             self._no_allowance_until_ms = self._steady_ms() + ALLOWANCE_MS
-        elif outcome.fate is not SubmitOutcome.AGAIN and not await self._rebuild_records(loaded, outcome):
-            await self._sign_again(loaded, lambda items: _split_after_refusal(items, outcome), outcome.reason)
+        else:
+            # The node will never accept this transaction: a record is invalid or too old, or it is too large.
+            was_rebuilt = await self._rebuild_records(loaded, outcome)
+            if not was_rebuilt:
+                await self._sign_again(loaded, lambda items: _split_after_refusal(items, outcome), outcome.reason)
 
     # -- transaction status ------------------------------------------------------------------------------------------
 
@@ -373,15 +434,20 @@ class Delivery:
         Returns whether there are more transactions to ask about now.
         """
         now_ms = self._steady_ms()
-        due = [held for held in self._in_hand.values() if held.node and held.not_before_ms <= now_ms]
+        due = [loaded for loaded in self._loaded.values() if loaded.node and loaded.not_before_ms <= now_ms]
         if not due:
-            if self._time_due_ms <= now_ms or not self._clock.is_confirmed:
+            if self._clock_check_due_ms <= now_ms or not self._clock.is_confirmed:
+                # A request without transactions only fetches the node's time.
                 await self._request_statuses(await self._choose_node(), [])
             return False
-        # The node that stored the transaction is asked, unless it fails.
-        failing = self._targets.failure_counts
-        url = due[0].node if not failing.get(due[0].node) else await self._choose_node()
-        batch = list(islice((held for held in due if held.node in {due[0].node, url}), STATUS_BATCH_SIZE))
+
+        # The node that stored the first due transaction is asked, unless it is failing. Another node is then asked
+        # about the transactions of both.
+        storing_url = due[0].node
+        is_failing = self._targets.failure_counts.get(storing_url)
+        url = await self._choose_node() if is_failing else storing_url
+        due_at_node = (loaded for loaded in due if loaded.node in {storing_url, url})
+        batch = list(islice(due_at_node, STATUS_BATCH_SIZE))
         await self._request_statuses(url, batch)
         return len(due) > len(batch)
 
@@ -394,10 +460,10 @@ class Delivery:
         if len(entries) > STATUS_BATCH_SIZE:
             return False
         url, _ = self._targets.choose(self._steady_ms())
-        promises = parse_status_answer(await self._ask_for_statuses(url, entries))
-        if promises is None:
+        report = parse_status_answer(await self._ask_for_statuses(url, entries))
+        if report is None:
             return False
-        statuses = (promises.of.get(entry.tx_id) for entry in entries)
+        statuses = (report.of.get(entry.tx_id) for entry in entries)
         return all(status is not None and status.state in {"final", "void"} for status in statuses)
 
     async def _ask_for_statuses(self, url: str, entries: Sequence[OutboxEntry]) -> NodeAnswer:
@@ -405,75 +471,85 @@ class Delivery:
         return await self._ask("GET", f"{url}/v1/promises?tx_ids={ids}", None)
 
     async def _request_statuses(self, url: str, batch: list[_LoadedTransaction]) -> None:
-        # Before the statuses: what is not final after the revocation is, never will be.
+        """Ask a node for the statuses of ``batch`` and apply them. Its answer also sets the agent's clock."""
+        # Revocations are read first. If one is final, and a later answer does not have a transaction of that key in a
+        # block, it never will be in one. In the other order, it could have become final between the two answers.
         revoked = await self._find_revoked_keys(url, batch)
         offset_ms = self._clock.wall_offset_ms()
-        answer = await self._ask_for_statuses(url, [loaded.sent for loaded in batch])
-        promises = parse_status_answer(answer)
+        answer = await self._ask_for_statuses(url, [loaded.entry for loaded in batch])
+        report = parse_status_answer(answer)
+
         now_ms = self._steady_ms()
         for loaded in batch:
-            loaded.not_before_ms = now_ms + loaded.wait_ms
-            loaded.wait_ms = min(loaded.wait_ms * 6 // 5, POLL_INTERVAL_MS_MAX)
-        if promises is None:
+            loaded.not_before_ms = now_ms + loaded.poll_interval_ms
+            loaded.poll_interval_ms = min(loaded.poll_interval_ms * 6 // 5, POLL_INTERVAL_MS_MAX)
+        if report is None:
             self._note_node_failure(url, answer)
             return
         self._targets.note_success(url)
-        # An answer from before a step of the clock has an outdated time.
-        wrong_ms = 0 if self._clock.has_stepped_since(offset_ms) else self._clock.set_to_node_time(promises.now_ms)
-        self._time_due_ms = now_ms + CLOCK_CHECK_MS
-        self._final_age_ms = promises.now_ms - promises.final_time_ms
+
+        # If the system's clock was set during the request, the time in the answer is outdated.
+        wrong_ms = 0 if self._clock.has_stepped_since(offset_ms) else self._clock.set_to_node_time(report.now_ms)
+        self._clock_check_due_ms = now_ms + CLOCK_CHECK_MS
+        self._final_age_ms = report.now_ms - report.final_time_ms
         if abs(wrong_ms) > CLOCK_ERROR_MIN_MS:
             self._log.warning("clock is wrong, using the node's time", node=url, wrong_ms=wrong_ms)
-        await self._apply_statuses(batch, promises, revoked)
+        await self._apply_statuses(batch, report, revoked)
 
     async def _find_revoked_keys(self, url: str, batch: list[_LoadedTransaction]) -> set[bytes]:
         """Return the agent's earlier keys that have signed some of ``batch``, and whose revocation is final."""
         revoked = set()
-        for key_id in {loaded.key_id for loaded in batch} - {self._signer.key_id, b""}:
-            if is_key_revoked(await self._ask("GET", f"{url}/v1/state?key=key/{key_id.hex()}", None)):
+        earlier_keys = {loaded.key_id for loaded in batch} - {self._signer.key_id, b""}
+        for key_id in earlier_keys:
+            answer = await self._ask("GET", f"{url}/v1/state?key=key/{key_id.hex()}", None)
+            if is_key_revoked(answer):
                 revoked.add(key_id)
         return revoked
 
-    async def _apply_statuses(
-        self, batch: list[_LoadedTransaction], promises: StatusAnswer, revoked: set[bytes]
-    ) -> None:
-        """Apply the transaction statuses that a node returned. revoked: keys that can no longer get into a block."""
-        settled: list[tuple[_LoadedTransaction, int]] = []
+    async def _apply_statuses(self, batch: list[_LoadedTransaction], report: StatusAnswer, revoked: set[bytes]) -> None:
+        """Delete the transactions that a node reports as final, and replace those that can never become final.
+
+        ``revoked`` has the keys whose transactions can no longer get into a block.
+        """
+        finished: list[tuple[_LoadedTransaction, int]] = []
         for loaded in batch:
-            sent = loaded.sent
-            promised = promises.of.get(sent.tx_id)
-            if promised is None:
+            entry = loaded.entry
+            status = report.of.get(entry.tx_id)
+            if status is None:
                 continue
-            if promised.state == "final":
-                settled.append((loaded, promised.void))
-            elif promised.state == "void":
+            if status.state == "final":
+                finished.append((loaded, status.void))
+            elif status.state == "void":
                 # All records are duplicates. A node only reports this once the blocks with the earlier records are
                 # final.
-                settled.append((loaded, sent.records))
-            elif loaded.key_id in revoked and promised.state != "included":
-                await self._sign_again(loaded, lambda items: ([items], []), "")
-            elif promised.state in {"expired", "unknown"}:
-                is_over = loaded.is_signing_key_outdated and promised.state == "unknown"
-                if promises.final_time_ms >= sent.expires_ms or is_over:
-                    await self._sign_again(loaded, lambda items: ([items], []), "")
-                elif promised.state == "unknown":
-                    # The node has lost its disk, or it is not the one that stored the transaction.
+                finished.append((loaded, entry.records))
+            elif loaded.key_id in revoked and status.state != "included":
+                await self._sign_again(loaded, _keep_together, reason="")
+            elif status.state in {"expired", "unknown"}:
+                has_expired_for_good = report.final_time_ms >= entry.expires_ms
+                cannot_be_submitted = loaded.is_signing_key_outdated and status.state == "unknown"
+                if has_expired_for_good or cannot_be_submitted:
+                    await self._sign_again(loaded, _keep_together, reason="")
+                elif status.state == "unknown":
+                    # The node has lost its disk, or it is not the one that stored the transaction. Without a node, the
+                    # transaction is submitted again.
                     loaded.node = ""
                     loaded.not_before_ms = 0
-        if settled:
-            await self._delete_final(settled)
+        if finished:
+            await self._delete_final(finished)
 
-    async def _delete_final(self, settled: list[tuple[_LoadedTransaction, int]]) -> None:
+    async def _delete_final(self, finished: list[tuple[_LoadedTransaction, int]]) -> None:
         """Delete final transactions from the outbox; each is given with the number of duplicates among its records."""
 
-        def count() -> None:
-            self.counters.final += sum(loaded.sent.records for loaded, _ in settled)
-            self.counters.void += sum(void for _, void in settled)
+        def update_counters() -> None:
+            self.counters.final += sum(loaded.entry.records for loaded, _ in finished)
+            self.counters.void += sum(void_count for _, void_count in finished)
 
-        duplicates = [loaded.sent for loaded, void in settled if void == loaded.sent.records]
-        await self._in_thread(self._outbox.delete_final, [loaded.sent for loaded, _ in settled], count, duplicates)
-        for loaded, _ in settled:
-            self._in_hand.pop(loaded.sent.number, None)
+        all_void = [loaded.entry for loaded, void_count in finished if void_count == loaded.entry.records]
+        entries = [loaded.entry for loaded, _ in finished]
+        await self._in_thread(self._outbox.delete_final, entries, update_counters, all_void)
+        for loaded, _ in finished:
+            self._loaded.pop(loaded.entry.number, None)
 
     # -- nodes that failed -------------------------------------------------------------------------------------------
 
@@ -486,15 +562,15 @@ class Delivery:
         for url, is_refusing in self._targets.nodes_to_check(self._steady_ms()).items():
             # A node that answers status requests may still refuse transactions. So it gets a transaction that another
             # node has already stored.
-            raws = [self._taken] if is_refusing and self._taken else []
-            if raws:
-                answer = await self._ask("POST", f"{url}/v1/transactions", msgspec.msgpack.encode(raws))
-                is_back = (
-                    self._tolerate_key_fault(parse_submit_answer(answer, 1)[0], raws[0]).fate is not SubmitOutcome.AGAIN
-                )
+            probe = self._probe_transaction
+            if is_refusing and probe:
+                answer = await self._ask("POST", f"{url}/v1/transactions", msgspec.msgpack.encode([probe]))
+                (outcome,) = parse_submit_answer(answer, 1)
+                is_back = self._tolerate_key_fault(outcome, probe).fate is not SubmitOutcome.AGAIN
             else:
                 answer = await self._ask("GET", f"{url}/v1/promises?tx_ids=", None)
                 is_back = parse_status_answer(answer) is not None
+
             if is_back:
                 self._targets.note_success(url)
                 self._log.info("node answers again", node=url)
@@ -512,19 +588,19 @@ class Delivery:
         again unchanged.
         """
         remaking = self._remaking
-        if (
-            outcome.fate is not SubmitOutcome.RECORD
-            or not remaking
-            or not await remaking.may_have_changed_since(loaded.sent.taken_ms)
-        ):
+        if outcome.fate is not SubmitOutcome.RECORD or not remaking:
             return False
-        whole, others = await self._in_thread(self._split_rebuildable, loaded.sent)
-        if not whole:
+        if not await remaking.may_have_changed_since(loaded.entry.taken_ms):
             return False
-        dead = await self._sign_again(loaded, lambda _: ([others], whole), BY_OLD_RULES + outcome.reason)
-        # Only after they were removed from the outbox, because their records would be recognized as known there. After
-        # a crash before this line, the next start does it.
-        remaking.send_again(dead)
+        rebuildable, others = await self._in_thread(self._split_rebuildable, loaded.entry)
+        if not rebuildable:
+            return False
+
+        # A record is rebuilt by making its document a dead letter, and retrying that at once.
+        dead_letters = await self._sign_again(loaded, lambda _: ([others], rebuildable), BY_OLD_RULES + outcome.reason)
+        # The retry must follow their removal from the outbox, or their records would be recognised as known. After a
+        # crash before this line, the next start requests it.
+        remaking.send_again(dead_letters)
         return True
 
     async def _sign_again(self, loaded: _LoadedTransaction, split: Split, reason: str) -> list[DeadLetter]:
@@ -532,45 +608,59 @@ class Delivery:
 
         Returns the dead letters of the records that ``split`` rejects.
         """
-        count, dead = await self._in_thread(self._replace_transaction, loaded.sent, split, reason)
-        self._in_hand.pop(loaded.sent.number, None)
-        self.counters.resigned += count
+        resigned_count, dead_letters = await self._in_thread(self._replace_transaction, loaded.entry, split, reason)
+        self._loaded.pop(loaded.entry.number, None)
+        self.counters.resigned += resigned_count
         self.notify()
-        return dead
+        return dead_letters
 
-    def _replace_transaction(self, sent: OutboxEntry, split: Split, reason: str) -> tuple[int, list[DeadLetter]]:
-        groups, refused = split(self._records_of(sent))
-        now_ms = max(self._clock.now_ms(), sent.created_ms + 1)
+    def _replace_transaction(self, entry: OutboxEntry, split: Split, reason: str) -> tuple[int, list[DeadLetter]]:
+        """Replace a transaction in the outbox by newly signed ones. This blocks, and runs in the thread.
+
+        Returns the number of records that were signed again, and the dead letters of the others.
+        """
+        groups, refused = split(self._records_of(entry))
+        # A later time gives the new transaction another id, even if its records and key are the same.
+        now_ms = max(self._clock.now_ms(), entry.created_ms + 1)
         outgoing = [signed for group in groups for signed in self._signer.pack(group, now_ms=now_ms)]
-        dead = [self._dead_letter_of(item, reason) for item in refused]
-        if dead:
-            self._add_dead_letters(dead)
+        dead_letters = [self._dead_letter_of(item, reason) for item in refused]
+        if dead_letters:
+            self._add_dead_letters(dead_letters)
 
         def delete_finished(db: sqlite3.Connection) -> None:
-            for letter in dead:
+            for letter in dead_letters:
                 self._waiting.delete_finished(db, letter.kind, letter.document, letter.slip)
 
         # After a crash before this line, the record is refused again, and its dead letter already exists.
-        self._outbox.replace(sent, outgoing, [item.record_key for item in refused], delete_finished)
-        return sum(map(len, groups)), dead
+        self._outbox.replace(entry, outgoing, [item.record_key for item in refused], delete_finished)
+        return sum(map(len, groups)), dead_letters
 
-    def _split_rebuildable(self, sent: OutboxEntry) -> tuple[list[SignableRecord], list[SignableRecord]]:
+    def _split_rebuildable(self, entry: OutboxEntry) -> tuple[list[SignableRecord], list[SignableRecord]]:
         """Split the records of a transaction into those that can be rebuilt from a document, and the others."""
-        whole: list[SignableRecord] = []
+        rebuildable: list[SignableRecord] = []
         others: list[SignableRecord] = []
-        for item in self._records_of(sent):
-            _, is_whole = self._originals.find(item)
-            (whole if is_whole else others).append(item)
-        return whole, others
+        for item in self._records_of(entry):
+            _, is_rebuildable = self._originals.find(item)
+            if is_rebuildable:
+                rebuildable.append(item)
+            else:
+                others.append(item)
+        return rebuildable, others
 
-    def _records_of(self, sent: OutboxEntry) -> list[SignableRecord]:
-        transaction = decode(self._outbox.signed_bytes([sent.number])[0], Transaction)
-        return self._outbox.records_of(sent.number, transaction.items)
+    def _records_of(self, entry: OutboxEntry) -> list[SignableRecord]:
+        raw = self._outbox.signed_bytes([entry.number])[0]
+        transaction = decode(raw, Transaction)
+        return self._outbox.records_of(entry.number, transaction.items)
 
     def _dead_letter_of(self, item: SignableRecord, reason: str) -> DeadLetter:
         """Return the dead letter of a record, with its original document if that still exists."""
         document, _ = self._originals.find(item)
         return DeadLetter(document or item.data, item.kind, "delivery", reason, self._originals.slip_of(item))
+
+
+def _keep_together(items: list[SignableRecord]) -> tuple[list[list[SignableRecord]], list[SignableRecord]]:
+    """Return all records as one group, and reject none. This is the ``Split`` for a transaction without a fault."""
+    return [items], []
 
 
 def _split_after_refusal(
@@ -579,13 +669,19 @@ def _split_after_refusal(
     """Return the groups in which to sign ``items`` again after a refusal, and the items that are rejected."""
     if outcome.fate is SubmitOutcome.RECORD and outcome.index < len(items):
         # The records before the invalid one are valid, or will be checked again in a smaller transaction.
-        return [items[: outcome.index], items[outcome.index + 1 :]], [items[outcome.index]]
+        before = items[: outcome.index]
+        after = items[outcome.index + 1 :]
+        return [before, after], [items[outcome.index]]
+
     if outcome.fate is SubmitOutcome.OLD:
         records = read_records([item.data for item in items])
         times_ms = [getattr(record, outcome.field) for record in records]
-        old = [item for item, time_ms in zip(items, times_ms, strict=True) if time_ms < outcome.bound_ms]
-        gone = {item.record_key for item in old}
-        return [[item for item in items if item.record_key not in gone]], old
+        too_old = [item for item, time_ms in zip(items, times_ms, strict=True) if time_ms < outcome.bound_ms]
+        too_old_keys = {item.record_key for item in too_old}
+        in_time = [item for item in items if item.record_key not in too_old_keys]
+        return [in_time], too_old
+
+    # The transaction is too large, or the node named no record of it. It is halved, down to a single refused record.
     if len(items) == 1:
         return [], items
     half = len(items) // 2
