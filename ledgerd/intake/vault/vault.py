@@ -1,12 +1,33 @@
 """The party vault: the private parts of a carrier's own records, encrypted at rest.
 
-Beside each private part, the vault stores the record key and the record's position on the chain, so that the node
-accepts each record only once. All other data is in ``segments`` of about 1,000 calls of one month, each compressed and
-encrypted with a key of its own. ``erasure`` rewrites a segment under a new key, and destroys the old one.
+A record on the chain has only a salted commitment to its *private part*: the numbers, the Call-ID, the raw CDR and so
+on. The values are kept here, where they can be erased. ``Vault`` is the interface to the modules of this package.
 
-Encrypted data is in SQLite (write-ahead log, every commit synced), and keys are in separate files
-(``intake.vault.key_files``). Only one process can open a vault. Calls block; they may come from any thread, one at a
-time.
+Terms:
+
+- A *party* is a caller or callee, and a *period* is the month in which a call was set up.
+- The *record key* identifies a call and leg. The *number* of a record counts the vault's records in order of arrival.
+- The *position* of a record is the id of its transaction and its index there. Its *routes* name the call's partners.
+- A *segment* holds the private parts of about 1,000 calls of one month, compressed and encrypted with its own key.
+- *Old rows* are the records that earlier formats stored one by one, in the table ``record``. They are not converted, so
+  many methods here look in both places.
+
+Reading a record takes three steps. The index ``_files.numbers`` gives the number for a record key, ``RecordLookup``
+finds the row with that number, and the row names the segment to decrypt. The index may also return records that were
+replaced or deleted, which is why records are passed around as pairs of number and key, and looked up by both.
+
+Invariants:
+
+- Everything that one ``transaction`` stores is in one synced SQLite commit, so a crash leaves all of it or none. The
+  index is derived from the database, and is updated after the commit.
+- Encrypted data is in SQLite, but its keys are in separate files (``key_files``), because SQLite leaves copies of
+  deleted values in its pages and its log. ``erasure`` rewrites a segment under a new key, and destroys the old one. An
+  erasure that a crash interrupted is finished when the vault is next opened.
+- Record keys, positions and routes are not encrypted, and outlast an erasure. The node thus still accepts each record
+  only once.
+- Only one process can open a vault. Calls block; they may come from any thread, and take turns by one lock.
+
+A row and a key for each call or person would be simpler, but take several times the space of the content (ADR 0057).
 
 Source: docs/operate/privacy.md, "The vault".
 """
@@ -62,9 +83,9 @@ from ledgerd.intake.vault.vault_files import ALL_MONTHS, PAGE_BYTES, MonthRange,
 __all__ = ["AnyEntry", "RecordPosition", "Vault", "VaultEntry", "VaultRow"]
 
 SEARCHED_SEGMENTS: Final = 16
-"""Number of segments after which a search lets other threads use the vault."""
+"""The number of segments after which a search lets other threads use the vault."""
 NUMBER_MAX: Final = (1 << 63) - 1
-"""Largest integer of SQLite."""
+"""The largest integer of SQLite."""
 
 _OLD_ROWS: Final = "SELECT number, record_key, period FROM record"
 _BY_NUMBER_AND_KEY: Final = "number = ? AND record_key = ?"
@@ -80,10 +101,11 @@ class VaultRow:
     """The data of a record beside its private part: a hash of its document, and its position on the chain."""
 
     content: bytes
-    """Keyed hash of the document; empty if it was erased, so that a second submission can no longer be compared."""
+    """The keyed hash of the document. It is empty after an erasure, when a repeat can no longer be compared with it."""
     tx_id: bytes | None
-    """Id of the transaction that contains the record; None if the vault does not know it yet."""
+    """The id of the transaction that contains the record, or None if the vault does not know it yet."""
     index: int
+    """The index of the record in that transaction, or 0 if that is not known."""
 
 
 class NumberedRecord(NamedTuple):
@@ -92,6 +114,7 @@ class NumberedRecord(NamedTuple):
     number: int
     record_key: bytes
     period: str
+    """The month in which the call was set up."""
 
 
 class RoutedRecords(NamedTuple):
@@ -114,12 +137,12 @@ class Vault:
     """The vault of one member at one node: stores the private parts of its records, encrypted.
 
     Attributes:
-        directory: the vault's folder.
-        content_hash: returns the 32-byte keyed hash of a document.
-        erasure: erases parties and months, and applies dispute holds and the retention policy.
-        erasure_check: checks that erased data is gone.
-        erasure_reports: reports erasures to the chain.
-        temporary_keys: for copies of fields and routes outside the vault.
+        directory: The vault's directory.
+        content_hash: Returns the 32-byte keyed hash of a document.
+        erasure: Erases parties and months, and applies dispute holds and the retention policy.
+        erasure_check: Checks that erased data is gone.
+        erasure_reports: Reports erasures to the chain.
+        temporary_keys: The keys that encrypt copies of fields and routes outside the vault.
     """
 
     def __init__(
@@ -127,19 +150,27 @@ class Vault:
     ) -> None:
         """Open or create the vault in ``directory``, and finish erasures that a crash interrupted.
 
-        secret: the member's 32 bytes. notify: is called with a sentence before work that takes long. Raises ConfigError
-        for another member's secret, StoreLocked if another process has the vault open, StoreVersion for another format,
-        StoreDamaged or StoreError if a file cannot be read.
+        Args:
+            directory: The vault's directory.
+            secret: The member's secret of 32 bytes.
+            notify: Is called with a sentence before work that takes long.
+            page_bytes: The page size of a new database. An existing one keeps its own.
 
-        page_bytes: the page size of a new database. An existing one keeps its own.
+        Raises:
+            ConfigError: The secret is another member's.
+            StoreLocked: Another process has the vault open.
+            StoreVersion: The vault has another format.
+            StoreError: A file cannot be read. If it is damaged, the error is StoreDamaged.
         """
         self.directory = directory
         self._files = VaultFiles(directory, secret, notify, page_bytes)
         self._db = self._files.db
         self._lock = self._files.lock
-        self._translated = self._files.converted_errors
+        self._converted_errors = self._files.converted_errors
+        """Returns a context in which SQLite's errors become StoreError and its subclasses."""
         self.content_hash = self._files.names.content_hash
         self._sealing = AESGCM(derive_key(secret, "sealed"))
+
         self._segments = SegmentReader(self._files)
         self._writer = SegmentWriter(self._files, self._segments)
         self._lookup = RecordLookup(self._files, self._segments)
@@ -176,46 +207,62 @@ class Vault:
         the commit raises, nothing is changed. Raises as ``store`` does. A block that changes stored routes must call
         ``temporary_keys.destroy``.
 
-        discarded: keys of records that will never be on the ledger; their data is deleted.
-
-        record_keys_by_transaction: the id of each new transaction with records of this vault, and the keys of all its
-        records in order.
+        Args:
+            entries: The records to store. Each replaces an older one with the same record key.
+            positions: The positions of records, which may be among ``entries`` or have been stored before.
+            discarded: The keys of records that will never be on the ledger. Their data is deleted.
+            record_keys_by_transaction: The positions of whole transactions: the id of each new transaction with records
+                of this vault, and the keys of all its records in order.
         """
-        with self._lock, self._translated():
-            tx_ids = self._number_transactions(
-                [*(place.tx_id for place in positions), *(tx_id for tx_id, _ in record_keys_by_transaction)]
-            )
-            at: dict[bytes, RowPosition] = {place.record_key: (tx_ids[place.tx_id], place.index) for place in positions}
+        with self._lock, self._converted_errors():
+            # A row names its transaction by a number in the table "tx", and not by its id.
+            tx_ids = [place.tx_id for place in positions]
+            tx_ids += [tx_id for tx_id, _ in record_keys_by_transaction]
+            tx_numbers = self._number_transactions(tx_ids)
+            position_by_key: dict[bytes, RowPosition] = {
+                place.record_key: (tx_numbers[place.tx_id], place.index) for place in positions
+            }
             for tx_id, keys in record_keys_by_transaction:
-                at.update(zip(keys, zip(repeat(tx_ids[tx_id]), count()), strict=False))
+                consecutive_positions = zip(repeat(tx_numbers[tx_id]), count())
+                position_by_key.update(zip(keys, consecutive_positions, strict=False))
+
             # If several entries have the same record key, the last one counts.
-            latest = {entry.record_key: entry for entry in entries}
-            # New records are inserted with their positions, because updating them later would double the time.
-            new = [one if isinstance(one, EncodedEntry) else encode_entry(one) for one in latest.values()]
-            new_positions = [at.pop(key, _NO_POSITION) for key in latest]
-            numbers = self._files.numbers
-            replaced = numbers.find([*latest, *discarded])
-            placed = numbers.find(at)
-            last = 0
+            entry_by_key = {entry.record_key: entry for entry in entries}
+            new_entries = [
+                entry if isinstance(entry, EncodedEntry) else encode_entry(entry) for entry in entry_by_key.values()
+            ]
+            # New records are inserted with their positions, because updating them later would double the time. That
+            # leaves only the positions of earlier records in ``position_by_key``.
+            new_positions = [position_by_key.pop(key, _NO_POSITION) for key in entry_by_key]
+
+            key_index = self._files.numbers
+            to_delete = key_index.find([*entry_by_key, *discarded])
+            to_position = key_index.find(position_by_key)
             if entries:
-                numbers.prepare_to_add()
+                # Whatever can fail in the index is done now, because adding to it after the commit must not fail.
+                key_index.prepare_to_add()
                 self._files.choose_journal_mode(len(entries))
-            with self._files.transaction(keeps_records=not replaced) as db:
-                # Replaced, not changed: it gets a new number, so that no earlier erasure affects it.
-                db.executemany(f"DELETE FROM record WHERE {_BY_NUMBER_AND_KEY}", replaced)  # noqa: S608 - names only
-                db.executemany("INSERT INTO tx (id, number) VALUES (?, ?)", tx_ids.items())
-                self._writer.delete(find_rows(db, replaced))
-                self._update(("tx_id", "tx_index"), {(number, key): at[key] for number, key in placed})
-                if new:
-                    last = self._writer.add(new, new_positions)
+
+            last_number = 0
+            with self._files.transaction(keeps_records=not to_delete) as db:
+                # A record is replaced, and not changed: it gets a new number, so that no earlier erasure affects it.
+                # The record to delete may be an old row, or in a segment.
+                db.executemany(f"DELETE FROM record WHERE {_BY_NUMBER_AND_KEY}", to_delete)  # noqa: S608 - names only
+                db.executemany("INSERT INTO tx (id, number) VALUES (?, ?)", tx_numbers.items())
+                self._writer.delete(find_rows(db, to_delete))
+                earlier_positions = {(number, key): position_by_key[key] for number, key in to_position}
+                self._update(("tx_id", "tx_index"), earlier_positions)
+                if new_entries:
+                    last_number = self._writer.add(new_entries, new_positions)
                 yield db
-            if new:
-                numbers.add(list(latest), last)
+
+            if new_entries:
+                key_index.add(list(entry_by_key), last_number)
 
     @contextmanager
     def read_connection(self) -> Iterator[sqlite3.Connection]:
         """Yield the connection for read-only statements on tables that the agent keeps in this database."""
-        with self._lock, self._translated():
+        with self._lock, self._converted_errors():
             yield self._db
 
     def encrypt_with_member_secret(self, data: bytes, bound: bytes) -> bytes:
@@ -235,13 +282,13 @@ class Vault:
 
     def find(self, record_keys: Sequence[bytes]) -> dict[bytes, VaultRow]:
         """Return the document's hash and the position on the chain of each record that the vault has, by record key."""
-        with self._lock, self._translated():
+        with self._lock, self._converted_errors():
             return self._read_rows(self._files.numbers.find(record_keys))
 
     def find_by_number(self, records: Sequence[NumberedRecord]) -> dict[bytes, VaultRow]:
         """Return the same as ``find`` for records that a search has returned, but faster."""
-        with self._lock, self._translated():
-            return self._read_rows([(one.number, one.record_key) for one in records])
+        with self._lock, self._converted_errors():
+            return self._read_rows([(record.number, record.record_key) for record in records])
 
     def _read_rows(self, records: Sequence[tuple[int, bytes]]) -> dict[bytes, VaultRow]:
         rows = self._lookup.locate(records)
@@ -250,30 +297,31 @@ class Vault:
 
     def routes_of(self, record_keys: Sequence[bytes]) -> dict[bytes, str]:
         """Return the routes of each record that the vault has, as in ``VaultEntry``."""
-        with self._lock, self._translated():
+        with self._lock, self._converted_errors():
             rows = self._lookup.locate_with_routes(self._files.numbers.find(record_keys))
             return {row.record_key: row.routes for row in rows}
 
     def routes_and_callees(self, record_keys: Sequence[bytes]) -> tuple[dict[bytes, str], dict[bytes, bytes]]:
         """Return the result of ``routes_of``, and each callee that was not erased."""
-        return self.routed_records(record_keys)[:2]
+        routed = self.routed_records(record_keys)
+        return routed.routes, routed.callees
 
     def routes_and_values(self, record_keys: Sequence[bytes]) -> dict[bytes, tuple[str, dict[str, bytes]]]:
         """Return the routes and the remaining private fields of each record for which ``private_view`` has a result."""
-        with self._lock, self._translated():
+        with self._lock, self._converted_errors():
             rows = self._lookup.locate_with_routes(self._files.numbers.find(record_keys))
             values = self._lookup.values_of(rows)
             return {row.record_key: (row.routes, values[row.record_key]) for row in rows if row.record_key in values}
 
     def find_complete(self, records: Sequence[tuple[int, bytes]]) -> set[bytes]:
         """Decrypt records, given by number and key; return the keys of those that have all their private fields."""
-        with self._lock, self._translated():
+        with self._lock, self._converted_errors():
             values = self._lookup.values_of(self._lookup.locate(records))
         return {record_key for record_key, fields in values.items() if len(fields) == len(PRIVATE_FIELDS)}
 
     def routed_records(self, record_keys: Sequence[bytes]) -> RoutedRecords:
         """Return what settlement needs of the records that the vault has."""
-        with self._lock, self._translated():
+        with self._lock, self._converted_errors():
             rows = self._lookup.locate_with_routes(self._files.numbers.find(record_keys))
             callees, call_ids = self._lookup.parties(rows, ["callee", "call_id"])
             return RoutedRecords({row.record_key: row.routes for row in rows}, callees, call_ids)
@@ -282,22 +330,30 @@ class Vault:
         self, records: Sequence[RecordPosition]
     ) -> tuple[dict[bytes, str], dict[bytes, bytes], dict[bytes, bytes]]:
         """Return the result of ``routes_of``, and the callers and the callees that were not erased."""
-        with self._lock, self._translated():
-            # The records of a transaction usually have consecutive numbers, so the index is asked for one of them.
-            samples = {record.record_key: record for record in {record.tx_id: record for record in records}.values()}
-            numbered = self._files.numbers.find(samples)
-            starts = {samples[key].tx_id: number - samples[key].index for number, key in numbered}
-            rows = self._lookup.locate_with_routes(
-                [(starts.get(at.tx_id, 0) + at.index, at.record_key) for at in records]
-            )
-            others = {record.record_key for record in records}.difference([row.record_key for row in rows])
-            rows += self._lookup.locate_with_routes(self._files.numbers.find(others))
+        with self._lock, self._converted_errors():
+            # The records of a transaction usually have consecutive numbers, so the index is asked for only one of them.
+            # If the record at index 3 has the number 503, that at index 7 probably has 507.
+            sample_by_tx = {record.tx_id: record for record in records}
+            sample_by_key = {sample.record_key: sample for sample in sample_by_tx.values()}
+            first_number_by_tx: dict[bytes, int] = {}
+            for number, key in self._files.numbers.find(sample_by_key):
+                sample = sample_by_key[key]
+                first_number_by_tx[sample.tx_id] = number - sample.index
+            guesses = [
+                (first_number_by_tx.get(record.tx_id, 0) + record.index, record.record_key) for record in records
+            ]
+            rows = self._lookup.locate_with_routes(guesses)
+
+            # A wrong guess finds nothing, because the key must match too. Those records are looked up in the index.
+            missed_keys = {record.record_key for record in records}.difference([row.record_key for row in rows])
+            rows += self._lookup.locate_with_routes(self._files.numbers.find(missed_keys))
+
             callers, callees = self._lookup.parties(rows, ["caller", "callee"])
             return {row.record_key: row.routes for row in rows}, callers, callees
 
     def store_routes(self, routes: Mapping[bytes, str]) -> None:
         """Replace the routes of records, by record key, durably."""
-        with self._lock, self._translated():
+        with self._lock, self._converted_errors():
             numbered = self._files.numbers.find(list(routes))
             with self._files.transaction() as db:
                 lists = store_route_lists(db, routes.values())
@@ -315,35 +371,44 @@ class Vault:
     def private_view(self, record_key: bytes, number: int | None = None) -> PrivateView | None:
         """Return the private fields of a record, and why some were erased; None if the vault never had any of them.
 
-        number: the record's number, if a search has found it. Raises as ``private_part`` does.
+        ``number`` saves the lookup in the index if a search has found the record. Raises as ``private_part`` does.
         """
-        with self._lock, self._translated():
+        with self._lock, self._converted_errors():
             candidates = self._files.numbers.find([record_key]) if number is None else [(number, record_key)]
-            stored = next(map(self._lookup.fields_of, self._lookup.locate(candidates)), None)
+            rows = self._lookup.locate(candidates)
+            stored = self._lookup.fields_of(rows[0]) if rows else None
             return None if stored is None else self._view_of(stored)
 
     def routes_and_views(self, record_keys: Sequence[bytes]) -> tuple[dict[bytes, str], dict[bytes, PrivateView]]:
         """Return the result of ``routes_of``, and each record's ``private_view`` unless that is None."""
-        with self._lock, self._translated():
+        with self._lock, self._converted_errors():
             rows = self._lookup.locate_with_routes(self._files.numbers.find(record_keys))
             views = {key: self._view_of(stored) for key, stored in self._lookup.fields_of_each(rows).items()}
             return {row.record_key: row.routes for row in rows}, views
 
     def _view_of(self, stored: RecordFields) -> PrivateView:
+        """Return a record's remaining fields, the erasure of each missing one, and the hashes of its commitment."""
         fields: dict[str, PrivateField] = {field.name: field for field in stored.fields}
         if len(fields) == len(PRIVATE_FIELDS):
             return PrivateView(fields, {}, leaf_hashes_of(stored.fields))
-        reasons = self.erasure.erasures_by_number(stored.erasures)
-        by_group = dict(zip(GROUPS, stored.erasures, strict=True))
-        erased = {name: reasons.get(by_group[group]) for name, group in GROUP_OF_FIELD.items() if name not in fields}
+
+        # Fields are erased in groups, and the record has the number of the erasure for each group.
+        erasure_by_number = self.erasure.erasures_by_number(stored.erasures)
+        number_by_group = dict(zip(GROUPS, stored.erasures, strict=True))
+        erased = {
+            name: erasure_by_number.get(number_by_group[group])
+            for name, group in GROUP_OF_FIELD.items()
+            if name not in fields
+        }
+
+        # The hashes of erased fields cannot be computed any more, so the stored ones are used.
         leaves = stored.leaves or b""
-        return PrivateView(
-            fields, erased, [leaves[at : at + HASH_BYTES] for at in range(0, len(leaves), HASH_BYTES)] or None
-        )
+        leaf_hashes = [leaves[start : start + HASH_BYTES] for start in range(0, len(leaves), HASH_BYTES)]
+        return PrivateView(fields, erased, leaf_hashes or None)
 
     def records_of(self, party: str) -> list[tuple[bytes, str]]:
         """Return record key and month of every record of a caller or callee, in order of arrival."""
-        return [(one.record_key, one.period) for one in self.calls_of(party)]
+        return [(record.record_key, record.period) for record in self.calls_of(party)]
 
     def calls_of(self, party: str, months: MonthRange = ALL_MONTHS) -> list[NumberedRecord]:
         """Return the records of a caller or callee in these months, in order of arrival, without erased ones."""
@@ -351,19 +416,23 @@ class Vault:
 
     def calls_of_each(self, parties: Sequence[str], months: MonthRange) -> dict[str, list[NumberedRecord]]:
         """Return the result of ``calls_of`` for each party, with one pass over the segments."""
-        by_subject = {self.erasure.party_hash(party): party for party in parties}
+        party_by_hash = {self.erasure.party_hash(party): party for party in parties}
         numbers = dict[str, list[int]]()
-        with self._lock, self._translated():
-            for subject, party in by_subject.items():
-                self._files.fill_chosen_table(self._files.key_names_of(subject, months))
+        with self._lock, self._converted_errors():
+            # First the old rows: the numbers of a party's records are collected in the table "chosen".
+            for party_hash, party in party_by_hash.items():
+                self._files.fill_chosen_table(self._files.key_names_of(party_hash, months))
                 numbers[party] = [number for (number,) in self._db.execute("SELECT number FROM chosen")]
-            segments = self._segments.segments_with("parties", by_subject, months)
-            for turn, (segment, subjects) in enumerate(segments.items(), 1):
-                for party in map(by_subject.__getitem__, subjects):
+
+            # Then the segments. Only those with a short hash (a mark) of one of the parties are searched.
+            segments = self._segments.segments_with("parties", party_by_hash, months)
+            for searched, (segment, matching_hashes) in enumerate(segments.items(), 1):
+                for party_hash in matching_hashes:
+                    party = party_by_hash[party_hash]
                     numbers[party] += self._segments.numbers_of_party(segment, encode_party(party))
-                if turn % SEARCHED_SEGMENTS == 0:
+                if searched % SEARCHED_SEGMENTS == 0:
                     self._files.pause()
-            return {party: self._numbered(own) for party, own in numbers.items()}
+            return {party: self._numbered(party_numbers) for party, party_numbers in numbers.items()}
 
     def records_with_call_id(self, call_id: bytes) -> list[NumberedRecord] | None:
         """Return the records with this Call-ID, the last one first; very rarely, also a record with another Call-ID.
@@ -372,34 +441,41 @@ class Vault:
         releases are not in the index.
         """
         mark = self._files.names.short_call_id_hash(call_id)
-        with self._lock, self._translated():
+        with self._lock, self._converted_errors():
             numbers = self._files.record_numbers_by_call_id(mark)
             for segment in self._segments.segments_with("call_ids", [mark]):
                 numbers += self._segments.numbers_of_call_id(segment, call_id)
-            found = self._numbered(numbers)[::-1]
-            return found if found or not last_unindexed_record(self._db) else None
+            newest_first = self._numbered(numbers)[::-1]
+            if not newest_first and last_unindexed_record(self._db):
+                return None
+            return newest_first
 
     def records_before(self, number: int | None, limit: int) -> list[NumberedRecord]:
         """Return the ``limit`` newest records, newest first; with ``number``, only those before that record."""
         number = number or NUMBER_MAX
         query = f"{_OLD_ROWS} WHERE number < ? ORDER BY number DESC LIMIT ?"
-        with self._lock, self._translated():
-            old = self._db.execute(query, (number, limit)).fetchall()
-            return self._merged(old, rows_before(self._db, number, limit))[::-1][:limit]
+        with self._lock, self._converted_errors():
+            old_rows = self._db.execute(query, (number, limit)).fetchall()
+            oldest_first = self._merged(old_rows, rows_before(self._db, number, limit))
+            return oldest_first[::-1][:limit]
 
     def records_after(self, number: int, limit: int) -> list[NumberedRecord]:
         """Return the ``limit`` oldest records after the one with this number, oldest first."""
-        with self._lock, self._translated():
-            old = self._db.execute(f"{_OLD_ROWS} WHERE number > ? ORDER BY number LIMIT ?", (number, limit)).fetchall()
-            return self._merged(old, rows_after(self._db, number, limit))[:limit]
+        with self._lock, self._converted_errors():
+            old_rows = self._db.execute(
+                f"{_OLD_ROWS} WHERE number > ? ORDER BY number LIMIT ?", (number, limit)
+            ).fetchall()
+            return self._merged(old_rows, rows_after(self._db, number, limit))[:limit]
 
     def records_without_position(self, limit: int) -> list[bytes]:
         """Return at most ``limit`` record keys whose position on the chain is not stored yet, as after a crash."""
-        with self._lock, self._translated():
-            old = self._db.execute("SELECT record_key FROM record WHERE tx_id IS NULL LIMIT ?", (limit,)).fetchall()
-            return [key for (key,) in old] + [
-                row.record_key for row in rows_without_position(self._db, limit - len(old))
-            ]
+        with self._lock, self._converted_errors():
+            old_rows = self._db.execute(
+                "SELECT record_key FROM record WHERE tx_id IS NULL LIMIT ?", (limit,)
+            ).fetchall()
+            keys = [key for (key,) in old_rows]
+            keys += [row.record_key for row in rows_without_position(self._db, limit - len(old_rows))]
+            return keys
 
     def freeze(self) -> AbstractContextManager[Callable[[], None]]:
         """Keep the database file unchanged for a backup, see ``ledgerd.intake.vault.vault_files.freeze``."""
@@ -420,24 +496,38 @@ class Vault:
 
     def _number_transactions(self, tx_ids: Sequence[bytes]) -> dict[bytes, int]:
         """Return an unused number of the table ``tx`` for each id."""
-        (last,) = self._db.execute("SELECT coalesce(max(number), 0) FROM tx").fetchone() if tx_ids else (0,)
-        return dict(zip(dict.fromkeys(tx_ids), count(last + 1)))
+        if not tx_ids:
+            return {}
+        (last_number,) = self._db.execute("SELECT coalesce(max(number), 0) FROM tx").fetchone()
+        distinct_ids = dict.fromkeys(tx_ids)
+        return {tx_id: number for number, tx_id in enumerate(distinct_ids, last_number + 1)}
 
     def _numbered(self, numbers: list[int]) -> list[NumberedRecord]:
-        """Return those of some records that exist, in order of arrival."""
+        """Return the records with these numbers, in order of arrival. Numbers without a record are left out."""
         query = f"{_OLD_ROWS} WHERE number IN (SELECT value FROM json_each(?))"  # noqa: S608 - names only
-        return self._merged(self._db.execute(query, (str(numbers),)).fetchall(), read_rows(self._db, numbers))
+        # The text of a list of integers is also a JSON array.
+        old_rows = self._db.execute(query, (str(numbers),)).fetchall()
+        return self._merged(old_rows, read_rows(self._db, numbers))
 
-    def _merged(self, old: list[tuple[int, bytes, str]], rows: list[RecordRow]) -> list[NumberedRecord]:
+    def _merged(self, old_rows: list[tuple[int, bytes, str]], rows: list[RecordRow]) -> list[NumberedRecord]:
         """Return old rows and records in segments together, in order of arrival."""
-        periods = {segment: self._segments.segment(segment).period for segment in {row.segment for row in rows}}
+        segments = {row.segment for row in rows}
+        periods = {segment: self._segments.segment(segment).period for segment in segments}
         new = [(row.number, row.record_key, periods[row.segment]) for row in rows]
-        return sorted(map(NumberedRecord._make, old + new))
+        return sorted(map(NumberedRecord._make, old_rows + new))
 
     def _update(self, columns: tuple[str, str], values: Mapping[tuple[int, bytes], tuple[Any, Any]]) -> None:
         """Change two columns of records, given by number and record key, in an open transaction."""
         rows = find_rows(self._db, values)
-        write_rows(self._db, [row._replace(**dict(zip(columns, values[row[:2]], strict=True))) for row in rows])
+        changed_rows = []
+        for row in rows:
+            changes = dict(zip(columns, values[row.number, row.record_key], strict=True))
+            changed_rows.append(row._replace(**changes))
+        write_rows(self._db, changed_rows)
+
+        # The records that are in no segment may be old rows.
         if len(rows) < len(values):
             update = f"UPDATE record SET {columns[0]} = ?, {columns[1]} = ? WHERE {_BY_NUMBER_AND_KEY}"  # noqa: S608 - names only
-            self._db.executemany(update, [(*own, *record) for record, own in values.items()])
+            self._db.executemany(
+                update, [(*new_values, *number_and_key) for number_and_key, new_values in values.items()]
+            )
