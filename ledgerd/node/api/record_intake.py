@@ -1,10 +1,28 @@
 """Stores submitted records exactly once, also if the node crashes or a sender repeats a request.
 
-There are three steps: the private fields are written to the vault; the node signs the records and stores them for the
-ledger; the vault gets each record's position, and the transaction for ``record_follower``. Only then is the request
-confirmed. After a crash between the first two steps, the sender repeats the request, and the vault's row is replaced.
-After a crash between the last two, ``add_missing_positions`` adds the positions at the next start.
-Small requests take these steps together, see ``request_groups``.
+A record is stored in two places: its private fields in the vault, and the record itself, signed, in the ledger's store.
+Its *record key* identifies the member's call and leg. Its *position* is the id of its transaction and its index there.
+
+No commit can span both stores, so ``_store_exclusively`` takes three steps:
+
+1. The private fields are written to the vault, still without a position.
+2. The node signs the records and stores them for the ledger.
+3. The vault gets each record's position, and the transaction for ``record_follower``.
+
+Only then is the request confirmed. In this order, the ledger never has a record whose private fields were not stored.
+After a crash between the first two steps, the sender repeats the request, and the vault's row is replaced. After a
+crash between the last two, ``add_missing_positions`` adds the positions at the next start.
+
+What happens to a record depends on the vault's row for its key:
+
+- If there is no row, no position, or its transaction has expired or is unknown, the record is stored as new.
+- Otherwise it is a *repeat*, and gets the earlier position. A repeat with other content gets ``ContentConflict``.
+
+Two requests could both find that a key is new. A request therefore *claims* its keys from the lookup until the third
+step is done, and any other request with such a key waits and then looks it up again.
+
+A request passes through ``RecordIntake.store``, ``_store_with_others`` (which combines small requests, see
+``request_groups``), ``_store_now``, ``_store_unless_in_flight`` (which claims the keys) and ``_store_exclusively``.
 
 Source: docs/develop/api.md, "Submit records".
 """
@@ -15,7 +33,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import lru_cache, partial
 from typing import Final, NamedTuple, Protocol, TypeVar
 
@@ -48,12 +66,13 @@ from ledgerd.node.core.record_packer import RecordRef
 
 T = TypeVar("T")
 RECORDS_WAITING_MAX: Final = 20_000
-"""Maximum number of records that are being stored at the same time: about 100 MB with their raw documents."""
+"""The most records that are being stored at the same time: about 100 MB with their raw documents."""
 COMMIT_RECORDS_MAX: Final = 5_000
-"""Maximum number of records in one commit of the vault. Large commits save waits for the disk, but delay others."""
+"""The most records in one commit of the vault. Large commits save waits for the disk, but delay others."""
 NOT_SETTLED: Final = "this call will not be settled, because its record names no partner: send CDRs to an agent instead"
+"""The warning for an answered call whose record has no partner reference, although its member has an agreement."""
 RECONCILE_MAX: Final = 1_000_000
-"""Maximum number of records whose missing position on the ledger is searched for when the node starts."""
+"""The most records whose missing position on the ledger is searched for when the node starts."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,19 +84,20 @@ class IncomingRecord:
     """The record's canonical encoding."""
     record_key: bytes
     content: bytes
-    """Keyed hash of the submitted document, by which a repeated submission is told from a contradicting one."""
+    """The keyed hash of the submitted document, which distinguishes a repeated submission from a contradicting one."""
     private: PrivatePart | None
+    """The fields that go to the vault, or None if the record has none."""
     warnings: tuple[str, ...] = ()
     """One sentence for each value that was left out of the record."""
     refusal: LedgerError | None = None
-    """Why the record is too late for any new block, else None. Ignored if the record is already on the ledger."""
+    """The error if the record is too late for any new block. It is ignored if the record is already on the ledger."""
     after_conflict: Callable[[bytes], IncomingRecord | None] | None = None
-    """Gets the document of an earlier record with the same key and other content. If that was a failed attempt at this
-    call, returns the record to store instead."""
+    """This is called with the document of an earlier record that has the same key and other content. If that was a
+    failed attempt at this call, it returns the record to store instead, and otherwise None."""
     cdr: bytes = b""
     """The CDR that the record was built from; empty if a record was submitted."""
     routes: str = ""
-    """As in ``VaultEntry``."""
+    """The encoded routes of the call, as in ``VaultEntry``. It is empty if they are not decided yet."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,10 +106,11 @@ class StoredRecordResult:
 
     record_key: bytes
     tx_id: bytes
-    """Empty if a carrier's service has stored the CDR, but it has no record on this chain yet."""
+    """The id of its transaction. It is empty if a carrier's service has the CDR, but this chain has no record yet."""
     index: int
+    """The index of the record in that transaction."""
     is_new: bool
-    """False if the record had already been stored."""
+    """Whether this request stored the record. It is false if the record had already been stored."""
     warnings: tuple[str, ...] = ()
 
 
@@ -105,6 +126,8 @@ class RecordStore(Protocol):
 
 
 class _Write(NamedTuple):
+    """What one request has to write to the vault. ``done`` gets the result of the commit."""
+
     entries: list[VaultEntry]
     places: list[RecordPosition]
     transactions: Sequence[tuple[PackedTransaction, bytes]]
@@ -156,6 +179,7 @@ class VaultWriter:
         await asyncio.to_thread(self._executor.shutdown)
 
     async def _write_pending(self) -> None:
+        """Commit until no write is left. The writes that arrive during one commit share the next."""
         while self._pending:
             group = self._take_next_commit()
             failure: BaseException | None = None
@@ -164,6 +188,7 @@ class VaultWriter:
             except BaseException as error:  # noqa: BLE001 - raised in all waiting requests
                 failure = error
             for write in group:
+                # The request was cancelled, so nobody waits for the result.
                 if write.done.done():
                     continue
                 if failure is None:
@@ -173,20 +198,23 @@ class VaultWriter:
 
     def _take_next_commit(self) -> list[_Write]:
         """Remove and return the writes for the next commit, from at least one request."""
-        count = size = 0
+        write_count = 0
+        record_count = 0
         for write in self._pending:
-            size += len(write.entries) + len(write.places)
-            if count and size > COMMIT_RECORDS_MAX:
+            record_count += len(write.entries) + len(write.places)
+            if write_count and record_count > COMMIT_RECORDS_MAX:
                 break
-            count += 1
-        group = self._pending[:count]
-        self._pending = self._pending[count:]
+            write_count += 1
+        group = self._pending[:write_count]
+        self._pending = self._pending[write_count:]
         return group
 
 
 def _commit(group: list[_Write], vault: Vault) -> None:
+    """Write several requests' records, positions and transactions in one commit."""
     entries = [entry for write in group for entry in write.entries]
     places = [place for write in group for place in write.places]
+    # Several requests may share a transaction, which is added only once.
     transactions = {packed: raw for write in group for packed, raw in write.transactions}
     with vault.transaction(entries, places) as db:
         add_packed(db, list(transactions.items()))
@@ -196,17 +224,19 @@ class RecordIntake:
     """Accepts submitted records and stores each exactly once, even if several requests contain it.
 
     Attributes:
-        unfinal: the transactions that the vault keeps until they are final, by their IDs.
+        unfinal: The transactions that the vault keeps until they are final, by their IDs.
     """
 
     def __init__(self, node: Backend, writer: VaultWriter) -> None:
         self.unfinal: dict[bytes, PackedTransaction] = {}
-        # The requests that share a transaction ask for it one after the other.
+        # The requests that share a transaction ask for it one after the other, so it is enough to cache the last.
         self._read_packed = lru_cache(maxsize=1)(partial(_read_packed, node))
         self._node = node
         self._writer = writer
         self._in_flight: dict[bytes, asyncio.Future[None]] = {}
-        self._waiting = 0
+        """The claimed record keys, each with a future that is done when its claim ends."""
+        self._waiting_records = 0
+        """The number of records in all requests that have not been answered yet."""
         self._groups = RequestGroups(self._store_now)
 
     async def store(self, incoming: Sequence[IncomingRecord]) -> list[Outcome]:
@@ -214,19 +244,22 @@ class RecordIntake:
 
         Raises Overloaded or StoreError. After such an error, none of the new records counts as stored.
         """
-        is_full = self._waiting + len(incoming) > RECORDS_WAITING_MAX or self._node.engine.pool.is_full
+        is_full = self._waiting_records + len(incoming) > RECORDS_WAITING_MAX or self._node.engine.pool.is_full
         if is_full and not are_all_emergency([record.record for record in incoming]):
             raise Overloaded(
                 "the node cannot accept more records at the moment", hint="Keep the records and retry later"
             )
-        self._waiting += len(incoming)
+
+        self._waiting_records += len(incoming)
         try:
             outcomes = await self._store_with_others(incoming)
-            others = await self._records_after_failed_attempts(incoming, outcomes)
-            for i, outcome in zip(others, await self._store_now(list(others.values())), strict=True):
-                outcomes[i] = outcome
+            # A failed attempt at a call may have taken the key of the answered call, which is then stored differently.
+            replacements = await self._records_after_failed_attempts(incoming, outcomes)
+            replacement_outcomes = await self._store_now(list(replacements.values()))
+            for index, outcome in zip(replacements, replacement_outcomes, strict=True):
+                outcomes[index] = outcome
         finally:
-            self._waiting -= len(incoming)
+            self._waiting_records -= len(incoming)
         return outcomes
 
     async def close(self) -> None:
@@ -240,28 +273,33 @@ class RecordIntake:
         try:
             return await self._groups.submit(incoming)
         except StoreDamaged:
-            # The damaged record may be one that another request repeats.
+            # The damaged record may belong to another request of the group, so this one is tried again alone.
             return await self._store_now(incoming)
 
     async def _store_now(self, incoming: Sequence[IncomingRecord]) -> list[Outcome]:
+        """Store records without waiting for a group. Those that another request has claimed take a further round."""
         outcomes: list[Outcome | None] = [None] * len(incoming)
-        todo = list(range(len(incoming)))
-        while todo:
-            todo = await self._store_unless_in_flight(incoming, todo, outcomes)
+        remaining = list(range(len(incoming)))
+        while remaining:
+            remaining = await self._store_unless_in_flight(incoming, remaining, outcomes)
         return [outcome for outcome in outcomes if outcome is not None]
 
     async def _records_after_failed_attempts(
         self, incoming: Sequence[IncomingRecord], outcomes: Sequence[Outcome]
     ) -> dict[int, IncomingRecord]:
         """Return the records to store for answered calls that conflict with a failed attempt, by index."""
-        others = {}
-        for i, (record, outcome) in enumerate(zip(incoming, outcomes, strict=True)):
-            if isinstance(outcome, ContentConflict) and record.after_conflict is not None:
-                view = await self._writer.private_view(record.record_key)
-                raw = view.fields.get("raw") if view is not None else None
-                if raw is not None and (other := record.after_conflict(raw.value)) is not None:
-                    others[i] = other
-        return others
+        replacements = {}
+        for index, (record, outcome) in enumerate(zip(incoming, outcomes, strict=True)):
+            if not isinstance(outcome, ContentConflict) or record.after_conflict is None:
+                continue
+            earlier = await self._writer.private_view(record.record_key)
+            earlier_document = earlier.fields.get("raw") if earlier is not None else None
+            if earlier_document is None:
+                continue
+            replacement = record.after_conflict(earlier_document.value)
+            if replacement is not None:
+                replacements[index] = replacement
+        return replacements
 
     async def add_missing_positions(self) -> int:
         """Add positions on the ledger that are missing after a crash; return how many were found.
@@ -271,9 +309,11 @@ class RecordIntake:
         missing = set(await self._writer.records_without_position())
         if not missing:
             return 0
+
         places: list[RecordPosition] = []
         for tx in self._node.engine.pool:
             raw = self._node.store.body(tx.tx_id)
+            # Only this member's transactions of records matter. The other kinds have a payload.
             if raw is None or tx.payload is not None or tx.envelope.member_id != self._node.member_id:
                 continue
             records = read_records(decode(raw, Transaction).items)
@@ -283,6 +323,7 @@ class RecordIntake:
         return len(places)
 
     async def _store_positions(self, places: list[RecordPosition]) -> None:
+        """Write positions to the vault, with their transactions, which it keeps until they are final."""
         transactions = [self._read_packed(tx_id) for tx_id in {place.tx_id for place in places}]
         await self._writer.store([], places, transactions)
         self.unfinal.update({packed.tx_id: packed for packed, _ in transactions})
@@ -290,8 +331,10 @@ class RecordIntake:
     @asynccontextmanager
     async def claiming(self, keys: Collection[bytes]) -> AsyncIterator[None]:
         """Wait until nobody else is storing these records, and keep others from it while the context is open."""
-        while others := {self._in_flight[key] for key in keys if key in self._in_flight}:
-            await asyncio.wait(others)
+        # While this waits, a third request may claim one of the keys, so they are checked again each time.
+        while other_claims := {self._in_flight[key] for key in keys if key in self._in_flight}:
+            await asyncio.wait(other_claims)
+
         done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._in_flight.update(dict.fromkeys(keys, done))
         try:
@@ -302,69 +345,96 @@ class RecordIntake:
             done.set_result(None)
 
     async def _store_unless_in_flight(
-        self, incoming: Sequence[IncomingRecord], todo: list[int], outcomes: list[Outcome | None]
+        self, incoming: Sequence[IncomingRecord], remaining: list[int], outcomes: list[Outcome | None]
     ) -> list[int]:
         """Store the records that no other request is storing at the moment, then wait until other requests are done.
 
-        todo: indexes in ``incoming`` of the records to store. Returns the indexes of the records that another request
-        was storing: ``outcomes`` has no result for them yet.
+        ``remaining`` has the indexes in ``incoming`` of the records to store, and their results are put into
+        ``outcomes`` at the same indexes. Returns the indexes of the records that another request was storing, which
+        have no result yet.
         """
-        mine: dict[bytes, list[int]] = {}
-        theirs: list[int] = []
-        for i in todo:
-            key = incoming[i].record_key
+        unclaimed: dict[bytes, list[int]] = {}
+        claimed_by_others: list[int] = []
+        for index in remaining:
+            key = incoming[index].record_key
             if key in self._in_flight:
-                theirs.append(i)
+                claimed_by_others.append(index)
             else:
-                mine.setdefault(key, []).append(i)
-        waited = [self._in_flight[incoming[i].record_key] for i in theirs]
-        async with self.claiming(mine):
-            await self._store_exclusively(incoming, mine, outcomes)
-        if waited:
-            await asyncio.wait(set(waited))
-        return theirs
+                unclaimed.setdefault(key, []).append(index)
+        other_claims = [self._in_flight[incoming[index].record_key] for index in claimed_by_others]
+
+        # This request ends its own claim before it waits for others, so two requests never wait for each other.
+        async with self.claiming(unclaimed):
+            await self._store_exclusively(incoming, unclaimed, outcomes)
+        if other_claims:
+            await asyncio.wait(set(other_claims))
+        return claimed_by_others
 
     async def _store_exclusively(
         self, incoming: Sequence[IncomingRecord], groups: dict[bytes, list[int]], outcomes: list[Outcome | None]
     ) -> None:
         """Store records that no other request may store meanwhile, because their keys are in ``_in_flight``.
 
-        groups: indexes in ``incoming`` by record key. Several records have the same key if they are of the same leg.
+        ``groups`` has the indexes in ``incoming`` for each record key. A key has several if the same leg was submitted
+        more than once. The result of each record is put into ``outcomes``, at its index.
         """
-        rows = await self._writer.find(list(groups))
-        new: list[int] = []
-        for key, members in groups.items():
-            row = rows.get(key)
-            if row is not None and row.tx_id is not None and self._is_in_block_or_pending(row.tx_id):
-                for i in members:
-                    outcomes[i] = outcome_of_repeat(incoming[i], row.content, row.tx_id, row.index)
-                continue
-            late = {i: refusal for i in members if (refusal := incoming[i].refusal) is not None}
-            for i, refusal in late.items():
-                outcomes[i] = refusal
-            groups[key] = [i for i in members if i not in late]
-            new += groups[key][:1]
-        if not new:
+        new_groups = await self._answer_repeated_and_late(incoming, groups, outcomes)
+        if not new_groups:
             return
+
+        # Only the first record with each key is stored, in the three steps that the module's docstring describes.
+        new_records = [incoming[indexes[0]] for indexes in new_groups]
         self._check_disk_space()
-        await self._writer.store([_vault_entry(incoming[i]) for i in new], [])
-        refs = await self._submit([incoming[i].item for i in new])
+        await self._writer.store([_vault_entry(new) for new in new_records], [])
+        refs = await self._submit([new.item for new in new_records])
         places = [
-            RecordPosition(incoming[i].record_key, ref.tx_id, ref.index) for i, ref in zip(new, refs, strict=True)
+            RecordPosition(new.record_key, ref.tx_id, ref.index) for new, ref in zip(new_records, refs, strict=True)
         ]
         await self._store_positions(places)
+
         has_agreement = self._has_agreement()
-        for first, place in zip(new, places, strict=True):
-            record = incoming[first]
-            if has_agreement and record.record.answer_ms and not isinstance(record.record, LinkedRecord | StreamRecord):
-                record = replace(record, warnings=(*record.warnings, NOT_SETTLED))
+        for indexes, new, place in zip(new_groups, new_records, places, strict=True):
+            record = new.record
+            warnings = new.warnings
+            should_be_settled = has_agreement and record.answer_ms
+            if should_be_settled and not isinstance(record, LinkedRecord | StreamRecord):
+                warnings = (*warnings, NOT_SETTLED)
                 self._node.counters.unsettled_records += 1
-            self._node.counters.count_flags(record.record)
-            outcomes[first] = StoredRecordResult(
-                record.record_key, place.tx_id, place.index, is_new=True, warnings=record.warnings
+            self._node.counters.count_flags(record)
+            outcomes[indexes[0]] = StoredRecordResult(
+                new.record_key, place.tx_id, place.index, is_new=True, warnings=warnings
             )
-            for i in groups[record.record_key][1:]:
-                outcomes[i] = outcome_of_repeat(incoming[i], record.content, place.tx_id, place.index)
+            # Any further records with this key are repeats of the one that was just stored.
+            for index in indexes[1:]:
+                outcomes[index] = outcome_of_repeat(incoming[index], new.content, place.tx_id, place.index)
+
+    async def _answer_repeated_and_late(
+        self, incoming: Sequence[IncomingRecord], groups: dict[bytes, list[int]], outcomes: list[Outcome | None]
+    ) -> list[list[int]]:
+        """Put the results of repeats, and of records that are too late, into ``outcomes``.
+
+        Returns the indexes of all other records, as one list for each record key. The arguments are those of
+        ``_store_exclusively``.
+        """
+        rows = await self._writer.find(list(groups))
+        new_groups: list[list[int]] = []
+        for key, indexes in groups.items():
+            row = rows.get(key)
+            if row is not None and row.tx_id is not None and self._is_in_block_or_pending(row.tx_id):
+                for index in indexes:
+                    outcomes[index] = outcome_of_repeat(incoming[index], row.content, row.tx_id, row.index)
+                continue
+
+            in_time: list[int] = []
+            for index in indexes:
+                refusal = incoming[index].refusal
+                if refusal is None:
+                    in_time.append(index)
+                else:
+                    outcomes[index] = refusal
+            if in_time:
+                new_groups.append(in_time)
+        return new_groups
 
     def _has_agreement(self) -> bool:
         """Return whether this node's member has an agreement in force."""
@@ -406,11 +476,12 @@ class RecordIntake:
 
         If not, its records must be submitted again.
         """
-        promise = self._node.transaction_status(tx_id)
-        return promise is not None and promise.state != "expired"
+        status = self._node.transaction_status(tx_id)
+        return status is not None and status.state != "expired"
 
 
 def _read_packed(node: Backend, tx_id: bytes) -> tuple[PackedTransaction, bytes]:
+    """Return the id and lifetime of a stored transaction, and its encoding."""
     raw, transaction = find_transaction(node, tx_id)
     return PackedTransaction(tx_id, transaction.envelope.created_ms, transaction.envelope.expires_ms), raw
 
@@ -424,9 +495,8 @@ def _vault_entry(incoming: IncomingRecord) -> VaultEntry:
 def outcome_of_repeat(incoming: IncomingRecord, content: bytes, tx_id: bytes, index: int) -> Outcome:
     """Return the result for a record whose call and leg are already on the ledger.
 
-    The result is an error if the earlier record had other content.
-
-    content: keyed hash of the earlier document; empty if the document was erased.
+    ``content`` is the keyed hash of the earlier document, and the result is an error if it differs. It is empty if that
+    document was erased. The two can then no longer be compared, and count as the same.
     """
     if content in {incoming.content, b""}:
         return StoredRecordResult(incoming.record_key, tx_id, index, is_new=False)
