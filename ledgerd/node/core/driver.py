@@ -1,7 +1,29 @@
-"""The event loop of a node: connects consensus, gossip and sync with clock, store and network.
+"""The event loop of a node: connects consensus, gossip and sync with the clock, the store and the network.
 
-One task does everything that changes the chain, in turns: it processes messages, writes the results to disk, and only
-then sends and answers. During a write, transactions for the next one are checked.
+The three *cores* (the engine, gossip and sync) are state machines that do no I/O. They are given messages and the time,
+and return their results through ``take_ready``. The driver does the I/O for them, so that the simulator can run the
+same cores without any.
+
+One task does everything that changes the chain. It works in *turns* (``_run_turn``):
+
+1. Pass the peers' messages and the due timers to the cores, and the blocks and votes that come out to the engine.
+2. Take the engine's output, and the transactions that have passed their checks in the ``AdmissionQueue``.
+3. Write both in one durable batch, in a thread. Unless a block or vote waits for the write, transactions for the next
+   one are checked meanwhile.
+4. Only then send this node's blocks and votes, report events, and answer the submitters.
+
+``submit`` and ``receive`` only queue their input and wake that task. What arrives during a write thus shares the next
+one, and its wait for the disk.
+
+A crash before the write loses a turn whose blocks and votes were not sent, and whose transactions were not confirmed.
+After a later crash, the store has everything that the node may have signed and sent, so it never votes or seals twice.
+
+If the disk is full, new transactions are refused, and the engine's rows are retried until they fit. Any other error of
+the store stops the loop (``FATAL_ERRORS``). Such errors are ``LedgerError`` too, which is why each handler raises them
+again before it blames a peer.
+
+There are two clocks. The engine gets the wall clock, because slots are times that all nodes share. Gossip and sync get
+the monotonic clock (``steady_ms``), so that setting the time does not disturb their timeouts.
 
 Source: docs/develop/architecture.md, "Pure cores, one driver".
 """
@@ -52,14 +74,15 @@ from p2p.transport import Transport
 T = TypeVar("T")
 
 REMEMBERED_MAX = 50_000
-"""Accepted and dropped transactions to remember for status requests."""
+"""The most accepted transactions, and the most dropped ones, that are remembered for status requests."""
 DISK_FULL_RETRY_S = 1.0
+"""The pause before the engine's rows are written again to a full disk."""
 CLOCK_SET_MS = 100
 """If the wall clock moves this much relative to the monotonic clock, it was set by hand or by NTP."""
 REST_MS_MAX = 5_000
 """An idle node skips slots for at most this long, so that it notices if the wall clock is set."""
 FATAL_ERRORS = (StoreError, ProgramTooOld)
-"""Errors after which a node stops."""
+"""The errors after which a node stops."""
 
 
 def log_block(event: str, block: Block) -> None:
@@ -87,8 +110,11 @@ class Driver:
     """Runs a node: passes peers' messages to consensus, gossip and sync, and writes the results before it sends them.
 
     Attributes:
-        interceptors: functions that get each message first; one that returns True has processed it.
-        changes: a number that grows whenever the chain or the state of sync may have changed.
+        interceptors: Functions that get each message first. One that returns True has processed it.
+        changes: A number that grows whenever the chain or the state of sync may have changed.
+        accepted: The ids of transactions that a quorum has stored and that are not final, as an ordered set.
+        dropped: The reason why each transaction was dropped, by its id.
+        failure: The error that has stopped the loop, or None.
     """
 
     def __init__(
@@ -107,13 +133,29 @@ class Driver:
         listener: EventListener,
         clock: Callable[[], int] = now_ms,
     ) -> None:
-        """rows: returns further rows to write in each turn. clock: returns the wall clock in UTC milliseconds."""
+        """Connect the parts of a node. Nothing happens before ``run`` is called.
+
+        Args:
+            engine: Decides which blocks this node follows, seals and votes for.
+            gossip: Spreads new transactions, blocks and votes.
+            sync: Fetches the blocks that this node has missed.
+            seen: Exchanges the peers' reports of clocks and signatures.
+            decisions: Exchanges the members' decisions to change the rules.
+            rows: Returns further rows to write in each turn.
+            store: Receives one batch in each turn that has something to write.
+            check: Checks one encoded transaction, for the ``AdmissionQueue``.
+            check_together: Checks several short transactions at once, for the same queue.
+            start_checks: Starts the checks of large transactions on other CPU cores, for the same queue.
+            listener: Receives the engine's events once they are on disk.
+            clock: Returns the wall clock in UTC milliseconds.
+        """
         self.engine = engine
         self.gossip = gossip
         self.sync = sync
         self.seen = seen
         self.decisions = decisions
         self._rows = rows
+
         self.changes = 0
         self.counters = NodeCounters()
         self.accepted: OrderedDict[bytes, None] = OrderedDict()
@@ -122,10 +164,12 @@ class Driver:
         self.is_disk_full = False
         self.transport: Transport | None = None
         self.interceptors: list[Callable[[Message, PeerId], bool]] = []
+
         self._store = store
         self._listener = listener
         self._clock = clock
-        self._keys = engine.head.chain.state.keys
+        self._chain_keys = engine.head.chain.state.keys
+        """The keys in the state of the head, kept in order to notice when they change."""
         self._inbox = Inbox(gossip.wasted_time)
         self._admission_queue = AdmissionQueue(
             engine,
@@ -138,24 +182,30 @@ class Driver:
             clock=clock,
         )
         self._writing: list[ValidTransaction] = []
+        """The transactions of the write that is under way."""
         self._clock_offset_ms = self._clock() - steady_ms()
+        """The wall clock minus the monotonic clock. It changes when the wall clock is set."""
         self._wake = asyncio.Event()
         self._idle_until_ms: int | None = None
-        """While slots are skipped, when the engine next has something to do without input."""
+        """While slots are skipped, the time at which the engine next has something to do without input."""
         self._timer_head: object = None
         """The head when the engine's timer last ran."""
         self._sent_votes: dict[bytes, Vote] = {}
+        """The vote that was last sent with each key of this node."""
         self._writer = ThreadPoolExecutor(1, thread_name_prefix="store")
-        self._is_over = False
+        self._has_stopped = False
         self._log = get_log("driver")
+
         for height, block_id, error in engine.discarded:
             self._log.warning(
                 "invalid stored block discarded", height=height, id=block_id.hex(), error=error.sentence()
             )
+
+        # Only gossip knows which transactions the other producers have, and so which may go into a block.
         engine.pending.new_spread_check = lambda: gossip.seal_filter(now_ms=steady_ms()).admits
-        latest = engine.signing.latest
         producers = engine.head.chain.state.voting.producers
-        gossip.votes_restored(vote for producer in producers if (vote := latest.vote_of(producer.key_id)) is not None)
+        latest_votes = (engine.signing.latest.vote_of(producer.key_id) for producer in producers)
+        gossip.votes_restored(vote for vote in latest_votes if vote is not None)
         self.signing_monitor = SigningMonitor(engine, lambda: seen.skews_ms, self._log)
 
     # -- interface ---------------------------------------------------------------------------------------------------
@@ -172,7 +222,7 @@ class Driver:
         """
         self._wake.set()
         future = self._admission_queue.submit(raw)
-        if self._is_over:
+        if self._has_stopped:
             # Records may still be packed when the store has failed already.
             self._fail_submissions()
         return future
@@ -201,14 +251,14 @@ class Driver:
 
     async def run_between_writes(self, work: Callable[[], None]) -> None:
         """Run ``work`` in the thread that writes to the store. Raises StoreError."""
-        if self._is_over:
+        if self._has_stopped:
             raise self.failure or StoreError("the node is stopping")
         await asyncio.get_running_loop().run_in_executor(self._writer, work)
 
     def receive(self, peer_id: PeerId, message: Message, octets: int = 0) -> Awaitable[object] | None:
         """Queue a message of a peer. If the result is not None, await it before reading the peer's next message.
 
-        octets: size of the message as received.
+        ``octets`` is the size of the message as it was received.
         """
         self._wake.set()
         return self._inbox.put(message, peer_id, octets)
@@ -217,7 +267,8 @@ class Driver:
         """Add a peer that has connected, with the negotiated protocol version; a peer's id is its key id."""
         self.gossip.peer_up(peer_id, peer_id, now_ms=steady_ms(), version=version, is_direct=is_direct)
         self.engine.note_message_from(peer_id, now_ms=self._clock())
-        self.engine.set_supported_decisions(peer_id, ())  # it may have another program now
+        # The peer may run another release now, so its earlier support for decisions no longer counts.
+        self.engine.set_supported_decisions(peer_id, ())
         self.sync.peer_up(peer_id, now_ms=steady_ms(), version=version)
         self.seen.peer_up(peer_id, now_ms=steady_ms())
         self.decisions.peer_up(peer_id, version, now_ms=steady_ms())
@@ -233,7 +284,7 @@ class Driver:
 
     def is_being_stored(self, tx_id: bytes) -> bool:
         """Return whether a checked transaction is being written: it may be on disk, but is not in the pool yet."""
-        return any(c.tx.tx_id == tx_id for c in (*self._writing, *self._admission_queue.checked))
+        return any(valid.tx.tx_id == tx_id for valid in (*self._writing, *self._admission_queue.checked))
 
     # -- the loop ----------------------------------------------------------------------------------------------------
 
@@ -245,10 +296,10 @@ class Driver:
                 await self._run_turn()
         except FATAL_ERRORS as error:
             self.failure = error
-            is_store = isinstance(error, StoreError)
-            self._log.error("store failed" if is_store else "program too old", error=describe_damage(error))
+            is_store_error = isinstance(error, StoreError)
+            self._log.error("store failed" if is_store_error else "program too old", error=describe_damage(error))
         finally:
-            self._is_over = True
+            self._has_stopped = True
             self._fail_submissions()
             self._writer.shutdown(wait=True)
 
@@ -258,11 +309,15 @@ class Driver:
             return 0
         timers = [core.next_timer_ms() for core in (self.gossip, self.sync, self.seen, self.decisions)]
         engine_ms = self._engine_wait_ms()
+
+        # On an idle chain, the node sleeps through the slots until the engine has something to do.
         self._idle_until_ms = None
-        if engine_ms > 0 and self.engine.head is self._timer_head and self.signing_monitor.is_quiet:
+        is_engine_up_to_date = engine_ms > 0 and self.engine.head is self._timer_head
+        if is_engine_up_to_date and self.signing_monitor.is_quiet:
             self._idle_until_ms = self.engine.idle_until_ms(self.seen.is_delivered)
         if self._idle_until_ms is not None:
             engine_ms = max(engine_ms, min(self._idle_until_ms - self._clock(), REST_MS_MAX))
+
         return min([engine_ms, *(due_ms - steady_ms() for due_ms in timers if due_ms is not None)])
 
     async def _wait(self) -> None:
@@ -275,32 +330,42 @@ class Driver:
             finally:
                 timer.cancel()
         else:
+            # Even a busy driver must let the other tasks run.
             await asyncio.sleep(0)
         self._wake.clear()
 
     def _engine_wait_ms(self) -> int:
         """Return the milliseconds until the engine's next timer; 0 if the wall clock was set back."""
         wait_ms = self.engine.next_timer_ms() - self._clock()
+        # The next timer is at most one slot away, so a much longer wait means that the clock has gone back.
         return wait_ms if wait_ms <= 2 * self.engine.genesis.parameters.slot_ms else 0
 
     async def _run_turn(self) -> None:
         """Run one turn: process input, write to disk once, then send."""
-        if self._idle_until_ms is not None and (time_ms := self._clock()) < self._idle_until_ms:
-            # Input meets the engine in the same state as if it had not skipped the start of this slot.
-            self._handle_engine_timer(time_ms)
+        if self._idle_until_ms is not None:
+            time_ms = self._clock()
+            if time_ms < self._idle_until_ms:
+                # The node was woken early. The engine's timer runs first, so that input meets the engine in the same
+                # state as if the start of this slot had not been skipped.
+                self._handle_engine_timer(time_ms)
+
         self._process_messages()
         self._handle_timers()
         self._run_gossip()
         self._run_sync()
+
         ready = self.engine.take_ready()
         self.changes += 1
         ready.puts.extend(self._rows())
         if not ready:
+            # The engine has nothing that waits for this write, so there is time to check more transactions for it.
             await self._admission_queue.fill_next_write()
         self._writing = self._admission_queue.take_checked()
         await self._write(ready, self._writing)
         self._after_write(ready, self._writing)
         self._writing = []
+
+        # Send what ``_after_write`` has given to gossip, and pass on the blocks that the stored transactions complete.
         self._run_gossip()
         self._run_sync()
         self.changes += 1
@@ -311,6 +376,7 @@ class Driver:
         has_block = False
         for message, peer_id in self._inbox.take():
             try:
+                # The inbox uses the verdict to account for the time that each peer wastes.
                 if any(intercept(message, peer_id) for intercept in self.interceptors):
                     self._inbox.verdict = MessageVerdict.ACCEPT
                     continue
@@ -333,12 +399,14 @@ class Driver:
             self._admission_queue.put_needed_first()
 
     def _handle_timers(self) -> None:
+        """Run the timers that are due in all cores."""
         time_ms = self._clock()
         self._check_clock(time_ms)
         if self.transport is not None:
             # On an idle chain connected peers send nothing, but are alive.
             for peer in self.transport.peers:
                 self.engine.note_message_from(peer.key_id, now_ms=time_ms)
+
         for core in (self.gossip, self.sync, self.seen, self.decisions):
             due_ms = core.next_timer_ms()
             if due_ms is not None and due_ms <= steady_ms():
@@ -346,6 +414,7 @@ class Driver:
         self._handle_engine_timer(time_ms)
 
     def _handle_engine_timer(self, time_ms: int) -> None:
+        """Run the engine's timer if it is due, and then close the connections whose keys are no longer valid."""
         if self._engine_wait_ms() <= 0:
             self._timer_head = self.engine.head
             self.engine.handle_timer(now_ms=time_ms)
@@ -368,12 +437,14 @@ class Driver:
             self._log.warning("peer banned", peer=peer_id.hex(), reason=reason, for_ms=limits.BAN_MS)
             if self.transport is not None:
                 self.transport.ban(peer_id, reason)
+
         for received in ready.transactions:
             self._admission_queue.receive(received)
         for tx_id in ready.accepted:
             self._remember(self.accepted, tx_id, None)
         if ready.is_confirmed:
             self.engine.note_sealable_transactions()
+
         for block, sender in ready.blocks:
             with self._inbox.measure(sender, block) as work:
                 work.is_useful = self._receive_block(block, sender)
@@ -392,6 +463,7 @@ class Driver:
                 # Its slot has not begun yet: another copy may be accepted later.
                 self.gossip.forget_block(block)
         except UnknownParent:
+            # This is no fault of the sender: this node is behind, and sync fetches the missing blocks.
             self.gossip.forget_block(block)
             self.sync.note_unknown_parent(block, sender, now_ms=steady_ms())
         except FATAL_ERRORS:
@@ -421,16 +493,20 @@ class Driver:
 
     async def _write(self, ready: StepOutput, checked: list[ValidTransaction]) -> None:
         """Write the results of one turn to disk, before messages are sent and submitters answered."""
-        distinct = {c.tx.tx_id: c.raw for c in checked}
-        # Transactions that are on disk already were sorted out before.
+        raw_by_id = {valid.tx.tx_id: valid.raw for valid in checked}
+        # The admission queue has left out the transactions that were on disk when it checked them. One that has been
+        # stored since then is in the pool.
         bodies: list[tuple[bytes, bytes]] = [
-            (tx_id, raw) for tx_id, raw in distinct.items() if tx_id not in self.engine.pool
+            (tx_id, raw) for tx_id, raw in raw_by_id.items() if tx_id not in self.engine.pool
         ]
-        puts = [*ready.puts, *((PENDING + tx_id, b"") for tx_id in distinct)]
+        pending_rows = [(PENDING + tx_id, b"") for tx_id in raw_by_id]
+        puts = [*ready.puts, *pending_rows]
+
         if bodies:
             try:
                 await self._write_batch(WriteBatch(puts, bodies), is_urgent=bool(ready.messages))
             except StoreFull as error:
+                # Transactions can be sent again later, but the engine's rows must be written before it can go on.
                 self._refuse_for_full_disk(checked, error)
                 await self._write_until_done(ready.puts)
         elif puts:
@@ -441,6 +517,7 @@ class Driver:
         """Write a batch in a thread; meanwhile check transactions, unless a block or vote waits for the write."""
         writing = asyncio.get_running_loop().run_in_executor(self._writer, self._timed_write, batch)
         if not is_urgent:
+            # One event wakes this loop both for new transactions and for the end of the write.
             writing.add_done_callback(lambda _: self._wake.set())
             while not writing.done():
                 if not await self._admission_queue.check_and_yield():
@@ -448,7 +525,8 @@ class Driver:
                     await self._wake.wait()
             # A message may have arrived meanwhile.
             self._wake.set()
-        self.counters.count_disk_sync(await writing, now_ms=steady_ms())
+        took_s = await writing
+        self.counters.count_disk_sync(took_s, now_ms=steady_ms())
         self.is_disk_full = False
 
     def _timed_write(self, batch: WriteBatch) -> float:
@@ -474,44 +552,61 @@ class Driver:
         """Refuse transactions because the disk is full: submitters keep them, peers announce them again."""
         self.is_disk_full = True
         self._log.error("disk full, transactions refused", error=error.sentence(), transactions=len(checked))
-        for c in checked:
-            if c.submission is not None:
-                c.submission.fail(error)
+        for valid in checked:
+            if valid.submission is not None:
+                valid.submission.fail(error)
             else:
-                self.gossip.transaction_refused(c.tx.tx_id, b"", invalid=False, now_ms=steady_ms())
+                self.gossip.transaction_refused(valid.tx.tx_id, b"", invalid=False, now_ms=steady_ms())
+        # The caller passes the same list to ``_after_write``, which must not report them as stored.
         checked.clear()
 
     def _after_write(self, ready: StepOutput, checked: list[ValidTransaction]) -> None:
         """Send messages, answer submitters and report events after a write."""
         time_ms = steady_ms()
-        for message in ready.messages:
+        self._send_own_messages(ready.messages)
+        self._report_events(ready.events)
+
+        submitted: list[ValidTransaction] = []
+        from_peers: list[ValidTransaction] = []
+        for valid in checked:
+            # The same transaction may have arrived twice before it was on disk.
+            is_new = valid.tx.tx_id not in self.engine.pool
+            if is_new:
+                self.engine.add_transaction(valid.tx)
+                self.counters.transactions_stored += 1
+                self.counters.records_stored += valid.tx.record_count
+            if valid.submission is None:
+                from_peers.append(valid)
+            else:
+                submitted.append(valid)
+                valid.submission.succeed(is_new=is_new)
+
+        if submitted:
+            self._report_stored(submitted, is_own=True, time_ms=time_ms)
+        if from_peers:
+            self._report_stored(from_peers, is_own=False, time_ms=time_ms)
+
+    def _send_own_messages(self, messages: list[Block | Vote]) -> None:
+        """Pass this node's blocks and votes to gossip, except for a repeated vote that all peers have already."""
+        for message in messages:
             if isinstance(message, Block):
                 self.counters.blocks_sealed += 1
                 log_block("block sealed", message)
                 self.gossip.send_own_block(message)
-            elif self._sent_votes.get(message.key_id) != message or not self.seen.is_delivered(message):
+                continue
+            is_new_vote = self._sent_votes.get(message.key_id) != message
+            if is_new_vote or not self.seen.is_delivered(message):
                 self._sent_votes[message.key_id] = message
                 self.counters.votes_cast += 1
                 self.counters.count_vote(message)
                 self.gossip.send_own_vote(message)
-        self._report_events(ready.events)
-        groups: tuple[list[ValidTransaction], list[ValidTransaction]] = ([], [])
-        for c in checked:
-            # The same transaction may have arrived twice before it was on disk.
-            is_new = c.tx.tx_id not in self.engine.pool
-            if is_new:
-                self.engine.add_transaction(c.tx)
-                self.counters.transactions_stored += 1
-                self.counters.records_stored += c.tx.record_count
-            groups[c.submission is None].append(c)
-            if c.submission is not None:
-                c.submission.succeed(is_new=is_new)
-        for is_own, group in zip((True, False), groups, strict=True):
-            if group:
-                ids = [c.tx.tx_id for c in group]
-                raws = [c.raw for c in group]
-                self.gossip.transactions_stored(ids, own=is_own, now_ms=time_ms, raws=raws)
-                self.sync.transactions_stored(ids, now_ms=time_ms)
+
+    def _report_stored(self, stored: list[ValidTransaction], *, is_own: bool, time_ms: int) -> None:
+        """Tell gossip and sync that transactions are on disk. Gossip pushes those that were submitted to this node."""
+        tx_ids = [valid.tx.tx_id for valid in stored]
+        raws = [valid.raw for valid in stored]
+        self.gossip.transactions_stored(tx_ids, own=is_own, now_ms=time_ms, raws=raws)
+        self.sync.transactions_stored(tx_ids, now_ms=time_ms)
 
     def _report_events(self, events: list[Event]) -> None:
         """Count events, remove final and dropped transactions from gossip, and notify the listener."""
@@ -519,6 +614,7 @@ class Driver:
             self.counters.count_event(event)
             if self.sync.status().state != "syncing":
                 self.counters.measure_block(event, self.engine, now_ms=self._clock())
+
             if isinstance(event, BlockFinal):
                 self.gossip.forget(item.tx_id for item in event.block.body)
                 for item in event.block.body:
@@ -527,8 +623,9 @@ class Driver:
                 self.gossip.forget([event.tx_id])
                 self.accepted.pop(event.tx_id, None)
                 self._remember(self.dropped, event.tx_id, event.reason)
-            elif isinstance(event, HeadChanged) and event.head.chain.state.keys is not self._keys:
-                self._keys = event.head.chain.state.keys
+            elif isinstance(event, HeadChanged) and event.head.chain.state.keys is not self._chain_keys:
+                # A transaction that was unusable because its key was unknown may be valid now.
+                self._chain_keys = event.head.chain.state.keys
                 self.gossip.keys_changed(now_ms=steady_ms())
                 self.sync.keys_changed(now_ms=steady_ms())
             elif isinstance(event, FaultProven):
@@ -536,7 +633,7 @@ class Driver:
             self._listener.on_event(event)
 
     def _run_sync(self) -> None:
-        """Process the results of sync: send messages, and pass fetched blocks to the engine."""
+        """Send the messages of sync and of the two exchanges, and pass fetched blocks to the engine."""
         ready = self.sync.take_ready()
         self._send([*ready.sends, *self.seen.take_sends(), *self.decisions.take_sends()])
         if ready.gap is not None:
@@ -568,9 +665,9 @@ class Driver:
         """Answer all waiting submitters with an error."""
         error = self.failure or StoreError("the node is stopping", hint="Keep the records and retry")
         self._admission_queue.fail_submissions(error)
-        for c in (*self._writing, *self._admission_queue.checked):
-            if c.submission is not None:
-                c.submission.fail(error)
+        for valid in (*self._writing, *self._admission_queue.checked):
+            if valid.submission is not None:
+                valid.submission.fail(error)
 
     @staticmethod
     def _remember(memory: OrderedDict[bytes, T], tx_id: bytes, value: T) -> None:
