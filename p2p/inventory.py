@@ -1,11 +1,35 @@
 """Tracks which pending transactions this node and its peers have, and requests the missing ones. Does no I/O.
 
-The node that received a transaction from its submitter pushes it to its peers, and other nodes send only its id; see
-``p2p.transaction_sender``. A node that lacks a transaction requests it from one peer at a time.
+The node that received a transaction from its submitter *pushes* it to its peers, and other nodes send only its id; see
+``p2p.transaction_sender``. A peer that has a transaction is one of its *holders*. A producer *confirms* a transaction
+by reporting that it has stored it, and the transaction is *accepted* once a quorum of producers has done so.
+
+Each transaction has an ``InventoryEntry``, which goes through these stages::
+
+    DELAYED    a peer has named its id; this node waits briefly, because a push is probably under way
+    WANTED     its id waits in the *offers* of its holders, which are the queues from which requests are made
+    ASKED      it was requested from one holder; after a timeout or a NotFound, it is WANTED again
+    CHECKING   it has arrived, and the caller checks and stores it
+    HELD       it is on disk, and stays in the inventory until it is final or expires
+
+In the ordinary case, a push goes straight to CHECKING (``receive_transactions``). The caller stores the transaction and
+calls ``transactions_stored``, and the peers' confirmations (``receive_stored``) make it accepted. Requests are for the
+transactions that no push has brought.
 
 An id does not tell the size of its transaction, so the answering peer decides how much to send: what its link carries
 in a second. The rest of the request goes to the same or another peer again. With a few requests open, the bytes under
 way thus follow the speed of each link, for large and small transactions alike.
+
+Invariants:
+
+- A transaction is requested from one peer at a time. ``_ask_second_peer`` is the one exception, for a waiting block.
+- An id may be in several queues, and is not removed from them when its stage changes. Whatever takes an id from a
+  queue therefore checks the entry's stage first.
+- The number of entries, the missing ids that each peer may announce, and the unchecked bytes are all limited.
+
+The inventory is only in memory. After a restart, ``transactions_restored`` adds the pending transactions on disk, and
+peers report theirs when they connect. A comment ``[IGNORE]`` or ``[REJECT]`` states what a message must satisfy; only
+the second kind of failure is the sender's fault.
 
 Source: docs/spec/protocol.md, "Peering".
 """
@@ -38,7 +62,7 @@ from p2p.seal_filter import SealFilter
 from p2p.transaction_sender import TransactionSender
 
 PULL_ATTEMPTS_MAX = 8
-"""Maximum of requests for one transaction; sync or a block may start new ones later."""
+"""The most requests for one transaction. Sync or a block may start new ones later."""
 
 
 class Inventory:
@@ -47,9 +71,9 @@ class Inventory:
     ``Gossip`` takes the results from ``take_sends`` and from these attributes.
 
     Attributes:
-        received: transactions to check and store.
-        accepted: ids of transactions that a quorum of producers has stored.
-        is_confirmed: whether a producer has confirmed a transaction that this node has.
+        received: The transactions that have arrived, and that the caller has to check and store.
+        accepted: The ids of the transactions that a quorum of producers has stored.
+        is_confirmed: Whether a producer has confirmed a transaction that this node has.
     """
 
     def __init__(
@@ -67,6 +91,7 @@ class Inventory:
         self.accepted: list[bytes] = []
         self.is_confirmed = False
         self._sends: list[tuple[PeerId, Message]] = []
+
         self._own_key_id = own_key_id
         self._is_producer = is_producer
         self._is_quorum = is_quorum
@@ -74,19 +99,27 @@ class Inventory:
         self._quorums = QuorumCounter(is_producer, is_quorum)
         self._has_transaction = has_transaction
         self._read_transaction = read_transaction
+
         self._peers: dict[PeerId, Peer] = {}
         self._entries: OrderedDict[bytes, InventoryEntry] = OrderedDict()
+        """The entry of each transaction by its id, the oldest first."""
         self._unusable: OrderedDict[bytes, int] = OrderedDict()
+        """The time until which each transaction that was found unusable is ignored, by its id."""
         self._stale: Counter[bytes] = Counter()
-        """By key id of a peer: how many ids of final transactions it announced lately; kept over reconnects."""
+        """How many final transactions each peer has announced lately, by key id. A reconnection does not reset it."""
         self._stale_until_ms = 0
+        """The time at which ``_stale`` is next cleared."""
         self._delayed: list[tuple[int, int, bytes]] = []
+        """A heap of the DELAYED transactions, each as the time of its request, a sequence number and its id."""
         self._sequence = count()
+        """Numbers the items of ``_delayed``, so that those with the same time keep their order."""
         self._unchecked_bytes = 0
+        """The total size of the transactions in the stage CHECKING."""
         self._own_bytes = 0
-        """Size of the transactions that were submitted to this node, and are not accepted yet."""
+        """The total size of the transactions that were submitted to this node, and are not accepted yet."""
         self._connected_ms = 0
-        """When a peer last connected."""
+        """The time at which a peer last connected."""
+
         self._sender = TransactionSender(
             self._peers, self._entries, read_transaction=read_transaction, link_of=link_of, is_connected=is_connected
         )
@@ -103,10 +136,14 @@ class Inventory:
     def peer_up(self, peer_id: PeerId, key_id: bytes, *, version: int, now_ms: int) -> None:
         """Add a peer that has connected, and send it the ids of stored transactions that are not final."""
         self.peer_down(peer_id)
-        taken = sum(peer.bit for peer in self._peers.values())
-        lowest_free_bit = (taken + 1) & ~taken
+
+        # Each connection has one bit in the bitmap of holders. Adding 1 carries into the lowest bit that is not set.
+        used_bits = sum(peer.bit for peer in self._peers.values())
+        lowest_free_bit = (used_bits + 1) & ~used_bits
         self._peers[peer_id] = Peer(peer_id, key_id, bit=lowest_free_bit, is_current=version >= SLOW_LINKS_SINCE)
         self._connected_ms = now_ms
+
+        # The transactions of old blocks (``quiet``) are not announced.
         held = [
             tx_id for tx_id, entry in self._entries.items() if entry.stage is TransferStage.HELD and not entry.quiet
         ]
@@ -122,6 +159,7 @@ class Inventory:
         self._cancel_all_requests(peer)
         for tx_id, entry in list(self._entries.items()):
             entry.holders &= ~peer.bit
+            # A missing transaction is forgotten if no peer is left to ask for it.
             if not entry.holders and entry.stage < TransferStage.CHECKING:
                 self._remove_entry(tx_id)
 
@@ -137,19 +175,23 @@ class Inventory:
         peer = self._peers[sender]
         # [REJECT] Each is an array of three parts.
         ids = raw_transaction_ids(message.raws)
-        fresh = False
+        is_any_new = False
         for tx_id, raw in zip(ids, message.raws, strict=True):
-            fresh = self._receive_transaction(tx_id, raw, peer, now_ms) or fresh
-        # A node sends only what it has on disk.
-        if self._quorums.set_sender(peer.key_id):
+            is_any_new = self._receive_transaction(tx_id, raw, peer, now_ms) or is_any_new
+
+        # A node sends only what it has on disk, so a producer's message also confirms these transactions.
+        is_producer = self._quorums.set_sender(peer.key_id)
+        if is_producer:
             for tx_id in ids:
                 self._note_confirmation(tx_id, peer, now_ms)
-        # A push may cross a request for one of its transactions. Only an answer has nothing but requested ones.
+
+        # Pushes and answers are the same kind of message, and a push may cross a request for one of its transactions.
+        # The message counts as the answer to a request only if it has nothing but transactions of that request.
         answered = set(ids)
         request = next((request for request in peer.requests if request.tx_ids.keys() >= answered), None)
         if request is not None:
             self._finish_request(peer, request, answered, now_ms)
-        return fresh
+        return is_any_new
 
     def _finish_request(self, peer: Peer, request: OpenRequest, answered: set[bytes], now_ms: int) -> None:
         """End an answered request; transactions that are missing in the answer are requested again.
@@ -159,19 +201,25 @@ class Inventory:
         """
         asked = list(request.tx_ids)
         self._close_request(peer, request, now_ms)
-        end = max(index for index, tx_id in enumerate(asked, 1) if tx_id in answered)
-        for tx_id in asked[:end]:
+
+        # The peer has skipped whatever is missing before its last transaction.
+        answered_up_to = max(index for index, tx_id in enumerate(asked, 1) if tx_id in answered)
+        for tx_id in asked[:answered_up_to]:
             if tx_id not in answered:
                 self._cancel_request(tx_id, peer, request)
-        for tx_id in reversed(asked[end:]):
+
+        # The rest did not fit. It returns to the front of the queues, backwards so that its order is kept.
+        for tx_id in reversed(asked[answered_up_to:]):
             entry = self._entries.get(tx_id)
             if entry is not None and entry.stage is TransferStage.ASKED and entry.request is request:
                 entry.stage = TransferStage.WANTED
                 entry.attempts -= 1
                 for holder in self._holders(entry):
                     _offers_for(entry, holder).appendleft(tx_id)
+
         took_ms = now_ms - request.sent_ms
-        peer.note_answer(asked=len(asked), answered=len(answered), is_partial=end < len(asked), took_ms=took_ms)
+        is_partial = answered_up_to < len(asked)
+        peer.note_answer(asked=len(asked), answered=len(answered), is_partial=is_partial, took_ms=took_ms)
 
     def _close_request(self, peer: Peer, request: OpenRequest, now_ms: int) -> None:
         """Remove a request. If it was the oldest, the time for the next one begins now."""
@@ -185,21 +233,25 @@ class Inventory:
         return Deadline(limits.PULL_TIMEOUT_MS, now_ms=now_ms, received_bytes=received_bytes)
 
     def _receive_transaction(self, tx_id: bytes, raw: bytes, peer: Peer, now_ms: int) -> bool:
+        """Queue one received transaction for its check; return False if it is not needed, or there is no room."""
         entry = self._entries.get(tx_id)
         if entry is None:
-            # [IGNORE] It is final, or unusable, or the peer announces too many.
+            # [IGNORE] The peer has not announced too many, and the transaction is neither final nor unusable.
             if peer.missing_announced >= limits.OFFERS_PER_PEER_MAX or self._is_useless(tx_id, peer, now_ms):
                 return False
             entry = self._add_entry(tx_id, TransferStage.DELAYED, peer)
         entry.holders |= peer.bit
-        # [IGNORE] It is stored or being checked already.
+
+        # [IGNORE] It is not stored or being checked already.
         if entry.stage >= TransferStage.CHECKING:
             return False
-        # [IGNORE] Too many wait to be checked: requested again later.
+
+        # [IGNORE] There is room among the unchecked transactions. If not, it is requested again later.
         if self._unchecked_bytes + len(raw) > limits.UNCHECKED_BYTES_MAX:
             entry.stage = TransferStage.WANTED
             _offers_for(entry, peer).append(tx_id)
             return False
+
         self._stop_counting_entry(entry)
         entry.stage = TransferStage.CHECKING
         entry.source = peer.key_id
@@ -211,24 +263,26 @@ class Inventory:
     def receive_announce(self, message: Announce, sender: PeerId, *, now_ms: int) -> bool:
         """Record that ``sender`` has these transactions; return whether any was unknown."""
         peer = self._peers[sender]
-        notes = [self._note_holder(tx_id, peer, now_ms, 0) for tx_id in message.tx_ids]
-        return any(notes)
+        # This is a list, because ``any`` would stop a generator at the first unknown transaction.
+        are_new = [self._note_holder(tx_id, peer, now_ms, delay_ms=0) for tx_id in message.tx_ids]
+        return any(are_new)
 
     def receive_stored(self, message: Stored, sender: PeerId, *, now_ms: int) -> bool:
         """Record that ``sender`` has stored these transactions, and can send them; return whether anything was new."""
         peer = self._peers[sender]
         is_producer = self._quorums.set_sender(peer.key_id)
+        # The push that reached the sender is probably on its way here too, so a request waits for it first.
         delay_ms = limits.STORED_PULL_DELAY_MS + self._link_of(sender).round_trip_ms
-        fresh = False
+        is_any_new = False
         for tx_id in message.tx_ids:
             entry = self._entries.get(tx_id)
             if entry is not None and entry.stage is TransferStage.HELD:
                 entry.holders |= peer.bit
             else:
-                fresh = self._note_holder(tx_id, peer, now_ms, delay_ms) or fresh
+                is_any_new = self._note_holder(tx_id, peer, now_ms, delay_ms) or is_any_new
             if is_producer:
-                fresh = self._note_confirmation(tx_id, peer, now_ms) or fresh
-        return fresh
+                is_any_new = self._note_confirmation(tx_id, peer, now_ms) or is_any_new
+        return is_any_new
 
     def _note_confirmation(self, tx_id: bytes, peer: Peer, now_ms: int) -> bool:
         """Record that a producer has stored a transaction; return whether that is news."""
@@ -238,6 +292,7 @@ class Inventory:
         entry.confirmed_ms = now_ms
         if entry.stage is TransferStage.HELD:
             self.is_confirmed = True
+            # A producer that confirms late is working through a backlog, which ``seal_filter`` takes into account.
             if now_ms - entry.held_ms >= limits.CONFIRMATION_LATE_MS:
                 peer.catching_up_until_ms = now_ms + limits.CATCHING_UP_MS
         self._count_storing_producer(tx_id, entry)
@@ -267,7 +322,8 @@ class Inventory:
     ) -> None:
         """Request the missing transactions of a block from ``holders``.
 
-        quiet: the block is an old one, so its transactions are not urgent, and are not announced afterwards.
+        ``quiet`` means that the block is an old one, so its transactions are not urgent, and are not announced
+        afterwards. A transaction that is not wanted yet is requested after ``delay_ms``.
         """
         peers = [self._peers[peer_id] for peer_id in holders if peer_id in self._peers]
         for tx_id in tx_ids:
@@ -278,14 +334,18 @@ class Inventory:
             entry.needed = True
             if entry.stage >= TransferStage.CHECKING:
                 continue
-            is_promoted = not quiet and not entry.is_urgent
-            entry.is_urgent |= is_promoted
+
+            becomes_urgent = not quiet and not entry.is_urgent
+            entry.is_urgent |= becomes_urgent
             new_holders = [peer for peer in peers if not entry.holders & peer.bit]
             entry.holders |= sum(peer.bit for peer in new_holders)
+
             if entry.stage is TransferStage.DELAYED:
                 self._schedule_request(tx_id, entry, now_ms, delay_ms)
             elif entry.stage is TransferStage.WANTED:
-                for peer in self._holders(entry) if is_promoted else new_holders:
+                # The earlier holders have it in a queue already, but not in their urgent one.
+                peers_to_queue = self._holders(entry) if becomes_urgent else new_holders
+                for peer in peers_to_queue:
                     _offers_for(entry, peer).append(tx_id)
             else:
                 self._ask_second_peer(tx_id, entry, now_ms)
@@ -311,11 +371,12 @@ class Inventory:
     ) -> None:
         """Note transactions that are on disk now, and report them to peers.
 
-        own: whether they were submitted to this node. Then the whole transactions are sent, otherwise only their ids.
-        raws: the encoded transactions in the order of ``tx_ids``; read from disk if empty.
+        ``own`` means that they were submitted to this node. The whole transactions are then pushed, and otherwise only
+        their ids are sent. ``raws`` has the encoded transactions in the order of ``tx_ids``. If it is empty, they are
+        read from disk.
         """
-        fresh: list[bytes] = []
-        own_raws: dict[bytes, bytes] = {}
+        ids_to_report: list[bytes] = []
+        raws_to_push: dict[bytes, bytes] = {}
         is_producer = self._quorums.set_sender(self._own_key_id)
         for index, tx_id in enumerate(tx_ids):
             entry = self._entries.get(tx_id)
@@ -323,24 +384,30 @@ class Inventory:
                 entry = self._add_entry(tx_id, TransferStage.DELAYED, None)
             if entry.stage is TransferStage.HELD:
                 continue
+
             self._stop_counting_entry(entry)
             entry.stage = TransferStage.HELD
             entry.held_ms = now_ms
             entry.request = None
+            # The transaction of an old block is not announced, so there is nothing more to track.
             if entry.quiet:
                 self._remove_entry(tx_id)
                 continue
-            if not own:
-                fresh.append(tx_id)
-            elif (raw := raws[index] if raws else self._read_transaction(tx_id)) is not None:
-                own_raws[tx_id] = raw
-                entry.own_bytes = 0 if entry.accepted else len(raw)
-                self._own_bytes += entry.own_bytes
+
+            if own:
+                raw = raws[index] if raws else self._read_transaction(tx_id)
+                if raw is not None:
+                    raws_to_push[tx_id] = raw
+                    entry.own_bytes = 0 if entry.accepted else len(raw)
+                    self._own_bytes += entry.own_bytes
+            else:
+                ids_to_report.append(tx_id)
             if is_producer:
                 self._count_storing_producer(tx_id, entry)
-        if own_raws:
-            self._sender.push(own_raws)
-        self._sender.report_stored(fresh, now_ms=now_ms)
+
+        if raws_to_push:
+            self._sender.push(raws_to_push)
+        self._sender.report_stored(ids_to_report, now_ms=now_ms)
 
     def transactions_restored(self, tx_ids: Iterable[bytes]) -> None:
         """Add pending transactions found on disk at the start, before any peer is connected."""
@@ -353,8 +420,8 @@ class Inventory:
     def transaction_refused(self, tx_id: bytes, sender: PeerId, *, invalid: bool, now_ms: int) -> None:
         """Note a transaction that failed its checks.
 
-        invalid: True if ``sender`` sent a wrong body: another peer may have the right one. False if the transaction
-        cannot be used now, whoever sends it.
+        ``invalid`` is true if ``sender`` sent a wrong body. An id covers only the envelope, so another peer may have
+        the right one. It is false if the transaction cannot be used now, whoever sends it.
         """
         entry = self._entries.get(tx_id)
         if entry is None or entry.stage is not TransferStage.CHECKING:
@@ -365,6 +432,7 @@ class Inventory:
             self._unusable[tx_id] = now_ms + limits.UNUSABLE_MS
             drop_oldest(self._unusable, limits.UNUSABLE_IDS_MAX)
             return
+
         peer = self._peers.get(sender)
         if peer is not None:
             entry.holders &= ~peer.bit
@@ -395,17 +463,23 @@ class Inventory:
     def seal_filter(self, *, now_ms: int) -> SealFilter:
         """Return the filter that chooses the transactions for a block that is sealed now."""
         producers = [peer for peer in self._peers.values() if self._is_producer(peer.key_id)]
-        full = {peer.key_id for peer in producers if self._link_of(peer.peer_id).full_ms}
-        late = {peer.key_id for peer in producers if now_ms < peer.catching_up_until_ms}
+        with_full_link = {peer.key_id for peer in producers if self._link_of(peer.peer_id).full_ms}
+        confirming_late = {peer.key_id for peer in producers if now_ms < peer.catching_up_until_ms}
         key_ids = {peer.key_id for peer in producers}
+
+        # See docs/spec/consensus.md, "Pending transactions", for how much may be sealed without confirmations.
         hears_quorum = self._is_quorum({self._own_key_id, *key_ids})
-        unconfirmed = limits.SEAL_UNCONFIRMED_BYTES_MAX if hears_quorum else limits.SEAL_UNCONFIRMED_SPARSE_BYTES_MAX
+        unconfirmed_bytes = (
+            limits.SEAL_UNCONFIRMED_BYTES_MAX if hears_quorum else limits.SEAL_UNCONFIRMED_SPARSE_BYTES_MAX
+        )
+        # If the links to several producers are all full, the narrow one is taken to be this node's own.
+        is_own_link_full = len(with_full_link) == len(producers) > 1
         return SealFilter(
             self._entries,
             producers=key_ids,
-            unconfirmed_bytes=unconfirmed,
-            catching_up=full | late,
-            is_own_link_full=len(full) == len(producers) > 1,
+            unconfirmed_bytes=unconfirmed_bytes,
+            catching_up=with_full_link | confirming_late,
+            is_own_link_full=is_own_link_full,
             connected_ms=self._connected_ms,
             now_ms=now_ms,
         )
@@ -419,7 +493,8 @@ class Inventory:
             return False
         producers = [peer for peer in self._peers.values() if self._is_producer(peer.key_id)]
         keeping_up = {peer.key_id for peer in producers if not self._link_of(peer.peer_id).full_ms}
-        return len(keeping_up) < len(producers) and not self._is_quorum({self._own_key_id, *keeping_up})
+        is_any_link_full = len(keeping_up) < len(producers)
+        return is_any_link_full and not self._is_quorum({self._own_key_id, *keeping_up})
 
     # --- Time -----------------------------------------------------------------------------------------------------
 
@@ -427,22 +502,29 @@ class Inventory:
         """Return when ``handle_timer`` is due; None if there is nothing to wait for."""
         times = [peer.deadline.due_ms for peer in self._peers.values() if peer.deadline is not None]
         if self._delayed:
-            times.append(self._delayed[0][0])
-        if (sender_ms := self._sender.next_timer_ms()) is not None:
+            earliest_ms, _, _ = self._delayed[0]
+            times.append(earliest_ms)
+        sender_ms = self._sender.next_timer_ms()
+        if sender_ms is not None:
             times.append(sender_ms)
         return min(times, default=None)
 
     def handle_timer(self, *, now_ms: int) -> None:
         """Send collected announcements if due, handle timeouts, and request transactions that are still missing."""
         self._sender.handle_timer(now_ms=now_ms)
+
         for peer in self._peers.values():
             if peer.deadline is None or now_ms < peer.deadline.due_ms:
                 continue
             if peer.deadline.is_missed(now_ms=now_ms, received_bytes=self._link_of(peer.peer_id).received_bytes):
                 peer.failures += 1
                 self._cancel_all_requests(peer)
-        while self._delayed and now_ms >= self._delayed[0][0]:
-            tx_id = heappop(self._delayed)[2]
+
+        while self._delayed:
+            due_ms, _, tx_id = self._delayed[0]
+            if now_ms < due_ms:
+                break
+            heappop(self._delayed)
             entry = self._entries.get(tx_id)
             if entry is not None and entry.stage is TransferStage.DELAYED:
                 self._requeue(tx_id, entry, None)
@@ -457,9 +539,12 @@ class Inventory:
                 self._send_request(peer, peer.urgent_offers if is_urgent else peer.offers, now_ms)
 
     def _next_peer_to_ask(self, *, is_urgent: bool) -> Peer | None:
+        """Return the best peer that has offers of this urgency and may get another request; None if there is none."""
         offering = [peer for peer in self._peers.values() if (peer.urgent_offers if is_urgent else peer.offers)]
         if not offering:
             return None
+
+        # Once many requests are open in all, only urgent ones and those to idle peers are added.
         is_crowded = sum(len(peer.requests) for peer in self._peers.values()) >= limits.PULL_REQUESTS_TOTAL_MAX
         free = [
             peer
@@ -487,6 +572,7 @@ class Inventory:
     # --- Entries --------------------------------------------------------------------------------------------------
 
     def _add_entry(self, tx_id: bytes, stage: TransferStage, announcer: Peer | None) -> InventoryEntry:
+        """Add an entry, and drop the oldest if there are too many. It counts against the limit of ``announcer``."""
         entry = self._entries[tx_id] = InventoryEntry(stage, announcer)
         if announcer is not None:
             announcer.missing_announced += 1
@@ -518,18 +604,19 @@ class Inventory:
         """
         entry = self._entries.get(tx_id)
         if entry is None:
-            # [IGNORE] It is final, or unusable, or the peer announces too many.
+            # [IGNORE] The peer has not announced too many, and the transaction is neither final nor unusable.
             if peer.missing_announced >= limits.OFFERS_PER_PEER_MAX or self._is_useless(tx_id, peer, now_ms):
                 return False
             entry = self._add_entry(tx_id, TransferStage.DELAYED, peer)
             entry.holders |= peer.bit
             self._schedule_request(tx_id, entry, now_ms, delay_ms)
             return True
-        known = entry.holders & peer.bit
+
+        was_holder = entry.holders & peer.bit
         entry.holders |= peer.bit
         if entry.stage is TransferStage.DELAYED and delay_ms == 0:
             self._schedule_request(tx_id, entry, now_ms, 0)
-        elif entry.stage is TransferStage.WANTED and not known:
+        elif entry.stage is TransferStage.WANTED and not was_holder:
             _offers_for(entry, peer).append(tx_id)
         return False
 
@@ -544,11 +631,14 @@ class Inventory:
             if now_ms < until_ms:
                 return True
             del self._unusable[tx_id]
+
+        # Each unknown id costs a search of the store, so a peer may name only so many that turn out to be there.
         if now_ms >= self._stale_until_ms:
             self._stale.clear()
             self._stale_until_ms = now_ms + limits.STALE_MS
         if self._stale[peer.key_id] >= limits.STALE_IDS_MAX:
             return True
+        # If the store cannot be read, the result is None, and the transaction is not requested.
         is_here = read_if_available(self._has_transaction, tx_id) is not False
         self._stale[peer.key_id] += is_here
         return is_here
@@ -575,24 +665,26 @@ class Inventory:
     def _cancel_request(self, tx_id: bytes, peer: Peer, request: OpenRequest, *, has_it: bool = True) -> None:
         """Give up a transaction that was requested from ``peer``, and request it from another peer.
 
-        has_it: whether ``peer`` still counts as having the transaction.
+        ``has_it`` is false if ``peer`` has said that it lacks the transaction, and so is no longer a holder.
         """
         entry = self._entries.get(tx_id)
+
+        # Meanwhile, the transaction may have arrived, or have been requested from another peer.
         if entry is None or entry.stage is not TransferStage.ASKED or entry.request is not request:
             return
         if not has_it or not peer.up:
             entry.holders &= ~peer.bit
         self._requeue(tx_id, entry, peer)
 
-    def _requeue(self, tx_id: bytes, entry: InventoryEntry, last: Peer | None) -> None:
-        """Request a transaction again, if possible from another peer than ``last``; give up after too many tries."""
+    def _requeue(self, tx_id: bytes, entry: InventoryEntry, last_asked: Peer | None) -> None:
+        """Queue a transaction for a request, if possible not to ``last_asked``; give up after too many attempts."""
         holders = self._holders(entry)
-        others = [peer for peer in holders if peer is not last] or holders
-        if not others or entry.attempts >= PULL_ATTEMPTS_MAX:
+        peers_to_ask = [peer for peer in holders if peer is not last_asked] or holders
+        if not peers_to_ask or entry.attempts >= PULL_ATTEMPTS_MAX:
             self._remove_entry(tx_id)
             return
         entry.stage = TransferStage.WANTED
-        for peer in others:
+        for peer in peers_to_ask:
             _offers_for(entry, peer).append(tx_id)
 
     def _count_storing_producer(self, tx_id: bytes, entry: InventoryEntry) -> None:
