@@ -1,10 +1,30 @@
 """Fetches missing blocks from peers that are ahead, and reports how far behind this node is. Does no I/O.
 
-Headers come from one peer, the leader; bodies and transactions from all peers that have them, in parallel. No progress
-is stored: after a restart, the download begins above the final block and skips what is on disk.
+A block is fetched in three parts: its header, its *body* (the list of its transactions' ids), and its transactions.
+Headers come from one peer, the *leader*. Bodies and transactions can be checked against the headers, so they come from
+all peers that have them, in parallel. ``p2p.chain_download`` holds the blocks meanwhile. Its *anchor* is the final
+block above which the download began, and its *tail* is the last header received.
 
-A request is repeated to another peer once nothing of its answer arrives any more. The first answer may still come, at
-any time, so a missing, late or unrequested answer is never a fault. Only data that is provably false is penalised.
+The ordinary case, for a node with the final block 100 and a peer whose status reports block 900:
+
+1. ``_best_leader`` chooses that peer, and ``_request_headers`` asks it for the headers from 101 on.
+2. ``_request_bodies`` spreads the requests for their bodies over the peers.
+3. Gossip fetches the missing transactions, and the caller reports them with ``transactions_stored``.
+4. ``take_ready`` returns the complete blocks in order of height, and the caller passes them to the engine.
+5. The download ends once block 900 is complete. Gossip brings the later blocks.
+
+The handlers of messages and timers record what has happened, and then call ``_continue_download``, which decides what
+to request next.
+
+Invariants:
+
+- There is at most one download, and its leader is a connected peer.
+- A request is repeated to another peer once nothing of its answer arrives any more. The first answer may still come,
+  at any time, so a missing, late or unrequested answer is never a fault. Only data that is provably false is penalised.
+- A *failure*, such as a timeout, is not a penalty. The peer only *cools off* for a while, and others are preferred.
+
+No progress is stored. After a crash or a restart, the download begins above the final block and skips what is on disk.
+A comment ``[IGNORE]`` or ``[REJECT]`` states what a message must satisfy; only failing the second is a fault.
 
 Source: docs/spec/protocol.md, "Peering".
 """
@@ -51,11 +71,12 @@ def is_for_sync(message: Message) -> bool:
 class Sync:
     """Keeps the chain of one node up to date with those of its peers.
 
-    chain: this node's chain.
-    request_transactions: requests transactions by id from any of the given peers (``Gossip.request_transactions``).
-    Once they are on disk, the caller reports them with ``transactions_stored``.
-    first_height: height of the lowest block that this node can send; higher than 1 if it joined by a snapshot.
-    link_of: returns the state of the connection to a peer.
+    Args:
+        chain: Reads this node's chain.
+        request_transactions: Requests transactions by id from any of the given peers
+            (``Gossip.request_transactions``). Once they are on disk, the caller calls ``transactions_stored``.
+        first_height: The height of the lowest block that this node can send. It is above 1 after joining by a snapshot.
+        link_of: Returns the state of the connection to a peer.
     """
 
     def __init__(
@@ -72,29 +93,41 @@ class Sync:
         self._request_transactions = request_transactions
         self._peers: dict[PeerId, SyncPeer] = {}
         self._download: ChainDownload | None = None
-        self._forks = 0
+        self._branch_switches = 0
+        """How often a leader has switched branches. It is reset when a download completes, and at its limit."""
         self._stall: Deadline | None = None
         """The timeout for the next transaction of the download, from any peer."""
         self._last_timer_ms = -1
         self._status_due_ms: int | None = None
         self._refused: OrderedDict[bytes, None] = OrderedDict()
+        """The ids of the downloaded blocks that the engine found invalid, as an ordered set."""
         self._sends: list[tuple[PeerId, Message]] = []
         self._blocks: list[tuple[Block, PeerId]] = []
         self._gap: int | None = None
+        """The height of the last needed block that no peer could supply."""
         self._gap_reported: int | None = None
+        """The value of ``_gap`` at the last ``take_ready``, so that each gap is reported once."""
 
     # --- Status -----------------------------------------------------------------------------------------------------
 
     def status(self) -> SyncStatus:
         """Return how many blocks this node is behind its peers, and whether it is fetching them."""
-        own = self._chain.status().head_height
-        told = [(peer.failures, peer.status.head_height) for peer in self._peers.values() if peer.status is not None]
+        own_height = self._chain.status().head_height
+        reports = [(peer.failures, peer.status.head_height) for peer in self._peers.values() if peer.status is not None]
+        if not reports:
+            return SyncStatus("alone", behind_blocks=0, target_height=own_height, peers=0)
+
         # Only the most reliable peers count: otherwise one with a false height could keep this node "syncing" for ever.
-        target = max([own, *(height for failures, height in told if failures == min(told)[0])])
-        if not told:
-            return SyncStatus("alone", 0, own, 0)
-        syncing = self._download is not None or target >= own + limits.SYNC_LAG_BLOCKS
-        return SyncStatus("syncing" if syncing else "in step", target - own, target, len(told))
+        fewest_failures, _ = min(reports)
+        reliable_heights = [height for failures, height in reports if failures == fewest_failures]
+        target_height = max(own_height, *reliable_heights)
+        is_syncing = self._download is not None or target_height >= own_height + limits.SYNC_LAG_BLOCKS
+        return SyncStatus(
+            "syncing" if is_syncing else "in step",
+            behind_blocks=target_height - own_height,
+            target_height=target_height,
+            peers=len(reports),
+        )
 
     def peer_status(self, peer_id: PeerId) -> Status | None:
         """Return the last status message of a peer."""
@@ -134,10 +167,11 @@ class Sync:
         caller penalises the sender with ``Gossip.penalise``, and the data are requested from another peer.
         """
         peer = self._peers.get(sender)
-        # [IGNORE] The connection was closed while the message waited.
+        # [IGNORE] The peer is still connected, although the message may have waited.
         if peer is None:
             return MessageVerdict.IGNORE
-        fresh = True
+
+        is_useful = True
         match message:
             case Status():
                 self._receive_status(message, peer, now_ms)
@@ -148,45 +182,57 @@ class Sync:
             case GetBodies():
                 self._answer_bodies(message, sender)
             case Headers():
-                fresh = self._receive_headers(message, sender, peer, now_ms)
+                is_useful = self._receive_headers(message, sender, peer, now_ms)
             case Bodies():
-                fresh = self._receive_bodies(message, sender, peer, now_ms)
+                is_useful = self._receive_bodies(message, sender, peer, now_ms)
             case NotFound(what=MissingType.BODY):
-                fresh = self._receive_not_found(message, sender, peer, now_ms)
+                is_useful = self._receive_not_found(message, sender, peer, now_ms)
             case _:
-                fresh = False
+                is_useful = False
         self._continue_download(now_ms)
-        return MessageVerdict.ACCEPT if fresh else MessageVerdict.IGNORE
+        return MessageVerdict.ACCEPT if is_useful else MessageVerdict.IGNORE
 
     def _receive_status(self, status: Status, peer: SyncPeer, now_ms: int) -> None:
-        is_new = peer.status is None
+        """Record a peer's status, and since when this node has lacked the peer's latest block."""
+        is_first_status = peer.status is None
         peer.status = status
         if read_if_available(self._chain.has_block, status.head_id):
             peer.unknown_since_ms = None
         elif peer.unknown_since_ms is None:
-            # Blocks from before the connection are not pushed: without them this node would seal on another branch.
-            peer.unknown_since_ms = now_ms - limits.SYNC_GRACE_MS if is_new else now_ms
+            # Gossip normally gets a grace period to bring the block. But blocks from before the connection are not
+            # pushed, and without them this node would seal on another branch, so the first status skips that period.
+            peer.unknown_since_ms = now_ms - limits.SYNC_GRACE_MS if is_first_status else now_ms
 
     def _receive_headers(self, message: Headers, sender: PeerId, peer: SyncPeer, now_ms: int) -> bool:
-        is_certain = peer.unanswered_header_requests == 1
+        """Add the leader's headers to the download; return False if they do not answer the open request."""
+        # Answers carry no request id. If an earlier request was given up, this may be the late answer to that one.
+        is_only_request = peer.unanswered_header_requests == 1
         peer.unanswered_header_requests = max(0, peer.unanswered_header_requests - 1)
         download = self._download
-        count = peer.headers_asked
+        asked_count = peer.headers_asked
+
         # [IGNORE] A request is open.
-        if count == 0 or download is None or download.leader != sender:
+        if asked_count == 0 or download is None or download.leader != sender:
             return False
         # [IGNORE] It can be the answer to that request, and not only to one that was given up.
-        if not is_certain and not (download.continues_with(message.headers) and len(message.headers) <= count):
+        may_be_answer = is_only_request or (
+            download.continues_with(message.headers) and len(message.headers) <= asked_count
+        )
+        if not may_be_answer:
             return False
+
         peer.cancel_headers_request()
         # What the peer's status promised can be held against it only if it made this answer afterwards.
-        promised_height = peer.final_height_when_asked if is_certain else -1
+        # A height of -1 promises nothing.
+        promised_height = peer.final_height_when_asked if is_only_request else -1
         if not message.headers:
             self._handle_missing_headers(download, peer, promised_height, now_ms)
             return True
+
         try:
-            download.add_headers(message.headers, count=count, is_refused=self._refused.__contains__)
-            if len(message.headers) < count and peer.has_block_at(download.tail_height + 1):
+            download.add_headers(message.headers, count=asked_count, is_refused=self._refused.__contains__)
+            is_withholding = len(message.headers) < asked_count and peer.has_block_at(download.tail_height + 1)
+            if is_withholding:
                 # A complete answer always fits. A peer that sends single headers could keep this node behind for ever.
                 peer.failures += 1
                 self._change_leader(now_ms)
@@ -225,10 +271,11 @@ class Sync:
         Raises PeerError if a block up to ``promised_height``, and so final for the peer, contradicts one final here.
         """
         if download.tail_height == download.anchor_height:
-            # Not even our final block. An honest peer that lacks a certificate may be on another branch for a while.
+            # The peer's headers do not even continue this node's final block. That alone is no fault: an honest peer
+            # that lacks a certificate may be on another branch for a while.
             peer.count_failure(now_ms)
             self._restart()
-            # [REJECT] Two final blocks at one height: one of us is lied to.
+            # [REJECT] The peer does not report another block as final at that height.
             if promised_height >= download.anchor_height:
                 self._continue_download(now_ms)
                 raise PeerError(
@@ -244,21 +291,24 @@ class Sync:
 
         After too many switches, another peer is preferred as the leader.
         """
-        self._forks += 1
-        if self._forks > limits.SYNC_FORKS_MAX:
-            self._forks = 0
+        self._branch_switches += 1
+        if self._branch_switches > limits.SYNC_FORKS_MAX:
+            self._branch_switches = 0
             leader.count_failure(now_ms)
-            front = self._download.lowest_block if self._download else None
-            self._gap = front.height if front is not None else self._gap
+            lowest_block = self._download.lowest_block if self._download else None
+            if lowest_block is not None:
+                self._gap = lowest_block.height
         self._restart()
 
     def _receive_bodies(self, message: Bodies, sender: PeerId, peer: SyncPeer, now_ms: int) -> bool:
+        """Add bodies to the download; return whether they answer an open request. Raises PeerError for false ones."""
         download = self._download
         # [IGNORE] A download is under way.
         if download is None:
             return False
+
         try:
-            # Bodies prove themselves, so those of a late answer are used too.
+            # Bodies are checked against their headers, so those of a late answer are used too.
             download.add_bodies(message.bodies)
         except PeerError:
             download.release_body_requests(sender, peer.cancel_body_requests(), lacks=True)
@@ -267,11 +317,13 @@ class Sync:
                 self._change_leader(now_ms)
             self._continue_download(now_ms)
             raise
+
         answered = {body.block_id for body in message.bodies}
         request = next((request for request in peer.body_requests if answered.intersection(request.block_ids)), None)
         # [IGNORE] It answers an open request.
         if request is None:
             return False
+
         self._close_body_request(sender, peer, request, now_ms)
         peer.failures = 0
         peer.bodies_took_ms = now_ms - request.sent_ms
@@ -280,13 +332,15 @@ class Sync:
         return True
 
     def _receive_not_found(self, message: NotFound, sender: PeerId, peer: SyncPeer, now_ms: int) -> bool:
-        gone = set(message.ids) & {block_id for request in peer.body_requests for block_id in request.block_ids}
-        # [IGNORE] It was not requested.
-        if not gone or self._download is None:
+        """Note which requested bodies a peer lacks, so that others are asked; return whether there were any."""
+        requested = {block_id for request in peer.body_requests for block_id in request.block_ids}
+        lacking = set(message.ids) & requested
+        # [IGNORE] At least one of them was requested.
+        if not lacking or self._download is None:
             return False
-        self._download.release_body_requests(sender, gone, lacks=True)
+        self._download.release_body_requests(sender, lacking, lacks=True)
         for request in list(peer.body_requests):
-            request.block_ids = [block_id for block_id in request.block_ids if block_id not in gone]
+            request.block_ids = [block_id for block_id in request.block_ids if block_id not in lacking]
             if not request.block_ids:
                 self._close_body_request(sender, peer, request, now_ms)
         return True
@@ -299,21 +353,25 @@ class Sync:
             peer.bodies_deadline = self._new_deadline(peer_id, now_ms) if peer.body_requests else None
 
     def _answer_headers(self, message: GetHeaders, sender: PeerId) -> None:
+        """Send the requested headers, as many as this node has and as fit into one message."""
         if message.from_height < self._first_height:
-            # An old program that does not know ``Begins``. Without an answer it asks another peer; an empty one would
-            # be false.
+            # The peer runs an old release that does not know ``Begins``. Without an answer, it asks another peer. An
+            # empty answer would falsely say that there are no such blocks.
             return
+
         headers: list[SealedHeader] = []
-        room = limits.HEADERS_BYTES_MAX
+        bytes_left = limits.HEADERS_BYTES_MAX
         for height in range(message.from_height, message.from_height + message.count):
             block_id = read_if_available(self._chain.block_id_at, height)
             sealed = None if block_id is None else read_if_available(self._chain.header, block_id)
             if sealed is None:
                 break
-            room -= len(encode(sealed))
-            if headers and room < 0:
+            bytes_left -= len(encode(sealed))
+            # The first header is sent whatever its size.
+            if headers and bytes_left < 0:
                 break
             headers.append(sealed)
+
         if not headers and message.from_height <= self._chain.status().final_height:
             # The header is damaged on this disk. Without an answer the peer asks another one; an empty one would be
             # false.
@@ -321,27 +379,28 @@ class Sync:
         self._sends.append((sender, Headers(headers)))
 
     def _answer_bodies(self, message: GetBodies, sender: PeerId) -> None:
+        """Send the requested bodies, as many as the link carries in a second but at least one, and name the missing."""
         bodies: list[BlockBody] = []
         missing: list[bytes] = []
         # An earlier release penalises an answer that takes longer than five seconds.
-        room = min(self._link_of(sender).burst_bytes, limits.BODIES_BYTES_MAX)
+        bytes_left = min(self._link_of(sender).burst_bytes, limits.BODIES_BYTES_MAX)
         for block_id in message.block_ids:
             block = read_if_available(self._chain.block, block_id)
             if block is None:
                 missing.append(block_id)
                 continue
             body = BlockBody(block_id, block.body)
-            room -= len(encode(body))
-            if bodies and room < 0:
+            bytes_left -= len(encode(body))
+            if bodies and bytes_left < 0:
                 break
             bodies.append(body)
+
         if missing:
             self._sends.append((sender, NotFound(MissingType.BODY, missing)))
         if bodies:
             self._sends.append((sender, Bodies(bodies)))
 
-    # --- Reports of the driver
-    # ------------------------------------------------------------------------------------------
+    # --- Reports of the driver --------------------------------------------------------------------------------------
 
     def transactions_stored(self, tx_ids: Sequence[bytes], *, now_ms: int) -> None:
         """Note transactions that are on disk now, which may complete blocks."""
@@ -376,18 +435,22 @@ class Sync:
         if peer is None or peer.status is None:
             return
         header = block.sealed.header
-        if header.height > peer.status.head_height or read_if_available(self._chain.has_block, peer.status.head_id):
-            old = peer.status
+        # The block replaces the head in the peer's status, unless that names a missing block that is at least as high.
+        is_higher = header.height > peer.status.head_height
+        if is_higher or read_if_available(self._chain.has_block, peer.status.head_id):
+            old_status = peer.status
             peer.status = Status(
                 head_height=header.height,
                 head_id=block_id_of(header),
                 head_slot=header.slot,
-                justified_height=old.justified_height,
-                final_height=old.final_height,
-                final_id=old.final_id,
-                member_id=old.member_id,
-                agent=old.agent,
+                justified_height=old_status.justified_height,
+                final_height=old_status.final_height,
+                final_id=old_status.final_id,
+                member_id=old_status.member_id,
+                agent=old_status.agent,
             )
+
+        # The time is backdated, so that the download does not wait for the grace period.
         peer.unknown_since_ms = now_ms - limits.SYNC_GRACE_MS
         self._continue_download(now_ms)
 
@@ -401,7 +464,7 @@ class Sync:
         for peer in self._peers.values():
             times += [deadline.due_ms for deadline in (peer.headers_deadline, peer.bodies_deadline) if deadline]
             if self._download is None and peer.unknown_since_ms is not None:
-                # Only once: after that, only a new message can start a download.
+                # Wake up once when the peer may become a leader. After that, only a new message can start a download.
                 check_ms = max(peer.unknown_since_ms + limits.SYNC_GRACE_MS, peer.cool_until_ms)
                 times.append(check_ms if check_ms > self._last_timer_ms else None)
         return min((time for time in times if time is not None), default=None)
@@ -412,21 +475,24 @@ class Sync:
             self._status_due_ms = now_ms + limits.STATUS_INTERVAL_MS
             message = self._chain.status()
             self._sends += [(peer_id, message) for peer_id in self._peers]
+
         for peer_id, peer in self._peers.items():
             if self._is_missed(peer.bodies_deadline, peer_id, now_ms):
                 asked = peer.cancel_body_requests()
                 peer.count_failure(now_ms)
-                front = self._download.lowest_block if self._download else None
-                if self._download is not None and front is not None:
+                lowest_block = self._download.lowest_block if self._download else None
+                if self._download is not None and lowest_block is not None:
                     # A leader without the bodies may have invented its headers; but if no other peer has them, it is
                     # asked again.
-                    is_suspect = self._download.leader == peer_id and len(self._holders(front.height)) > 1
+                    is_suspect = self._download.leader == peer_id and len(self._holders(lowest_block.height)) > 1
                     self._download.release_body_requests(peer_id, asked, lacks=is_suspect)
+
             if self._is_missed(peer.headers_deadline, peer_id, now_ms):
                 peer.cancel_headers_request()
                 peer.count_failure(now_ms)
                 if self._download is not None and self._download.leader == peer_id:
                     self._change_leader(now_ms)
+
         if self._stall is not None and now_ms >= self._stall.due_ms:
             self._handle_stall(self._stall, now_ms)
         self._last_timer_ms = now_ms
@@ -434,7 +500,8 @@ class Sync:
 
     def take_ready(self) -> SyncOutput:
         """Return the new messages to send and the new complete blocks, each only once."""
-        ready = SyncOutput(self._sends, self._blocks, self._gap if self._gap != self._gap_reported else None)
+        new_gap = self._gap if self._gap != self._gap_reported else None
+        ready = SyncOutput(self._sends, self._blocks, new_gap)
         self._sends = []
         self._blocks = []
         self._gap_reported = self._gap
@@ -458,20 +525,21 @@ class Sync:
 
     def _handle_stall(self, stall: Deadline, now_ms: int) -> None:
         """Request the lowest block's missing transactions from all peers, or finally change the leader."""
-        front = self._download.lowest_block if self._download else None
+        lowest_block = self._download.lowest_block if self._download else None
         is_stalled = stall.is_missed(now_ms=now_ms, received_bytes=self._received_bytes())
         if is_stalled:
             self._stall = self._new_stall_deadline(now_ms)
-        if self._download is not None and front is not None and front.missing:
-            front.stalls += is_stalled
-            if front.stalls > limits.SYNC_STALLS_MAX:
+        if self._download is not None and lowest_block is not None and lowest_block.missing:
+            if is_stalled:
+                lowest_block.stalls += 1
+            if lowest_block.stalls > limits.SYNC_STALLS_MAX:
                 # No peer has them. If the block is part of the chain, another leader has it; received transactions are
                 # kept.
-                self._gap = front.height
+                self._gap = lowest_block.height
                 self._peers[self._download.leader].count_failure(now_ms)
                 self._restart()
                 return
-            self._request_transactions(sorted(front.missing), list(self._peers), now_ms=now_ms)
+            self._request_transactions(sorted(lowest_block.missing), list(self._peers), now_ms=now_ms)
 
     def _holders(self, height: int) -> list[PeerId]:
         """Return the peers that claim to have the block at ``height``."""
@@ -489,9 +557,9 @@ class Sync:
     def _change_leader(self, now_ms: int) -> None:
         """Continue with another peer's headers, or end the download if no other is ahead."""
         assert self._download is not None
-        old = self._peers.get(self._download.leader)
-        if old is not None:
-            old.cancel_headers_request()
+        old_leader = self._peers.get(self._download.leader)
+        if old_leader is not None:
+            old_leader.cancel_headers_request()
         leader = self._best_leader(now_ms)
         if leader is None:
             self._restart()
@@ -504,56 +572,70 @@ class Sync:
         The best is the one with the fewest failures since its last good answer; of several, the one with the highest
         chain. None if there is no such peer.
         """
-        own = self._chain.status()
-        ahead = [
-            (-peer.failures, status.final_height, status.justified_height, status.head_height, peer_id)
-            for peer_id, peer in self._peers.items()
-            if (status := peer.status) is not None
-            and now_ms >= peer.cool_until_ms
-            and peer.is_ahead(own, now_ms)
-            and not read_if_available(self._chain.has_block, status.head_id)
-        ]
-        return max(ahead)[-1] if ahead else None
+        own_status = self._chain.status()
+        ranks: dict[PeerId, tuple[int, int, int, int]] = {}
+        for peer_id, peer in self._peers.items():
+            status = peer.status
+            if status is None or now_ms < peer.cool_until_ms:
+                continue
+            if peer.is_ahead(own_status, now_ms) and not read_if_available(self._chain.has_block, status.head_id):
+                ranks[peer_id] = (-peer.failures, status.final_height, status.justified_height, status.head_height)
+        return max(ranks, key=lambda peer_id: (ranks[peer_id], peer_id), default=None)
 
     def _continue_download(self, now_ms: int) -> None:
         """Start, continue or end the download: send requests within the window, and collect complete blocks."""
         if self._download is None:
             leader = self._best_leader(now_ms)
-            own = self._chain.status()
+            own_status = self._chain.status()
             if leader is None:
-                if any(peer.lacks_next_block(own) for peer in self._peers.values()):
-                    self._gap = own.final_height + 1
+                # A peer that joined by a snapshot may be ahead, and yet lack the block that this node needs next.
+                if any(peer.lacks_next_block(own_status) for peer in self._peers.values()):
+                    self._gap = own_status.final_height + 1
                 return
-            self._download = ChainDownload(self._chain, leader, anchor_height=own.final_height, anchor_id=own.final_id)
+            self._download = ChainDownload(
+                self._chain, leader, anchor_height=own_status.final_height, anchor_id=own_status.final_id
+            )
             self._stall = self._new_stall_deadline(now_ms)
+
         download = self._download
         self._request_headers(download, now_ms)
         self._request_bodies(download, now_ms)
         self._blocks += [(block, download.leader) for block in download.take_complete()]
         for pending in download.next_incomplete_blocks():
             self._request_transactions(sorted(pending.missing), self._holders(pending.height), now_ms=now_ms)
+
         leader_peer = self._peers[download.leader]
-        front = download.lowest_block
-        if front is not None and front.body is None and front.lacking.issuperset(self._holders(front.height)):
+        lowest_block = download.lowest_block
+        is_body_unavailable = (
+            lowest_block is not None
+            and lowest_block.body is None
+            and lowest_block.lacking.issuperset(self._holders(lowest_block.height))
+        )
+        is_complete = (
+            lowest_block is None
+            and leader_peer.status is not None
+            and download.tail_height >= leader_peer.status.head_height
+        )
+        if is_body_unavailable:
             # Not even the leader has the body: it switched to another branch, or its store is damaged.
             self._restart_after_branch_switch(leader_peer, now_ms)
             self._continue_download(now_ms)
-        elif (
-            front is None and leader_peer.status is not None and download.tail_height >= leader_peer.status.head_height
-        ):
+        elif is_complete:
             # Everything is downloaded, until the peer reports a higher block.
             leader_peer.unknown_since_ms = None
             leader_peer.cool_until_ms = now_ms + limits.SYNC_GRACE_MS
-            self._forks = 0
+            self._branch_switches = 0
             self._restart()
 
     def _request_headers(self, download: ChainDownload, now_ms: int) -> None:
+        """Ask the leader for the next headers, if it has more and no request is open."""
         leader = self._peers[download.leader]
-        head = leader.status.head_height if leader.status else 0
-        # Not for every completed block, but once half of the window is free.
+        leader_height = leader.status.head_height if leader.status else 0
+        # The window limits the blocks in memory. It is refilled once half of it is free, and not after every block.
         room = min(download.headers_allowed, limits.HEADERS_MAX)
-        if leader.headers_asked or download.tail_height >= head or room < limits.SYNC_WINDOW_BLOCKS // 2:
+        if leader.headers_asked or download.tail_height >= leader_height or room < limits.SYNC_WINDOW_BLOCKS // 2:
             return
+
         leader.headers_asked = room
         leader.headers_deadline = self._new_deadline(download.leader, now_ms)
         leader.unanswered_header_requests += 1
@@ -561,12 +643,16 @@ class Sync:
         self._sends.append((download.leader, GetHeaders(download.tail_height + 1, room)))
 
     def _request_bodies(self, download: ChainDownload, now_ms: int) -> None:
-        cool = [peer_id for peer_id, peer in self._peers.items() if now_ms >= peer.cool_until_ms]
-        ready = [(peer_id, self._peers[peer_id]) for peer_id in cool or self._peers]
-        ready.sort(key=lambda pair: (pair[1].failures, pair[1].bodies_took_ms))
-        # In rounds, so that the first peer does not get all of a short download.
+        """Spread requests for the missing bodies over the peers, beginning with the most reliable and fastest."""
+        rested_ids = [peer_id for peer_id, peer in self._peers.items() if now_ms >= peer.cool_until_ms]
+        # If every peer is cooling off, they are all asked nevertheless.
+        peers = {peer_id: self._peers[peer_id] for peer_id in rested_ids or self._peers}
+        best_first = sorted(peers, key=lambda peer_id: (peers[peer_id].failures, peers[peer_id].bodies_took_ms))
+
+        # Each round allows one more open request, so that the first peer does not get all of a short download.
         for open_max in range(1, limits.SYNC_BODY_REQUESTS_MAX + 1):
-            for peer_id, peer in ready:
+            for peer_id in best_first:
+                peer = peers[peer_id]
                 if peer.status is None or len(peer.body_requests) >= min(open_max, peer.body_requests_max):
                     continue
                 asked_bytes = sum(request.size for request in peer.body_requests)
