@@ -1,11 +1,27 @@
 """Connects to peers by WebSocket, and sends and receives messages.
 
-After the handshake, every message is passed to ``on_message``, a few from each peer in turn. Messages to send wait in a
-limited ``p2p.send_queue``; a peer that is too slow is disconnected. If two nodes dial each other, they keep only the
-connection that was dialled by the node with the lower key id. If neither can dial the other, ``p2p.relays`` connects
-them through a common peer.
+The node that opens a connection is its *dialler*, and the other is its *acceptor*. If neither of two nodes can dial the
+other, ``p2p.relays`` connects them by a *tunnel* through a common peer. A peer's id is the id of its node key.
 
-Only an invalid frame is reported as the peer's fault. Silence, resets and timeouts just end the connection.
+Every connection takes the same path:
+
+1. ``_keep_dialling``, ``accept`` or a relay opens a channel, and passes it to ``_serve``.
+2. ``_run_handshake`` has both sides prove their keys.
+3. ``_admit`` registers the connection and calls ``on_peer_up``, unless the peer is banned, has a better connection
+   already, or is one too many.
+4. ``_run`` runs three tasks. ``_read`` passes messages to ``on_message``, a few from each peer in turn. ``_write``
+   sends what ``send`` has queued. ``_watch`` detects a peer that no longer responds.
+5. Whatever wants the connection to end calls ``_end_connection``, and ``_run`` then closes the socket.
+
+Invariants:
+
+- There is at most one registered connection to each peer. If two nodes dial each other, both keep the one that was
+  dialled by the node with the lower key id, so they agree without a further message.
+- ``on_peer_down`` is called once for each ``on_peer_up``, and before a new connection of that peer is reported.
+- ``send`` never waits. Messages wait in a limited ``p2p.send_queue``, and a peer that is too slow is disconnected.
+- Only an invalid frame is reported as the peer's fault. Silence, resets and timeouts just end the connection.
+
+Nothing is stored. The queued messages are lost with their connection, and bans and learned addresses with the process.
 
 Source: docs/spec/protocol.md, "Peering".
 """
@@ -73,9 +89,9 @@ from p2p.traffic import Traffic
 from p2p.tunnel import Tunnel
 
 PATH = "/p2p/1"
-"""HTTP path at which a node accepts peers."""
+"""The HTTP path at which a node accepts peers."""
 LEARNED_FAILURES_MAX = 5
-"""Failures after which an address learned from peers is dropped, unless it is a candidate's."""
+"""An address learned from peers is dropped after this many failures in a row, unless it is a candidate's."""
 
 
 ServerSocket = TypeVar("ServerSocket", bound=web.WebSocketResponse)
@@ -86,11 +102,11 @@ class TransportConfig:
     """Network settings of a node.
 
     Attributes:
-        peers: addresses to dial, as ``ws://host:port`` or ``wss://host:port``.
-        endpoint: the address to announce to peers; empty for none.
-        allow_plaintext: allow other hosts without TLS.
-        certificate: the TLS certificate of this node (DER), or None.
-        refusal: if set, every connection is closed with this reason after its handshake.
+        peers: The addresses to dial, as ``ws://host:port`` or ``wss://host:port``.
+        endpoint: The address to announce to peers. If it is empty, none is announced.
+        allow_plaintext: Whether connections with other hosts are allowed without TLS.
+        certificate: The TLS certificate of this node in DER, or None.
+        refusal: If this is set, every connection is closed with this reason after its handshake.
     """
 
     peers: tuple[str, ...] = ()
@@ -117,17 +133,21 @@ def _ignore(_subject: object, _reason: str) -> None:
 class Transport:
     """The connections of one node to its peers; call all methods in the thread of the event loop.
 
-    key: this node's key, or a function that returns it if it may change.
-    node_key: returns a node key by its id; None if no peer may use it.
-    may_have_joined: returns whether an unknown key may have been admitted in blocks that this node does not have yet.
-        Such peers are accepted, but only at addresses that the operator configured.
-    on_message: gets a peer's message and the length of its frame; the result is awaited before the next message is
-    read.
-    on_peer_up, on_peer_down: called when a peer is connected, and when this connection has ended, with the reason.
-    on_fault: called when a peer sends an undecodable message; its connection is closed.
-    on_refused: called with the address and the reason when connecting or the handshake failed.
-    is_producer_or_candidate: returns whether a key id belongs to a producer, or to a candidate for producer. This node
-        connects to them as soon as it learns their addresses from another peer.
+    Args:
+        config: The network settings.
+        key: This node's key, or a function that returns it if it may change.
+        chain_id: The id of the chain. Peers must have the same.
+        node_key: Returns a node key by its id, or None if no peer may use it.
+        on_message: Receives a peer's message and the length of its frame. A result other than None is awaited before
+            that peer's next message is read.
+        on_peer_up: Is called when a peer has connected.
+        on_peer_down: Is called with the reason when that connection has ended.
+        on_fault: Is called when a peer sends an undecodable message. Its connection is closed.
+        on_refused: Is called with the address and the reason when connecting or the handshake has failed.
+        is_producer_or_candidate: Returns whether a key id belongs to a producer, or to a candidate for producer. This
+            node connects to them as soon as it learns their addresses from another peer.
+        may_have_joined: Returns whether an unknown key may have been admitted in blocks that this node does not have
+            yet. Such peers are accepted, but only at addresses that the operator configured.
     """
 
     def __init__(
@@ -147,13 +167,16 @@ class Transport:
     ) -> None:
         for url in config.peers:
             check_url(url, allow_plaintext=config.allow_plaintext)
+
         self._config = config
         self.certificate = config.certificate
         self._device_turn = asyncio.Lock()
+        """Lets only one handshake at a time wait for a signature from a key in a hardware token."""
         self._current_key = key if callable(key) else lambda: key
         self._key = self._current_key()
         self._chain_id = chain_id
         self._node_key = node_key
+
         self._on_message = on_message
         self._on_peer_up = on_peer_up
         self._on_peer_down = on_peer_down
@@ -161,17 +184,21 @@ class Transport:
         self._on_refused = on_refused
         self._is_producer_or_candidate = is_producer_or_candidate
         self._may_have_joined = may_have_joined
+
         self._nonces = NonceMemory()
         self._connections: dict[PeerId, Connection] = {}
         self._bans: OrderedDict[PeerId, tuple[float, str]] = OrderedDict()
-        """By peer: when its ban ends, by the clock of the event loop, and the reason."""
+        """The end of each peer's ban, in seconds by the clock of the event loop, and its reason."""
         self._dials: dict[str, asyncio.Task[None]] = {}
+        """The task that keeps dialling each address."""
         self._dialled_peers = DialledPeers()
         self._running: set[asyncio.Task[object]] = set()
+        """The tasks that are serving a connection or its handshake, for which ``stop`` waits."""
         self._handshakes = HandshakeLimiter()
         self._session: aiohttp.ClientSession | None = None
         self._stopping = False
         self._encoded: tuple[Message, bytes] | None = None
+        """The message that was last encoded, and its frame."""
         self._relays = Relays(
             self._connections,
             send=self.send,
@@ -199,11 +226,12 @@ class Transport:
             self._end_connection(connection, CloseReason("this node is shutting down", CloseCode.SHUTDOWN))
         if self._running:
             await asyncio.wait(set(self._running), timeout=3 * limits.CLOSE_TIMEOUT_MS / 1000)
+
         # Remaining tasks wait to dial again, or for a slow handshake.
-        left = {*self._dials.values(), *self._relays.tasks, *self._running}
-        for task in left:
+        remaining_tasks = {*self._dials.values(), *self._relays.tasks, *self._running}
+        for task in remaining_tasks:
             task.cancel()
-        await asyncio.gather(*left, return_exceptions=True)
+        await asyncio.gather(*remaining_tasks, return_exceptions=True)
         if self._session is not None:
             await self._session.close()
 
@@ -252,7 +280,8 @@ class Transport:
         relay = self._relays.relay_of(connection.ws) if isinstance(connection.ws, Tunnel) else None
         if relay is None:
             return state
-        # Only the first half of a tunnel's way can be measured.
+
+        # Of a tunnel, only the half from here to the relay can be measured. The other half is assumed to be as long.
         first_half = relay.state()
         return state._replace(
             round_trip_ms=2 * first_half.round_trip_ms,
@@ -268,14 +297,20 @@ class Transport:
     def sole_relay(self, own_member: str) -> str:
         """Return the member whose node alone has an endpoint, and so connects all others; empty if there is none."""
         connections = list(self._connections.values())
-        if len({connection.peer.member_id for connection in connections} - {own_member}) < 2:
+        other_members = {connection.peer.member_id for connection in connections} - {own_member}
+        if len(other_members) < 2:
             return ""
+
         reachable = [connection for connection in connections if connection.peer.endpoint]
         direct = [connection for connection in connections if not connection.is_relayed]
-        if any(announced_endpoint(self._config.endpoint, connection.peer.host) for connection in direct):
+        has_endpoint = any(announced_endpoint(self._config.endpoint, connection.peer.host) for connection in direct)
+        if has_endpoint:
+            # This node is the sole relay, unless a peer can be dialled too.
             has_dialled = any(connection.side is Side.DIALLER for connection in direct)
             return "" if reachable or has_dialled else own_member
-        return direct[0].peer.member_id if len(direct) == 1 and reachable == direct else ""
+
+        is_one_peer_reachable = len(direct) == 1 and reachable == direct
+        return direct[0].peer.member_id if is_one_peer_reachable else ""
 
     def is_open_plaintext(self, peer: PeerId) -> bool:
         """Return whether a peer is on another machine and connected without TLS."""
@@ -288,10 +323,11 @@ class Transport:
             return False
         frame = self._encode_frame(message)
         self.traffic.count_sent(message, len(frame))
-        waiting = connection.put(message, frame)
-        if waiting is not None:
-            self._end_connection(connection, CloseReason(f"the peer is too slow: {waiting}", CloseCode.SLOW))
-        return waiting is None
+        # The result is None if the message was queued, and otherwise describes what is waiting.
+        overflow = connection.put(message, frame)
+        if overflow is not None:
+            self._end_connection(connection, CloseReason(f"the peer is too slow: {overflow}", CloseCode.SLOW))
+        return overflow is None
 
     def send_urgent(self, peer: PeerId, message: Message) -> bool:
         """Queue a message ahead of all others; return False if the peer is not connected or too slow."""
@@ -306,7 +342,8 @@ class Transport:
 
     def ban(self, peer: PeerId, reason: str) -> None:
         """Close a peer's connection and refuse it for ``limits.BAN_MS``."""
-        self._bans[peer] = asyncio.get_running_loop().time() + limits.BAN_MS / 1000, reason
+        end_s = asyncio.get_running_loop().time() + limits.BAN_MS / 1000
+        self._bans[peer] = (end_s, reason)
         drop_oldest(self._bans, limits.SCORED_PEERS_MAX)
         connection = self._connections.get(peer)
         if connection is not None:
@@ -320,12 +357,14 @@ class Transport:
                 self._end_connection(
                     connection, CloseReason("this node is switching to its next key", CloseCode.SHUTDOWN)
                 )
+
         for key_id, connection in list(self._connections.items()):
             entry = self._node_key(key_id)
             if entry is not None:
-                # Its key was unknown here when it connected.
+                # The peer's member is filled in, in case its key was unknown here when it connected.
                 connection.peer = replace(connection.peer, member_id=entry.member_id)
             elif connection.peer.member_id or not self._may_have_joined(key_id):
+                # The key was known and is no longer valid, or it is unknown and can no longer be taken for a new one.
                 self._end_connection(
                     connection, CloseReason("the peer's key is no longer a node key", CloseCode.HANDSHAKE)
                 )
@@ -368,6 +407,7 @@ class Transport:
     # --- Dialling -------------------------------------------------------------------------------------------------
 
     def _dial(self, url: str, *, learned: bool = False) -> None:
+        """Start dialling ``url`` unless that is under way. A ``learned`` address came from a peer, not the operator."""
         if url in self._dials or len(self._dials) >= limits.DIALS_MAX or self._stopping:
             return
         task = asyncio.get_running_loop().create_task(self._keep_dialling(url, learned), name=f"dial {url}")
@@ -376,15 +416,16 @@ class Transport:
 
     async def _keep_dialling(self, url: str, learned: bool) -> None:
         """Stay connected to ``url``; after a failure, wait with jittered exponential backoff."""
-        wait_ms = limits.BACKOFF_MIN_MS
+        backoff_ms = limits.BACKOFF_MIN_MS
         failures = 0
-        clock = asyncio.get_running_loop().time
+        now_s = asyncio.get_running_loop().time
         while not self._stopping:
-            began = clock()
-            failed = False
+            began_s = now_s()
+            has_failed = False
             try:
                 connection = self._connections.get(self._dialled_peers.peer_at(url))
                 if connection is not None and not connection.is_relayed:
+                    # The peer at this address is connected already, so there is nothing to dial until that ends.
                     await asyncio.wait([connection.end])
                 else:
                     await self._dial_once(url)
@@ -393,23 +434,23 @@ class Transport:
                 return
             except PeerError as error:
                 self._on_refused(url, error.sentence())
-                failed = True
-            failures = failures + 1 if failed else 0
-            if (
-                learned
-                and failures >= LEARNED_FAILURES_MAX
-                and not self._is_producer_or_candidate(self._dialled_peers.peer_still_at(url))
-            ):
+                has_failed = True
+
+            failures = failures + 1 if has_failed else 0
+            may_give_up = learned and failures >= LEARNED_FAILURES_MAX
+            if may_give_up and not self._is_producer_or_candidate(self._dialled_peers.peer_still_at(url)):
                 self._dialled_peers.forget(url)
                 return
+
             # A connection that ended at once was refused by the peer: this needs the backoff as well.
-            lasted = not failed and 1000 * (clock() - began) > wait_ms
-            wait_ms = limits.BACKOFF_MIN_MS if lasted else min(2 * wait_ms, limits.BACKOFF_MAX_MS)
+            has_lasted = not has_failed and 1000 * (now_s() - began_s) > backoff_ms
+            backoff_ms = limits.BACKOFF_MIN_MS if has_lasted else min(2 * backoff_ms, limits.BACKOFF_MAX_MS)
             connection = self._connections.get(self._dialled_peers.peer_at(url))
-            if not self._stopping and (connection is None or connection.is_relayed):
+            lacks_direct_connection = connection is None or connection.is_relayed
+            if not self._stopping and lacks_direct_connection:
+                pause_s = backoff_ms * random.uniform(0.5, 1.5) / 1000  # noqa: S311 - jitter
                 # An attempt that timed out has waited already.
-                pause_s = wait_ms * random.uniform(0.5, 1.5) / 1000  # noqa: S311 - jitter
-                has_waited = failed and 1000 * (clock() - began) >= limits.CONNECT_TIMEOUT_MS
+                has_waited = has_failed and 1000 * (now_s() - began_s) >= limits.CONNECT_TIMEOUT_MS
                 await asyncio.sleep(0 if has_waited else pause_s)
 
     async def _dial_once(self, url: str) -> None:
@@ -432,6 +473,8 @@ class Transport:
             raise PeerError(f"cannot connect: {error.os_error.strerror or error.os_error}", where=url) from None
         except (aiohttp.ClientError, OSError, ValueError) as error:
             raise PeerError(f"cannot connect: {error}", where=url) from None
+
+        # TLS has not verified the peer's certificate. Instead, the handshake signs its hash with the node keys.
         certificate = None
         if url.startswith("wss:"):
             certificate = ws.get_extra_info("ssl_object").getpeercert(binary_form=True)
@@ -456,13 +499,14 @@ class Transport:
             self._running.discard(task)
 
     async def _serve_running(self, ws: Channel, side: Side, address: str, certificate: bytes | None) -> None:
+        """Run the handshake, admit the connection, and serve it. Raises PeerError if either side refuses it."""
         own_key_id = self._key.key_id
         try:
-            # Only at addresses that the operator configured.
+            # A node that is far behind may not know its peers' keys. It accepts an unknown key only at an address that
+            # the operator configured.
             is_configured = side is Side.DIALLER and address in self._config.peers
-            peer = await self._run_handshake(
-                ws, side, address, certificate, self._may_have_joined if is_configured else accept_no_key
-            )
+            accepts_unknown_key = self._may_have_joined if is_configured else accept_no_key
+            peer = await self._run_handshake(ws, side, address, certificate, accepts_unknown_key)
         except PeerError as error:
             if isinstance(error, RefusedError) and is_configured:
                 self.farewells.note_refusal(error.close)
@@ -470,15 +514,18 @@ class Transport:
                 self.farewells.note_foreign(address, now_s=asyncio.get_running_loop().time())
             await close(ws, CloseReason(error.sentence(), CloseCode.HANDSHAKE))
             raise
-        if side is Side.DIALLER and not isinstance(ws, Tunnel):
-            self._dialled_peers.set_peer(address, peer.key_id)
-        is_open = certificate is None and is_remote(address)
+
         is_direct = not isinstance(ws, Tunnel)
+        if side is Side.DIALLER and is_direct:
+            self._dialled_peers.set_peer(address, peer.key_id)
+        is_open_plaintext = certificate is None and is_remote(address)
         peer = replace(peer, host=host_in(address) if is_direct else "", is_direct=is_direct)
-        connection = Connection(peer, ws, side, own_key_id, is_open_plaintext=is_open)
+        connection = Connection(peer, ws, side, own_key_id, is_open_plaintext=is_open_plaintext)
+
         refusal = self._admit(connection)
         if refusal is not None:
             await close(ws, refusal)
+            # A duplicate is no failure, because the peer is connected.
             if refusal.code is not CloseCode.DUPLICATE:
                 raise PeerError(refusal.text, where=address)
             return
@@ -492,6 +539,7 @@ class Transport:
         certificate: bytes | None,
         accepts_unknown_key: Callable[[bytes], bool],
     ) -> AuthenticatedPeer:
+        """Exchange Hello and Proof, and return the peer that has proven its key. Raises PeerError."""
         handshake = Handshake(
             side,
             key=self._key,
@@ -509,7 +557,8 @@ class Transport:
                 await ws.send_bytes(handshake.start())
                 while handshake.peer is None:
                     answer = handshake.receive(await receive_frame(ws))
-                    if answer is None and handshake.peer is None:
+                    needs_external_signature = answer is None and handshake.peer is None
+                    if needs_external_signature:
                         # Anyone can cause this signature, so it must delay neither the loop nor votes and blocks.
                         async with self._device_turn:
                             answer = await asyncio.to_thread(handshake.make_proof)
@@ -530,13 +579,17 @@ class Transport:
     def _admit(self, connection: Connection) -> CloseReason | None:
         """Register a connection as the only one to its peer; return None, or why it has to be closed instead."""
         peer = connection.peer
-        if peer.key_id in self._bans and asyncio.get_running_loop().time() < self._bans[peer.key_id][0]:
-            return CloseReason("this key is temporarily banned", CloseCode.BANNED)
+        if peer.key_id in self._bans:
+            ban_end_s, _ = self._bans[peer.key_id]
+            if asyncio.get_running_loop().time() < ban_end_s:
+                return CloseReason("this key is temporarily banned", CloseCode.BANNED)
         if self._stopping or self._config.refusal:
             return CloseReason(self._config.refusal or "this node is shutting down", CloseCode.SHUTDOWN)
+
         old = self._connections.get(peer.key_id)
         if old is not None:
-            # If this node dialled, the duplicate is of its own making.
+            # A peer that keeps connecting again may be two nodes with one key. If this node dialled, the duplicate is
+            # of its own making, and does not count.
             if connection.side is Side.ACCEPTOR and old.is_relayed == connection.is_relayed:
                 self.farewells.note_repeated(peer.member_id, now_s=asyncio.get_running_loop().time())
             if self._is_better(old, connection):
@@ -550,6 +603,7 @@ class Transport:
             self._end_connection(
                 spare, CloseReason("disconnected to make room for a producer candidate", CloseCode.BUSY)
             )
+
         self._connections[peer.key_id] = connection
         self.farewells.absence = ""
         self._on_peer_up(peer)
@@ -577,6 +631,7 @@ class Transport:
             for task in tasks:
                 task.cancel()
             results = await asyncio.gather(*tasks, return_exceptions=True)
+
         if reason.is_dead:
             connection.reset()
         await close(connection.ws, reason)
@@ -594,15 +649,19 @@ class Transport:
                 received = await connection.receive()
                 if connection.end.done():
                     return
-                if received is not None and (last_words := await self._deliver(connection, *received)) is not None:
-                    reason = last_words
-                    return
+                if received is not None:
+                    message, size = received
+                    peer_close_reason = await self._deliver(connection, message, size)
+                    if peer_close_reason is not None:
+                        reason = peer_close_reason
+                        return
+                # Frames that are buffered are read without waiting, so other peers get their turn explicitly.
                 if frames % limits.INBOX_TURN_MESSAGES == 0:
                     await asyncio.sleep(0)
         except ConnectionLostError as error:
             reason = CloseReason(error.sentence())
         except (EncodingError, PeerError) as error:
-            # [REJECT] An undecodable frame or an unexpected message.
+            # [REJECT] Every frame can be decoded, and no message is out of place.
             reason = CloseReason(error.sentence(), CloseCode.FAULT)
             self._on_fault(peer, error.sentence())
         finally:
@@ -624,8 +683,10 @@ class Transport:
             await asyncio.sleep(limits.ADDRESSES_PAUSE_MS / 1000)
         elif isinstance(message, Relay | Relayed):
             self._relays.receive(message, peer.key_id)
-        elif (pending := self._on_message(peer.key_id, message, size)) is not None:
-            await pending
+        else:
+            backpressure = self._on_message(peer.key_id, message, size)
+            if backpressure is not None:
+                await backpressure
         return None
 
     async def _watch(self, connection: Connection) -> None:
@@ -657,7 +718,8 @@ class Transport:
 
     def _exchange_addresses(self, peer: AuthenticatedPeer) -> None:
         """Send a new peer the addresses of the other direct peers, and send them its address, even if it has none."""
-        others = [c.peer for c in self._connections.values() if not c.is_relayed and c.peer.key_id != peer.key_id]
+        direct_peers = (connection.peer for connection in self._connections.values() if not connection.is_relayed)
+        others = [other for other in direct_peers if other.key_id != peer.key_id]
         if others:
             addresses = [PeerAddress(other.key_id, other.endpoint) for other in others]
             self.send(peer.key_id, Peers(addresses[: limits.PEER_ADDRESSES_MAX]))
@@ -669,11 +731,15 @@ class Transport:
         """Connect to the producers and candidates that a peer names: at their addresses, or else through that peer."""
         has_endpoint = bool(announced_endpoint(self._config.endpoint, sender.host))
         for address in message.addresses:
-            if not (has_endpoint and address.endpoint) and address.key_id != self._key.key_id:
+            if address.key_id == self._key.key_id:
+                continue
+            can_both_be_dialled = has_endpoint and address.endpoint
+            if not can_both_be_dialled:
                 self._relays.introduce(sender.key_id, address.key_id)
-            # [IGNORE] No candidate, this node itself, connected already, or a forbidden address.
-            known = address.key_id in self._connections or address.key_id == self._key.key_id
-            if known or not address.endpoint or not self._is_producer_or_candidate(address.key_id):
+
+            # [IGNORE] It is a producer or candidate that is not connected yet, and its address is allowed.
+            is_connected = address.key_id in self._connections
+            if is_connected or not address.endpoint or not self._is_producer_or_candidate(address.key_id):
                 continue
             try:
                 check_url(address.endpoint, allow_plaintext=self._config.allow_plaintext)
@@ -683,6 +749,10 @@ class Transport:
 
     def _encode_frame(self, message: Message) -> bytes:
         """Return the frame of a message. A message that is sent to several peers in a row is encoded only once."""
-        if self._encoded is None or self._encoded[0] is not message:
-            self._encoded = (message, encode_message(message))
-        return self._encoded[1]
+        if self._encoded is not None:
+            last_message, last_frame = self._encoded
+            if last_message is message:
+                return last_frame
+        frame = encode_message(message)
+        self._encoded = (message, frame)
+        return frame
