@@ -268,7 +268,7 @@ class Delivery:
                 group.create_task(self._repeat(self.poll_submitted))
                 group.create_task(self._repeat(self.probe_failed_nodes))
         finally:
-            # The thread finishes its work. At the next start, nodes are asked which transactions they have.
+            # The thread finishes its work. At the next start, the whole outbox is submitted again.
             await asyncio.to_thread(self._thread.shutdown)
 
     async def _repeat(self, work: Callable[[], Awaitable[bool]]) -> None:
