@@ -1,7 +1,35 @@
 """The router: accepts a carrier's CDRs once, and passes each call to the agents of its partners' chains.
 
-A step notes where its calls go, has the chains commit or spool them, and then commits its manifest with its position,
-the held calls and the counts. After a crash, the calls go to the same chains again, which recognise those they have.
+A carrier connects its platform only once, but may have a private chain for each partner, who must learn nothing about
+other calls. Building all records in one place and splitting them would be faster, but the size of a transaction would
+then show a partner its share of the traffic. So the router passes on calls, and each chain builds its own records.
+
+Terms:
+
+- A *document* is what a platform or an import sent. A CDR is one document, or several *parts* that must be joined.
+- The *spool* is the file queue in which documents are durable before they are acknowledged. The router's *position* in
+  it separates the documents that are routed from those that are not.
+- A call is *held*, encrypted, if it cannot be delivered yet, for example because its trunk is not assigned. A *review*
+  routes the held calls again, a page in each step.
+- An *inlet* takes the calls of one chain. That of the carrier's own chain is a ``Committer``, which records them at
+  once. Any other appends them to the chain's own spool.
+- A *manifest* says which rows of the spool a step has read, what became of them, and which transactions have them.
+
+The router works in *steps*; start reading at ``Router.step``. For a call from customer A to supplier B:
+
+1. ``_sort`` reads the CDR from the spool, finds A and B by their trunks, and checks that the call is no duplicate. It
+   durably notes where the call is about to go.
+2. ``_deliver`` gives the call to the chains of A and B. If B's chain refuses it, the call is held for B.
+3. ``_commit`` stores the manifest, the new position, the held calls and the counts in one commit.
+
+Invariants:
+
+- The position passes a document only in the commit that records what became of it, so no document is lost.
+- The position in memory changes only after that commit, so a step that has failed can be repeated.
+- Steps run one at a time, under the lock ``stepping``.
+
+After a crash before 3, the router reads the same documents again. The note of 1 sends their calls to the same chains,
+whatever the trunks are by then, and these recognise the calls that they already have.
 
 Source: docs/operate/service.md, "Where a call goes".
 """
@@ -70,10 +98,11 @@ RETRY_S: Final = 5.0
 UPKEEP_S: Final = 600.0
 """How often expired calls and trunks are deleted, and waiting calls are checked against their deadline."""
 SETTLED_MS: Final = 3 * HOUR_MS
-"""After so long, few further calls of a time arrive, so their pairs need not be counted twice."""
+"""The age at which calls are counted by ``Router.count_pairs``. Few arrive later, so the count is rarely repeated."""
 COLLECT_S: Final = 0.5
+"""The shortest time for which a chain's agent collects calls; see ``Router.wait_until_routed``."""
 COLLECT_MAX_S: Final = 10.0
-"""The shortest and the longest time for which a chain's agent collects calls, see ``Router.wait_until_routed``."""
+"""The longest time for which it does so."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,42 +110,45 @@ class RouterSettings:
     """The settings of a router."""
 
     spool: Path
+    """The directory of the spool. The router's vault is in it too."""
     secret: bytes
-    """Encrypts held calls."""
+    """The secret with which held calls are encrypted."""
     adapters: Adapters = field(default_factory=lambda: Adapters({}))
     times: JoinTimeouts = field(default_factory=JoinTimeouts)
+    """How long a document waits for the others of its call."""
     sensitive: SensitiveCallDetector = NO_LIST
     reserve_bytes: int = RESERVE_BYTES
     now_ms: Callable[[], int] = now_ms
     price_calls: PriceCalls = without_rates
     vaults: Mapping[str, ChainVault] = field(default_factory=dict)
-    """Of all chains, as they are at the start."""
+    """The vaults of all chains by name, as they are when the router starts."""
 
 
 class _StepEnd(NamedTuple):
     """How far a step has read."""
 
     position: SpoolPosition
+    """The position in the spool after the step's last document."""
     last_held: int | None
-    """As ``HeldPage.last_number``."""
+    """The number of the held call after which the review continues; None if no page follows."""
 
 
 class Router(SpoolService):
     """Passes calls to the agents of chains, one ``step`` after the other; ``start`` begins the work.
 
     Attributes:
-        store: all that it keeps in its vault.
-        table: the present trunks and destinations.
-        chains: gives calls to each running chain, by name.
+        store: everything that the router keeps in its vault.
+        table: the present trunks, and the chain of each partner.
+        chains: the inlet of each running chain, by name.
         unjoined: the calls that wait for further documents.
-        recent: the calls that may still be on their way to an account.
-        sorter: reads documents as calls.
+        recent: the delivered calls that may still be on their way to an account.
+        sorter: parses documents, and joins them into calls.
         numbers: reads the numbers of calls, and learns the formats of their trunks.
-        plans: what workers need to prepare calls.
-        examined_by_workers: the calls since the start for which a worker's result was used.
-        damage: names the damaged file, if the last step failed because of one.
-        stepping: while it is locked, no call is routed.
-        before_step: may change the routes for the calls that have arrived.
+        plans: what workers need in order to prepare calls.
+        examined_by_workers: the number of calls since the start for which a worker's result was used.
+        damage: the damaged file and its error, if the last step failed because of one; otherwise empty.
+        stepping: the lock that a step holds. While anyone else holds it, no call is routed.
+        before_step: an optional function that is awaited before each step, and may change the routes.
     """
 
     def __init__(self, settings: RouterSettings, table: RoutingTable) -> None:
@@ -135,6 +167,7 @@ class Router(SpoolService):
             reserve_bytes=settings.reserve_bytes,
             on_stored=self._note_stored,
         )
+
         self.sorter = CallSorter(settings.adapters.by_kind, self._waiting, settings.times)
         try:
             self._open_store(table)
@@ -142,6 +175,7 @@ class Router(SpoolService):
         except StoreError:
             self._close()
             raise
+
         self.intake.senders = self.store.sources.senders
         self.unjoined = UnjoinedCalls(self._waiting, self.sorter)
         self.recent = RecentDeliveries()
@@ -153,14 +187,16 @@ class Router(SpoolService):
 
         self._review = HeldReview(self.store.held)
         self._position = self._spool.cursor
+        """The position in the spool up to which documents are routed and committed."""
         end_row = self.store.manifests.stored_end_row
         self._row_before_gap = None if end_row == self._position.sequence else end_row
-        """The ``previous_end_row`` of the next manifest."""
+        """Where the last manifest ended, if the next one does not begin there. It becomes its ``previous_end_row``."""
         self._oldest_ms: int | None = None
         """When the first document of the running step arrived."""
         self._is_behind = False
         """Whether the last step has left work for the next one."""
         self._is_waiting_for_group = False
+        """Whether the router is pausing on purpose, so that the next step has more calls."""
         self.set_routes(table, {})
 
     def _open_store(self, table: RoutingTable) -> None:
@@ -175,19 +211,21 @@ class Router(SpoolService):
         )
 
     def _note_older_vault(self) -> None:
+        """Treat a vault that was replaced with an older copy like a lost one."""
         if read_gap(self.directory) is None:
             self._report_lost_vault()
         with self.vault.transaction() as db:
             self._note_gap(db)
 
     def _note_gap(self, db: sqlite3.Connection) -> None:
+        """Note that the vault may lack calls that were delivered, so that they are read from the chains' vaults."""
         # The base class calls this while it opens a new vault.
         create_tables_in(db)
         chains = [name for name, vault in self._settings.vaults.items() if vault.exists]
         mark_forgotten(db, chains, self._settings.now_ms())
 
     def set_routes(self, table: RoutingTable, chains: Mapping[str, ChainInlet]) -> None:
-        """Route by ``table`` from now on, held calls too. chains: the running chains, by name."""
+        """Route new and held calls by ``table`` from now on. ``chains`` has the running chains' inlets, by name."""
         self.table = table
         self.chains = chains
         # Without the carrier's own trunks: a sensitive call keeps a partner's address, but never a customer's.
@@ -205,7 +243,9 @@ class Router(SpoolService):
         self._writer.grown.set()
 
     def _note_stored(self, _kind: int, documents: Iterable[bytes]) -> None:
-        if self._unread_count >= READ_DOCUMENTS or any(documents_with(self._emergency_texts, documents)):
+        """End the pause between steps if enough documents for a step have gathered, or one may be an emergency call."""
+        has_full_step = self._unread_count >= READ_DOCUMENTS
+        if has_full_step or any(documents_with(self._emergency_texts, documents)):
             self.hurry()
 
     async def wait_until_purged(self) -> None:
@@ -214,7 +254,10 @@ class Router(SpoolService):
         await super().wait_until_purged()
 
     async def reroute(self, held: Sequence[RoutedCall], recovered: Sequence[RoutedCall]) -> None:
-        """Store calls as ``HeldCalls.reroute`` does, and route them. Needs ``stepping``; raises StoreError."""
+        """Store calls as ``HeldCalls.reroute`` does, and route them. Raises StoreError.
+
+        The caller must hold ``stepping``.
+        """
         self._review.restart()
         await self._in_thread(partial(self.store.held.reroute, held, recovered, self._settings.now_ms()))
         self.hurry()
@@ -277,14 +320,16 @@ class Router(SpoolService):
         return self.store.unmatched_trunks(self.table)
 
     async def _run(self) -> None:
+        """Take steps until cancelled. Between two steps, wait unless there is a backlog."""
         clock = asyncio.get_running_loop().time
         while True:
-            # Before the step, so that what arrives during it ends the next wait.
+            # The events are cleared before the step, so that what arrives during it ends the next wait.
             self._writer.grown.clear()
             self._hurried.clear()
             first_row = self._position.sequence
             if self.before_step is not None:
                 await self.before_step()
+
             try:
                 async with self.stepping:
                     is_busy = await self.step()
@@ -293,6 +338,7 @@ class Router(SpoolService):
                 await asyncio.sleep(RETRY_S)
                 continue
             self.damage = ""
+
             if is_busy and self._is_behind:
                 continue
             await self._clean_spool()
@@ -317,34 +363,46 @@ class Router(SpoolService):
         self._is_waiting_for_group = False
 
     async def _wait_for_work(self) -> None:
+        """Wait until a document arrives, or until something else may be due."""
         # Waiting documents and unread vaults become due without any event.
         has_timers = self._waiting.count or self.store.earlier.vaults.unread
-        await wait_for_event(self._writer.grown, IDLE_S if has_timers else max(self._review.due_in_s, IDLE_S))
+        timeout_s = IDLE_S if has_timers else max(self._review.due_in_s, IDLE_S)
+        await wait_for_event(self._writer.grown, timeout_s)
 
     async def step(self) -> bool:
         """Route the next documents and held calls; return whether there was anything to do. Raises StoreError."""
         time_ms = self._settings.now_ms()
-        # ``set_routes`` may replace them while this waits.
+        # ``set_routes`` may replace ``self.chains`` while this step waits.
         chains = self.chains
+
+        # While the router lacks the fingerprints of a chain's calls, as after a restore, each step reads some of them.
         is_remembering = False
         if self.store.earlier.vaults.unread:
             is_remembering = await self._in_thread(partial(self._remember, time_ms))
 
+        # 1. Decide where the calls go.
         step = self._begin_step(chains, time_ms)
-        arrived = self._spool.end.sequence
+        arrived_row = self._spool.end.sequence
         end = await self._in_thread(partial(self._sort, step))
-        self._is_behind = (
-            end.position.sequence < arrived or end.last_held is not None or step.has_more_due or is_remembering
-        )
+        has_more_documents = end.position.sequence < arrived_row
+        has_more_held = end.last_held is not None
+        self._is_behind = has_more_documents or has_more_held or step.has_more_due or is_remembering
+
+        # The carrier's chain also commits batches by itself, such as of retried dead letters.
         for name, inlet in chains.items():
             if isinstance(inlet, Committer) and inlet.last_late_batch() > self.store.manifests.last_batch:
                 # Even without calls, the chain answers with the transactions that still need a manifest.
                 step.deliveries.setdefault(name, [])
 
         has_read = end.position != self._position
-        if not (has_read or self._review.is_running or step.changes_parts or step.deliveries):
+        has_work = has_read or self._review.is_running or step.changes_parts or step.deliveries
+        if not has_work:
             return is_remembering
+
+        # 2. Give the chains their calls. After a crash from here on, some chains may have them and others not.
         await asyncio.gather(*(self._deliver(name, chains[name], step) for name in step.deliveries))
+
+        # 3. Commit. Only now are the documents done with.
         await self._in_thread(partial(self._commit, step, end))
         return True
 
@@ -358,6 +416,7 @@ class Router(SpoolService):
         return is_busy
 
     def _begin_step(self, chains: Mapping[str, ChainInlet], time_ms: int) -> SortedCalls:
+        """Return the empty results of a step, with the helpers that fill them."""
         preparer = Preparer(
             table=self.table,
             now_ms=time_ms,
@@ -379,15 +438,18 @@ class Router(SpoolService):
                 # The new calls have shown a trunk's number format, which may settle the numbers of held ones.
                 self.numbers.evidence.has_news = False
                 self._review.schedule(0)
+
             self._review.begin_if_due(step.table, interval_s=UPKEEP_S)
             page = self._review.read_page(step.table, step.now_ms)
             self.sorter.sort_held(page.calls, step)
             step.finish(self._settings.price_calls)
+
         for chain, reason in step.repeats.vaults.unreadable.items():
             # A chain that starts has the held calls reviewed anyway.
             if self.store.earlier.vaults.is_retired(chain):
                 self._log.warning("calls held: cannot search a chain for duplicates", chain=chain, error=reason)
                 self._review.schedule(RETRY_S)
+
         # After a crash from here on, the calls go to the same chains again, whatever the trunks are by then.
         step.repeats.begin_deliveries()
         return _StepEnd(batch.end, page.last_number)
@@ -401,11 +463,13 @@ class Router(SpoolService):
         has_begun = False
         try:
             if isinstance(inlet, Committer):
+                # The carrier's own chain records the calls at once, and answers with the fate of each.
                 sides = [call.side_for(delivery) for call, delivery in deliveries]
                 step.receipt = await inlet.commit(sides, self.store.manifests.last_batch)
                 for (call, delivery), fate in zip(deliveries, step.receipt.fates, strict=True):
                     call.note_fate(delivery, fate)
             else:
+                # Any other chain spools them, in groups of limited size, and builds its records later.
                 for documents, readings in groups_to_spool(deliveries):
                     await inlet(documents, readings)
                     has_begun = True
@@ -426,6 +490,7 @@ class Router(SpoolService):
         chain_part = self.store.manifests.part_of(step.receipt)
         manifest = None
         if has_read or step.receipt is not None:
+            # The counts of the rows are empty here, and are filled in when the step is saved.
             manifest = Manifest(self._position.sequence, end.position.sequence, [], chain_part, self._row_before_gap)
         added_parts = 0
 
@@ -438,7 +503,9 @@ class Router(SpoolService):
         # Dead letters have their own database. After a crash between the two commits, they are not added twice.
         if step.dead:
             self._letter_handler.add_dead_letters(step.dead)
-        if manifest is not None or step.calls or step.routes or step.changes_parts:
+        has_changes = manifest is not None or step.calls or step.routes or step.changes_parts
+        if has_changes:
+            # The router has no records for the outbox. It uses it to store the position and ``save`` in one commit.
             self._outbox.put([], [], spool=self._spool_id, position=end.position, also=save)
 
         # Memory changes only now, so that a step whose commit has failed can be repeated.
@@ -453,6 +520,8 @@ class Router(SpoolService):
         self._oldest_ms = None
         if has_read:
             self._spool.advance(end.position)
+
+        # The number of manifests is also noted outside the vault, which shows if that is replaced with an older copy.
         self.store.copies.note_manifest()
         self.store.copies.save()
 
@@ -468,21 +537,27 @@ class Router(SpoolService):
     def _may_complete_held(self, repeat: RoutedCall) -> bool:
         """Return whether a new CDR of a known call may have the side that a held one lacks."""
         if repeat.number:
+            # It is a held call itself, and no new CDR.
             return False
+
         # A restored vault may hold a call whose other side was recorded later. Only its resent CDR links the two.
         is_resent_transit_call = self.store.has_gap and len(repeat.repeated_for) > 1
+        # Otherwise, the CDR must have gone to a partner that did not have the call before.
         return is_resent_transit_call or bool(repeat.sent - repeat.repeated_for)
 
     async def _run_upkeep(self) -> None:
         while True:
-            # Not at once: after a long stop, trunks that were assigned meanwhile first get their calls.
+            # The pause comes first, so that after a long stop, newly assigned trunks get their calls before any expire.
             await asyncio.sleep(UPKEEP_S)
             with log_and_suppress(StoreError, self._log.error, "retention: deletion failed"):
                 await self.delete_expired()
                 await self.count_pairs()
 
     async def count_pairs(self) -> None:
-        """Count the pairs of recent days in advance, so that a page need not read their calls. Raises StoreError."""
+        """Count the calls of recent days that a source seems to report twice. Raises StoreError.
+
+        This is done in advance, so that a page need not read the calls. See ``duplicates.paired_calls``.
+        """
         time_ms = self._settings.now_ms()
         slots = range((time_ms - HOLD_MS) >> NUMBER_SLOT_BITS, (time_ms - SETTLED_MS) >> NUMBER_SLOT_BITS)
         while slots:
@@ -492,6 +567,7 @@ class Router(SpoolService):
         """Delete held calls, trunks and dead letters that are too old. Raises StoreError."""
         time_ms = self._settings.now_ms()
         before_ms = time_ms - HOLD_MS
+
         expired = 0
         has_more = True
         while has_more:
@@ -499,13 +575,17 @@ class Router(SpoolService):
             expired += count
         if expired:
             self._log.info("calls without a partner expired", count=expired)
+
         await self._in_thread(partial(self.store.prune, self.table, time_ms, trunks_before_ms=before_ms))
+
         parser = DocumentParser(self.adapters.by_kind, self._settings.sensitive.region)
-        if count := await asyncio.to_thread(erase_expired_letters, self.directory, parser, self.vault, time_ms):
-            self._log.info("retention: dead letters deleted", count=count)
+        erased = await asyncio.to_thread(erase_expired_letters, self.directory, parser, self.vault, time_ms)
+        if erased:
+            self._log.info("retention: dead letters deleted", count=erased)
 
     def _expire_held(self, before_ms: int) -> tuple[int, bool]:
-        # Never during a review, whose step may have read the same calls. Only this thread begins one.
+        """Delete some expired held calls; return how many of them never had a partner, and whether more may be due."""
+        # Nothing expires during a review, whose step may have read the same calls. Only this thread begins a review.
         return (0, False) if self._review.is_running else self.store.held.expire(before_ms)
 
     @property
