@@ -1,6 +1,37 @@
-"""The database of ``ledger-settle run``: a DuckDB file that analysts can open. ``database_schema`` has its tables.
+"""Opens, reads and writes the settlement database: the DuckDB file with the matched and priced calls of one chain.
 
-New blocks are added in one transaction, so the service continues where it stopped after a crash.
+``database_schema`` has its tables. The file is always attached under the name ``book``, so queries say ``book.about``.
+Its calls are derived from the chain, and the service rebuilds the file if it is missing.
+
+The classes, from the most general:
+
+- ``DatabaseReader`` has the queries and their cache, for any kind of connection.
+- ``LocalReader`` reads a file that this process has open, and can copy it.
+- ``CallDatabase`` is the one writer. It creates and upgrades the file, and keeps track of which days have changed.
+
+DuckDB lets no other process read a file that is open for writing. Commands therefore query a running service through a
+socket, and analysts get a copy (``copy_to``). Reopening the file for each step was rejected, because an analyst who
+left a program open would block the service.
+
+The ordinary case is that the service adds the calls of new blocks:
+
+1. It begins a ``transaction``, and writes the calls together with the height of the last block.
+2. For each day whose calls change, ``reopen_days`` deletes the stored sums.
+3. The commit discards the cached query results, and raises the version of each of these days.
+
+A day is *closed* here if its sums are stored in the table ``closed_day``, so that its calls need not be read. That
+says nothing about statements. An *own account* is that of a partner without ledgerd; its calls are in the table
+``leg``.
+
+Invariants:
+
+- The calls and the position in the chain change in one transaction, so after a crash the service continues where it
+  stopped.
+- A day's stored sums are deleted in the transaction that changes its calls.
+- A cached result is not reused after a commit, except by a ``snapshot`` that began before it.
+- Other threads never see a result from an open transaction.
+
+DuckDB leaves deleted data in its file. To erase it, the file is replaced with a copy (``_compact``).
 """
 
 from __future__ import annotations
@@ -49,23 +80,29 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 MEMORY_MIB: Final = 384
+"""The memory limit of each DuckDB instance."""
 IDLE_MEMORY_MIB: Final = 8
+"""The size to which ``CallDatabase.release_memory`` shrinks DuckDB's cache."""
 CLOSE_RETRIES: Final = 200
+"""How often closing is tried while other threads run queries, with a pause of ``CLOSE_RETRY_S`` each time."""
 CLOSE_RETRY_S: Final = 0.05
 BATCH_ROWS: Final = 1_024
+"""The number of rows that ``fetch_batches`` yields at a time."""
 FILE_NAME: Final = "calls.duckdb"
 KEYS_SUFFIX: Final = ".index"
-"""Of the file by which duplicates are found."""
+"""The suffix of the SQLite file beside the database by which duplicates are found."""
 _DEFINITIONS_SQL: Final = "SELECT sql FROM duckdb_tables() WHERE database_name = 'book'"
 _VIEW_DEFINITIONS_SQL: Final = "SELECT sql FROM duckdb_views() WHERE database_name = 'book'"
 _LEG_COLUMNS_SQL: Final = "SELECT column_name FROM duckdb_columns() WHERE database_name = 'book' AND table_name = 'leg'"
 BLOCK_BYTES: Final = 65_536
-"""Of a new file. With DuckDB's default, each table takes 256 kB. In smaller blocks, it does not pack integers."""
+"""The block size of a new file. With DuckDB's default, each table takes 256 kB; in smaller blocks than these, DuckDB
+does not pack integers."""
 COPY_STORAGE_VERSION: Final = "v1.0.0"
 """The format of copies. DuckDB 1.1 and later can open them."""
 FOREVER_MS: Final = 9_000_000_000_000
-
+"""A time later than that of any call, for ranges without an end."""
 SYNC_POLL_S: Final = 0.05
+"""How often ``wait_until_synced`` checks the database."""
 
 
 class ReadPosition(NamedTuple):
@@ -107,7 +144,7 @@ class DatabaseReader(ABC):
 
     Attributes:
         as_of_height: for a command, the final block when it began, for which it has already waited; otherwise None.
-        awaited: set while a reader waits for blocks, so that the writer does not delay them.
+        awaited: an event that a reader sets while it waits for blocks, so that the writer does not delay them.
     """
 
     def __init__(self) -> None:
@@ -115,9 +152,9 @@ class DatabaseReader(ABC):
         self.awaited = Event()
         self._is_current_format = False
         self._cached: dict[Hashable, Any] | None = None
-        """Results of ``remember``; None if this reader cannot tell when the database changes."""
+        """The results of ``remember``; None if this reader cannot tell when the database changes."""
         self._cached_by_snapshots: dict[Hashable, Any] | None = None
-        """The same for all snapshots of the present contents; also None while these are changing."""
+        """The results that all snapshots of the present contents share. It is also None during a commit."""
 
     @abstractmethod
     def cursor(self) -> AbstractContextManager[QueryCursor]:
@@ -125,6 +162,7 @@ class DatabaseReader(ABC):
 
     @contextmanager
     def _begin(self) -> Iterator[QueryCursor]:
+        """Yield a connection with an open transaction. It has read from the file, which fixes what it sees."""
         with self.cursor() as cursor:
             yield cursor.execute("BEGIN; FROM book.about")
 
@@ -137,7 +175,7 @@ class DatabaseReader(ABC):
         """Return False for the database of a release before 1.2.0 that this release's service has not opened yet."""
         if not self._is_current_format:
             formats = self.fetch_rows("SELECT format FROM book.about")
-            self._is_current_format = any(ACCOUNTS_SINCE_FORMAT <= form <= FORMAT_VERSION for (form,) in formats)
+            self._is_current_format = any(ACCOUNTS_SINCE_FORMAT <= number <= FORMAT_VERSION for (number,) in formats)
         return self._is_current_format
 
     @property
@@ -155,10 +193,13 @@ class DatabaseReader(ABC):
         if "tx" in self._leg_columns:
             legs = leg_table.LEGS
         else:
-            legs = our_legs_sql(self.fetch_cached("SELECT format FROM book.about")[0][0])
-        # The database of a closed chain is not upgraded.
-        is_earlier = self.fetch_cached(EARLIER_FACTS)
-        return f"(SELECT * REPLACE (facts::{FACTS_TYPE} AS facts) FROM {legs})" if is_earlier else legs
+            # The database has no table ``leg``, or has it in an earlier form.
+            (format_number,) = self.fetch_cached("SELECT format FROM book.about")[0]
+            legs = our_legs_sql(format_number)
+
+        # The database of a closed chain is not upgraded, so its column ``facts`` may lack the newer fields.
+        has_earlier_facts = self.fetch_cached(EARLIER_FACTS)
+        return f"(SELECT * REPLACE (facts::{FACTS_TYPE} AS facts) FROM {legs})" if has_earlier_facts else legs
 
     def wait_until_synced(self, height: int, timeout_s: float) -> bool:
         """Return whether the calls reflect all records and messages up to a block; wait for that if necessary."""
@@ -180,7 +221,9 @@ class DatabaseReader(ABC):
         shared = self._cached_by_snapshots
         with self._begin() as cursor:
             # If a commit has begun meanwhile, it is not known on which side of it this snapshot is.
-            cached = shared if shared is not None and shared is self._cached_by_snapshots else {}
+            # It then gets a cache of its own.
+            is_unchanged = shared is self._cached_by_snapshots
+            cached = shared if shared is not None and is_unchanged else {}
             yield _Snapshot(cursor, cached, is_current_format=self._is_current_format)
 
     def fetch_rows(self, query: str, values: Sequence[Any] | Mapping[str, Any] = ()) -> list[Any]:
@@ -208,7 +251,8 @@ class DatabaseReader(ABC):
         def read() -> Mapping[str, Sequence[Any]]:
             grouped = defaultdict[str, list[Any]](list)
             for row in self.fetch_rows(query):
-                grouped[row[0]].append(row[1:])
+                partner = row[0]
+                grouped[partner].append(row[1:])
             return dict(grouped)
 
         return self.remember(("by partner", query), read)
@@ -225,22 +269,25 @@ class DatabaseReader(ABC):
     ) -> list[dict[str, Any]]:
         """Return the differing calls that were found after ``after_ms`` and until ``until_ms``, the earliest first.
 
-        limit: return at most this many, the latest ones; 0: all.
+        partner: the partner whose calls to return; empty for all partners.
+        limit: the most calls to return, of which the latest are chosen; 0 for no limit.
         """
         ((wait_ms,),) = self.fetch_rows("SELECT wait_ms FROM book.about")
+        # ``arrived_ms`` is a stored column, so this condition lets DuckDB skip the older rows.
         arrived = f"AND arrived_ms > {after_ms - wait_ms}" if self.is_current_format else ""
         query = f"""SELECT {PUBLIC_COLUMNS} FROM book.call_row WHERE found_ms > ? AND found_ms <= ? {arrived}
                 AND outcome NOT IN ('matched', 'waiting') AND (? = '' OR partner = ?)
             ORDER BY found DESC, start DESC, partner, record_ours, record_theirs
             {f"LIMIT {limit}" if limit else ""}"""
-        return self.fetch_dicts(query, [after_ms, until_ms, partner, partner])[::-1]
+        latest_first = self.fetch_dicts(query, [after_ms, until_ms, partner, partner])
+        return latest_first[::-1]
 
     def fetch_dicts(self, query: str, values: list[Any]) -> list[dict[str, Any]]:
         """Return the result of a query, a dictionary for each row."""
         with self.cursor() as cursor:
-            found = cursor.execute(query, values)
-            names = [column[0] for column in found.description]
-            rows = found.fetchall()
+            result = cursor.execute(query, values)
+            names = [name for name, *_ in result.description]
+            rows = result.fetchall()
         return [{name: _with_zone(value) for name, value in zip(names, row, strict=True)} for row in rows]
 
 
@@ -293,18 +340,20 @@ class LocalReader(DatabaseReader):
         """Create the tables in a separate instance, because readers prevent a checkpoint after a schema change."""
         import duckdb
 
-        legs = leg_table.VIEWS if self.has_legs else ""
+        # The table ``leg`` of a file that was not upgraded has other columns, to which the views are adapted.
+        leg_views = leg_table.VIEWS if self.has_legs else ""
         if "shift_ms" not in self._leg_columns:
-            legs = legs.replace("leg.shift_ms", "NULL::BIGINT AS shift_ms")
+            leg_views = leg_views.replace("leg.shift_ms", "NULL::BIGINT AS shift_ms")
         if "place" in self._leg_columns:
-            legs = legs.replace(leg_table.PLACE, "place")
+            leg_views = leg_views.replace(leg_table.PLACE, "place")
+
         # The copy's storage version lacks the compression of record references.
         tables = "".join(definition.replace(COMPRESSION, "") for (definition,) in self.fetch_rows(_DEFINITIONS_SQL))
         with _connect(f"{path}.spill") as db:
             db.execute(f"ATTACH '{_quote(str(path))}' AS copied (STORAGE_VERSION '{COPY_STORAGE_VERSION}')")
             path.chmod(0o600)
             try:
-                db.execute(f"USE copied; BEGIN; {tables} {legs} {VIEWS}; COMMIT")
+                db.execute(f"USE copied; BEGIN; {tables} {leg_views} {VIEWS}; COMMIT")
             except duckdb.BinderException:
                 # The tables are those of an earlier release, and fit only its own views.
                 db.execute(f"ROLLBACK; {tables}")
@@ -317,7 +366,7 @@ class LocalReader(DatabaseReader):
 
 
 def _create_views(db: DuckDBPyConnection, definitions: list[str]) -> None:
-    """Create views that are in any order, although some read others."""
+    """Create views whose definitions are in any order. One that reads a view which does not exist yet is postponed."""
     import duckdb
 
     while definitions:
@@ -327,6 +376,7 @@ def _create_views(db: DuckDBPyConnection, definitions: list[str]) -> None:
                 db.execute(definition)
             except duckdb.CatalogException:
                 postponed.append(definition)
+                # If a whole round has created nothing, no later one will.
                 if postponed == definitions:
                     raise
         definitions = postponed
@@ -357,13 +407,17 @@ def open_to_erase(path: Path) -> Iterator[DuckDBPyConnection]:
     # Until the copy replaces the file, the data stays in the original, where a repeated erasure finds it.
     changed = path.with_name(f"{path.name}.erasing")
     try:
+        # Move the write-ahead log into the file, so that the copy is complete. A crashed erasure may have left a log.
         with _connect(f"{path}.spill") as db:
             db.execute(f"ATTACH '{_quote(str(path))}' AS book; CHECKPOINT book")
         changed.with_name(f"{changed.name}.wal").unlink(missing_ok=True)
         shutil.copy(path, changed)
+
         with _connect(f"{path}.spill") as db:
             yield db.execute(f"ATTACH '{_quote(str(changed))}' AS book")
+
         _compact(changed)
+        # A damaged database that was set aside may have the data too.
         path.with_name(path.name + DAMAGED_SUFFIX).unlink(missing_ok=True)
         changed.replace(path)
         sync_directory(path.parent)
@@ -376,13 +430,15 @@ class CallDatabase(LocalReader):
     """The database of ``ledger-settle run``, opened for writing.
 
     Attributes:
-        db: the connection; tables of the file are in ``book``, and temporary ones in memory, without a prefix.
-        damage: the error of a query that found the file damaged; else None.
-        needs_dropped_calls: set when an account has to be read again, because a day without its calls has changed.
+        db: the connection. The file's tables are in ``book``; temporary ones are in memory, and have no prefix.
+        wait_ms: how long a record waits for the other carrier's before it counts as a difference.
+        damage: the error of a query that found the file damaged; otherwise None.
+        needs_dropped_calls: whether an account has to be read again, because a day has changed whose calls were
+            *dropped*, that is, deleted with only their sums kept.
     """
 
     def __init__(self, path: Path | None, chain_id: bytes, member_id: str, wait_ms: int) -> None:
-        """Open or create the file; None: in memory.
+        """Open or create the file. If ``path`` is None, the database is in memory.
 
         Raises StoreLocked if it is open elsewhere, ConfigError if it belongs to another chain or member, StoreError.
         """
@@ -397,21 +453,32 @@ class CallDatabase(LocalReader):
         self._duplicates: DuplicateFinder | None = None
         self._cached = {}
         self._cached_by_snapshots = {}
+
+        # What has changed since the database was opened. Each key is a partner and a day.
         self._changed_ms: dict[tuple[str, int], int] = {}
+        """When the calls of each open day last changed."""
         self._touched = set[tuple[str, int]]()
+        """The days whose calls have changed since the last commit."""
         self._versions = Counter[tuple[str, int]]()
+        """How many commits have changed the calls of each day."""
         self._closed: defaultdict[str, set[int]] | None = None
-        """By partner, the days in the table ``closed_day``, once they have been read."""
+        """The days in the table ``closed_day``, by partner; None until they are read, and after a rollback."""
+
+        # Who is using the database.
         self._cursors: set[DuckDBPyConnection] = set()
+        """The connections of the queries that are running."""
         self._cursors_lock = Lock()
         self._writer: int | None = None
-        """The thread that has begun a transaction."""
+        """The ID of the thread that has begun a transaction; None outside transactions."""
         self._is_used = True
         """Whether a query or transaction may have filled DuckDB's cache since it was last released."""
+
         self._deleted = None if path is None else path.with_name(f"{path.name}.deleted")
-        """Path of an empty file, which exists while the database file still contains deleted data."""
+        """The path of an empty marker file, which exists while the database file still contains deleted data."""
+
         try:
             if path is not None and self._deleted is not None and self._deleted.exists():
+                # The marker is removed last, so after a crash the file is compacted again.
                 _compact(path)
                 self._deleted.unlink()
             options = "" if path is None or path.exists() else f"(BLOCK_SIZE {BLOCK_BYTES})"
@@ -437,44 +504,66 @@ class CallDatabase(LocalReader):
 
     def _create_or_check_tables(self, where: str, chain_id: str, member_id: str) -> None:
         """Create the tables, or check that they are of this chain and member and update their format."""
-        made = self.db.execute("SELECT 1 FROM duckdb_tables() WHERE database_name = 'book'").fetchall()
-        if not made:
+        has_tables = self.db.execute("SELECT 1 FROM duckdb_tables() WHERE database_name = 'book'").fetchall()
+        if not has_tables:
+            # A new file is created in format 2, and then upgraded like any other.
             self.db.execute(f"USE book; BEGIN; {self._for_this_file(SCHEMA)}")
             self.db.execute("INSERT INTO about VALUES (2, ?, ?, 0, 0, 0, 0)", [chain_id, member_id])
             self.db.execute("COMMIT; USE memory")
-        ((form, chain, member),) = self.db.execute("SELECT format, chain_id, member FROM book.about").fetchall()
-        if form < FORMAT_VERSION and (chain, member) == (chain_id, member_id):
-            changes = "".join(UPGRADES[form - 1 :])
-            if form <= 2:
-                # These kept matched records for some time. DuckDB cannot alter a table that it has just changed.
-                self.db.execute("DELETE FROM book.record WHERE NOT is_open")
-                changes += "ALTER TABLE record DROP COLUMN is_open"
-            self.db.execute(f"USE book; BEGIN; {self._for_this_file(changes)}")
-            self.db.execute(f"UPDATE about SET format = {FORMAT_VERSION}; {VIEWS} COMMIT; USE memory")
-            form = FORMAT_VERSION
-        if (form, chain, member) != (FORMAT_VERSION, chain_id, member_id):
+
+        ((file_format, chain, member),) = self.db.execute("SELECT format, chain_id, member FROM book.about").fetchall()
+        is_ours = chain == chain_id and member == member_id
+        if is_ours and file_format < FORMAT_VERSION:
+            self._upgrade_format(file_format)
+            file_format = FORMAT_VERSION
+        if not is_ours or file_format != FORMAT_VERSION:
             raise ConfigError(
                 "the database belongs to another chain, member or release",
                 where=where,
                 expected=f"{member_id} on chain {chain_id[:16]}, format {FORMAT_VERSION}",
-                actual=f"{member} on chain {chain[:16]}, format {form}",
+                actual=f"{member} on chain {chain[:16]}, format {file_format}",
                 hint="Move the file elsewhere; the service then rebuilds it from the chain",
             )
+
+        self._upgrade_columns()
+
+    def _upgrade_format(self, file_format: int) -> None:
+        """Apply all upgrades from a file's format to the present one, and store the new number in the same commit."""
+        changes = "".join(UPGRADES[file_format - 1 :])
+        if file_format <= 2:
+            # These formats kept matched records for some time. They are deleted before the transaction, because DuckDB
+            # cannot alter a table that it has just changed.
+            self.db.execute("DELETE FROM book.record WHERE NOT is_open")
+            changes += "ALTER TABLE record DROP COLUMN is_open"
+        self.db.execute(f"USE book; BEGIN; {self._for_this_file(changes)}")
+        self.db.execute(f"UPDATE about SET format = {FORMAT_VERSION}; {VIEWS} COMMIT; USE memory")
+
+    def _upgrade_columns(self) -> None:
+        """Make the changes that have no format number. The columns show which are needed; each is one transaction."""
+        # The table ``leg`` has the record's place in one column.
         if ("place",) in self.db.execute(_LEG_COLUMNS_SQL).fetchall():
             self.db.execute(f"USE book; BEGIN; {SPLIT_PLACES} {leg_table.VIEWS} {VIEWS} COMMIT; USE memory")
-        if (columns := self.db.execute(_LEG_COLUMNS_SQL).fetchall()) and ("shift_ms",) not in columns:
+
+        # The table ``leg`` exists, but lacks the column ``shift_ms``.
+        leg_columns = self.db.execute(_LEG_COLUMNS_SQL).fetchall()
+        if leg_columns and ("shift_ms",) not in leg_columns:
             self.db.execute(f"USE book; BEGIN; {leg_table.ADD_SHIFT} {leg_table.VIEWS} {VIEWS} COMMIT; USE memory")
-        if tables := [table for (table,) in self.db.execute(EARLIER_FACTS).fetchall()]:
+
+        # The column ``facts`` of some tables lacks the newer fields.
+        tables = [table for (table,) in self.db.execute(EARLIER_FACTS).fetchall()]
+        if tables:
             changes = "".join(WIDEN_FACTS.format(table=table) for table in tables)
             views = leg_table.VIEWS + VIEWS if "leg" in tables else VIEWS
             self.db.execute(f"USE book; BEGIN; {changes} {views} COMMIT; USE memory")
 
     def use_legs(self) -> None:
         """Keep the calls in the table ``leg``, and move earlier ones there, all or none. Raises StoreError."""
-        # Earlier releases kept this index for own accounts too.
-        for suffix in ("", "-wal", "-shm") if self._keys_path else ():
-            with suppress(OSError):
-                Path(f"{self._keys_path}{suffix}").unlink()
+        # Own accounts need no index of duplicates, but earlier releases kept one for them too.
+        if self._keys_path:
+            for suffix in ("", "-wal", "-shm"):
+                with suppress(OSError):
+                    Path(f"{self._keys_path}{suffix}").unlink()
+
         if self.has_legs:
             return
         try:
@@ -492,7 +581,7 @@ class CallDatabase(LocalReader):
 
     @property
     def duplicates(self) -> DuplicateFinder:
-        """Return what finds duplicates among new records. Raises sqlite3.Error."""
+        """The finder of duplicates among new records, which is opened on first use. Raises sqlite3.Error."""
         if self._duplicates is None:
             self._duplicates = DuplicateFinder(self.db, self._keys_path)
         return self._duplicates
@@ -533,15 +622,16 @@ class CallDatabase(LocalReader):
                 self._cursors.remove(cursor)
 
     def release_memory(self) -> None:
-        """Give back the memory in which DuckDB caches the file, unless a query is running. Only for the writer."""
+        """Give back the memory in which DuckDB caches the file, unless a query is running. Only the writer may."""
         import duckdb
 
         with self._cursors_lock:
             if self._cursors or not self._is_used:
                 return
             self._is_used = False
-            ((used,),) = self.db.execute("SELECT sum(memory_usage_bytes) FROM duckdb_memory()").fetchall()
-            if used > IDLE_MEMORY_MIB << 20:
+            ((used_bytes,),) = self.db.execute("SELECT sum(memory_usage_bytes) FROM duckdb_memory()").fetchall()
+            if used_bytes > (IDLE_MEMORY_MIB << 20):
+                # Lowering the limit for a moment makes DuckDB empty its cache.
                 # This fails if too much of the memory is in use, which does no harm.
                 with suppress(duckdb.Error):
                     self.db.execute(f"CHECKPOINT book; SET memory_limit = '{IDLE_MEMORY_MIB}MiB'")
@@ -578,45 +668,53 @@ class CallDatabase(LocalReader):
         return sum(list(self._versions.values()))
 
     def store_day_sums(self, partner: str, days: Sequence[StoredDay]) -> None:
-        """Close days with a partner. Raises StoreError."""
+        """Store the sums of days with a partner, which closes these days. Raises StoreError."""
         if not days:
             return
-        numbers, sums, fingerprints = map(list, zip(*days, strict=True))
+        day_numbers = [stored.day for stored in days]
+        sums = [stored.sums for stored in days]
+        fingerprints = [stored.fingerprints for stored in days]
         with self.transaction():
-            self._read_closed()[partner].update(numbers)
+            self._read_closed()[partner].update(day_numbers)
             query = "INSERT INTO book.closed_day SELECT ?, unnest(?), unnest(?), unnest(?)"
-            self.db.execute(query, [partner, numbers, sums, fingerprints])
-        for day in numbers:
+            self.db.execute(query, [partner, day_numbers, sums, fingerprints])
+        for day in day_numbers:
             self._changed_ms.pop((partner, day), None)
 
     def reopen_days(self, days: set[tuple[str, int]]) -> None:
-        """Note in the present transaction that calls have changed. days: each with its partner."""
+        """Note in the present transaction that calls have changed. ``days`` has pairs of a partner and a day."""
         self._changed_ms.update(dict.fromkeys(days, now_ms()))
         self._touched |= days
         self.delete_day_sums(days)
 
     def delete_day_sums(self, days: set[tuple[str, int]]) -> None:
-        """Delete the sums of some days in the present transaction. days: each with its partner."""
+        """Delete the sums of days in the present transaction. ``days`` has pairs of a partner and a day."""
         closed = self._read_closed()
-        if names := [f"{day} {partner}" for partner, day in days if day in closed[partner]]:
-            self.db.execute("DELETE FROM book.closed_day WHERE day || ' ' || partner IN (SELECT unnest(?))", [names])
-            for partner, day in days:
-                closed[partner].discard(day)
-            query = "SELECT DISTINCT partner FROM book.dropped_day WHERE day || ' ' || partner IN (SELECT unnest(?))"
-            for (partner,) in self.db.execute(query, [names]).fetchall():
-                # Until its terms are applied again, the account counts as unread.
-                self.db.execute("DELETE FROM book.applied WHERE partner = ?", [partner])
-                self.db.execute("DELETE FROM book.dropped_day WHERE partner = ?", [partner])
-                self.needs_dropped_calls = True
+        # Each pair is passed as one text, "DAY PARTNER", so that a single list selects all rows.
+        names = [f"{day} {partner}" for partner, day in days if day in closed[partner]]
+        if not names:
+            return
+        self.db.execute("DELETE FROM book.closed_day WHERE day || ' ' || partner IN (SELECT unnest(?))", [names])
+        for partner, day in days:
+            closed[partner].discard(day)
+
+        # The sums of a day whose calls were dropped cannot be computed from the database.
+        query = "SELECT DISTINCT partner FROM book.dropped_day WHERE day || ' ' || partner IN (SELECT unnest(?))"
+        for (partner,) in self.db.execute(query, [names]).fetchall():
+            # Until its terms are applied again, the account counts as unread.
+            self.db.execute("DELETE FROM book.applied WHERE partner = ?", [partner])
+            self.db.execute("DELETE FROM book.dropped_day WHERE partner = ?", [partner])
+            self.needs_dropped_calls = True
 
     def delete_prefixes_without_key(self, first_days: Mapping[str, int]) -> None:
         """Delete the first digits of called numbers for days whose partner-reference keys were deleted.
 
-        The names of the destinations are kept. first_days: for each partner, the first day that still has a key.
+        The names of the destinations are kept. DuckDB does not erase deleted data from its file, so the next start
+        replaces the file with a copy.
 
-        DuckDB does not erase deleted data from its file. The next start therefore replaces the file with a copy.
+        first_days: the first day that still has a key, by partner. A partner that is not listed has no keys left.
         """
-        changed = 0
+        changed_rows = 0
         query = """SELECT partner, min(start_ms) FROM (
                 SELECT partner, start_ms, prefix FROM book.settled
                 UNION ALL SELECT partner, start_ms, prefix FROM book.record
@@ -624,7 +722,8 @@ class CallDatabase(LocalReader):
             ) WHERE prefix IS NOT NULL GROUP BY partner"""
         chosen = "partner = ? AND start_ms < ? AND prefix IS NOT NULL"
         for partner, first_ms in self.db.execute(query).fetchall():
-            if first_ms >= (keys_from_ms := first_days.get(partner, FOREVER_MS // DAY_MS) * DAY_MS):
+            keys_from_ms = first_days.get(partner, FOREVER_MS // DAY_MS) * DAY_MS
+            if first_ms >= keys_from_ms:
                 continue
             values = [partner, keys_from_ms]
             with self.transaction():
@@ -633,19 +732,29 @@ class CallDatabase(LocalReader):
                 for table in ("record", "leg" if self.has_legs else "settled", "known_number"):
                     # Tokens of numbers can stay: without the deleted keys nobody can test which number they are of.
                     update = f"UPDATE book.{table} SET prefix = NULL WHERE {chosen}"
-                    changed += self.db.execute(update, values).fetchall()[0][0]
-        if changed and self._deleted is not None:
+                    ((updated_rows,),) = self.db.execute(update, values).fetchall()
+                    changed_rows += updated_rows
+
+        if changed_rows and self._deleted is not None:
             self._deleted.touch(mode=0o600)
+            # A damaged database that was set aside may have the digits too.
             self._deleted.with_suffix(DAMAGED_SUFFIX).unlink(missing_ok=True)
 
     def _forget_prefixes_as_names(self, chosen: str, values: Sequence[Any]) -> None:
-        """Delete what is stored about the days on which statements show prefixes, for destinations without a name."""
+        """Delete the stored sums and trees that may contain prefixes which are about to be deleted.
+
+        A statement shows the prefix of a destination that has no name.
+
+        chosen: the SQL condition that selects the calls. values: the parameters of that condition.
+        """
         query = f"""SELECT DISTINCT partner, start_ms // {DAY_MS}, billed_ms // {DAY_MS} FROM book.call_row
             WHERE {chosen} AND coalesce(destination, '') = ''"""
         rows = self.db.execute(query, values).fetchall()
-        self.reopen_days({(partner, day) for partner, day, _ in rows})
+        self.reopen_days({(partner, start_day) for partner, start_day, _ in rows})
+
         # The billing day is at most one day from that in UTC.
-        if names := [f"{day + step} {partner}" for partner, _, day in rows for step in (-1, 0, 1)]:
+        names = [f"{billed_day + offset} {partner}" for partner, _, billed_day in rows for offset in (-1, 0, 1)]
+        if names:
             self.db.execute("DELETE FROM book.day_tree WHERE day || ' ' || partner IN (SELECT unnest(?))", [names])
 
     def mark_synced(self, height: int) -> None:
@@ -681,6 +790,7 @@ class CallDatabase(LocalReader):
         if self._writer == get_ident():
             yield
             return
+
         self.db.execute("BEGIN")
         self._writer = get_ident()
         self._is_used = True
@@ -690,6 +800,7 @@ class CallDatabase(LocalReader):
             self._versions.update(self._touched)
             self._touched.clear()
         except BaseException as error:
+            # The set in memory may have changes that are now rolled back, so it is read again when it is next needed.
             self._closed = None
             with suppress(Exception):
                 self.db.execute("ROLLBACK")
@@ -723,19 +834,22 @@ def _connect(spill_directory: str) -> DuckDBPyConnection:
 
 def _compact(path: Path) -> None:
     """Replace the database file with a copy, which does not contain deleted data."""
-    made = path.with_name(f"{path.name}.new")
-    made.unlink(missing_ok=True)
+    copy = path.with_name(f"{path.name}.new")
+    # A crash before the last line leaves the original in place, and perhaps an unfinished copy.
+    copy.unlink(missing_ok=True)
     with _connect(f"{path}.spill") as db:
         db.execute(f"ATTACH '{_quote(str(path))}' AS old; CHECKPOINT old")
-        db.execute(f"ATTACH '{_quote(str(made))}' AS made (BLOCK_SIZE {BLOCK_BYTES})")
+        db.execute(f"ATTACH '{_quote(str(copy))}' AS made (BLOCK_SIZE {BLOCK_BYTES})")
         db.execute("COPY FROM DATABASE old TO made; DETACH made; DETACH old")
-    made.chmod(0o600)
-    made.replace(path)
+    copy.chmod(0o600)
+    copy.replace(path)
 
 
 def _with_zone(value: Any) -> Any:
+    """Mark a timestamp as UTC, and return any other value unchanged."""
     return value.replace(tzinfo=UTC) if isinstance(value, datetime) else value
 
 
 def _quote(text: str) -> str:
+    """Escape a text for use between single quotes in SQL."""
     return text.replace("'", "''")
