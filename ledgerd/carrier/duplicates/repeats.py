@@ -1,8 +1,43 @@
-"""Routes the CDRs of calls that were passed on before, so that the present trunks cannot give them another partner.
+"""Decides where a CDR goes if the router has passed on its call before.
 
-A repeat goes only where its call went. That chain's agent records it if the first CDR was lost or rejected there, and
-otherwise counts a duplicate. A copy that would get a record of its own, as from an export, goes only to the sides that
-its call lacks.
+The obvious way, to route every CDR by the present trunks and let the chains drop duplicates, would bill calls twice.
+A chain recognises a CDR only by its record key. It cannot know that another partner has the call, nor that a row of
+an export describes a call that the platform has already reported.
+
+Terms:
+
+- A *step* is one batch of the router's work. Its calls are named by their index in that batch.
+- A call has two *sides*: the customer's (incoming) and the supplier's (outgoing). Each has at most one partner.
+- A ``Delivery`` gives a call to one chain, for some of its partners. A ``CallRoute`` is the partner, direction and
+  trunk at one side. A ``Route`` is the plan for a whole call: its deliveries, and the partners that it waits for.
+- A *repeat* is a CDR of a call that was delivered before. ``CallMatcher`` recognises it; this module routes it.
+- A *held* call waits in the router, for example until its trunk is assigned, and takes part in later steps again.
+- A *retired* chain takes no more calls, but its vault can still be searched.
+- A *generation* is a number that is added to the Call-ID in a record key, so that a chain does not take a further
+  call with the same Call-ID for a duplicate.
+
+Example. The platform reports a call from customer A to supplier B, and it is delivered for both. B's trunk is then
+assigned to C.
+
+1. The platform sends the CDR again. It has the same record key, so it goes to A and B again, and not to C. Their
+   chains record it if the first CDR was lost or rejected there, and otherwise count a duplicate.
+2. An export has a row for the call. It has another record key, so the chains would record it. It goes nowhere.
+3. Had the platform's CDR named only A, the row would go to the supplier's side alone, by the present trunks.
+
+The router uses a new ``RepeatFinder`` for each step, in this order:
+
+1. ``look_up`` reads what is known of all the step's calls.
+2. For each call, ``route_of`` returns its route if it is a repeat, and ``note`` is told where it will go.
+3. ``begin_deliveries`` stores these plans, before any chain gets a call.
+4. ``save`` remembers the deliveries, in the commit that ends the step.
+
+Invariants:
+
+- A side that a partner has keeps that partner, unless the call was withdrawn from it.
+- A call that may be in a vault which cannot be searched is held, not delivered.
+
+After a crash between 3 and 4, a chain may or may not have the calls. The router reads the same CDRs again, finds the
+plans of the *interrupted* step, and sends the calls to the same chains.
 
 Source: docs/operate/duplicates.md.
 """
@@ -42,26 +77,34 @@ class EarlierCalls:
     """Where the router finds the calls that it has passed on."""
 
     delivered: DeliveredCalls
+    """The fingerprints of earlier CDRs, with the deliveries that were made for each."""
     interrupted: InterruptedSteps
+    """The plans of steps that were begun but not committed."""
     vaults: ChainVaults
+    """The chains' own vaults, which also have calls that the router does not remember."""
     recover: Recover
+    """Reads a call from the CDR that a chain's vault has stored."""
     read_in_full: Callable[[Iterable[str]], None]
-    """As ``ForgottenCalls.read_in_full``."""
+    """Asks for fingerprints of all calls of the named chains; see ``ForgottenCalls.read_in_full``."""
 
 
 class StepCall(msgspec.Struct, gc=False):
     """A new or held call of a step."""
 
     routed: RoutedCall
+    """The call's documents and its progress. ``sent`` has the partners that got it in earlier steps, and ``number``
+    is its row if it is held, else 0."""
     read: ReadCall
+    """The parsed call, with the route that the present trunks give it."""
     cdr: Fingerprint
+    """The times and hashes by which the call is compared with earlier ones."""
 
 
 class _History(NamedTuple):
     """Where a call has gone before."""
 
     deliveries: list[Delivery]
-    """Those that its present CDR can repeat, because the chain will recognise it."""
+    """The earlier deliveries that are safe to make again, because the chain will recognise the present CDR."""
     recorded: list[CallRoute]
     """The routes of its other records. The CDR must not go there, because it would be recorded again."""
 
@@ -74,7 +117,7 @@ class RepeatFinder:
     """
 
     def __init__(self, earlier: EarlierCalls, table: RoutingTable, running: Collection[str], now_ms: int) -> None:
-        """running: the chains that can take calls."""
+        """Prepare for one step. ``running`` has the names of the chains that can take calls."""
         self._earlier = earlier
         self._table = table
         self._running = running
@@ -83,10 +126,13 @@ class RepeatFinder:
         self.vaults = VaultSearch(earlier.vaults, earlier.recover, earlier.delivered.keys, self._ends)
         self._calls: Sequence[StepCall] = ()
         self._matcher: CallMatcher
-        self._findings: dict[int, CallMatch] = {}
+        """``look_up`` creates the matcher, unless the step has no calls."""
+        self._matches: dict[int, CallMatch] = {}
+        """What the matcher knows of each call that ``route_of`` has treated as a possible repeat, by index."""
         self._repeated: dict[int, set[str]] = {}
-        """By a call's index, the partners that get it again."""
+        """The partners that get a call again, by the call's index."""
         self._planned: list[tuple[Fingerprint, Delivery]] = []
+        """The deliveries that the step is about to make, each with its CDR."""
 
     def look_up(self, calls: Sequence[StepCall]) -> Iterable[int]:
         """Read what is known of the step's calls; return their indexes in the order in which to route them."""
@@ -107,110 +153,147 @@ class RepeatFinder:
         return self._matcher.in_order()
 
     def _search_vaults(self) -> None:
-        """Look for the calls in the vaults of chains that cannot recognise them any more, or that came before."""
-        wanted = defaultdict[str, dict[int, tuple[ReadCall, Fingerprint]]](dict)
+        """Look for the calls in the vaults of retired chains, and of chains whose calls the router may not remember."""
+        calls_by_chain = defaultdict[str, dict[int, tuple[ReadCall, Fingerprint]]](dict)
         for index, call in enumerate(self._calls):
             chains = self._earlier.vaults.earlier_chains(call.read.call)
-            if sightings := self._matcher.nearby.with_call_id(index):
-                used = (passage.delivery.chain for sighting in sightings for passage in sighting.passages)
-                chains = chains.union(filter(self._is_retired, used))
-            if interrupted := self._earlier.interrupted.deliveries_of(call.cdr):
+
+            # A running chain recognises a repeat when it gets it. A retired one gets nothing, so its vault must tell.
+            sightings = self._matcher.nearby.with_call_id(index)
+            if sightings:
+                used_chains = (passage.delivery.chain for sighting in sightings for passage in sighting.passages)
+                chains = chains.union(filter(self._is_retired, used_chains))
+            interrupted = self._earlier.interrupted.deliveries_of(call.cdr)
+            if interrupted:
                 chains = chains.union(delivery.chain for delivery in interrupted if self._is_retired(delivery.chain))
+
             # A held call that was delivered before needs no search unless it now goes somewhere else too.
             if chains and (call.read.route.deliveries or not call.routed.sent):
                 for chain in chains:
-                    wanted[chain][index] = call.read, call.cdr
-        for chain, calls in wanted.items():
+                    calls_by_chain[chain][index] = call.read, call.cdr
+
+        for chain, calls in calls_by_chain.items():
             self.vaults.search(chain, self._table, calls)
 
     def _wait_for_earlier_releases(self) -> None:
-        """Hold the calls that release 1.2.0 may have recorded from another source, until its records have been read."""
+        """Hold the calls that release 1.2.0 may have recorded from another source, until its records have been read.
+
+        That release stored no fingerprints, and a vault is searched by record key, which misses a copy from another
+        source. The fingerprints are computed only when such a call arrives: most carriers never import so far back.
+        """
         vaults = self._earlier.vaults
         chains_by_index = dict[int, frozenset[str]]()
-        for index in self.vaults.searched.difference(self.vaults.recorded):
+        searched_in_vain = self.vaults.searched.difference(self.vaults.recorded)
+        for index in searched_in_vain:
             call = self._calls[index]
             # Platforms send the calls that were in progress during the upgrade. These are new.
-            is_late = call.cdr.source != PLATFORM or call.read.call.end_ms < vaults.began_ms
-            if is_late and call.cdr.is_answered and not (call.routed.sent or self._matcher.nearby.with_call_id(index)):
+            may_be_copy = call.cdr.source != PLATFORM or call.read.call.end_ms < vaults.began_ms
+            if not (may_be_copy and call.cdr.is_answered):
+                continue
+            is_known_to_router = call.routed.sent or self._matcher.nearby.with_call_id(index)
+            if not is_known_to_router:
                 chains_by_index[index] = vaults.chains_before_beginning(call.read.call)
+
         self._earlier.read_in_full(frozenset[str]().union(*chains_by_index.values()))
         for index, chains in chains_by_index.items():
             if not chains.isdisjoint(vaults.unread):
                 self.vaults.undecided.add(index)
 
     def route_of(self, index: int) -> Route | Doubt | None:
-        """Return the route of a call that has to do with an earlier one, or the doubt about it; None for any other."""
+        """Decide how a call is routed, in view of earlier ones.
+
+        Returns:
+            None if the route by the present trunks stands, as for any new call; a ``Doubt`` if a person has to decide
+            whether the CDR is a duplicate; otherwise the route to use instead.
+        """
         call = self._calls[index]
-        finding = self._matcher.find(index)
-        if index in self.vaults.doubts and not (finding and finding.cdrs):
-            finding = CallMatch(doubt=self.vaults.doubts[index])
+
+        # Three places may know the call: the router's memory, an interrupted step, and a chain's vault.
+        match = self._matcher.find(index)
+        if index in self.vaults.doubts and not (match and match.cdrs):
+            # No remembered CDR matches, but the call resembles a record whose CDR was erased.
+            match = CallMatch(doubt=self.vaults.doubts[index])
         interrupted = self._earlier.interrupted.deliveries_of(call.cdr)
-        is_in_vault = index in self.vaults.recorded or index in self.vaults.undecided
-        if not (finding or interrupted or is_in_vault) or call.read.call.stream is not None:
+        may_be_in_vault = index in self.vaults.recorded or index in self.vaults.undecided
+        is_new = not (match or interrupted or may_be_in_vault)
+        if is_new or call.read.call.stream is not None:
             return None
 
-        finding = finding or CallMatch()
+        match = match or CallMatch()
         # If a chain may already have this very CDR, it is too late to ask about it.
-        is_decided = bool(interrupted) or is_in_vault
+        is_too_late_to_ask = bool(interrupted) or may_be_in_vault
         _, first_document = call.routed.documents[0]
-        if finding.doubt and not is_decided and not self._earlier.delivered.is_separate(first_document):
-            return finding.doubt
-        self._findings[index] = finding
+        # A CDR is "separate" once a person has chosen to record it as a further call.
+        if match.doubt and not is_too_late_to_ask and not self._earlier.delivered.is_separate(first_document):
+            return match.doubt
+        self._matches[index] = match
 
-        history = self._history_of(index, finding)
-        had_it = _partners_in(history.deliveries)
-        is_resumed = bool(interrupted) and had_it <= call.routed.sent and not history.recorded
+        history = self._history_of(index, match)
+        earlier_partners = _partners_in(history.deliveries)
+        # If only an interrupted step is ahead of this CDR, it is no duplicate: its first delivery is being resumed.
+        is_resumed = bool(interrupted) and earlier_partners <= call.routed.sent and not history.recorded
         history.deliveries.extend(interrupted)
+
         route = self._route_of_repeat(index, history, is_resumed=is_resumed)
         if route is not None and not is_resumed:
-            self._repeated[index] = had_it & call.routed.repeated_for
-        route = self._with_generations(index, route, finding)
+            self._repeated[index] = earlier_partners & call.routed.repeated_for
+        route = self._with_generations(index, route, match)
+
         if index in self.vaults.undecided:
             # It waits until the vault that may have it can be searched.
             route = route or call.read.route
             return route.held_for(_partners_in(route.deliveries))
         return route
 
-    def _history_of(self, index: int, finding: CallMatch) -> _History:
+    def _history_of(self, index: int, match: CallMatch) -> _History:
+        """Sort a call's earlier deliveries into those that its present CDR may repeat, and those that it must avoid."""
         call = self._calls[index]
         history = _History(deliveries=[], recorded=list(self.vaults.recorded.get(index, ())))
-        for earlier in finding.cdrs:
+        for earlier in match.cdrs:
             has_same_key = call.cdr.has_record_key_of(earlier.cdr)
+            # A passage is a remembered delivery. Its ends say at which side of the call each of its routes was.
             for passage in earlier.passages:
                 delivery = passage.delivery
                 ends = self._ends.routes_in(passage, call.read.call)
-                routes = [route for route, end in ends if end.direction in finding.directions]
+                matched_routes = [route for route, end in ends if end.direction in match.directions]
+                # A delivery without ends is that of a call without a partner.
+                is_relevant = matched_routes or not ends
                 # A vault is searched by the record key of the first generation only.
                 is_untraceable = delivery.generation and self._is_retired(delivery.chain)
-                if has_same_key and (routes or not ends) and not is_untraceable:
+                if has_same_key and is_relevant and not is_untraceable:
                     history.deliveries.append(delivery)
-                elif routes:
+                elif matched_routes:
                     withdrawn = self._withdrawn_from(earlier.cdr.setup_ms, earlier.cdr.seconds)
-                    history.recorded.extend(route for route in routes if route.partner not in withdrawn)
-        if not call.cdr.is_attempt and any(earlier.cdr.is_attempt for earlier in finding.cdrs):
+                    history.recorded.extend(route for route in matched_routes if route.partner not in withdrawn)
+
+        # An attempt is a try that failed at one supplier, after which the switch tried another.
+        if not call.cdr.is_attempt and any(earlier.cdr.is_attempt for earlier in match.cdrs):
             # The row does not show that another attempt followed. The customer's call has a CDR of its own.
             history.recorded.extend(call.read.route.routes)
         return history
 
     def _route_of_repeat(self, index: int, history: _History, *, is_resumed: bool) -> Route | None:
-        """Return a route that repeats the deliveries, and follows the present trunks only at the other side.
+        """Return a route that repeats the earlier deliveries, and follows the present trunks only at the other side.
 
-        is_resumed: an interrupted step made them, so the call has not been counted or held yet.
+        Returns None if the history adds nothing to what the call itself knows. Otherwise this also sets ``is_repeat``
+        and ``repeated_for`` of the ``RoutedCall``.
+
+        is_resumed: whether an interrupted step made the deliveries, so that the call was not counted or held yet.
         """
         routed = self._calls[index].routed
         read = self._calls[index].read
-        distinct = dict.fromkeys(
+        repeatable = dict.fromkeys(
             _with_trunks(delivery, read.route.routes)
             for delivery in history.deliveries
             if not self._is_retired(delivery.chain)
         )
-        if not distinct and not history.recorded:
+        if not repeatable and not history.recorded:
             return None
 
-        # A partner from which the call was withdrawn counts as if it had never had it.
+        # Who has the call? A partner from which it was withdrawn counts as if it had never had it.
         withdrawn = self._withdrawn_from(read.call.setup_ms, talk_seconds(read.call))
         recorded = [route for route in history.recorded if route.partner not in withdrawn]
-        kept = [delivery for delivery in distinct if not withdrawn.issuperset(delivery.partners)]
+        kept = [delivery for delivery in repeatable if not withdrawn.issuperset(delivery.partners)]
         # Two steps may have delivered one side each, and the second delivery then has both routes.
         kept.sort(key=lambda delivery: len(delivery.routes))
         recorded_for = {route.partner for route in recorded}
@@ -218,10 +301,13 @@ class RepeatFinder:
         if served <= routed.sent:
             return None
 
+        # Those partners keep their sides. The present trunks decide only a side that has no partner yet.
         kept_routes = [route for delivery in kept for route in delivery.routes if route.partner not in withdrawn]
         known_ends = self._one_for_each_side([*recorded, *kept_routes], read)
         route = self._route_of_other_side(read, known_ends, served | routed.sent)
-        again = _to_repeat(kept, routed.sent | recorded_for)
+
+        # The earlier deliveries are made again. Where the chain does not run, the call waits for it.
+        again = _to_repeat(kept, left_out=routed.sent | recorded_for)
         stopped = [delivery for delivery in again if delivery.chain not in self._running]
         running = [delivery for delivery in again if delivery.chain in self._running]
 
@@ -250,31 +336,42 @@ class RepeatFinder:
         return route._replace(deliveries=(), waits_for=frozenset()) if has_both_ends else route
 
     def _is_held_for_unknown_side(self, index: int, *, known_sides: int) -> bool:
-        """Return whether a repeat waits for its unassigned trunk. One CDR of the call is enough for each trunk."""
+        """Return whether a repeat is held until the trunk at its other side is assigned.
+
+        One held CDR of a call is enough for each trunk. A copy is therefore held only if it may show a trunk that the
+        call's other CDRs do not.
+        """
         routed = self._calls[index].routed
         cdr = self._calls[index].cdr
-        finding = self._findings[index]
-        if not finding.originals:
-            # A held CDR is the first even if its repeat has overtaken it, because that one was not held as well.
+        match = self._matches[index]
+        if not match.originals:
+            # The CDR repeats no other CDR, but was itself sent twice. The one that is already held stays held, even
+            # if its repeat has overtaken it, because that one was not held as well.
             return bool(routed.sent or routed.number)
-        # A held CDR may have been remembered itself.
-        others = [earlier.cdr for earlier in finding.cdrs if not (routed.number and earlier.name == name_of(cdr))]
+
+        # A held CDR may have been remembered itself, and must not be compared with that entry.
+        others = [earlier.cdr for earlier in match.cdrs if not (routed.number and earlier.name == name_of(cdr))]
         is_only_witness = all(other.source != cdr.source and other.trunks != cdr.trunks for other in others)
         return known_sides < 2 and cdr.is_answered and is_only_witness
 
-    def _with_generations(self, index: int, route: Route | None, finding: CallMatch) -> Route | None:
+    def _with_generations(self, index: int, route: Route | None, match: CallMatch) -> Route | None:
         """Return a call's route with a generation for each new record that needs one; None if nothing is special."""
         call = self._calls[index]
         planned = route or call.read.route
-        deliveries = tuple(
-            delivery
-            if call.routed.repeated_for.issuperset(delivery.partners)
-            else delivery._replace(generation=self._matcher.generation_for(index, delivery, finding))
-            for delivery in planned.deliveries
-        )
-        return route if deliveries == planned.deliveries else planned._replace(deliveries=deliveries)
+        deliveries = list[Delivery]()
+        for delivery in planned.deliveries:
+            if call.routed.repeated_for.issuperset(delivery.partners):
+                # A repeated delivery keeps its generation, so that the chain recognises its record key.
+                deliveries.append(delivery)
+            else:
+                generation = self._matcher.generation_for(index, delivery, match)
+                deliveries.append(delivery._replace(generation=generation))
+
+        with_generations = tuple(deliveries)
+        return route if with_generations == planned.deliveries else planned._replace(deliveries=with_generations)
 
     def _withdrawn_from(self, setup_ms: int, seconds: int) -> set[str]:
+        """Return the partners from which a call was withdrawn, given its setup time and its duration."""
         return self._earlier.delivered.withdrawn_from(setup_ms, seconds) if self._has_withdrawals else set()
 
     @cached_property
@@ -288,7 +385,7 @@ class RepeatFinder:
 
     def note(self, index: int, deliveries: Sequence[Delivery]) -> None:
         """Let the later calls of this step find one that is about to be delivered."""
-        if index in self._findings or self._matcher.is_wanted_later(index):
+        if index in self._matches or self._matcher.is_wanted_later(index):
             sighting = self._sighting_of(index, deliveries)
             if sighting is not None:
                 self._matcher.nearby.add(sighting)
@@ -296,9 +393,10 @@ class RepeatFinder:
 
     def _sighting_of(self, index: int, deliveries: Sequence[Delivery]) -> Sighting | None:
         """Return what there is to remember of a CDR, without the deliveries that it only repeats."""
-        if repeated := self._repeated.get(index):
+        repeated = self._repeated.get(index)
+        if repeated:
             deliveries = [delivery for delivery in deliveries if not repeated.issuperset(delivery.partners)]
-        return self._matcher.sighting_of(index, deliveries, self._findings.get(index))
+        return self._matcher.sighting_of(index, deliveries, self._matches.get(index))
 
     def begin_deliveries(self) -> None:
         """Durably note where the step's calls are about to go."""
@@ -320,7 +418,7 @@ def _partners_in(deliveries: Iterable[Delivery]) -> set[str]:
 
 
 def _to_repeat(deliveries: Iterable[Delivery], left_out: Iterable[str]) -> list[Delivery]:
-    """Return earlier deliveries in such a way that each partner is in one at most, and some partners in none."""
+    """Return the deliveries to make again. Each partner is in one at most, and those of ``left_out`` are in none."""
     again = []
     covered = set(left_out)
     for delivery in deliveries:
@@ -332,6 +430,10 @@ def _to_repeat(deliveries: Iterable[Delivery], left_out: Iterable[str]) -> list[
 
 
 def _with_trunks(delivery: Delivery, present: Sequence[CallRoute]) -> Delivery:
-    """Return a remembered delivery with the names of those of its trunks that the call still matches."""
-    by_rest = {replace(route, trunk=""): route for route in present}
-    return delivery._replace(routes=tuple(by_rest.get(route, route) for route in delivery.routes), unreferenced=())
+    """Return a remembered delivery with the names of those of its trunks that the call still matches.
+
+    Deliveries are stored without the names of their trunks, which may name a person.
+    """
+    named_by_nameless = {replace(route, trunk=""): route for route in present}
+    routes = tuple(named_by_nameless.get(route, route) for route in delivery.routes)
+    return delivery._replace(routes=routes, unreferenced=())
