@@ -1,8 +1,35 @@
 """Finds the recorded calls that a change of the trunks would bill differently, and that nobody has decided on.
 
-A difference ends when the trunks are applied, when a person keeps the calls as they are, or when its account closes
-a period in spite of it. Only calls that may have used a changed trunk are read. The result for each
-*slot*, a quarter of an hour, is reused until its calls or the trunks change.
+A call keeps the partner that it was recorded with. When the trunks change, a person has to say whether that corrects
+earlier calls or is only for new ones. Until then, the calls concerned are a ``Finding``, which the pages show as a
+task, and which can stop a statement. ``misrouted_calls`` compares the calls. This module chooses which to compare,
+caches the results, and drops those that need no decision.
+
+Example. On 10 March, supplier B's trunk is assigned to C, and the router stores a ``TrunkChange``. Someone then
+prepares B's statement, which calls ``find_misrouted``:
+
+1. ``_compare`` compares each *slot*, a quarter of an hour, that has calls which may have used the trunk. It finds that
+   B has calls which C lacks.
+2. ``_find_undecided`` keeps those findings on which nobody has decided. They stop the statements of B and C.
+3. ``_without_explained`` drops those that another open item already reports.
+
+The findings end when the trunks are applied, when a person keeps the calls as they are, or when their account closes a
+period in spite of them. The change is forgotten once it has no findings, and no call that was routed by the former
+trunks can still reach an account (``_find_old``).
+
+Comparing everything for each request would be simpler, but takes minutes for millions of calls. So the result of each
+slot is reused until its calls, the trunks or the rates that it used change. A request waits only for some seconds, and
+``keep_comparing`` does the rest in the background.
+
+Invariants:
+
+- A statement never passes on an unfinished comparison: it gets a ``waiting`` finding instead.
+- A change is forgotten only after a complete comparison for all partners.
+
+The changes are stored in the router's vault, but the results are only in memory. After a crash or a restart, the
+comparison begins again.
+
+``TrunkChange.trunks`` is None if the former trunks are unknown, as after an upgrade. Any trunk may then have changed.
 
 Source: docs/operate/trunks.md, "Correct earlier calls".
 """
@@ -49,19 +76,25 @@ SETTLED_MS: Final = HOUR_MS
 ALWAYS_COMPARED_MS: Final = 62 * DAY_MS
 """If the former trunks are unknown, calls up to this age are compared even if no partner has an open period."""
 _ON_THEIR_WAY: Final = frozenset({"waiting", "moving", "no_agreement", "number_format"})
+"""The kinds of open item whose calls have yet to reach their account, which explains why it lacks them."""
 _NEIGHBOURS_MS: Final = (-QUARTER_HOUR_MS, 0, QUARTER_HOUR_MS)
+"""The offsets of the slots on whose records the result of a slot depends."""
 
 
 class _ClosedPeriod(NamedTuple):
+    """The span of time that an agreed statement covers."""
+
     from_ms: int
     until_ms: int
     signed_ms: int
+    """When the statement was sent; 0 if that is unknown."""
 
 
 class Period(NamedTuple):
-    """The calls of a partner's statement."""
+    """The calls of one partner in a span of time, such as those of a statement."""
 
     partner: str
+    """In the scope of a comparison, an empty name stands for all partners."""
     from_ms: int
     until_ms: int
 
@@ -76,30 +109,40 @@ class _Doubt(NamedTuple):
 
 
 class _Result(NamedTuple):
+    """The outcome of one check."""
+
     undecided: list[_Doubt]
+    """The calls on which nobody has decided yet."""
     settled: list[TrunkChange]
-    """The changes that can be forgotten."""
+    """The changes that can be forgotten, provided that the check was complete and for all partners."""
     is_complete: bool
+    """Whether every slot in the scope was compared before the deadline."""
 
 
 class _SlotResult(NamedTuple):
+    """The cached comparison of one slot."""
+
     inputs: Hashable
-    """What ``totals`` depends on."""
+    """A summary of the records that ``totals`` was computed from. The result is outdated once this changes."""
     totals: dict[Difference, Total]
     terms_version: int | None
-    """None unless ``totals`` depends on the rates too."""
+    """How often the terms had changed when ``totals`` was computed; None if it does not depend on the rates."""
 
 
 class _Comparisons:
-    """The results so far, by the start of their slot."""
+    """The cache of one service's comparisons."""
 
     def __init__(self) -> None:
         self.lock = threading.Lock()
+        """The thread that compares slots holds this lock."""
         self.due = asyncio.Event()
+        """Setting this event makes ``keep_comparing`` continue an unfinished comparison."""
         self.version: Hashable = None
+        """Identifies the trunks, routes and changes for which the cached results hold."""
         self.by_slot: dict[int, _SlotResult] = {}
+        """The results so far, by the start of their slot."""
         self.summaries: dict[str, SlotSummaries] = {}
-        """By chain."""
+        """The checksums and partners of the slots, by the name of their chain."""
 
 
 _COMPARISONS: Final = WeakKeyDictionary[CarrierService, _Comparisons]()
@@ -113,13 +156,15 @@ async def find_misrouted(service: CarrierService, known: Sequence[Finding], peri
     """Return the calls that need a decision, and notices for those whose trunk was removed. Raises StoreError.
 
     known: the other open items, which may already explain why an account lacks a call.
-    period: set if the result is for a statement, which must wait until the calls that concern it are compared.
+    period: the calls of the statement that is being prepared, which must wait until those that concern it are
+        compared; None if the result is not for a statement.
     """
     try:
         result = await _check(service, CLOSING_WAIT_S if period else SYNC_WAIT_S, period)
     except LedgerError as error:
         get_log("service").warning("moving calls failed", error=error.sentence())
         result = _Result([], [], is_complete=False)
+
     findings = list(_without_explained(result.undecided, known))
     if period and not result.is_complete:
         findings.append(Finding("waiting", "", 0, now_ms(), Size(1), wording="comparing_trunks"))
@@ -128,8 +173,10 @@ async def find_misrouted(service: CarrierService, known: Sequence[Finding], peri
 
 def _without_explained(doubts: Sequence[_Doubt], known: Sequence[Finding]) -> Iterator[Finding]:
     """Yield the findings that no other open item explains."""
+    # The spans of time, as (from_ms, until_ms), in which other items account for calls.
     on_their_way = defaultdict[str, set[tuple[int, int]]](set)
     being_moved = set[tuple[int, int]]()
+    # The same, each with the partner at the call's known side first.
     asked = set[tuple[str, int, int]]()
     for item in known:
         if item.kind in _ON_THEIR_WAY and item.size.calls > 0:
@@ -140,7 +187,9 @@ def _without_explained(doubts: Sequence[_Doubt], known: Sequence[Finding]) -> It
         # The router has its own task for an unknown side of a call that it holds, or has read from a chain again.
         if item.other_partner:
             asked.add((item.other_partner, item.from_ms, item.until_ms))
+
     for _, finding, is_lacking in doubts:
+        # Calls that are on their way explain only why an account lacks calls, not why it has wrong ones.
         spans = chain(being_moved, on_their_way[finding.partner]) if is_lacking else being_moved
         is_explained = any(from_ms <= finding.from_ms and finding.until_ms <= until_ms for from_ms, until_ms in spans)
         if not is_explained and (finding.other_partner, finding.from_ms, finding.until_ms) not in asked:
@@ -159,16 +208,20 @@ async def keep_comparing(service: CarrierService) -> None:
 
 
 async def _check(service: CarrierService, wait_s: float, period: Period | None = None) -> _Result:
+    """Compare for about ``wait_s`` at most, leave the rest to the background, and forget the settled changes."""
     comparisons = _comparisons_of(service)
     changes = await service.read_trunk_changes()
     if not changes:
         comparisons.by_slot = {}
         comparisons.summaries = {}
         return _Result([], [], is_complete=True)
+
     owners = owners_of(changes)
-    if owners is None or (period and period.partner in owners):
+    may_have_changed_trunks = owners is None or (period and period.partner in owners)
+    if may_have_changed_trunks:
         # Such a partner may gain or lose calls of any age, and these stop its next statement.
         period = None
+
     deadline_s = time.monotonic() + wait_s
     result = await asyncio.to_thread(_find_undecided, service, comparisons, changes, period, deadline_s)
     if not result.is_complete:
@@ -186,19 +239,23 @@ def _find_undecided(
     period: Period | None,
     deadline_s: float,
 ) -> _Result:
-    """period: limits the comparison to a statement of a partner whose own trunks have not changed."""
-    chains = {name: runner for name, runner in dict(service.chains).items() if name not in service.closed}
+    """Compare the calls, and return those on which nobody has decided. This blocks, and raises LedgerError.
+
+    period: limits the comparison to a statement of a partner whose own trunks have not changed.
+    """
     # A chain that does not run must not stop the statements of all others.
+    chains = {name: runner for name, runner in dict(service.chains).items() if name not in service.closed}
     runners = {name: runner for name, runner in chains.items() if runner.agent and runner.settlement.follower}
     stopped_chains = chains.keys() - runners.keys()
     stopped_partners = set(chain.from_iterable(chains[name].partners for name in stopped_chains))
+
+    # Retried dead letters and held calls keep their partners, and may be recorded long after a change.
     retried = RetriedCalls(service, runners.values())
     delivered = _read_deliveries_after_removals(service.router, changes)
     old_changes = [] if stopped_chains else _find_old(service.router, chains.values(), changes, retried, delivered)
-    delivered_ms = defaultdict[tuple[str, int], int](int)
-    for count in delivered:
-        delivered_ms[count.partner, count.day] = max(delivered_ms[count.partner, count.day], count.changed_ms)
+    last_delivered_ms = _last_delivery_times(delivered)
 
+    # Compare the recorded calls, and add those that cannot be compared one by one.
     closed_periods = cache(partial(_read_closed_periods, runners))
     has_unknown_trunks = any(change.trunks is None for change in changes)
     open_ms = _find_first_open(service.router.table, closed_periods) if has_unknown_trunks else 0
@@ -210,28 +267,42 @@ def _find_undecided(
     doubts += starmap(_Doubt, find_unread(service, runners, changes, stopped_chains))
     doubts += starmap(_Doubt, find_uncounted(service, changes))
 
+    # Leave out the calls on which the closing of a period has decided.
     undecided = []
     for change, finding, is_lacking in doubts:
         is_closed_for_all = not finding.partner and finding.until_ms <= open_ms
         if finding.partner in stopped_partners or is_closed_for_all:
             continue
         recorded_ms = retried.last_ms(finding.from_ms)
-        if any(trunk.partner == finding.partner for trunk in change.lost):
-            recorded_ms = max(recorded_ms, delivered_ms[finding.partner, finding.from_ms // DAY_MS])
+        has_lost_trunk = any(trunk.partner == finding.partner for trunk in change.lost)
+        if has_lost_trunk:
+            recorded_ms = max(recorded_ms, last_delivered_ms[finding.partner, finding.from_ms // DAY_MS])
         until_ms = _stops_until(finding, change, closed_periods(finding.partner), recorded_ms)
         if until_ms:
             undecided.append(_Doubt(change, finding._replace(until_ms=until_ms), is_lacking))
+
     unsettled = {doubt.change for doubt in undecided}
-    return _Result(undecided, [change for change in old_changes if change not in unsettled], is_complete)
+    settled = [change for change in old_changes if change not in unsettled]
+    return _Result(undecided, settled, is_complete)
+
+
+def _last_delivery_times(counts: Iterable[CallCount]) -> defaultdict[tuple[str, int], int]:
+    """Return when a call was last delivered, by its partner and its day; 0 for any other partner or day."""
+    last_ms = defaultdict[tuple[str, int], int](int)
+    for count in counts:
+        last_ms[count.partner, count.day] = max(last_ms[count.partner, count.day], count.changed_ms)
+    return last_ms
 
 
 def _find_first_open(table: RoutingTable, closed_periods: Callable[[str], Sequence[_ClosedPeriod]]) -> int:
     """Return a time before which no partner has an open period."""
     first_ms = now_ms()
-    for partner in (table.owners | table.destinations.keys()) - {table.carrier}:
+    partners = (table.owners | table.destinations.keys()) - {table.carrier}
+    for partner in partners:
         destination = table.destinations.get(partner)
         # The router learns of an account's first day some time after the start.
         open_ms = min((from_ms for from_ms, _ in destination.cover), default=0) if destination else 0
+        # From the account's beginning, skip the closed periods up to the first gap between them.
         for period in sorted(closed_periods(partner)):
             if period.from_ms <= open_ms:
                 open_ms = max(open_ms, period.until_ms)
@@ -240,7 +311,10 @@ def _find_first_open(table: RoutingTable, closed_periods: Callable[[str], Sequen
 
 
 def _first_compared_ms(change: TrunkChange, open_ms: int, retried: RetriedCalls) -> int:
-    """Return the setup time from which calls are compared for a change. open_ms: from ``_find_first_open``."""
+    """Return the setup time from which calls are compared for a change.
+
+    open_ms: a time before which no partner has an open period. It matters only if the former trunks are unknown.
+    """
     if change.trunks is not None:
         return change.from_ms
     first_ms = min(open_ms, change.time_ms - ALWAYS_COMPARED_MS, *retried.days_since_ms(change.time_ms))
@@ -251,10 +325,11 @@ def _first_compared_ms(change: TrunkChange, open_ms: int, retried: RetriedCalls)
 def _find_scope(
     comparisons: _Comparisons, changes: Sequence[TrunkChange], first_ms: int, period: Period | None
 ) -> Period:
-    """Return which calls to compare; without a partner for all."""
+    """Return which calls to compare: all that the changes may concern, or only those that matter to ``period``."""
     until_ms = max(change.until_ms for change in changes)
     if period is None:
         return Period("", first_ms, until_ms)
+
     # A shifted call is billed at another time than it was set up.
     period_from_ms = period.from_ms - SHIFT_DAYS * DAY_MS
     period_until_ms = period.until_ms + SHIFT_DAYS * DAY_MS
@@ -276,11 +351,14 @@ def _compare(
     deadline_s: float,
 ) -> bool:
     """Bring the results of a scope up to date; return False if there was not enough time. Raises LedgerError."""
+    # 1. Other trunks, corrected routes or other changes make every cached result worthless.
     version = service.router.table.assignments, service.trunk_changes.corrected_routes, tuple(changes)
     if version != comparisons.version:
         comparisons.version = version
         comparisons.by_slot = {}
         comparisons.summaries = {}
+
+    # 2. Summarise the records of each slot over all chains, and find the slots that a change may concern.
     checksums = defaultdict[int, int](int)
     counts = Counter[int]()
     wanted = set[int]()
@@ -295,11 +373,14 @@ def _compare(
     resent = _count_resent(service.router, runners, scope.from_ms)
 
     def inputs_of(slot_ms: int, totals: Mapping[Difference, Total]) -> Hashable:
+        """Return a value that changes whenever the result of a slot may."""
         # A CDR that is sent again may fill a gap in the vault, which changes no account.
         lacks_cdrs = any(difference.kind == "uncomparable" for difference in totals)
-        around = tuple(checksums.get(slot_ms + step_ms) for step_ms in _NEIGHBOURS_MS)
-        return around, resent[slot_ms // DAY_MS] if lacks_cdrs else 0
+        checksums_around = tuple(checksums.get(slot_ms + step_ms) for step_ms in _NEIGHBOURS_MS)
+        resent_calls = resent[slot_ms // DAY_MS] if lacks_cdrs else 0
+        return checksums_around, resent_calls
 
+    # 3. Drop the cached results that no longer hold.
     followers = filter(None, (runner.settlement.follower for runner in runners.values()))
     terms_version = sum(follower.terms_change_count for follower in followers)
     results = comparisons.by_slot
@@ -307,8 +388,11 @@ def _compare(
         is_outdated = _has_slot(scope, slot_ms) and result.inputs != inputs_of(slot_ms, result.totals)
         # Only a comparison for all partners shows that none of them needs a result.
         is_needless = not scope.partner and slot_ms not in wanted
-        if is_outdated or is_needless or result.terms_version not in {None, terms_version}:
+        has_old_rates = result.terms_version not in {None, terms_version}
+        if is_outdated or is_needless or has_old_rates:
             del results[slot_ms]
+
+    # 4. Compare the slots that have no result. The deadline is checked last, so that every call makes progress.
     for slot_ms, sides in read_slots(runners, wanted - results.keys(), counts, MARGIN_MS):
         comparison = SlotComparison(service, runners, slot_ms, sides)
         totals = comparison.compare(changes)
@@ -320,6 +404,7 @@ def _compare(
 
 
 def _has_slot(scope: Period, slot_ms: int) -> bool:
+    """Return whether the slot that begins at ``slot_ms`` overlaps a scope."""
     return scope.from_ms - QUARTER_HOUR_MS < slot_ms < scope.until_ms
 
 
@@ -343,6 +428,7 @@ def _count_resent(router: Router, runners: Mapping[str, ChainRunner], from_ms: i
 
 
 def _may_concern(change: TrunkChange, slot_ms: int, partners: Sequence[str]) -> bool:
+    """Return whether a change may concern the records that any of the given partners has in a slot."""
     has_partner = change.partners is None or not change.partners.isdisjoint(partners)
     return has_partner and change.from_ms - QUARTER_HOUR_MS < slot_ms < change.until_ms
 
@@ -359,6 +445,7 @@ def _list_doubts(results: Iterable[_SlotResult], changes: Sequence[TrunkChange])
 
 
 def _as_finding(difference: Difference, total: Total) -> Finding:
+    """Return the calls of a difference as an open item, with the wording that fits their case."""
     finding = Finding(
         kind=difference.kind,
         partner=difference.partner,
@@ -392,11 +479,17 @@ def _find_old(
     retried: RetriedCalls,
     counts: Sequence[CallCount],
 ) -> list[TrunkChange]:
-    """Return the changes after which no further call can reach an account with the former trunks."""
-    old = [change for change in changes if now_ms() - change.time_ms >= SETTLED_MS and not retried.may_follow(change)]
-    waiting = router.store.held.waiting() if any(change.lost for change in old) else {}
+    """Return the changes after which no further call can reach an account with the former trunks.
+
+    counts: the daily counts of delivered calls that may include those of a removed trunk.
+    """
+    candidates = [
+        change for change in changes if now_ms() - change.time_ms >= SETTLED_MS and not retried.may_follow(change)
+    ]
+    waiting = router.store.held.waiting() if any(change.lost for change in candidates) else {}
 
     def is_old(change: TrunkChange) -> bool:
+        # Find the last time at which a call with the former trunks may have been passed on.
         last_ms = max(change.time_ms, retried.last_within_ms(change))
         lost_spans = {(trunk.partner, trunk.since_ms, trunk.until_ms) for trunk in change.lost}
         for partner, from_ms, until_ms in lost_spans:
@@ -406,10 +499,12 @@ def _find_old(
             for count in counts:
                 if count.partner == partner and count.may_be_within(from_ms, until_ms):
                     last_ms = max(last_ms, count.changed_ms)
+
+        # That call must have had time to arrive, and every chain must have caught up since.
         settled_ms = last_ms + SETTLED_MS
         return now_ms() >= settled_ms and all(has_caught_up(runner, settled_ms) for runner in runners)
 
-    return list(filter(is_old, old))
+    return list(filter(is_old, candidates))
 
 
 def _stops_until(finding: Finding, change: TrunkChange, closed: Sequence[_ClosedPeriod], recorded_ms: int) -> int:
@@ -418,18 +513,26 @@ def _stops_until(finding: Finding, change: TrunkChange, closed: Sequence[_Closed
     recorded_ms: when a held call or a dead letter of their day may last have been recorded with the former trunks. An
     earlier closing has not decided on that call.
     """
+    # If the calls begin or end in an open period, it is that period which waits.
     for time_ms in (finding.from_ms, finding.until_ms - 1):
         is_closed = any(period.from_ms <= time_ms < period.until_ms for period in closed)
         if not is_closed:
             return finding.until_ms
-    # A closed period stays closed, so the adjustment belongs on the next statement.
+
+    # The calls are in closed periods. Closing their period or a later one, with the difference known, has accepted it.
     known_ms = max(change.time_ms, recorded_ms)
     is_accepted = any(period.until_ms > finding.from_ms and period.signed_ms > known_ms for period in closed)
+    # If the former trunks are unknown, closed periods are left alone, unless a call was recorded in them afterwards.
     is_history = change.trunks is None and recorded_ms <= change.time_ms
-    return 0 if is_accepted or is_history else now_ms() + DAY_MS
+    if is_accepted or is_history:
+        return 0
+
+    # A closed period stays closed, so the adjustment belongs on the next statement, which has to wait.
+    return now_ms() + DAY_MS
 
 
 def _read_closed_periods(runners: Mapping[str, ChainRunner], partner: str) -> list[_ClosedPeriod]:
+    """Return the periods of a partner's agreed statements, on all running chains."""
     periods = []
     for runner in runners.values():
         follower = runner.settlement.follower
@@ -442,6 +545,10 @@ def _read_closed_periods(runners: Mapping[str, ChainRunner], partner: str) -> li
             for billed in history.agreed:
                 sent = history.find(billed.digest)
                 first_day, last_day = billed.days
-                span = calendar.start_ms(first_day), calendar.start_ms(last_day + 1)
-                periods.append(_ClosedPeriod(*span, signed_ms=sent.time_ms if sent else 0))
+                period = _ClosedPeriod(
+                    from_ms=calendar.start_ms(first_day),
+                    until_ms=calendar.start_ms(last_day + 1),
+                    signed_ms=sent.time_ms if sent else 0,
+                )
+                periods.append(period)
     return periods
