@@ -714,7 +714,6 @@ class CallDatabase(LocalReader):
 
         first_days: the first day that still has a key, by partner. A partner that is not listed has no keys left.
         """
-        changed_rows = 0
         query = """SELECT partner, min(start_ms) FROM (
                 SELECT partner, start_ms, prefix FROM book.settled
                 UNION ALL SELECT partner, start_ms, prefix FROM book.record
@@ -726,17 +725,19 @@ class CallDatabase(LocalReader):
             if first_ms >= keys_from_ms:
                 continue
             values = [partner, keys_from_ms]
+            self._mark_for_compaction()
             with self.transaction():
                 self._forget_prefixes_as_names(chosen, values)
                 self.db.execute("DELETE FROM book.ported WHERE partner = ? AND start_ms < ?", values)
                 for table in ("record", "leg" if self.has_legs else "settled", "known_number"):
                     # Tokens of numbers can stay: without the deleted keys nobody can test which number they are of.
-                    update = f"UPDATE book.{table} SET prefix = NULL WHERE {chosen}"
-                    ((updated_rows,),) = self.db.execute(update, values).fetchall()
-                    changed_rows += updated_rows
+                    self.db.execute(f"UPDATE book.{table} SET prefix = NULL WHERE {chosen}", values)
 
-        if changed_rows and self._deleted is not None:
+    def _mark_for_compaction(self) -> None:
+        """Call this before deleting. After a crash between the two, nothing else would show that data was deleted."""
+        if self._deleted is not None:
             self._deleted.touch(mode=0o600)
+            sync_directory(self._deleted.parent)
             # A damaged database that was set aside may have the digits too.
             self._deleted.with_suffix(DAMAGED_SUFFIX).unlink(missing_ok=True)
 
@@ -843,6 +844,7 @@ def _compact(path: Path) -> None:
         db.execute("COPY FROM DATABASE old TO made; DETACH made; DETACH old")
     copy.chmod(0o600)
     copy.replace(path)
+    sync_directory(path.parent)
 
 
 def _with_zone(value: Any) -> Any:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import contextmanager
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
@@ -142,3 +143,25 @@ def test_prefixes_are_deleted_once_their_reference_keys_are_gone(tmp_path: Path)
     again.close()
     assert b"44207183" not in path.read_bytes()
     assert [one.name for one in tmp_path.iterdir()] == ["calls.duckdb"]
+
+
+def test_prefixes_leave_the_file_even_after_a_crash_right_after_their_deletion(tmp_path, monkeypatch):
+    path = tmp_path / "calls.duckdb"
+    tables = CallDatabase(path, bytes(32), "alfa", 1)
+    insert = "INSERT INTO book.settled BY NAME SELECT 'bravo' AS partner, ? AS start_ms, '44207183' AS prefix"
+    tables.db.execute(insert, [(TODAY - 1) * DAY_MS])
+    tables.db.execute("CHECKPOINT book")
+    transaction = tables.transaction
+
+    @contextmanager
+    def commit_and_crash():
+        with transaction():
+            yield
+        raise SystemExit
+
+    monkeypatch.setattr(tables, "transaction", commit_and_crash)
+    with pytest.raises(SystemExit):
+        tables.delete_prefixes_without_key({"bravo": TODAY})
+    tables.close()
+    CallDatabase(path, bytes(32), "alfa", 1).close()
+    assert b"44207183" not in path.read_bytes()
