@@ -158,7 +158,7 @@ def _impossible_numbers(files: RatedCalls, side: CallTable) -> Iterator[Guess]:
         cost = f"{format_total(amount)} {files.price_list.currency}".strip()
         yield Guess(
             COUNTRY,
-            f"numbers such as {impossible[0][2]} in {side.file.file} do not match any numbering plan, and were rated "
+            f"numbers such as {impossible[0][2]} in {side.file.file} are not valid in any country, and were rated "
             f"by their first digits ({calls}, {cost})",
             advice=Text(
                 "use ",

@@ -21,6 +21,7 @@ from ledgerd.base.tables.phone_numbers import (
     in_present_form,
     national_lengths,
 )
+from ledgerd.base.tables.whole_numbers import find_whole_numbers
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.rating.decks.deck_choices import NONE
 
@@ -267,7 +268,7 @@ class NumberEvidence:
         is_dialled_elsewhere = has_011 and self.callers_country != "1"
         for country, least, evidence in (
             (other_country, VALID, "the other file contains the same numbers with that code"),
-            (self.callers_country, POSSIBLE - RIVAL_MARGIN, "they fit the numbering plan of the callers' country"),
+            (self.callers_country, POSSIBLE - RIVAL_MARGIN, "they look like numbers of the callers' country"),
         ):
             if country and fit(country) >= least and fit(country) > as_written + RIVAL_MARGIN:
                 # Beside callers in national format, those with a country code may be the foreign ones.
@@ -324,7 +325,7 @@ class NumberEvidence:
     def _country_guesses(self, rivals: Sequence[str], numbers: Sequence[str]) -> list[Guess]:
         reading = self._describe(rivals[0], numbers[0])
         if len(rivals) == 1 and len(numbers) >= CERTAIN_NUMBERS:
-            return [Guess(COUNTRY, reading, evidence="they fit no other numbering plan")] if rivals[0] else []
+            return [Guess(COUNTRY, reading, evidence="they are valid in no other country")] if rivals[0] else []
         alternatives = tuple(
             Alternative(
                 f"their country code is {rival}" if rival else "they already include a country code",
@@ -340,6 +341,7 @@ class NumberEvidence:
         """Return the plan with the prefixes without which numbers make no sense. Adds to ``guesses``."""
         numbers = self._unmarked[:: len(self._unmarked) // (2 * SCORED_NUMBERS) + 1]
         countries = dict.fromkeys((plan.country, *((self.callers_country, "1") if is_country_open else ())))
+        unprefixed = find_whole_numbers(set(numbers), lambda digits: _score(int(digits)) == VALID)
         for _ in range(PREFIXES_MAX):
             doubtful = [
                 digits for digits, score in zip(numbers, self._scores(plan, numbers), strict=True) if score < VALID
@@ -356,6 +358,7 @@ class NumberEvidence:
                     before = self._fit(plan, group)
                     after = self._fit(other, group)
                     gains.append(_Gain(prefix, other, group, before, after))
+            gains = [gain for gain in gains if not gain.is_by_chance(doubtful, unprefixed)]
             whole = [
                 gain
                 for gain in gains
@@ -408,7 +411,7 @@ class NumberEvidence:
         may_be_whole = _may_be_country_code(best.prefix, best.group) or all(map(_may_be_former_number, best.group))
         if len(best.group) < CERTAIN_NUMBERS or may_be_whole:
             alternatives.append(Alternative("they have no prefix", {"strip_prefix": (NONE,)}))
-        evidence = "" if alternatives else "they fit no numbering plan with the prefix"
+        evidence = "" if alternatives else "they are not valid numbers with the prefix"
         return Guess(TECH_PREFIX, reading, tuple(alternatives[-RIVALS_MAX:]), evidence, strip.options)
 
 
@@ -424,6 +427,11 @@ class _Gain(NamedTuple):
     def is_evident(self) -> bool:
         is_repaired = self.before < POSSIBLE / 2 and self.after >= POSSIBLE + RIVAL_MARGIN
         return is_repaired or (self.after > VALID + 2 * RIVAL_MARGIN and self.before <= VALID)
+
+    def is_by_chance(self, doubtful: Sequence[str], unprefixed: set[str]) -> bool:
+        """Return whether most numbers that the prefix would repair need none, and no other file confirms it."""
+        repaired = [digits for digits in doubtful if digits.startswith(self.prefix)]
+        return self.after <= VALID and 2 * sum(digits in unprefixed for digits in repaired) > len(repaired)
 
     def rank(self) -> tuple[bool, float, int]:
         """Return a key that is largest for the best prefix; of equally good ones, the shortest."""

@@ -6,7 +6,7 @@ Source: docs/operate/trunks.md, "Start from your traffic".
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import count, islice
 from typing import Final
 
@@ -84,17 +84,22 @@ def _propose(
     """Yield a trunk for each tech prefix that calls with one address or field value have."""
     side = source.direction
     known = dict[str, str]()
+    of_customers = dict[str, str]()
     counts = Counter[str]()
     for tried in calls:
         dialled = _dialled_at(tried.call, side)
         other = tried.called[OUTGOING if side == INCOMING else INCOMING]
-        counts[dialled] += 1
+        is_of_customer = side == OUTGOING and dialled in _received_from_customer(tried.call)
+        counts["" if is_of_customer else dialled] += 1
         if dialled:
             has_country_code = other.dialled.endswith(other.number[1:]) and fit_of(other.number[1:]) == VALID
-            known[dialled] = other.number if has_country_code and other.dialled != dialled else ""
+            numbers = of_customers if is_of_customer else known
+            numbers[dialled] = other.number if has_country_code and other.dialled != dialled else ""
     callers = Counter(region_of(number) for tried in calls if (number := dial_string(tried.call.caller))[:1] == "+")
     regions = [region, *(country for country, _ in callers.most_common(1))]
-    plans = detect_plans(dict(islice(known.items(), DETECTED_NUMBERS)), regions) or {DialPlan("", ""): [""]}
+    plans = _detect_examples(known, regions)
+    if (of_customers or not plans) and all(plan.tech_prefix for plan in plans):
+        plans |= _without_prefixes(_detect_examples(of_customers, regions))
     declared = {match.rule.tech_prefix for tried in calls if (match := tried.matched.at(side))}
     for plan in sorted(plans, key=lambda plan: -len(plan.tech_prefix)):
         own = sum(counts.pop(each) for each in list(counts) if each.removeprefix("+").startswith(plan.tech_prefix))
@@ -107,16 +112,34 @@ def _propose(
             number_format=plan.number_format,
         )
         if own and not any(prefix.startswith(plan.tech_prefix) for prefix in declared):
-            yield ProposedTrunk(trunk=trunk, calls=own, example=describer.mask(plans[plan][0]))
+            yield ProposedTrunk(trunk=trunk, calls=own, example=describer.mask(plans[plan]))
+
+
+def _detect_examples(numbers: Mapping[str, str], regions: Sequence[str]) -> dict[DialPlan, str]:
+    """Return the plans of some dial strings, the commonest first, each with an example."""
+    plans = detect_plans(dict(islice(numbers.items(), DETECTED_NUMBERS)), regions)
+    return {plan: explained[0] for plan, explained in plans.items()}
+
+
+def _without_prefixes(plans: Mapping[DialPlan, str]) -> dict[DialPlan, str]:
+    """Return a supplier's one plan for numbers that CDRs have only as its customers dialled them."""
+    plan, example = next(iter(plans.items()), (DialPlan("", ""), ""))
+    if plan.tech_prefix:
+        example = example.removeprefix("+").removeprefix(plan.tech_prefix)
+    return {DialPlan("", plan.number_format): example}
+
+
+def _received_from_customer(call: SourceCall) -> list[str]:
+    """Return the dial strings of a call's incoming side; none if its CDR names no trunk there."""
+    has_customer = any(trunk.direction == INCOMING for trunk in trunks_of_call(call))
+    return CallSides.of_call(call).as_written().called(INCOMING) if has_customer else []
 
 
 def _dialled_at(call: SourceCall, side: Direction) -> str:
     """Return the dial string that is most likely to have a side's tech prefix."""
-    sides = CallSides.of_call(call).as_written()
-    spellings = sides.called(side)
-    if side == OUTGOING and any(trunk.direction == INCOMING for trunk in trunks_of_call(call)):
+    spellings = CallSides.of_call(call).as_written().called(side)
+    if side == OUTGOING and (received := _received_from_customer(call)):
         # The customer's prefix is not the supplier's, and a number with a plus may only have been normalised.
-        received = sides.called(INCOMING)
         spellings = [text for text in spellings if text not in received and text[0] != "+"] or spellings
     return max(spellings, key=len, default="")
 

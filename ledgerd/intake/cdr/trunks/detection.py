@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
+from ledgerd.base.tables.whole_numbers import find_whole_numbers
 from ledgerd.intake.cdr.numbers import PREFIX_DIGITS_MAX
 from ledgerd.intake.cdr.trunks.number_formats import (
     EXIT_CODES,
@@ -18,6 +19,8 @@ from ledgerd.intake.cdr.trunks.number_formats import (
     SEPARATED_PREFIX,
     VALID,
     Reading,
+    fit_of,
+    has_possible_length,
     read_as,
     region_of,
 )
@@ -68,19 +71,27 @@ def detect_plans(numbers: Mapping[str, str], regions: Sequence[str]) -> dict[Dia
 
 
 def _drop_chance_prefixes(points: Mapping[str, Counter[DialPlan]]) -> None:
-    """If most numbers are valid as they stand, let no number of a possible length suggest a tech prefix.
+    """If most numbers are valid as they stand, let only those that are much too long suggest a tech prefix.
 
-    The number library lacks some ranges. Behind their country code, such numbers are often valid elsewhere by chance. A
-    prefix that a separator or the call's other side confirms is no guess, and stays.
+    That prefix must also make most of the numbers that begin with it valid. A prefix that a separator or the call's
+    other side confirms is no guess, and stays.
     """
-    as_dialled = {dialled: read_as(dialled, INTERNATIONAL) for dialled in points}
-    fits = {dialled: reading.fit for dialled, reading in as_dialled.items() if reading is not None}
-    if 2 * sum(fit == VALID for fit in fits.values()) <= len(points):
+    unmarked = [dialled for dialled in points if not SEPARATED_PREFIX.match(dialled)]
+    whole = find_whole_numbers(unmarked, lambda digits: fit_of(digits) == VALID)
+    if not whole:
         return
-    for dialled, fit in fits.items():
+    suspects = {dialled for dialled in set(unmarked) - whole if not has_possible_length(dialled.removeprefix("+"))}
+    repairs = Counter(plan for dialled in suspects for plan, own in points[dialled].items() if own >= _POINTS[VALID])
+    credible = {
+        plan
+        for plan, repaired in repairs.items()
+        if 2 * repaired > sum(dialled.removeprefix("+").startswith(plan.tech_prefix) for dialled in unmarked)
+    }
+    for dialled in unmarked:
         guesses = [plan for plan, score in points[dialled].items() if plan.tech_prefix and score < _CONFIRMED_POINTS]
-        for plan in guesses if fit >= POSSIBLE else ():
-            del points[dialled][plan]
+        for plan in guesses:
+            if dialled not in suspects or plan not in credible:
+                del points[dialled][plan]
 
 
 def _explains(plan: DialPlan, dialled: str, points: Counter[DialPlan]) -> bool:
