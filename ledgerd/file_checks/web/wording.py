@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from functools import cache
 from typing import Final
 
@@ -14,6 +15,8 @@ from ledgerd.rating.decks.deck_columns import NO_COLUMN
 _COLUMN_ROLES: Final = {"columns": "ours"} | {f"{role}_columns": role for role in ROLE_NAMES}
 """The file whose columns each setting names. The page has no lists that apply to both call files."""
 _OTHER_LABELS: Final = {**ROLE_NAMES, "memory_mib": "The server's memory limit", "layout": "The profile's layout"}
+IMPORT_SECTIONS: Final = {**ROLE_NAMES, "ours": "Columns"}
+"""The section with each file's lists of columns on the Import page, which has only one file."""
 
 
 @cache
@@ -21,10 +24,10 @@ def _controls() -> dict[str, Control]:
     return {control.field: control for control in page_controls()}
 
 
-def page_text(message: str | Text) -> str:
+def page_text(message: str | Text, sections: Mapping[str, str] = ROLE_NAMES) -> str:
     """Return a note or a hint as a sentence for the page."""
     parts = Text(message).without_terminal(_is_on_page)
-    return as_sentence("".join(part if isinstance(part, str) else _describe(part) for part in parts))
+    return as_sentence("".join(part if isinstance(part, str) else _describe(part, sections) for part in parts))
 
 
 def page_verdict(verdict: str) -> str:
@@ -32,11 +35,11 @@ def page_verdict(verdict: str) -> str:
     return re.sub(r"\b[0-9]{4,}(?=\.[0-9])", lambda whole: f"{int(whole[0]):,}", verdict)
 
 
-def page_error(error: LedgerError) -> str:
+def page_error(error: LedgerError, sections: Mapping[str, str] = ROLE_NAMES) -> str:
     """Return an error as sentences for the page."""
-    where = _label(error.setting) if error.setting else error.where
+    where = _label(error.setting, sections) if error.setting else error.where
     problem = f"{where}: {error.summary()}" if where else error.summary()
-    hint = page_text(error.hint_text)
+    hint = page_text(error.hint_text, sections)
     return f"{as_sentence(problem)} {hint}".rstrip()
 
 
@@ -55,26 +58,27 @@ def _control_name(setting: Setting) -> str:
     return setting.name if role is None else f"{role}_columns.{setting.key}"
 
 
-def _label(setting: Setting) -> str:
+def _label(setting: Setting, sections: Mapping[str, str]) -> str:
     if control := _controls().get(setting.name):
         return control.label
-    return _OTHER_LABELS[_COLUMN_ROLES.get(setting.name, setting.name)]
+    role = _COLUMN_ROLES.get(setting.name)
+    return sections[role] if role else _OTHER_LABELS[setting.name]
 
 
-def _describe(setting: Setting) -> str:
+def _describe(setting: Setting, sections: Mapping[str, str]) -> str:
     if role := _COLUMN_ROLES.get(setting.name):
-        return _describe_column_list(setting, role)
+        return _describe_column_list(setting, role, sections[role])
     control = _controls().get(setting.name)
     if control is None:
-        return f"the “{_label(setting)}” box"
+        return f"the “{_label(setting, sections)}” box"
     if not setting.value or setting.value == "TEXT":
         return f"the “{control.label}” setting"
     return f"“{control.label}: {dict(control.values).get(setting.value, setting.value)}”"
 
 
-def _describe_column_list(setting: Setting, role: str) -> str:
+def _describe_column_list(setting: Setting, role: str, heading: str) -> str:
     label = FIELDS[role].get(setting.key)
-    section = f"under “{ROLE_NAMES[role]}”"
+    section = f"under “{heading}”"
     if label is None:
         return f"the columns {section}"
     if not setting.value:

@@ -25,7 +25,7 @@ from ledgerd.file_checks.verdict.profiles import Profile, format_profile
 from ledgerd.file_checks.web.controls import Control, page_controls
 from ledgerd.file_checks.web.findings import answers_to
 from ledgerd.file_checks.web.messages import Question
-from ledgerd.file_checks.web.wording import page_text
+from ledgerd.file_checks.web.wording import IMPORT_SECTIONS, page_text
 from ledgerd.intake.agent.discovery.platform_guess import ARCHIVE_MAGICS, LOCAL_TIME_PLATFORMS, guess_platforms
 from ledgerd.intake.agent.inputs.document_reader import PIECE_DOCUMENTS, gunzip_reader, read_beginning, read_documents
 from ledgerd.intake.cdr.platforms.base import Adapter, FoundDocument
@@ -139,7 +139,9 @@ def _try_choices(job: ImportJob, choices: Choices, report: ImportReport, stack: 
     if not (export.file.is_zoned or choices.timezone):
         report.questions.append(Question(ZONE_QUESTION, []))
     guesses = [with_sample_numbers(guess, report.source.samples) for guess in open_questions(path, export)]
-    report.questions += [Question(page_text(guess.statement()), answers_to(guess, choices)) for guess in guesses]
+    report.questions += [
+        Question(page_text(guess.statement(), IMPORT_SECTIONS), answers_to(guess, choices)) for guess in guesses
+    ]
     answers = (options for guess in guesses for options in (guess.confirm, *(o.options for o in guess.alternatives)))
     return _Attempt(OpenCallFile(export_adapter(), partial(_export_batches, export), export), set().union(*answers))
 

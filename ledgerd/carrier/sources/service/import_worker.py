@@ -39,7 +39,7 @@ from ledgerd.file_checks.exports.stated_columns import (
     sampler_for_preset,
 )
 from ledgerd.file_checks.web.messages import Question
-from ledgerd.file_checks.web.wording import page_error
+from ledgerd.file_checks.web.wording import IMPORT_SECTIONS, page_error
 from ledgerd.intake.agent.dead_letters.causes import cause_of
 from ledgerd.intake.agent.inputs.intake import validate_document
 from ledgerd.intake.cdr.call_routes import talk_seconds
@@ -65,7 +65,7 @@ def run_job(job: ImportJob) -> Iterator[Progress | NewTrunks | Batch | FileNumbe
         with ExitStack() as stack:
             charges = yield from _read_calls(job, open_call_file(job, report, stack), report)
     except LedgerError as error:
-        report.refusal = page_error(error)
+        report.refusal = page_error(error, IMPORT_SECTIONS)
     yield report
     if charges is not None:
         yield charges

@@ -28,7 +28,7 @@ from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.web.column_lists import column_lists
 from ledgerd.file_checks.web.controls import FIELDS
 from ledgerd.file_checks.web.messages import ColumnChoice, FileColumns
-from ledgerd.file_checks.web.wording import page_text
+from ledgerd.file_checks.web.wording import IMPORT_SECTIONS, page_text
 from ledgerd.intake.cdr.platforms.ip_addresses import parse_ip_address
 from ledgerd.rating.decks.deck_choices import NONE
 
@@ -81,7 +81,7 @@ def describe_export(export: ExportFile, report: ImportReport) -> None:
     source.samples = _samples_of(cells)
     source.switch = file.switch.layout.title if file.switch else ""
     source.is_talk_time_assumed = bool(export.assumed_talk_time)
-    source.notes = [page_text(note) for note in _notes_on(export)]
+    source.notes = [page_text(note, IMPORT_SECTIONS) for note in _notes_on(export)]
     report.excluded = export.count_skipped()
     report.doubts = export.doubts()
 

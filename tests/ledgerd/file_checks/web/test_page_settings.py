@@ -15,7 +15,7 @@ from ledgerd.file_checks.invoices.column_names import INVOICE_COLUMNS
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.web.controls import FIELDS, page_controls
 from ledgerd.file_checks.web.open_checks import choose_file_name
-from ledgerd.file_checks.web.wording import controls_to_highlight, page_error, page_text
+from ledgerd.file_checks.web.wording import IMPORT_SECTIONS, controls_to_highlight, page_error, page_text
 from ledgerd.rating.decks.column_names import DECK_COLUMNS
 
 
@@ -67,6 +67,11 @@ def test_every_column_list_is_for_a_known_field() -> None:
 )
 def test_settings_in_notes_are_named_by_their_controls(message, sentence) -> None:
     assert page_text(message) == sentence
+
+
+def test_a_refusal_on_the_import_page_names_that_pages_section() -> None:
+    error = ConfigError("no called numbers", hint=Text("use ", Setting("columns", key="called")))
+    assert page_error(error, IMPORT_SECTIONS).endswith("Use the “Called number” list under “Columns”.")
 
 
 def test_users_text_that_looks_like_an_option_is_unchanged() -> None:
