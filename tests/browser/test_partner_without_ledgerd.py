@@ -132,7 +132,6 @@ async def test_a_deck_is_previewed_answered_confirmed_looked_up_and_undone(alpha
     assert [fault for fault in faults if "401" not in fault] == []
     faults.clear()
     await page.get_by_label("What the partner charges").set_input_files(deck("Code,Rate EUR,Date\n44,0.02,01/02/2024"))
-    await press("Preview")
     await press("Date order: day first")
     await expect(main).to_contain_text("no billing increments")
     await page.get_by_text("Change how the file is read").click()

@@ -12,10 +12,12 @@ const OPEN_ROWS_MAX = 10;
 
 export const rateCell = (rate) => (rate ? [rate.rate, h("span", { class: "second" }, rate.terms)] : emptyCell());
 
-/** Return the sections of a preview. */
-export function previewView(preview) {
+const kindsIn = (changes) => Object.keys(KINDS).filter((kind) => changes.counts[kind]);
+
+/** Return what a user needs to see before confirming a deck. */
+export function previewSummary(preview) {
   const { changes, cost, currency } = preview;
-  const kinds = Object.keys(KINDS).filter((kind) => changes.counts[kind]);
+  const kinds = kindsIn(changes);
   const total = kinds.reduce((sum, kind) => sum + changes.counts[kind], 0);
   const unpriced = cost.unpriced ? `; ${f.count(cost.unpriced)} without a rate` : "";
   return [
@@ -43,7 +45,14 @@ export function previewView(preview) {
           `${f.plural(changes.short_notice, "increase")} would take effect within the ${changes.notice_days}-day notice period, counted from ${f.dayName(changes.notice_start.slice(0, 10))}.`,
         )
       : null,
-    total
+  ];
+}
+
+/** Return the sections with a deck's changes, its sample calls, and how its file was read. */
+export function previewDetails(preview) {
+  const kinds = kindsIn(preview.changes);
+  return [
+    kinds.length
       ? section(
           "Changes by code",
           muted("A longer increment or a higher fee also counts as dearer"),

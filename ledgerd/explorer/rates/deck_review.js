@@ -5,7 +5,7 @@ import { h, setContent } from "../lib/dom.js";
 import { withDisplayNames } from "../lib/service_menu.js";
 import { runForm, signingForm, statusArea } from "../settlement/forms.js";
 import { capitalised } from "../settlement/parts.js";
-import { previewView } from "./deck_preview.js";
+import { previewDetails, previewSummary } from "./deck_preview.js";
 import { settingsForm, withAnswer } from "./deck_settings.js";
 
 const FILE_FIELDS = { incoming: "prices", outgoing: "their_prices" };
@@ -16,11 +16,15 @@ const isAnswered = ({ review }) => !review.questions.length && !review.mode_ques
  * Show the previews of decks in `area`. Emptying `area` discards them, even while they are loading.
  * @param {HTMLElement} area
  * @param {{partner: string, requests: any[], label: string, save: (fields: any) => Promise<void>, onAnswer?: (changes: any) => void,
- *   earliestDay?: string, followsFile?: boolean}} job
+ *   earliestDay?: string, followsFile?: boolean, cautions?: unknown}} job
  *   `requests` are those for the previews, and `save` gets the fields with which the decks are stored as they were previewed.
  *   With `earliestDay`, a deck can start on an earlier day that its file states. With `followsFile`, an amendment does so by itself.
+ *   `cautions` are shown above the button that confirms.
  */
-export async function reviewDecks(area, { partner, requests, label, save, onAnswer, earliestDay, followsFile }) {
+export async function reviewDecks(
+  area,
+  { partner, requests, label, save, onAnswer, earliestDay, followsFile, cautions },
+) {
   const content = h("div", { class: "deck-review" });
   async function load(request) {
     const review = await fetchJson(`v1/partners/${encodeURIComponent(partner)}/rates/preview`, { body: request });
@@ -44,11 +48,20 @@ export async function reviewDecks(area, { partner, requests, label, save, onAnsw
       content,
       decks.map((deck, index) => [
         questionPanel(deck, revise(index)),
-        deck.review.preview && previewView(deck.review.preview),
+        deck.review.preview && previewSummary(deck.review.preview),
       ]),
-      decks.every(isAnswered) ? saveForm(decks, label, save) : null,
+      decks.every(isAnswered) ? saveForm(decks, { label, save, cautions }) : null,
+      decks
+        .filter(({ review }) => review.preview)
+        .map(({ request, review }) => [
+          decks.length > 1 ? h("h2", null, `Details of ${request.file.name}`) : null,
+          previewDetails(review.preview),
+        ]),
     );
-    content.querySelectorAll("h2[tabindex]")[focused].focus();
+    const heading = content.querySelectorAll("h2[tabindex]")[focused];
+    heading.focus({ preventScroll: true });
+    // From the top of the window, the summary and the button below it are in view.
+    heading.parentElement.scrollIntoView({ block: "start" });
   };
   show(0);
 }
@@ -111,7 +124,7 @@ const postponement = ({ start, changes: { postponed_from: stated } }) =>
       ]
     : [];
 
-function saveForm(decks, label, save) {
+function saveForm(decks, { label, save, cautions }) {
   const warnings = decks.flatMap(({ review }) => [...postponement(review.preview), ...review.preview.warnings]);
   const fields = {
     ...Object.fromEntries(decks.map(({ request }) => [FILE_FIELDS[request.direction], request.file])),
@@ -122,6 +135,7 @@ function saveForm(decks, label, save) {
   return signingForm(
     "Confirm",
     (_, form) => runForm(form, () => save(fields)),
+    cautions,
     warnings.map((warning) =>
       h("p", { class: "banner warn", role: "alert" }, capitalised(withDisplayNames(`${warning}.`))),
     ),

@@ -6,9 +6,10 @@ import { dateInput, undoButton } from "../lib/controls.js";
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { displayName, withDisplayNames } from "../lib/service_menu.js";
-import { readOnlyNote, readUpload, runForm, select, signingForm, statusArea, textInput } from "../settlement/forms.js";
+import { readOnlyNote, readUpload, runForm, select, signingForm, statusArea } from "../settlement/forms.js";
 import { listing, longListing, section, tag } from "../settlement/parts.js";
 import { reviewDecks } from "./deck_review.js";
+import { productInput } from "./products.js";
 
 const MODES = [
   ["", "As the file says"],
@@ -112,7 +113,7 @@ function knownDirection(partner, uploads, trunks) {
 }
 
 function uploadForm({ partner, path, uploads, firstDay, trunks, done }) {
-  const [warning, area] = [h("div"), h("div")];
+  const area = h("div");
   const [day, dayNote] = [dateInput("first_day", { required: true }), h("p", { class: "note" })];
   const preview = (values) =>
     runForm(form, async () => {
@@ -129,7 +130,6 @@ function uploadForm({ partner, path, uploads, firstDay, trunks, done }) {
       };
       const save = async (fields) =>
         done((await fetchJson(path, { body: { ...shared, ...fields, first_day: day.value } })).notes);
-      setContent(warning, shared.product ? productWarning(trunks, partner, shared.product) : null);
       await reviewDecks(area, {
         partner,
         requests: [request],
@@ -138,6 +138,7 @@ function uploadForm({ partner, path, uploads, firstDay, trunks, done }) {
         onAnswer,
         earliestDay: firstDay,
         followsFile: !isDayChosen,
+        cautions: productWarning(trunks, partner, shared.product),
       });
     });
   const modeSelect = select("mode", MODES);
@@ -148,7 +149,8 @@ function uploadForm({ partner, path, uploads, firstDay, trunks, done }) {
     day.value = statedDay;
     dayNote.textContent = "The effective day was taken from the file.";
   };
-  const products = [...new Set(uploads.map((upload) => upload.product))].filter(Boolean);
+  const product = productInput();
+  product.suggest([...uploads, ...trunks.filter((trunk) => trunk.partner === partner)].map((each) => each.product));
   const form = signingForm(
     "New rate deck",
     preview,
@@ -171,7 +173,7 @@ function uploadForm({ partner, path, uploads, firstDay, trunks, done }) {
           { required: true },
         ),
       ),
-      field("Product", textInput("product", { list: "products", maxlength: 32, placeholder: "default" })),
+      field("Product", product.input),
       field("Type of deck", modeSelect),
       field("Effective day (rows may have later dates)", day),
       field(
@@ -180,11 +182,7 @@ function uploadForm({ partner, path, uploads, firstDay, trunks, done }) {
       ),
     ),
     dayNote,
-    h(
-      "datalist",
-      { id: "products" },
-      products.map((value) => h("option", { value })),
-    ),
+    product.suggestions,
     h(
       "p",
       { class: "filter-end" },
@@ -205,10 +203,10 @@ function uploadForm({ partner, path, uploads, firstDay, trunks, done }) {
   form.addEventListener("input", (event) => {
     isDayChosen ||= event.target === day;
     suggestDay();
-    [warning, area].forEach((part) => setContent(part));
+    setContent(area);
   });
   suggestDay();
-  return [form, warning, area];
+  return [form, area];
 }
 
 /** Return a warning if a deck is for a product that none of a partner's trunks has. */

@@ -5,10 +5,11 @@ import { field, muted, pageHeading } from "../lib/components.js";
 import { dateInput } from "../lib/controls.js";
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
-import { readOnlyNote, readUpload, runForm, select, signingForm, textInput } from "../settlement/forms.js";
+import { readOnlyNote, readUpload, runForm, select, signingForm } from "../settlement/forms.js";
 import { capitalised, listing, section } from "../settlement/parts.js";
 import { reviewDecks } from "./deck_review.js";
 import { productWarning, usualStart } from "./partner_rates.js";
+import { productInput } from "./products.js";
 
 const MODES = [
   ["replace", "Full deck: close other codes"],
@@ -26,7 +27,9 @@ export async function mountSellingDeck(page, { chains }, mayEdit) {
       title: chain.title || chain.partners[0],
       box: h("input", { type: "checkbox", value: chain.partners[0] }),
     }));
-  const [area, product] = [h("div"), textInput("product", { maxlength: 32, placeholder: "default" })];
+  const area = h("div");
+  const { input: product, suggestions, suggest } = productInput();
+  suggest(trunks.map((trunk) => trunk.product));
   const selectCustomers = () => {
     const carries = (trunk) => trunk.direction !== "outgoing" && (trunk.product ?? "") === product.value.trim();
     for (const { box } of boxes) box.checked = trunks.some((trunk) => trunk.partner === box.value && carries(trunk));
@@ -51,17 +54,12 @@ export async function mountSellingDeck(page, { chains }, mayEdit) {
         file: await readUpload(values.file),
       };
       const save = (fields) => applyToAll(page, partners, { ...fields, ...shared }, startOf);
-      const review = h("div");
-      setContent(
-        area,
-        partners.map((partner) => productWarning(trunks, partner, shared.product)),
-        review,
-      );
-      await reviewDecks(review, {
+      await reviewDecks(area, {
         partner: partners[0],
         requests: [request],
         label: `Apply to ${f.plural(partners.length, "customer")}`,
         save,
+        cautions: partners.map((partner) => productWarning(trunks, partner, shared.product)),
       });
     });
   const form = signingForm(
@@ -72,6 +70,7 @@ export async function mountSellingDeck(page, { chains }, mayEdit) {
       { class: "fields-grid wide" },
       field("Rate deck (CSV or Excel)", h("input", { type: "file", name: "file", required: true })),
       field("Product", product),
+      suggestions,
       field("Type of deck", select("mode", MODES)),
       field("Effective day (rows may have later dates)", dateInput("first_day")),
     ),

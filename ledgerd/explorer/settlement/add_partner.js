@@ -7,6 +7,7 @@ import { h, setContent } from "../lib/dom.js";
 import { withDisplayNames } from "../lib/service_menu.js";
 import { reviewDecks } from "../rates/deck_review.js";
 import { ROUNDINGS } from "../rates/deck_settings.js";
+import { productInput } from "../rates/products.js";
 import { readUpload, runForm, select, signingForm, textInput } from "./forms.js";
 import { errorText } from "./settlement_api.js";
 
@@ -44,28 +45,44 @@ export function shortNameOf(name) {
   return shortName;
 }
 
-/** Show the form for a new partner in `page`. @param {HTMLElement} page */
-export function mountAddPartner(page) {
+/**
+ * Show the form for a new partner in `page`. After one is added, the form is empty again for the next.
+ * @param {HTMLElement} page @param {HTMLElement | null} result What became of the previous one.
+ */
+export function mountAddPartner(page, result = null) {
   const showResult = (saved, name) => {
-    setContent(
-      page,
-      pageHeading(`${name} was added`),
+    const heading = h("h2", { tabindex: "-1" }, `${name} was added`);
+    const added = h(
+      "section",
+      { class: "banner done added-partner" },
+      heading,
+      saved.notes.map((note) => h("p", null, withDisplayNames(note, new Map([[saved.partner, name]])))),
       h(
-        "section",
-        { class: "panel own" },
-        saved.notes.map((note) => h("p", null, withDisplayNames(note, new Map([[saved.partner, name]])))),
-        h("p", null, h("a", { href: "#/" }, "All partners"), " · ", h("a", { href: "#/trunks" }, "Trunks")),
+        "p",
+        null,
+        "Add another partner below, or go to ",
+        h("a", { href: `#/rates?partner=${saved.partner}` }, "its rate decks"),
+        ", ",
+        h("a", { href: "#/trunks" }, "Trunks"),
+        " or ",
+        h("a", { href: "#/" }, "All partners"),
+        ".",
       ),
     );
-    page.querySelector("h1")?.focus();
+    mountAddPartner(page, added);
+    heading.focus({ preventScroll: true });
+    scrollTo(0, 0);
   };
   const area = h("div");
   const form = partnerForm(area, showResult);
   form.addEventListener("input", () => setContent(area));
+  form.addEventListener("change", (/** @type {any} */ { target }) => {
+    if (target.files?.length && form.checkValidity()) form.requestSubmit();
+  });
   setContent(
     page,
     pageHeading("Add partner"),
-    h("p", null, h("a", { href: "#/add-partners" }, "Add many partners from a spreadsheet")),
+    result ?? h("p", null, h("a", { href: "#/add-partners" }, "Add many partners from a spreadsheet")),
     form,
     area,
   );
@@ -86,8 +103,15 @@ async function saveContact(partner, { postal_address: postalAddress, email }) {
 }
 
 function partnerForm(area, done) {
+  const productField = productInput();
+  // The form works without suggestions.
+  fetchJson("v1/trunks").then(
+    ({ declared }) => productField.suggest(Object.values(declared).map((trunk) => trunk.product)),
+    () => {},
+  );
   const submit = (values, form) =>
     runForm(form, async () => {
+      setContent(area);
       const terms = Object.fromEntries(
         ["first_day", "currency", "their_currency", "billing_timezone", "cycle", "call_rounding"].map((name) => [
           name,
@@ -138,12 +162,7 @@ function partnerForm(area, done) {
       "div",
       { class: "fields-grid wide" },
       field("Name", textInput("partner", { required: true, maxlength: 60 })),
-      deckFields(),
-      field(
-        "Currency (if not specified in the decks)",
-        textInput("currency", { placeholder: "e.g. EUR", maxlength: 3 }),
-      ),
-      field("Partner's currency", textInput("their_currency", { placeholder: "same as yours", maxlength: 3 })),
+      field("Currency (if the decks name none)", textInput("currency", { placeholder: "e.g. EUR", maxlength: 3 })),
       field("Time zone (for billing days and time-of-day rates)", zoneSelect("billing_timezone")),
       field("Billing cycle", select("cycle", CYCLES)),
       field(
@@ -152,7 +171,6 @@ function partnerForm(area, done) {
       ),
       field("Rounding of each call", select("call_rounding", [["", "As the decks specify"], ...ROUNDINGS])),
       field("First day (by default, a year ago)", dateInput("first_day")),
-      field("Product", textInput("product", { placeholder: "default", maxlength: 32 })),
       field(
         "E-mail addresses for statements (optional)",
         textInput("email", { placeholder: "e.g. billing@example.net" }),
@@ -162,6 +180,23 @@ function partnerForm(area, done) {
         h("textarea", { name: "trunks", rows: 2, placeholder: "e.g. 203.0.113.0/24" }),
       ),
       field("Postal address (optional)", h("textarea", { name: "postal_address", rows: 2, maxlength: 1000 })),
+      field("Product of the decks (optional)", productField.input),
+      // Choosing a deck opens its preview, so the decks come last.
+      deckFields(),
+    ),
+    productField.suggestions,
+    h(
+      "details",
+      null,
+      h("summary", null, "You and the partner charge each other in different currencies"),
+      h(
+        "div",
+        { class: "fields-grid wide" },
+        field(
+          "Currency of the partner's rates",
+          textInput("their_currency", { placeholder: "e.g. USD", maxlength: 3 }),
+        ),
+      ),
     ),
     h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Preview")),
   );

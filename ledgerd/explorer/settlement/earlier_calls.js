@@ -150,7 +150,7 @@ export function earlierCallsForm(partners) {
       ),
       field("First day", day("first", earliest)),
       field("Last day (optional)", day("last", "")),
-      field("Reason", textInput("reason", { required: true, maxlength: 500 })),
+      field("Reason (required to apply the trunks)", textInput("reason", { required: true, maxlength: 500 })),
     ),
     h(
       "p",

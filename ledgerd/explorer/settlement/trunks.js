@@ -6,16 +6,18 @@ import { ask, h, link, notify, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { displayName } from "../lib/service_menu.js";
 import { earlierCallsForm } from "./earlier_calls.js";
-import { readOnlyNote, select } from "./forms.js";
+import { readOnlyNote } from "./forms.js";
 import { settlementPage } from "./frame.js";
 import { capitalised, tag } from "./parts.js";
 import { proposalName } from "./reconciliation.js";
 import { errorText, requestSettlement } from "./settlement_api.js";
-import { declarationForm, shortPreview, sourceForm, trunkPath, unusedName } from "../trunks/trunk_form.js";
+import { trunkChoices } from "../trunks/trunk_choices.js";
+import { declarationForm, sourceForm, trunkPath, unusedName } from "../trunks/trunk_form.js";
 import { ADDRESS, keyOf, labelOf, lacksDirection, listEntries, trunkList } from "../trunks/trunk_list.js";
 import { oneSidedNote, questionBanners } from "../trunks/trunk_questions.js";
 import { transferForm } from "../trunks/trunk_transfer.js";
 
+/** @typedef {import("../trunks/trunk_choices.js").Assignment} Assignment */
 /** @typedef {import("../trunks/trunk_list.js").Entry} Entry */
 /** @typedef {import("../trunks/trunk_list.js").Source} Source */
 
@@ -49,14 +51,14 @@ export async function mountTrunks(page, { path, own, partners, mayEdit, unshared
   const ownerName = (name) => (name === own ? "Not a partner" : displayName(name));
   const owners = [["", "Choose…"], ...[...partners, own].map((name) => [name, ownerName(name)])];
   const isTaken = (name) => Object.hasOwn(state.declared, name);
-  /** The partners chosen in rows that are not assigned yet. They outlast the assignment of another row. */
-  const choices = new Map();
+  const choices = trunkChoices({ owners, own, unshared, isTaken, assign });
+  const choiceCell = (entry) => (mayEdit ? choices.cellOf(entry) : tag("unassigned", "warn-tag"));
   const summary = h("p", { class: "lead soft" });
   const notice = h("div", { role: "status" });
   const editor = h("div");
   const questions = h("div");
   const footnote = h("div");
-  const list = trunkList({ own, ownerName, choiceCell, actionsCell });
+  const list = trunkList({ own, ownerName, choiceCell, actionsCell, onDrawn: choices.updateButton });
   const earlier = isService && mayEdit && partners.length ? withCancel(earlierCallsForm(partners)) : null;
 
   function action(text, subject, run) {
@@ -80,7 +82,14 @@ export async function mountTrunks(page, { path, own, partners, mayEdit, unshared
 
   function add() {
     if (isService) edit("", { partner: query.partner });
-    else open(withCancel(sourceForm(owners, (partner, source) => assign(partner, { source }).catch(showError))));
+    else
+      open(
+        withCancel(
+          sourceForm(owners, (partner, source) =>
+            assign([{ entry: { source, trunk: {}, seen: [] }, partner, product: "" }]),
+          ),
+        ),
+      );
   }
 
   /** @param {string} trunk A name or an address. */
@@ -143,21 +152,38 @@ export async function mountTrunks(page, { path, own, partners, mayEdit, unshared
     return disclosure || assumption ? `Assign ${label} to ${name}?${disclosure}${assumption}` : "";
   }
 
-  /** @param {string} partner @param {any} entry A proposed trunk, or one with a source. */
-  async function assign(partner, entry) {
+  /** Store an assignment, unless the user declines its question. Return whether it was stored. @param {Assignment} assignment */
+  async function store({ entry, partner, product }) {
     const { source, trunk } = entry;
     const question = assignmentQuestion(partner, labelOf(entry), source);
-    if (question && !(await ask(question, "Assign"))) return;
-    const isSame = (other) => other.field === source?.field && other.value === source.value;
-    const former = Object.keys(state.assigned).find((owner) => state.assigned[owner].some(isSame));
-    if (source) await changeSources(partner, (sources) => [...sources, source]);
-    else await fetchJson(trunkPath(unusedName(partner, isTaken)), { method: "POST", body: { ...trunk, partner } });
-    await onChanged(
-      partner === own
-        ? `Marked ${labelOf(entry)} as not a partner.`
-        : `Assigned ${labelOf(entry)} to ${displayName(partner)}.`,
-      earlierCallsBanner(former),
-    );
+    if (question && !(await ask(question, "Assign"))) return false;
+    // Only a trunk with a name can have a product.
+    if (source && !product) await changeSources(partner, (sources) => [...sources, source]);
+    else
+      state = await fetchJson(trunkPath(unusedName(partner, isTaken)), {
+        method: "POST",
+        body: { ...trunk, partner, product },
+      });
+    choices.forget(entry);
+    return true;
+  }
+
+  /** Assign trunks until one is refused, and report the result. @param {Assignment[]} assignments */
+  async function assign(assignments) {
+    const formerOwners = assignments.map(({ entry: { source } }) => {
+      const isSame = (other) => source && other.field === source.field && other.value === source.value;
+      return Object.keys(state.assigned).find((owner) => state.assigned[owner].some(isSame));
+    });
+    const stored = [];
+    try {
+      for (const assignment of assignments.toSorted(inSafeOrder)) {
+        if (await store(assignment)) stored.push(assignment);
+      }
+    } catch (error) {
+      showError(error);
+    }
+    if (stored.length)
+      await onChanged(assignedText(stored, own), earlierCallsBanner(formerOwners.find(Boolean))).catch(showError);
   }
 
   /** @param {Entry} entry */
@@ -183,45 +209,12 @@ export async function mountTrunks(page, { path, own, partners, mayEdit, unshared
     );
   }
 
-  /** Return the form that assigns an unknown trunk. Choosing a partner shows how one of its calls would be priced. @param {Entry} entry */
-  function choiceCell(entry) {
-    if (!mayEdit) return tag("unassigned", "warn-tag");
-    const key = JSON.stringify(entry.trunk);
-    const label = [`Partner for ${labelOf(entry)}`, entry.trunk.direction].filter(Boolean).join(", ");
-    const choice = Object.assign(select("partner", owners, choices.get(key)), { required: true, ariaLabel: label });
-    const button = h("button", null, "Assign");
-    const preview = h("div", { role: "status" });
-    const showPreview = async () => {
-      const partner = choice.value;
-      setContent(preview);
-      if (!entry.waiting || !partner || partner === own) return;
-      const content = await shortPreview(unusedName(partner, isTaken), { ...entry.trunk, partner }).catch((error) =>
-        h("span", { class: "second warn" }, errorText(error)),
-      );
-      if (partner === choice.value) setContent(preview, content);
-    };
-    const onchange = () => {
-      choices.set(key, choice.value);
-      showPreview();
-    };
-    const onsubmit = async (event) => {
-      event.preventDefault();
-      button.disabled = true;
-      await assign(choice.value, entry).then(() => choices.delete(key), showError);
-      button.disabled = false;
-    };
-    showPreview();
-    return [h("form", { class: "assign", onchange, onsubmit }, choice, button), preview];
-  }
-
   /** @param {Entry} entry */
   function actionsCell(entry) {
     const { name, source, trunk } = entry;
     const label = labelOf(entry);
     if (!trunk.partner)
-      return isService
-        ? action("Edit", label, () => edit("", { ...trunk, partner: choices.get(JSON.stringify(trunk)) }))
-        : null;
+      return isService ? action("Edit", label, () => edit("", { ...trunk, ...choices.choiceOf(entry) })) : null;
     if (!entry.isAssigned) return null;
     const isTransferable = isService && (name || source?.field === ADDRESS);
     return h(
@@ -255,6 +248,7 @@ export async function mountTrunks(page, { path, own, partners, mayEdit, unshared
     const { unknown, assigned, others } = listEntries(state, needs?.proposals);
     const isShown = ({ trunk }) => !query.partner || !trunk.partner || trunk.partner === query.partner;
     const isWanted = ({ trunk }) => proposalName(trunk) === query.assign;
+    choices.discardRows();
     list.show({
       unknown: unknown.toSorted((a, b) => Number(isWanted(b)) - Number(isWanted(a))),
       assigned: assigned
@@ -272,6 +266,7 @@ export async function mountTrunks(page, { path, own, partners, mayEdit, unshared
   const buttons = mayEdit && [
     earlier && h("button", { type: "button", onclick: () => open(earlier) }, "Earlier calls"),
     h("button", { type: "button", onclick: add }, "Add a trunk"),
+    choices.assignAllButton,
   ];
   setContent(
     page,
@@ -289,6 +284,25 @@ export async function mountTrunks(page, { path, own, partners, mayEdit, unshared
     footnote,
     mayEdit ? null : readOnlyNote(),
   );
+}
+
+/**
+ * Held calls are routed after each assignment. So a longer prefix goes first, before a shorter one can take its calls,
+ * and a customer goes before the suppliers, because its trunk says how the number is read.
+ * @param {Assignment} one @param {Assignment} other
+ */
+function inSafeOrder({ entry: { trunk: one } }, { entry: { trunk: other } }) {
+  const prefixLength = (trunk) => trunk.tech_prefix?.length ?? 0;
+  const isSupplier = (trunk) => Number(trunk.direction === "outgoing");
+  return prefixLength(other) - prefixLength(one) || isSupplier(one) - isSupplier(other);
+}
+
+/** @param {Assignment[]} stored @param {string} own */
+function assignedText(stored, own) {
+  if (stored.length > 1) return `Assigned ${f.plural(stored.length, "trunk")}.`;
+  const [{ entry, partner, product }] = stored;
+  if (partner === own) return `Marked ${labelOf(entry)} as not a partner.`;
+  return `Assigned ${labelOf(entry)} to ${displayName(partner)}${product && `, product ${product}`}.`;
 }
 
 const showError = (error) => notify(capitalised(errorText(error).replace(/^partners\.\S+: /i, "")));

@@ -7,6 +7,7 @@ import { parseTime } from "../lib/dates.js";
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { displayName } from "../lib/service_menu.js";
+import { fetchProducts, productInput } from "../rates/products.js";
 import { runForm, select, signingForm, textInput } from "../settlement/forms.js";
 import { listing, tag } from "../settlement/parts.js";
 
@@ -105,8 +106,11 @@ export async function shortPreview(name, trunk) {
   const preview = await fetchPreview(name, trunk);
   const call = preview.calls.find(({ seconds }) => seconds) ?? preview.calls[0];
   const readings = call?.readings.map((reading) => `${reading.number}: ${priceText(reading)}`).join(" or ");
+  const lacksRate = call?.readings.some((reading) => reading.amount === null);
   return [
-    readings ? h("span", { class: "second" }, `e.g. ${f.count(call.seconds)} s to ${readings}`) : null,
+    readings
+      ? h("span", { class: lacksRate ? "second warn" : "second" }, `e.g. ${f.count(call.seconds)} s to ${readings}`)
+      : null,
     warningsOf(preview, true).map((text) => h("span", { class: "second warn" }, text)),
   ];
 }
@@ -140,29 +144,22 @@ function previewContent(preview, isPriced) {
 
 /** Return a warning if a partner has rates, but none for the product of its trunk. @param {any} trunk */
 async function productWarning({ partner, product, direction }) {
-  const uploads = await fetchJson(`v1/partners/${partner}/rates`).then(
-    (rates) => rates.uploads,
-    () => [],
-  );
-  const products = new Set(
-    uploads
-      .filter((upload) => !upload.undone_ms && [upload.direction, ""].includes(direction))
-      .map((upload) => upload.product),
-  );
-  if (!products.size || products.has(product)) return null;
+  /** @type {string[]} */
+  const products = await fetchProducts(partner, direction).catch(() => []);
+  if (!products.length || products.includes(product)) return null;
   const named = (name) => (name ? `“${name}”` : "the default product");
   return h(
     "p",
     { class: "banner warn", role: "alert" },
-    `${displayName(partner)} has no rates for ${named(product)}, so these calls would have no price. It has rates for ${[...products].map(named).join(" and for ")}.`,
+    `${displayName(partner)} has no rates for ${named(product)}, so these calls would have no price. It has rates for ${products.map(named).join(" and for ")}.`,
   );
 }
 
 /** @param {string[][]} owners @param {string} [chosen] */
 export const ownerSelect = (owners, chosen) => Object.assign(select("partner", owners, chosen), { required: true });
 
-/** Return the controls. The rare ones are folded, unless the trunk uses one. @param {string[][]} owners @param {string} name @param {any} trunk */
-function controls(owners, name, trunk) {
+/** Return the controls. The rare ones are folded, unless the trunk uses one. @param {string[][]} owners @param {string} name @param {any} trunk @param {HTMLElement} product */
+function controls(owners, name, trunk, product) {
   const [numberFormat, country] = (trunk.number_format ?? "").split(":");
   const patterns = Object.entries(trunk.fields ?? {})
     .map((pair) => pair.join("="))
@@ -178,10 +175,7 @@ function controls(owners, name, trunk) {
         textInput("address", { value: trunk.address?.join(", "), placeholder: "e.g. 203.0.113.0/24" }),
       ),
       field("Direction", select("direction", DIRECTIONS, trunk.direction ?? "")),
-      field(
-        "Product (optional)",
-        textInput("product", { value: trunk.product, maxlength: 32, placeholder: "e.g. premium" }),
-      ),
+      field("Product (optional)", product),
       field(
         "Tech prefix (optional)",
         textInput("tech_prefix", { value: trunk.tech_prefix, maxlength: 20, placeholder: "e.g. 9901" }),
@@ -226,7 +220,15 @@ function controls(owners, name, trunk) {
 export function declarationForm({ name: editedName, trunk, owners, own, unshared, isTaken, onSaved }) {
   const preview = h("div");
   const button = h("button", { class: "primary" });
+  const product = productInput(trunk.product);
   let isPreviewed = false;
+
+  async function suggestProducts() {
+    const { partner, direction } = form.elements;
+    const chosen = partner.value;
+    const products = unshared.includes(chosen) ? await fetchProducts(chosen, direction.value).catch(() => []) : [];
+    if (chosen === partner.value) product.suggest(products);
+  }
 
   function clearPreview() {
     const { country, number_format: numberFormat } = form.elements;
@@ -262,7 +264,8 @@ export function declarationForm({ name: editedName, trunk, owners, own, unshared
   const form = signingForm(
     editedName ? `Edit ${editedName}` : "Add a trunk",
     (/** @type {any} */ values) => runForm(form, () => submit(values)),
-    controls(owners, editedName, trunk),
+    controls(owners, editedName, trunk, product.input),
+    product.suggestions,
     preview,
     h(
       "p",
@@ -272,7 +275,9 @@ export function declarationForm({ name: editedName, trunk, owners, own, unshared
     ),
   );
   form.addEventListener("input", clearPreview);
+  for (const name of ["partner", "direction"]) form.elements[name].addEventListener("change", suggestProducts);
   clearPreview();
+  suggestProducts();
   return form;
 }
 

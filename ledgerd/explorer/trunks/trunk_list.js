@@ -158,13 +158,14 @@ function callsCell({ trunk, waiting, seen }) {
 
 /**
  * Return the list, and a function that shows entries in it.
- * @param {{own: string, ownerName: (name: string) => string, choiceCell: (entry: Entry) => unknown, actionsCell: (entry: Entry) => unknown}} options
+ * @param {{own: string, ownerName: (name: string) => string, choiceCell: (entry: Entry) => unknown, actionsCell: (entry: Entry) => unknown,
+ *   onDrawn: () => void}} options
  */
-export function trunkList({ own, ownerName, choiceCell, actionsCell }) {
+export function trunkList({ own, ownerName, choiceCell, actionsCell, onDrawn }) {
   /** @type {ReturnType<typeof listEntries>} */
   let entries = { unknown: [], assigned: [], others: [] };
   let rowsMax = FIRST_ROWS;
-  const rows = h("div");
+  const rows = h("div", { class: "trunk-rows" });
   const filter = h("input", { type: "search", "aria-label": "Filter trunks", placeholder: "Filter", oninput: draw });
   const withOthers = h("input", { type: "checkbox", onchange: draw });
   const othersLabel = h(
@@ -229,6 +230,7 @@ export function trunkList({ own, ownerName, choiceCell, actionsCell }) {
       listing("Trunks", columns, matches.slice(0, rowsMax).map(cellsOf), empty),
       matches.length > rowsMax ? showAllButton(matches.length, showAll) : null,
     );
+    onDrawn();
   }
 
   /** @param {typeof entries} latest */
