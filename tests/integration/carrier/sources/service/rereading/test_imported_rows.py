@@ -40,10 +40,8 @@ def test_each_side_is_proposed_with_its_own_tech_prefix(alpha):
     numbers = [f"{start}{end}" for start in ("442079461", "33612345", "491711234") for end in range(100, 900, 71)]
     rows = (f"{day(3)} 12:00:07,7701{number},99{number},60,192.0.2.1,192.0.2.2\n" for number in numbers)
     upload = alpha.upload(f"Start time,DNIS In,DNIS Out,Billsec,Orig IP,Term IP\n{''.join(rows)}")
-    # In the carrier's country, Germany, some of these numbers are valid with their prefix.
-    (question,) = alpha.run_job(upload, "import", choices={"timezone": "UTC"})["questions"]
-    answers = {answer["label"]: answer["choices"] for answer in question["answers"]}
-    assert alpha.run_job(upload, "import", choices=answers["7701 is a tech prefix"])["is_imported"]
+    report = alpha.run_job(upload, "import", choices={"timezone": "UTC"})
+    assert (report["questions"], report["is_imported"]) == ([], True)
     trunks = [each["trunk"] for each in until(lambda: alpha.request("GET", "/v1/trunk-proposals")["proposals"])]
     assert {(trunk["direction"], *trunk["address"], trunk["tech_prefix"]) for trunk in trunks} == {
         ("incoming", "192.0.2.1", "7701"),
