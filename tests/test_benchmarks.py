@@ -20,126 +20,21 @@ from rich.console import Console
 from tests.ledgerd.intake.cdr.documents import split_documents
 
 ROOT = Path(__file__).parent.parent
-KEYS = {
-    *("live_bytes_per_record", "archived_bytes_per_record", "archive_records_per_s", "aged_rss_mb", "aged_start_s"),
-    "snapshot_join_s",
-    *("wan_good_final_s", "wan_outages_bans", "wan_outages_final_s", "wan_import_others_final_s", "wan_import_s"),
-    *("wan_loss_final_s", "wan_full_link_skew_s", "wan_full_link_stopped_s", "wan_download_ratio", "wan_round_trips"),
-    *("wan_small_transactions_s", "wan_notice_s", "wan_reconnect_s", "wan_record_bytes"),
-    *("carrier_audit_s", "carrier_audit_leg_us", "carrier_audit_mb"),
-    *("traffic_view_ms", "traffic_slowest_view_ms", "traffic_view_kb", "traffic_call_us", "traffic_call_bytes"),
-    *("traffic_live_call_us", "traffic_today_ms"),
-    *("carrier_calls_per_s", "carrier_call_us", "carrier_cpu_ratio", "carrier_aged_cpu_ratio"),
-    *("carrier_bytes_per_call", "carrier_trickle_cpu_ratio", "carrier_trickle_kb_per_call"),
-    *("carrier_trickle_bytes_per_call", "carrier_kb_per_call"),
-    *("table_records_per_s", "table_us_per_record", "table_bytes_per_record", "month_figures_ms"),
-    *("dense_records_per_s", "dense_rss_mb", "late_file_ms", "dense_audit_records_per_s"),
-    "dense_bytes_per_record",
-    *("agent_aged_rss_mb", "agent_aged_start_s"),
-    *("settle_million_s", "settle_rss_mb", "settle_plain_join_s", "settle_ten_million_s", "settle_ten_million_rss_mb"),
-    *("settle_20_partners_records_per_s", "settle_small_step_ms", "statement_month_s", "statement_month_rss_mb"),
-    *("settle_follow_records_per_s", "settle_seen_s", "link_bytes", "link_us"),
-    *("vault_find_ms", "vault_us_per_record"),
-    *("fraud_found_percent", "fraud_false_per_week", "fraud_after_calls", "fraud_us_per_call"),
-    *("fraud_cdr_false_alarms", "fraud_cdr_found_percent", "fraud_cdr_misjudged_percent"),
-    *("verdict_p99_ms", "announced_p99_ms", "announcements_mb", "forged_passed", "held_up", "setup_added_ms"),
-    "verified_calls_per_s",
-    *("wire_p99_ms", "wire_busy_p99_ms", "browser_ring_ms", "browser_final_ms"),
-    *("everyday_genuine_refused", "everyday_forged_marked_genuine", "everyday_forged_found_percent"),
-    *("energy_wh_per_1000_records", "energy_work_wh_per_1000_records"),
-    "one_node_records_per_s",
-    "one_node_two_cores_records_per_s",
-    "four_node_records_per_s",
-    "four_node_single_records_per_s",
-    "overload_rate_percent",
-    "bad_peer_cpu_percent",
-    "finality_slots_p99",
-    "finality_slots_p99_4",
-    "finality_slots_p99_7",
-    "finality_slots_p99_21",
-    "set_change_extra_slots",
-    "vote_cpu_percent_21",
-    "audit_records_per_s",
-    "audit_speedup_2_jobs",
-    "audit_two_jobs_records_per_s",
-    "audit_rss_growth_mb",
-    "reference_records_per_s",
-    "receipt_ms",
-    "explorer_first_paint_ms",
-    "explorer_idle_cpu_percent",
-    "idle_cpu_percent",
-    *("partners_idle_cpu_percent", "partners_rss_mb", "partners_call_us", "start_page_ms", "start_page_current_ms"),
-    *("rates_rss_ratio", "rates_start_ratio", "rates_upload_ratio", "rates_add_s", "rates_disk_mb", "rates_refusal_s"),
-    *(
-        "partners_idle_cpu_percent",
-        "partners_rss_mb",
-        "wholesale_calls_per_s",
-        "wholesale_call_us",
-        "wholesale_call_bytes",
-        "wholesale_vault_bytes",
-        "wholesale_router_bytes",
-        "wholesale_rss_mb",
-        "wholesale_threads",
-        "wholesale_start_s",
-        *("wholesale_steady_us", "wholesale_import_us"),
-        *("wholesale_simple_us", "wholesale_cgrates_us", "wholesale_cgrates_ratio"),
-        *("wholesale_partners_cpu_ratio", "wholesale_partners_rss_mb", "wholesale_partners_threads"),
-        *("wholesale_partners_idle_percent", "wholesale_partners_start_s", "wholesale_partners_page_ms"),
-        *("wholesale_aged_cpu_ratio", "wholesale_aged_rss_mb"),
-        *("wholesale_file_s", "wholesale_file_ratio"),
-        *("workers_central_share", "workers_overhead_ratio"),
-        *("workers_central_us", "workers_worker_us", "workers_broker_us"),
-        *("partners_call_us", "growth_closing_call_us"),
-        "start_page_ms",
-        "start_page_current_ms",
-    ),
-    *("outage_rss_mb", "outage_start_s"),
-    "rss_growth_mb",
-    "catch_up_records_per_s",
-    "agent_durable_records_per_s",
-    "agent_single_posts_per_s",
-    "agent_p99_ms",
-    "agent_building_posts_per_s",
-    "agent_building_p99_ms",
-    "build_records_per_s",
-    "replay_records_per_s",
-    "agent_rss_mb",
-    "rules_us_per_record",
-    "streaming_us_per_record",
-    "way_records_per_s",
-    "way_inside_records_per_s",
-    "way_agent_us",
-    "way_node_us",
-    "posts_to_final_per_s",
-    "first_page_ms",
-    "first_page_ms_100000",
-    "filtered_page_ms",
-    "filtered_page_ms_100000",
-    "export_parquet_records_per_s",
-    "export_parquet_records_per_s_100000",
-    "export_rss_mb",
-    "export_rss_mb_100000",
-    "ceiling_speedup_2_jobs",
-    "ceiling_fsync_per_s",
-    "ceiling_bare_posts_per_s",
-    "ceiling_p256_verify_per_s",
-    "ceiling_p256_often_per_s",
-    "ceiling_sha256_per_s",
-    "ceiling_msgspec_decode_per_s",
-    "ceiling_leveldb_batch_per_s",
-}
 
 sys.path.insert(0, str(ROOT / "scripts"))
 
 from benchmarks import aged_chain, finality, frames, rules, traffic, turns, way_documents  # noqa: E402
 from benchmarks import calls as call_rates  # noqa: E402
-from benchmarks.__main__ import PARTS  # noqa: E402
+from benchmarks.__main__ import PARTS, PUBLISHED  # noqa: E402
+from benchmarks.closing import Month, split_cost  # noqa: E402
+from benchmarks.figures_file import add_run  # noqa: E402
 from benchmarks.load import percentile  # noqa: E402
 from benchmarks.processes import run_python  # noqa: E402
-from benchmarks.report import Figure, print_comparison, print_table, write_json  # noqa: E402
-from benchmarks.scale import SIZE_VARIABLE  # noqa: E402
+from benchmarks.report import Figure, print_comparison, print_table  # noqa: E402
+from benchmarks.scale import SIZE_VARIABLE, SMOKE_VARIABLE  # noqa: E402
 from benchmarks.side_by_side import Group, Measured, figures_of, print_groups  # noqa: E402
 from harness.synthetic_records import Traffic, generate_records  # noqa: E402
+from manual import figures as published  # noqa: E402
 
 from ledger.cdr import CallRecord, QualityMethod, record_key_of  # noqa: E402
 from ledger.codec import decode, encode  # noqa: E402
@@ -164,14 +59,51 @@ def test_target_is_a_minimum_or_a_maximum() -> None:
     assert Figure("", "", 0, "").is_met
 
 
-def test_json_output_is_a_flat_object_of_keyed_figures(tmp_path: Path) -> None:
+def test_json_output_has_the_keyed_figures_and_how_they_were_measured(monkeypatch: pytest.MonkeyPatch) -> None:
     figures = [
         Figure("a_records_per_s", "a", 1234.56789, "/s"),
         Figure("energy_wh", "b", 0.00287654, "Wh"),
         Figure("", "shown only", 2, ""),
     ]
-    write_json(figures, tmp_path / "out.json")
-    assert json.loads((tmp_path / "out.json").read_text()) == {"a_records_per_s": 1234.568, "energy_wh": 0.00288}
+    monkeypatch.setenv(SIZE_VARIABLE, "0.5")
+    document = add_run({}, "energy", figures)
+    run = document.pop("runs")["energy"]
+    assert document == {"a_records_per_s": 1234.568, "energy_wh": 0.00288}
+    assert run["version"] == tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
+    assert run["size"] == 0.5
+    assert re.fullmatch(r"\d{4}-\d\d-\d\d", run["date"])
+    assert re.match(r"\d+ cores ", run["machine"])
+
+
+def test_tables_show_the_latest_run_of_each_module(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(SMOKE_VARIABLE, "1")
+    document = add_run({}, "closing", [Figure("closing_statement_ms", "", 1, "ms")])
+    document = add_run(document, "peers", [Figure("peer_tessera_records_per_s", "", 98_765, "/s")])
+    monkeypatch.delenv(SMOKE_VARIABLE)
+    monkeypatch.setenv(SIZE_VARIABLE, "0.5")
+    document = add_run(document, "closing", [Figure("closing_call_us", "", 412.6, "us", is_disturbed=True)])
+    (tmp_path / published.FILE_NAME).write_text(json.dumps(document))
+    page = tmp_path / "page.md"
+    assert published.part_table("closing", page).splitlines()[2:] == [
+        "| CPU time to preview and close a call | 0.413 ms |"
+    ]
+    assert published.part_table("wan", page) == published.NOT_MEASURED
+    (row,) = published.peers_table(page).splitlines()[2:]
+    assert row.startswith("| Tessera | 98,800 | - | - | - |")
+    origin, *caveats = published.conditions_list(page).splitlines()
+    assert origin.endswith(": all figures.")
+    assert caveats == [
+        "- With `--size 0.5`: `closing`.",
+        "- With other load on the machine: `closing`.",
+        "- **Not meaningful**, because measured with `--smoke`: `peers`.",
+    ]
+
+
+def test_closing_separates_the_cost_of_a_statement_from_that_of_a_call() -> None:
+    quiet = Month(statements=46, calls=5_000, preview_s=0, closing_s=0, audit=None)
+    busy = quiet._replace(statements=53, calls=97_000)
+    costs_s = [0.2 * month.statements + 0.0004 * month.calls for month in (quiet, busy)]
+    assert split_cost(quiet, busy, *costs_s) == pytest.approx((0.2, 0.0004))
 
 
 def test_the_table_shows_ratios_to_the_ceilings_of_the_run() -> None:
@@ -209,8 +141,9 @@ def test_runs_in_turns_give_ratios_within_each_round(tmp_path: Path) -> None:
     assert order == ["1.0.0", "", "", "1.0.0", "1.0.0", ""]
     print_comparison(figures, "1.0.0", Console(file=output, width=120))
     assert "cost 63.00 us 30.00 us 2.00 1.90 to 2.10" in " ".join(output.getvalue().split())
-    write_json(figures, tmp_path / "out.json")
-    assert json.loads((tmp_path / "out.json").read_text()) == {
+    document = add_run({}, "way", figures)
+    del document["runs"]
+    assert document == {
         "cost_us": 63,
         "cost_us.earlier": 30,
         "cost_us.ratio": 2,
@@ -270,32 +203,41 @@ def test_simulated_network_measures_time_to_finality(tmp_path: Path, monkeypatch
 
 def test_comparison_marks_metrics_where_another_system_is_better(capsys: pytest.CaptureFixture[str]) -> None:
     """More records a second are, and less time."""
-    ours = Measured(key="", system="ours", promise="", setting="", records_per_s=1_000, cpu_us=10, latency_ms=1_000)
+    ours = Measured(key="us", system="ours", promise="", setting="", records_per_s=1_000, cpu_us=10, latency_ms=1_000)
     other = msgspec.structs.replace(ours, key="x", system="other", records_per_s=2_000, cpu_us=20, latency_ms=2)
     group = Group("a job", ours, [other])
     print_groups([group], {"third": "needs Go"})
     shown = " ".join(capsys.readouterr().err.split())
     assert "better, x 2.00 better, x 0.002 x 2.00" in shown
     assert "third: not measured, needs Go" in shown
-    assert [figure.note for figure in figures_of(group)] == ["2.00 of ours", "0.002 of ours", "2.00 of ours"]
-
-
-def test_every_key_is_measured_by_a_part_and_explained() -> None:
-    modules = [module for part in PARTS.values() for module in part]
-    sources = [(ROOT / "scripts" / "benchmarks" / f"{module}.py").read_text() for module in modules]
-    measured = {
-        key
-        for source in sources
-        for key in re.findall(
-            r'"(\w+_(?:per_s|p99|ms|us_per_record|agent_us|node_us|call_us|percent|slots|mb|2_jobs|million_s|month_s|join_s|start_s|seen_s|bytes_per_record)(?:_\d+)?|link_bytes|link_us|wholesale_\w+|workers_\w+|wan_\w+|rates_\w+|traffic_(?:view|call)_\w+|fraud_\w+|carrier_\w+|energy_\w+records|forged_passed|held_up|everyday_\w+)"',
-            source,
-        )
+    assert {figure.key: figure.note for figure in figures_of(group)} == {
+        "peer_us_records_per_s": "",
+        "peer_us_latency_ms": "",
+        "peer_us_cpu_us": "",
+        "peer_x_records_per_s": "2.00 of ours",
+        "peer_x_latency_ms": "0.002 of ours",
+        "peer_x_cpu_us": "2.00 of ours",
     }
-    assert measured == KEYS
+
+
+def test_every_part_can_be_run_and_is_explained() -> None:
     document = (ROOT / "docs" / "develop" / "benchmarks.md").read_text()
-    assert [key for key in sorted(KEYS) if f"`{key}`" not in document] == []
-    assert [part for part in PARTS if f"### `{part}`" not in document] == []
-    assert all(callable(import_module(f"benchmarks.{module}").run) for module in modules)
+    usage = (ROOT / "scripts" / "bench").read_text()
+    assert [part for part in PARTS if f"`{part}`" not in document or not re.search(rf" {part}\b", usage)] == []
+    assert all(callable(import_module(f"benchmarks.{module}").run) for part in PARTS.values() for module in part)
+
+
+def test_published_modules_are_those_that_the_tables_need() -> None:
+    """The tables leave out what has not been measured, so a misspelt key would go unnoticed."""
+    sources = {path.stem: path.read_text() for path in (ROOT / "scripts" / "benchmarks").glob("*.py")}
+    sources["way"] += "".join(f'"way_agent_us_{platform.name}"' for platform in way_documents.PLATFORMS)
+    needed = {"peers"}
+    for part, rows in published.ROWS.items():
+        for row in rows:
+            (module,) = (module for module in PARTS[part] if f'"{row.key}"' in sources[module])
+            needed.add(module)
+    assert needed == set(PUBLISHED)
+    assert [system for system in published.SYSTEMS if f'key="{system}"' not in "".join(sources.values())] == []
 
 
 def test_records_are_distinct_ordered_by_their_ends_and_signed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

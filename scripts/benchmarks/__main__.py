@@ -13,34 +13,35 @@ import time
 from functools import partial
 from importlib import import_module
 from pathlib import Path
+from typing import Any
 
 import msgspec
 from harness.earlier_releases import RELEASES, UnknownCommitError, build_release, commit_of, python_of
 from rich.console import Console
 
-from benchmarks.report import WIDTH_PIPED, Figure, print_comparison, print_table, write_json
+from benchmarks.figures_file import add_run, read_document, write_document
+from benchmarks.report import WIDTH_PIPED, Figure, print_comparison, print_table
 from benchmarks.scale import SIZE_VARIABLE, SMOKE_VARIABLE
 from benchmarks.turns import CURRENT, Checkout, run_in_turns
 from ledgerd.base.runtime.logs import set_up_logs
 
 PARTS = {
     "ceilings": {"ceilings": 300},
-    "one_node": {"one_node": 300, "one_node_two_cores": 300},
+    "one_node": {"one_node": 300},
     "four_nodes": {"four_nodes": 420, "single_records": 300},
     "overload": {"overload": 300},
     "bad_peers": {"bad_peers": 600},
     "consensus": {"finality": 900},
-    "audit": {"audit_chain": 900, "reference": 240, "receipts": 240, "explorer": 600},
+    "audit": {"audit_chain": 900, "reference": 240, "receipts": 240, "audit_memory": 900, "explorer": 600},
     "idle": {"idle": 240},
     "carrier": {"carrier": 1_200},
     "wholesale": {"wholesale": 1_800},
     "wholesale_partners": {"wholesale_partners": 3_600},
-    "wholesale_aged": {"wholesale_aged": 14_400},
     "wholesale_file": {"wholesale_file": 7_200},
     "wholesale_cgrates": {"wholesale_cgrates": 1_800},
+    "closing": {"closing": 1_800},
     "growth": {"growth": 3_600},
     "sizing": {"sizing": 10_800},
-    "carrier_audit": {"carrier_audit": 10_800},
     "workers": {"workers": 2_400},
     "partners": {"partners": 1_200, "start_page": 1_800},
     "traffic_page": {"traffic_page": 1_800},
@@ -62,7 +63,7 @@ PARTS = {
         "wan_ten_nodes": 420,
     },
     "ingest": {"ingest": 600},
-    "way": {"way": 900, "way_capture": 300},
+    "way": {"way": 900, "steady_posts": 180, "way_capture": 300},
     "posts": {"single_posts": 180},
     "calls": {"calls": 900, "call_everyday": 180, "wire": 300, "call_setup": 300, "browser_calls": 300},
     "records": {"records": 900},
@@ -74,6 +75,12 @@ PARTS = {
     "energy": {"energy": 300},
 }
 """Name of each part -> its modules, and after how many seconds each is ended as hung."""
+PUBLISHED = (
+    *("ceilings", "four_nodes", "single_records", "finality", "audit_chain", "reference", "receipts"),
+    *("wan_good", "wan_outages", "wan_loss", "wan_ten_nodes", "way", "steady_posts"),
+    *("wholesale", "closing", "wholesale_cgrates", "peers"),
+)
+"""The modules whose figures are in the manual. The others are probes for developers."""
 OTHERS_SHARE_MAX = 0.1
 """If other programs use more of the cores, a part's figures say so."""
 DEFAULT_ROUNDS = 3
@@ -81,16 +88,23 @@ GRACE_S = 20
 """A part that is ended gets this long to end what it started."""
 
 
-def main() -> int:
-    """Run the parts asked for; return the exit status."""
+def _make_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="./scripts/bench", description=__doc__)
     parser.add_argument("parts", nargs="*", metavar="PART", help=", ".join(PARTS) + "; all without a name")
-    parser.add_argument("--json", type=Path, metavar="FILE", help="write the figures as one flat JSON object")
+    parser.add_argument("--published", action="store_true", help="measure only what the manual publishes")
+    parser.add_argument("--json", type=Path, metavar="FILE", help="write the figures, and how they were measured")
+    parser.add_argument("--merge", action="store_true", help="keep the figures of other parts in the --json file")
     parser.add_argument("--smoke", action="store_true", help="use tiny sizes, only to check that the parts run")
     parser.add_argument("--size", type=float, metavar="FACTOR", help="multiply the length of the loads, e.g. by 0.1")
     parser.add_argument("--against", metavar="RELEASE", help="run in turns with a version or commit, and report ratios")
     parser.add_argument("--rounds", type=int, metavar="N", help=f"rounds with --against (default: {DEFAULT_ROUNDS})")
     parser.add_argument("--child", metavar="MODULE", help=argparse.SUPPRESS)
+    return parser
+
+
+def main() -> int:
+    """Run the parts asked for; return the exit status."""
+    parser = _make_parser()
     arguments = parser.parse_args()
     if arguments.smoke:
         os.environ[SMOKE_VARIABLE] = "1"
@@ -100,40 +114,60 @@ def main() -> int:
         os.environ[SIZE_VARIABLE] = str(arguments.size)
     if arguments.child:
         return _run_here(arguments.child)
-    modules = _select_modules(parser, arguments.parts)
-    if arguments.json and not arguments.json.absolute().parent.is_dir():
-        parser.error(f"--json {arguments.json}: there is no such directory")
+    modules = _select_modules(parser, arguments.parts, is_published=arguments.published)
+    document = _open_document(parser, arguments.json, is_merged=arguments.merge)
     if arguments.rounds is not None and (not arguments.against or arguments.rounds < 1):
         parser.error("--rounds requires --against, and must be at least 1")
     signal.signal(signal.SIGTERM, _leave)
     console = Console(width=None if sys.stdout.isatty() else WIDTH_PIPED)
-    if arguments.against:
-        earlier, rounds = _install(parser, arguments.against), arguments.rounds or DEFAULT_ROUNDS
-        results = [run_in_turns(name, earlier, rounds, partial(_run_child, name, s)) for name, s in modules.items()]
-    else:
-        # The ceilings go with everything: without them a figure says nothing about any other machine, or hour.
-        results = [_run_child(name, limit_s, CURRENT) for name, limit_s in (PARTS["ceilings"] | modules).items()]
+    earlier = _install(parser, arguments.against) if arguments.against else None
+    # The ceilings go with everything: without them a figure says nothing about any other machine, or hour.
+    limits = modules if earlier else PARTS["ceilings"] | modules
+    results = []
+    for module, limit_s in limits.items():
+        run = partial(_run_child, module, limit_s)
+        result = run_in_turns(module, earlier, arguments.rounds or DEFAULT_ROUNDS, run) if earlier else run(CURRENT)
+        results.append(result)
+        # After each module, so that an interrupted run keeps what it has measured.
+        if arguments.json and result:
+            document = add_run(document, module, result)
+            write_document(document, arguments.json)
     figures = [figure for result in results for figure in result or []]
     if arguments.against:
         print_comparison(figures, arguments.against, console)
     else:
         print_table(figures, console)
-    if arguments.json:
-        write_json(figures, arguments.json)
     return 1 if None in results else 0
 
 
-def _select_modules(parser: argparse.ArgumentParser, names: list[str]) -> dict[str, int]:
+def _open_document(parser: argparse.ArgumentParser, path: Path | None, *, is_merged: bool) -> dict[str, Any]:
+    """Return the figures that the new ones are added to."""
+    if path and not path.absolute().parent.is_dir():
+        parser.error(f"--json {path}: there is no such directory")
+    if not is_merged:
+        return {}
+    if path is None:
+        parser.error("--merge requires --json")
+    try:
+        return read_document(path)
+    except (OSError, ValueError) as error:
+        parser.error(f"cannot merge into {path}: {error}")
+
+
+def _select_modules(parser: argparse.ArgumentParser, names: list[str], *, is_published: bool) -> dict[str, int]:
     """Return the time limits of the named parts and modules, or of all if none is named."""
     unknown = [name for name in names if name not in PARTS and all(name not in part for part in PARTS.values())]
     if unknown:
         parser.error(f"no such part: {', '.join(unknown)}; there are {', '.join(PARTS)}")
-    return {
+    selected = {
         module: limit_s
         for part, modules in PARTS.items()
         for module, limit_s in modules.items()
-        if not names or part in names or module in names
+        if (not names or part in names or module in names) and (module in PUBLISHED or not is_published)
     }
+    if not selected:
+        parser.error(f"--published: the manual has no figures of {', '.join(names)}")
+    return selected
 
 
 def _install(parser: argparse.ArgumentParser, release: str) -> Checkout:
@@ -177,7 +211,7 @@ def _run_child(module: str, limit_s: int, checkout: Checkout) -> list[Figure] | 
     if share < OTHERS_SHARE_MAX:
         return figures
     doubt = f"not reliable: other programs used {share:.0%} of the cores"
-    return [figure.with_note(doubt) for figure in figures]
+    return [msgspec.structs.replace(figure.with_note(doubt), is_disturbed=True) for figure in figures]
 
 
 def _busy_elsewhere_s() -> float:

@@ -1,4 +1,4 @@
-"""``ledger-verify`` over a data directory opened and derived again: one job, two, and the memory."""
+"""``ledger-verify`` over a data directory opened and derived again: with one job, and with two."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from benchmarks.processes import own_bytes
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
 from benchmarks.solo import fill_chain
-from benchmarks.traffic import STEADY_RECORDS, TRAFFIC_RECORDS, WARM_RECORDS, prepare_records
+from benchmarks.traffic import TRAFFIC_RECORDS, WARM_RECORDS, prepare_records
 from ledger.genesis import genesis_from_json, genesis_to_json
 from ledgerd.audit.chain.report import Progress
 from ledgerd.audit.chain.source import DirectorySource
@@ -30,7 +30,6 @@ ROUNDS = scaled(7, 1)
 """The best CPU time of each block counts, since what else the machine does is no cost of an audit's.
 One job has another core each round: others may be busy on one of them. A speedup compares audits of
 one round, for a machine's speed changes in minutes, and is the median."""
-MIB = 1 << 20
 ONE_JOB_TARGET = 200_000
 TWO_JOBS_TARGET = 1.8 * ONE_JOB_TARGET
 """A rate, because a bound on the speedup would be missed whenever the parallel steps become faster."""
@@ -65,9 +64,9 @@ def run() -> list[Figure]:
         cores = sorted(os.sched_getaffinity(0))[-2:]
         ones, twos, pairs = [], [], []
         for number in range(ROUNDS):
-            ones.append(_apart(data, genesis, {cores[number % len(cores)]}))
+            ones.append(audit_apart(data, genesis, {cores[number % len(cores)]}))
             if len(cores) > 1:
-                twos.append(_apart(data, genesis, set(cores)))
+                twos.append(audit_apart(data, genesis, set(cores)))
                 pairs.append(_side_by_side(data, genesis, cores))
     one = min(ones, key=lambda audited: audited.cpu_s)
     if one.records != filled.records:
@@ -84,27 +83,7 @@ def run() -> list[Figure]:
             f"audit, {median(map(_rate, ones)):,.0f}/s in half of {ROUNDS}",
         ),
         *(_speedups(ones, twos, pairs) if twos else []),
-        _memory_growth({cores[0]}),
     ]
-
-
-def _memory_growth(cores: set[int]) -> Figure:
-    """Audit a chain that is longer than the duplicate index; the index makes memory rise and fall, so compare peaks."""
-    with tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory:
-        data = Path(directory) / "data"
-        filled = fill_chain(data, prepare_records(STEADY_RECORDS), records_max=STEADY_RECORDS, seconds=LOAD_S)
-        audited = _apart(data, genesis_to_json(filled.genesis), cores)
-    if audited.records != STEADY_RECORDS:
-        raise RuntimeError(f"{audited.records:,} of {STEADY_RECORDS:,} records were audited")
-    return Figure(
-        "audit_rss_growth_mb",
-        f"peak memory of an audit, {WARM_RECORDS:,} to {audited.records:,} records",
-        (audited.last_rss - audited.first_rss) / MIB,
-        "MB",
-        target=20,
-        at_most=True,
-        note=f"from {audited.first_rss / MIB:.0f} to {audited.last_rss / MIB:.0f} MB",
-    )
 
 
 def _speedups(ones: list[Audited], twos: list[Audited], pairs_s: list[float]) -> list[Figure]:
@@ -139,7 +118,7 @@ def _speedups(ones: list[Audited], twos: list[Audited], pairs_s: list[float]) ->
     ]
 
 
-def _apart(data: Path, genesis: bytes, cores: set[int]) -> Audited:
+def audit_apart(data: Path, genesis: bytes, cores: set[int]) -> Audited:
     """Audit in a fresh process: memory and CPU time are this audit's alone. As many jobs as cores."""
     with ProcessPoolExecutor(1, mp_context=get_context("spawn")) as pool:
         return pool.submit(_audit, data, genesis, cores).result()

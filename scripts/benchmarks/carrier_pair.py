@@ -18,7 +18,7 @@ from random import Random
 from typing import Any, Final, NamedTuple, TypeVar
 
 from benchmarks.carrier_directories import make_carriers
-from benchmarks.processes import end, tree_cpu_s
+from benchmarks.processes import end, tree_cpu_s, written_bytes
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.trunks.trunks_file import write_trunks
 from ledgerd.intake.agent.inputs.file_feed import AgentConnection
@@ -224,8 +224,7 @@ class Pair:
 
     def written_bytes(self) -> float:
         """Return the bytes that one service has sent to the disk so far, in whole pages."""
-        counters = (Path(f"/proc/{service.pid}/io").read_text().split() for service in self.both)
-        return sum(int(words[words.index("write_bytes:") + 1]) for words in counters) / len(self.both)
+        return sum(written_bytes(service.pid) for service in self.both) / len(self.both)
 
 
 def _environment() -> dict[str, str]:

@@ -1,4 +1,4 @@
-"""CGRateS 0.10 as a rating engine: it prices each call for its customer and its supplier, and keeps both in memory."""
+"""CGRateS 0.10 as a rating engine: it prices each call for its customer and its supplier, and stores both."""
 
 from __future__ import annotations
 
@@ -20,8 +20,9 @@ from harness.reference_carrier.rates import Rate, Tariff
 from harness.reference_carrier.traffic import CARRIER_ADDRESS, Call
 
 from benchmarks.carrier_pair import until
-from benchmarks.peer_cgrates import write_configuration
+from benchmarks.peer_cgrates import stor_db_of, write_configuration
 from benchmarks.peer_programs import running, until_listening
+from benchmarks.postgresql import Database
 from benchmarks.processes import cpu_s
 
 TENANT: Final = "cgrates.org"
@@ -43,8 +44,10 @@ _SERVICES: Final = {
 class RatingEngine:
     """A connection to a running ``cgr-engine``. Methods raise RuntimeError if it refuses a request."""
 
-    def __init__(self, stream: BufferedRWPair, pid: int) -> None:
-        self._stream, self._pid = stream, pid
+    def __init__(self, stream: BufferedRWPair, pid: int, database: Database | None) -> None:
+        self._stream = stream
+        self._pid = pid
+        self.database = database
 
     def request(self, method: str, arguments: Sequence[object]) -> list[Any]:
         """Call a method with each argument; return the results in any order."""
@@ -67,31 +70,36 @@ class RatingEngine:
             return False
 
     def cpu_s(self) -> float:
-        """Return the engine's CPU time so far."""
-        return cpu_s(self._pid)
+        """Return the CPU time of the engine and its database so far."""
+        return cpu_s(self._pid) + (self.database.cpu_s() if self.database else 0)
 
     def process(self, calls: Sequence[Call]) -> None:
         """Store calls, and rate the answered ones."""
         self.request("CDRsV1.ProcessEvent", list(map(_event_of, calls)))
 
     def read_prices(self, direction: str) -> dict[str, Decimal]:
-        """Return the stored prices of one side, by Call-ID."""
+        """Return the stored prices of one side, by Call-ID. A database is asked directly, to show that it has them."""
+        if self.database:
+            rows = self.database.execute("SELECT run_id, origin_id, cost FROM cdrs")
+            return {call_id: cost for run_id, call_id, cost in rows if run_id == direction}
         (cdrs,) = self.request("CDRsV1.GetCDRs", [{"RunIDs": [direction]}])
         return {cdr["OriginID"]: Decimal(str(cdr["Cost"])) for cdr in cdrs}
 
 
 @contextmanager
-def rating_engine(program: str, folder: Path, tariffs: Sequence[Tariff]) -> Iterator[RatingEngine]:
-    """Run the engine in a new directory, with the first deck of each tariff."""
+def rating_engine(
+    program: str, folder: Path, tariffs: Sequence[Tariff], database: Database | None = None
+) -> Iterator[RatingEngine]:
+    """Run the engine in a new directory, with the first deck of each tariff. By default, it stores CDRs in memory."""
     folder.mkdir()
-    port = write_configuration(folder, _SERVICES)
+    port = write_configuration(folder, _SERVICES | ({"stor_db": stor_db_of(database)} if database else {}))
     for table, rows in _tariff_plan(tariffs).items():
         with (folder / f"{table}.csv").open("w", newline="") as file:
             csv.writer(file).writerows(rows)
     with running([program, "-config_path", folder, "-logger", "*stdout"], folder / "log") as process:
         until_listening(port)
         with socket.create_connection(("127.0.0.1", port), TIMEOUT_S) as link, link.makefile("rwb") as stream:
-            engine = RatingEngine(stream, process.pid)
+            engine = RatingEngine(stream, process.pid, database)
             until(engine.is_ready)
             engine.request("APIerSv1.LoadTariffPlanFromFolder", [{"FolderPath": str(folder)}])
             yield engine

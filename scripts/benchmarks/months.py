@@ -15,6 +15,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from datetime import UTC, date, datetime, timedelta
 from functools import cache, partial
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 from unittest.mock import patch
@@ -33,6 +34,7 @@ from benchmarks.wholesale_service import SHAPE, WholesaleService
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.installation.last_run import note_run
+from ledgerd.remote import ApiFault
 
 BATCH_CALLS: Final = 120_000
 BATCH_MS: Final = scaled(7, 31) * DAY_MS
@@ -41,6 +43,10 @@ QUIET_S: Final = scaled(3.0, 0.2)
 QUIET_SHARE: Final = scaled(0.04, 1.0)
 CLOSING_DELAY_MS: Final = 36 * HOUR_MS
 """By then, a month has ended in every time zone."""
+CLOSING_PATH: Final = "/v1/books/closing"
+JOB_PATH: Final = "/v1/books/closing-job"
+JOB_POLL_S: Final = 0.5
+"""As often as the page asks."""
 TECH_PREFIX: Final = "99901"
 _real_time_ns: Final = time.time_ns
 
@@ -159,19 +165,52 @@ class MonthsService(WholesaleService):
         self._clock.set(self.time_ms + HOUR_MS)
 
     def close(self, last_day: date) -> None:
-        """Close all periods up to a day. Raises RuntimeError if one is stopped."""
+        """Preview and close all periods up to a day. Raises RuntimeError if one is stopped."""
         self.wait_until_recorded()
-        until(lambda: not self._closing({"last_day": str(last_day), "is_preview": True})[1], POLL_S)
-        periods, waiting = self._closing({"last_day": str(last_day)})
-        if waiting or any(period["state"] != "closed" for period in periods):
-            raise RuntimeError(f"not all periods were closed: {[period['obstacles'] for period in periods]}")
+        self.close_previewed(last_day, self.preview(last_day))
 
-    def _closing(self, request: dict[str, object]) -> tuple[list[Any], bool]:
-        """Return the periods of a closing, and whether it has to wait for something."""
-        report = self.request("POST", "/v1/books/closing", request)
+    def preview(self, last_day: date) -> list[str]:
+        """Check one partner after another, as the page does; return those that have periods to close."""
+        names = sorted(partner.name for partner in self.partners)
+        return [name for name in names if until(partial(self._preview_partner, last_day, name), POLL_S)["periods"]]
+
+    def _preview_partner(self, last_day: date, partner: str) -> Any:
+        """Return the report, or None if the closing has to wait for something."""
+        report = self.request("POST", CLOSING_PATH, {"last_day": str(last_day), "partner": partner, "is_preview": True})
         obstacles = [text for period in report["periods"] for text in period["obstacles"]]
         is_waiting = any("not read all" in text or "still" in text or "next block" in text for text in obstacles)
-        return report["periods"], is_waiting or bool(report["problems"])
+        return None if is_waiting or report["problems"] else report
+
+    def close_previewed(self, last_day: date, partners: Sequence[str]) -> list[Any]:
+        """Close the partners' periods as the page does, and return them. Raises RuntimeError if one is stopped."""
+        request = {"last_day": str(last_day)}
+        if self._has_closing_job():
+            self.request("POST", JOB_PATH, request | {"partners": partners})
+            reports = [until(self._read_job_report, JOB_POLL_S)]
+        else:
+            reports = [self.request("POST", CLOSING_PATH, request | {"partner": name}) for name in partners]
+        periods = [period for report in reports for period in report["periods"]]
+        causes = [problem for report in reports for problem in report["problems"]]
+        causes += [period["obstacles"] for period in periods if period["state"] != "closed"]
+        if causes or not periods:
+            raise RuntimeError(f"not all periods were closed: {causes}")
+        return periods
+
+    def _has_closing_job(self) -> bool:
+        """Return False for the releases up to 1.5."""
+        try:
+            self.api.get(JOB_PATH)
+        except ApiFault as error:
+            if error.status != HTTPStatus.NOT_FOUND:
+                raise
+            return False
+        return True
+
+    def _read_job_report(self) -> Any:
+        job = self.api.get(JOB_PATH)["job"]
+        if job["state"] == "failed":
+            raise RuntimeError(f"the closing failed: {job['error']}")
+        return job["report"]
 
     def review(self, partner: Partner, month: date) -> None:
         """Wait until a partner's statement for a month has nothing to wait for."""

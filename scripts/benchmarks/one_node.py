@@ -24,19 +24,15 @@ def run() -> list[Figure]:
     """Measure records a second from the first submission to the finality of the last record."""
     paths = prepare_records(TRAFFIC_RECORDS)
     pin_to_one_core()
-    return [measure(paths, "one_node_records_per_s", "one node, one core", target=200_000)]
-
-
-def measure(paths: list[Path], key: str, label: str, *, target: float) -> Figure:
-    """Return the rate on whichever cores this process may use."""
     with tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory:
         data = Path(directory) / "data"
         filled = fill_chain(data, paths, records_max=TRAFFIC_RECORDS, seconds=LOAD_S, chain=make_chain(SLOT_MS))
-    return Figure(
-        key,
-        label,
+    rate = Figure(
+        "one_node_records_per_s",
+        "one node, one core",
         filled.records / filled.took_s,
         "/s",
-        target=target,
+        target=200_000,
         note=f"{filled.records:,} records in {filled.took_s:.1f} s, {filled.cpu_s:.1f} s of CPU",
     )
+    return [rate]

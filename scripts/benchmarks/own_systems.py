@@ -17,19 +17,19 @@ from benchmarks.four_nodes import NODES, WINDOW_RECORDS, sign
 from benchmarks.load import Load
 from benchmarks.one_node import SLOT_MS
 from benchmarks.processes import cpu_s, pid_of, running_cluster
-from benchmarks.scale import scaled
+from benchmarks.scale import scaled, sized_s
 from benchmarks.side_by_side import Measured, rest_s
 from benchmarks.solo import fill_chain, make_chain
 from benchmarks.way import PLATFORMS, beside_a_node, make_bodies
 from benchmarks.way import measure as measure_way
 from ledgerd.setup.cluster import Cluster
 
-LOAD_S: Final = scaled(20.0, 0.5)
+LOAD_S: Final = sized_s(20.0, 0.5)
 ALONE: Final = scaled(10, 1)
 WAY_RECORDS: Final = scaled(100_000, 1_000)
 SINGLES: Final = scaled(100_000, 1_000)
 """Signed each on its own for one node: more than it takes in ``SINGLES_S``."""
-SINGLES_S: Final = scaled(10.0, 0.3)
+SINGLES_S: Final = sized_s(10.0, 0.3)
 
 
 def measure_four(batches: list[list[bytes]]) -> Measured:
@@ -52,7 +52,7 @@ async def _play(
     before_s = _cpu_s(nodes)
     many_s, records = await _load(cluster, batches[1:])
     return Measured(
-        key="",
+        key="four_nodes",
         system="ledgerd, four nodes",
         promise="signed, checked by all rules, counted once, final on all four",
         setting="as it comes",
@@ -82,7 +82,7 @@ def measure_one(paths: list[Path], count: int) -> Measured:
     ):
         single_records_per_s, latency_ms = asyncio.run(_play_singles(cluster, paths))
     return Measured(
-        key="",
+        key="one_node",
         system="ledgerd, one node",
         promise="on disk, signed, checked by all rules, counted once, final",
         setting="as it comes",
@@ -116,7 +116,7 @@ def measure_intake() -> Measured:
             alone_ms.append(1000 * single_posts.send(served, first=number, proxies=1, seconds=0)[0])
         took_s, records = single_posts.send(served, first=ALONE, proxies=single_posts.PROXIES, seconds=SINGLES_S)
     return Measured(
-        key="",
+        key="agent",
         system="ledger-agent and ledgerd",
         promise="on disk, encrypted, signed, checked, final",
         setting="1,000 CDRs a post",

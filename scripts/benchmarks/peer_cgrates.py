@@ -1,4 +1,4 @@
-"""CGRateS: takes CDRs, as a charging system does, and keeps them in memory."""
+"""CGRateS: takes CDRs, as a charging system does, and keeps them in memory or in PostgreSQL."""
 
 from __future__ import annotations
 
@@ -8,19 +8,29 @@ import json
 import statistics
 import tempfile
 import time
-from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import Final
 
-from benchmarks.peer_programs import START_S, built, running, until_listening
-from benchmarks.processes import cpu_s
-from benchmarks.side_by_side import Measured
-from ledgerd.setup.free_ports import free_ports
+import msgspec
 
+from benchmarks.peer_programs import START_S, built, running, source_of, until_listening
+from benchmarks.postgresql import DATABASE, USER, Database, running_database
+from benchmarks.processes import cpu_s
+from benchmarks.scale import sized_s
+from benchmarks.side_by_side import Measured
+from ledgerd.setup.free_ports import HOST, free_ports
+
+MODULE: Final = "github.com/cgrates/cgrates"
 VERSION: Final = "v0.10.0"
 """The newest that there is as a Go module."""
-LOAD_S: Final = 10.0
+PACKAGED_DATA: Final = Path("/usr/share/cgrates")
+SET_VERSIONS: Final = "INSERT INTO versions (item, version) VALUES ('CostDetails', 2), ('SessionSCosts', 3)"
+"""The rows that the engine checks when it starts. ``cgr-migrator`` would write them, but would have to be built too."""
+DATABASE_CONNECTIONS: Final = 16
+"""All stay open. By default, it opens up to 100 and keeps 10, so PostgreSQL would keep starting processes."""
+LOAD_S: Final = sized_s(10.0, 0.3)
 CONNECTIONS: Final = 16
 UNDER_WAY: Final = 500
 """CDRs sent over a connection before their answers are read: it takes no lists, but answers as it gets done."""
@@ -55,18 +65,64 @@ READ_BYTES: Final = 1 << 16
 
 def built_engine() -> Path:
     """Return ``cgr-engine``, which is built on first use. Raises MissingPeerError."""
-    return built("github.com/cgrates/cgrates", "cmd/cgr-engine", VERSION)
+    return built(MODULE, "cmd/cgr-engine", VERSION)
 
 
-def measure() -> Measured:
+def measure_in_memory() -> Measured:
     """Send CDRs over its JSON-RPC, first many at a time and then each on its own."""
+    with _running_engine({}) as (port, pid):
+        measured, _ = asyncio.run(_play(port, lambda: cpu_s(pid)))
+    return measured
+
+
+def measure_with_postgresql() -> Measured:
+    """Do the same with PostgreSQL, whose CPU time counts too. Raises RuntimeError unless it has every CDR."""
+    with cdr_database() as database, _running_engine({"stor_db": stor_db_of(database)}) as (port, pid):
+        measured, accepted = asyncio.run(_play(port, lambda: cpu_s(pid) + database.cpu_s()))
+        ((stored,),) = database.execute("SELECT count(DISTINCT origin_id) FROM cdrs")
+    if stored != accepted:
+        raise RuntimeError(f"PostgreSQL has {stored:,} of the {accepted:,} CDRs that CGRateS accepted")
+    return msgspec.structs.replace(
+        measured, key="cgrates_postgresql", system=f"{measured.system} with PostgreSQL", promise="on disk, in a table"
+    )
+
+
+@contextmanager
+def cdr_database() -> Iterator[Database]:
+    """Run PostgreSQL with the tables that CGRateS ships. Raises MissingPeerError."""
+    data = PACKAGED_DATA if PACKAGED_DATA.is_dir() else source_of(MODULE, VERSION) / "data"
+    with running_database() as database:
+        for name in ("create_cdrs_tables.sql", "create_tariffplan_tables.sql"):
+            database.execute((data / "storage" / "postgres" / name).read_text())
+        database.execute(SET_VERSIONS)
+        yield database
+
+
+def stor_db_of(database: Database) -> dict[str, object]:
+    """Return the section of its configuration that makes a database its StorDB."""
+    return {
+        "db_type": "*postgres",
+        "db_host": HOST,
+        "db_port": database.port,
+        "db_name": DATABASE,
+        "db_user": USER,
+        # The server asks for none, but an empty one would swallow the next word of the connection string.
+        "db_password": "unused",
+        "max_open_conns": DATABASE_CONNECTIONS,
+        "max_idle_conns": DATABASE_CONNECTIONS,
+    }
+
+
+@contextmanager
+def _running_engine(sections: Mapping[str, object]) -> Iterator[tuple[int, int]]:
+    """Run ``cgr-engine``; yield its port and its process ID."""
     program = built_engine()
     with tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory:
         home = Path(directory)
-        port = write_configuration(home, {})
+        port = write_configuration(home, sections)
         with running([program, "-config_path", home, "-logger", "*stdout"], home / "log") as process:
             until_listening(port)
-            return asyncio.run(_play(port, process.pid))
+            yield port, process.pid
 
 
 def write_configuration(home: Path, sections: Mapping[str, object]) -> int:
@@ -93,14 +149,15 @@ def write_configuration(home: Path, sections: Mapping[str, object]) -> int:
     return json_port
 
 
-async def _play(port: int, pid: int) -> Measured:
+async def _play(port: int, read_cpu_s: Callable[[], float]) -> tuple[Measured, int]:
+    """Return the figures, and how many CDRs were accepted."""
     async with _connected(port) as connections:
         first, *_ = connections
         await _until_serving(first)
         alone_ms = [1000 * await first.send([f"alone-{number}"]) for number in range(ALONE)]
-        records_per_s, cpu_us = await _load(connections, pid, UNDER_WAY)
-        single_records_per_s, _ = await _load(connections, pid, 1)
-    return Measured(
+        records_per_s, cpu_us = await _load(connections, read_cpu_s, UNDER_WAY)
+        single_records_per_s, _ = await _load(connections, read_cpu_s, 1)
+    measured = Measured(
         key="cgrates",
         system=f"CGRateS {VERSION[1:]}",
         promise="in memory, lost when it stops",
@@ -110,6 +167,7 @@ async def _play(port: int, pid: int) -> Measured:
         single_records_per_s=single_records_per_s,
         latency_ms=statistics.median(alone_ms),
     )
+    return measured, sum(connection.accepted for connection in connections)
 
 
 class _Connection:
@@ -118,6 +176,7 @@ class _Connection:
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader
         self.writer = writer
+        self.accepted = 0
 
     async def send(self, call_ids: list[str]) -> float:
         """Send a CDR of each call; return the seconds until all are answered. Raises RuntimeError where one fails."""
@@ -130,6 +189,7 @@ class _Connection:
                 raise RuntimeError("CGRateS has hung up")
         if said.count(b'"error":null') < len(call_ids):
             raise RuntimeError(f"CGRateS: {said[:300].decode()}")
+        self.accepted += len(call_ids)
         return time.monotonic() - began_s
 
 
@@ -143,9 +203,11 @@ async def _connected(port: int) -> AsyncIterator[list[_Connection]]:
             connection.writer.close()
 
 
-async def _load(connections: list[_Connection], pid: int, under_way: int) -> tuple[float, float]:
+async def _load(connections: list[_Connection], read_cpu_s: Callable[[], float], under_way: int) -> tuple[float, float]:
     """Send for ``LOAD_S`` over all connections; return the CDRs in a second, and the CPU time for each."""
-    began_s, used_s, taken = time.monotonic(), cpu_s(pid), 0
+    began_s = time.monotonic()
+    used_s = read_cpu_s()
+    taken = 0
 
     async def send(number: int, connection: _Connection) -> None:
         nonlocal taken
@@ -156,7 +218,7 @@ async def _load(connections: list[_Connection], pid: int, under_way: int) -> tup
             taken += under_way
 
     await asyncio.gather(*(send(number, connection) for number, connection in enumerate(connections)))
-    return taken / (time.monotonic() - began_s), (cpu_s(pid) - used_s) / taken * 1e6
+    return taken / (time.monotonic() - began_s), (read_cpu_s() - used_s) / taken * 1e6
 
 
 async def _until_serving(connection: _Connection) -> None:

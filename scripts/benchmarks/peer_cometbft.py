@@ -21,12 +21,13 @@ import msgspec
 
 from benchmarks.peer_programs import built, running
 from benchmarks.processes import cpu_s
+from benchmarks.scale import scaled, sized_s
 from benchmarks.side_by_side import Measured, rest_s
 from ledgerd.setup.free_ports import free_ports
 
 VERSION: Final = "v0.38.17"
 NODES: Final = 4
-LOAD_S: Final = 20.0
+LOAD_S: Final = sized_s(20.0, 2.0)
 BATCH_RECORDS: Final = 1_000
 REQUESTS: Final = 8
 """Under way at a time."""
@@ -34,7 +35,7 @@ CALLS_MAX: Final = 10
 """JSON-RPC calls of one request, at most by its default."""
 BLOCK_BYTES: Final = 21 * 2**20
 """Its default is 4 MiB, which a second's records would fill."""
-ALONE: Final = 10
+ALONE: Final = scaled(10, 1)
 FINISH_S: Final = 60.0
 SEPARATORS: Final = bytes(range(256)).translate(bytes.maketrans(b"=:", b"<;"))
 """Its application takes one ``=`` in a transaction, between key and value: in records another byte stands for it."""

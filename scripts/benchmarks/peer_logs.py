@@ -12,12 +12,13 @@ import msgspec
 
 from benchmarks.peer_programs import built, built_feeder, running, until_listening
 from benchmarks.processes import cpu_s
+from benchmarks.scale import sized
 from benchmarks.side_by_side import Measured
 from ledgerd.setup.free_ports import free_ports
 
 TESSERA: Final = "v1.0.4"
 IMMUDB: Final = "v1.10.0"
-LOAD_S: Final = 15
+LOAD_S: Final = sized(15, 1)
 TESSERA_BATCH: Final = 2_048
 """Of 256, 2,048 and 8,192 the fastest here."""
 IMMUDB_BATCH: Final = 1_000

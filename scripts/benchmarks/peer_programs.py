@@ -12,6 +12,7 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
@@ -38,12 +39,21 @@ def built(module: str, package: str, version: str) -> Path:
     program = directory / package.rpartition("/")[2]
     if not program.exists():
         directory.mkdir(exist_ok=True)
-        found = msgspec.json.decode(_go("mod", "download", "-json", f"{module}@{version}", cwd=directory))
+        found = _download(module, version)
         replaced = re.findall(r"^replace .*$", Path(found["GoMod"]).read_text(), re.MULTILINE)
         lines = ["module peer", "go 1.24", f"require {module} {version}", *replaced]
         (directory / "go.mod").write_text("\n".join(lines))
         _go("build", "-mod=mod", "-o", str(program), f"{module}/{package}", cwd=directory)
     return program
+
+
+def source_of(module: str, version: str) -> Path:
+    """Return the directory with the files of a Go module."""
+    return Path(_download(module, version)["Dir"])
+
+
+def _download(module: str, version: str) -> Any:
+    return msgspec.json.decode(_go("mod", "download", "-json", f"{module}@{version}", cwd=cache_directory("peers")))
 
 
 def built_feeder(name: str) -> Path:

@@ -37,7 +37,11 @@ def run() -> list[Figure]:
             own_systems.measure_one(paths, TRAFFIC_RECORDS),
             peers(Tessera=lambda: peer_logs.measure_tessera(batches), immudb=lambda: peer_logs.measure_immudb(batches)),
         ),
-        Group("CDRs of a proxy are taken", own_systems.measure_intake(), peers(CGRateS=peer_cgrates.measure)),
+        Group(
+            "CDRs of a proxy are taken",
+            own_systems.measure_intake(),
+            peers(CGRateS=peer_cgrates.measure_in_memory, PostgreSQL=peer_cgrates.measure_with_postgresql),
+        ),
     ]
     print_groups(groups, missing)
     return [figure for group in groups for figure in figures_of(group)]

@@ -135,6 +135,12 @@ def tree_cpu_s(pid: int) -> float:
     return total_s
 
 
+def written_bytes(pid: int) -> int:
+    """Return the bytes that a process has sent to the disk so far, in whole pages."""
+    words = Path(f"/proc/{pid}/io").read_text().split()
+    return int(words[words.index("write_bytes:") + 1])
+
+
 def main_thread_s(node: LocalNode) -> tuple[float, float]:
     """Return for how many seconds the main thread of a node has had a core, and for how many it has waited for one."""
     pid = pid_of(node)

@@ -1,10 +1,8 @@
-"""Figures, and the table and the file they end in."""
+"""Figures, and the tables that show them."""
 
 from __future__ import annotations
 
-import json
 import statistics
-from pathlib import Path
 
 import msgspec
 from rich import box
@@ -42,6 +40,7 @@ class Figure(msgspec.Struct, frozen=True):
         label: what a person reads.
         unit: beside the number; ``/s`` of records has ratios to the ceilings, ``ms`` how many would fit that time.
         target: the floor, or with ``at_most`` the bound, that the project holds itself to.
+        is_disturbed: other programs used the cores meanwhile.
     """
 
     key: str
@@ -52,6 +51,7 @@ class Figure(msgspec.Struct, frozen=True):
     at_most: bool = False
     note: str = ""
     earlier: Comparison | None = None
+    is_disturbed: bool = False
 
     def with_note(self, note: str) -> Figure:
         """Return the figure with a note before its own."""
@@ -97,29 +97,6 @@ def print_comparison(figures: list[Figure], release: str, console: Console) -> N
                 ratio, spread = f"{statistics.median(ratios):.2f}", f"{ratios[0]:.2f} to {ratios[-1]:.2f}"
         table.add_row(figure.label, _number(figure), _target(figure), earlier, ratio, spread, figure.note)
     console.print(table)
-
-
-def write_json(figures: list[Figure], path: Path) -> None:
-    """Write one flat object with the figures that have a key."""
-    values = {
-        figure.key + suffix: _rounded(value) for figure in figures if figure.key for suffix, value in _values(figure)
-    }
-    path.write_text(json.dumps(values, indent=2) + "\n")
-
-
-def _values(figure: Figure) -> list[tuple[str, float]]:
-    """Return the numbers of a figure, each with the suffix of its key."""
-    values = [("", figure.value)]
-    if figure.earlier:
-        values.append((".earlier", figure.earlier.value))
-        if ratios := figure.earlier.ratios:
-            values += [(".ratio", statistics.median(ratios)), (".ratio_min", ratios[0]), (".ratio_max", ratios[-1])]
-    return values
-
-
-def _rounded(value: float) -> float:
-    """Return a value with three decimals, or below 1 with three significant digits."""
-    return round(value, 3) if abs(value) >= 1 else float(f"{value:.3g}")
 
 
 def _number(figure: Figure) -> str:

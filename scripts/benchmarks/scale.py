@@ -24,7 +24,12 @@ def sized(full: int, smoke: int, *, step: int = 1) -> int:
 
 def sized_s(full: float, smoke: float) -> float:
     """Return a duration for this run, which ``--size`` multiplies."""
-    return scaled(max(full * float(os.environ.get(SIZE_VARIABLE) or 1), smoke), smoke)
+    return scaled(max(full * size_factor(), smoke), smoke)
+
+
+def size_factor() -> float:
+    """Return the value of ``--size``."""
+    return float(os.environ.get(SIZE_VARIABLE) or 1)
 
 
 def is_full_size() -> bool:

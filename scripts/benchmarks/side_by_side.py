@@ -59,14 +59,15 @@ class Group(msgspec.Struct, frozen=True):
 
 
 def figures_of(group: Group) -> list[Figure]:
-    """Return the figures of the peers; ``note`` has the ratio of each to ours."""
+    """Return the figures of all systems; ``note`` has the ratio of a peer's to ours."""
     figures = []
-    for peer in group.peers:
+    for system in (group.ours, *group.peers):
         for name, unit, label in _COLUMNS:
-            value, own = getattr(peer, name), getattr(group.ours, name)
+            value = getattr(system, name)
+            own = getattr(group.ours, name)
             if value is not None:
-                note = f"{_ratio(value, own)} of ours" if own else ""
-                figures.append(Figure(f"peer_{peer.key}_{name}", f"{peer.system}, {label}", value, unit, note=note))
+                note = f"{_ratio(value, own)} of ours" if own and system is not group.ours else ""
+                figures.append(Figure(f"peer_{system.key}_{name}", f"{system.system}, {label}", value, unit, note=note))
     return figures
 
 

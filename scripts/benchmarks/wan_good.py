@@ -8,12 +8,12 @@ from typing import Final
 from harness.wan.links import Conditions
 
 from benchmarks.report import Figure
-from benchmarks.scale import scaled
+from benchmarks.scale import sized
 from benchmarks.wan_chain import needs_namespaces, running_chain
 from benchmarks.wan_load import members_of, settle, steady_load
 
 RECORDS_PER_MEMBER_S: Final = 25
-LOAD_S: Final = scaled(20, 1)
+LOAD_S: Final = sized(20, 1)
 
 
 @needs_namespaces

@@ -8,11 +8,11 @@ from typing import Final
 from harness.wan.links import Conditions
 
 from benchmarks.report import Figure
-from benchmarks.scale import scaled
+from benchmarks.scale import scaled, sized
 from benchmarks.wan_chain import needs_namespaces, running_chain
 from benchmarks.wan_load import members_of, settle, steady_load
 
-OUTAGES: Final = scaled(4, 1)
+OUTAGES: Final = sized(4, 1)
 INTERVAL_S: Final = scaled(25, 1)
 AFFECTED: Final = (2, 3)
 """No quorum remains without them."""

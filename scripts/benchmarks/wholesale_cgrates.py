@@ -5,7 +5,7 @@ from __future__ import annotations
 import shutil
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from decimal import Decimal
 from typing import Final
@@ -18,8 +18,9 @@ from harness.reference_carrier.rates import Rate, Tariff
 from harness.reference_carrier.traffic import Call
 
 from benchmarks.cgrates_rating import RatingEngine, rating_engine
-from benchmarks.peer_cgrates import built_engine
+from benchmarks.peer_cgrates import built_engine, cdr_database
 from benchmarks.peer_programs import MissingPeerError
+from benchmarks.postgresql import Database
 from benchmarks.report import Figure
 from benchmarks.scale import scaled, sized
 from benchmarks.wholesale_service import DAYS_WITH_ONE_DECK, POLL_S, SHAPE, WARM_UP_CALLS, WholesaleService, installed
@@ -32,40 +33,63 @@ TOLERANCE: Final = Decimal("0.0001")
 
 
 def run() -> list[Figure]:
-    """Send the same bursts to both in turns, and compare the prices of both with the model."""
+    """Measure CGRateS in memory, and also with PostgreSQL if that is installed."""
     try:
         program = shutil.which("cgr-engine") or str(built_engine())
     except MissingPeerError as error:
         print(f"CGRateS is not measured: it {error}", file=sys.stderr)
         return []
+    with ExitStack() as stack:
+        databases: list[Database | None] = [None]
+        try:
+            databases.append(stack.enter_context(cdr_database()))
+        except MissingPeerError as error:
+            print(f"CGRateS is measured in memory only: the other comparison {error}", file=sys.stderr)
+        ours_us, memory_us, *durable = _measure_call_us(program, databases)
+    figures = [
+        Figure("wholesale_simple_us", "the service's CPU time for a simple transit call", ours_us, "us"),
+        Figure("wholesale_cgrates_us", "that of CGRateS, in memory only", memory_us, "us"),
+        Figure("wholesale_cgrates_ratio", "the service's over that", ours_us / memory_us, "", target=1, at_most=True),
+    ]
+    for durable_us in durable:
+        figures += [
+            Figure("wholesale_cgrates_postgresql_us", "that of CGRateS and PostgreSQL together", durable_us, "us"),
+            Figure("wholesale_cgrates_postgresql_ratio", "the service's over that", ours_us / durable_us, ""),
+        ]
+    return figures
+
+
+def _measure_call_us(program: str, databases: Sequence[Database | None]) -> list[float]:
+    """Return the CPU time for a call: the service's, and then that of an engine for each database.
+
+    All get the same bursts in turns, and their prices must equal the model.
+    """
     partners = list(map(_with_plain_trunks, make_partners(SIMPLE_SHAPE)))
     tariffs = [Tariff(SIMPLE_SHAPE, partner, trunk) for partner in partners for trunk in partner.trunks]
-    with (
-        _with_rates_by_destination(),
-        installed(SIMPLE_SHAPE, partners) as service,
-        rating_engine(program, service.carrier.path.with_name("cgrates"), tariffs) as engine,
-        service.running(),
-    ):
-        engine.process(service.calls)
-        _send_to_both(service, engine, WARM_UP_CALLS)
-        # Both put off some work, such as sums and garbage collection, so all the time of all turns counts.
-        ours_before_s = service.cpu_s()
-        theirs_before_s = engine.cpu_s()
+    with _with_rates_by_destination(), installed(SIMPLE_SHAPE, partners) as service, ExitStack() as stack:
+        engines = []
+        for number, database in enumerate(databases):
+            folder = service.carrier.path.with_name(f"cgrates-{number}")
+            engine = stack.enter_context(rating_engine(program, folder, tariffs, database))
+            engine.process(service.calls)
+            engines.append(engine)
+        stack.enter_context(service.running())
+        _send_to_all(service, engines, WARM_UP_CALLS)
+        # All put off some work, such as sums and garbage collection, so all the time of all turns counts.
+        meters = [service.cpu_s, *(engine.cpu_s for engine in engines)]
+        before_s = [read() for read in meters]
         for _ in range(TURNS):
-            _send_to_both(service, engine, TURN_CALLS)
-        ours_us = max(1e6 * (service.cpu_s() - ours_before_s) / (TURNS * TURN_CALLS), 1.0)
-        theirs_us = max(1e6 * (engine.cpu_s() - theirs_before_s) / (TURNS * TURN_CALLS), 1.0)
-        _check_prices(engine, service.calls)
-    return [
-        Figure("wholesale_simple_us", "the service's CPU time for a simple transit call", ours_us, "us"),
-        Figure("wholesale_cgrates_us", "that of CGRateS, in memory only", theirs_us, "us"),
-        Figure("wholesale_cgrates_ratio", "the first over the second", ours_us / theirs_us, "", target=1, at_most=True),
-    ]
+            _send_to_all(service, engines, TURN_CALLS)
+        used_s = [read() - was_s for read, was_s in zip(meters, before_s, strict=True)]
+        for engine in engines:
+            _check_prices(engine, service.calls)
+    return [max(1e6 * cpu_s / (TURNS * TURN_CALLS), 1.0) for cpu_s in used_s]
 
 
-def _send_to_both(service: WholesaleService, engine: RatingEngine, count: int) -> None:
+def _send_to_all(service: WholesaleService, engines: Sequence[RatingEngine], count: int) -> None:
     calls = [call._replace(refused_by=None) for call in service.recent_calls(count)]
-    engine.process(calls)
+    for engine in engines:
+        engine.process(calls)
     service.post(calls)
     service.wait_until_priced()
     # Otherwise the service would add the calls to its traffic figures only before its next check for alarms.

@@ -56,7 +56,7 @@ class WholesaleService:
     """Runs the service, and sends it calls.
 
     Attributes:
-        calls: all that it was sent since ``forget_calls``.
+        calls: all that it was sent.
         send: delivers CDRs; by default, over HTTP.
         pid: of the running service.
         start_s: the CPU time from its latest start until it had read all accounts.
@@ -69,7 +69,6 @@ class WholesaleService:
         self.api = Client(self.carrier.api_url, self.carrier.read_admin_token(), timeout_s=WAIT_S)
         self.traffic, self.pid, self.start_s = Traffic(shape, partners), 0, 0.0
         self._partners, self.calls, self._cdrs = partners, list[Call](), 0
-        self._earlier_sides = 0
         self.send: Callable[[Sequence[bytes]], None] = self._post_cdrs
         # A worker process for each of hundreds of decks would take longer than the measurements.
         with patch(f"{_deck_reader_module()}.SMALL_TEXT_BYTES", 1 << 20), serving_here([self.carrier]):
@@ -165,15 +164,8 @@ class WholesaleService:
     def wait_until_priced(self, poll_s: float = POLL_S) -> None:
         """Wait until both sides of each answered call are in an account."""
         until(self._is_recorded, poll_s)
-        sides = self._sent_sides()
+        sides = 2 * sum(call.talk_ms > 0 for call in self.calls)
         until(lambda: self._priced_sides() == sides, poll_s)
-
-    def forget_calls(self) -> None:
-        """Keep only the count of the calls so far, to save memory. ``running`` then cannot compare the amounts."""
-        self._earlier_sides, self.calls = self._sent_sides(), []
-
-    def _sent_sides(self) -> int:
-        return self._earlier_sides + 2 * sum(call.talk_ms > 0 for call in self.calls)
 
     def wait_until_quiet(self, quiet_s: float = QUIET_S) -> None:
         """Wait for the work that follows pricing, such as summing past days, so that the next figure is without it."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from datetime import date
 from decimal import ROUND_HALF_UP, Decimal
 from math import ceil
@@ -62,6 +62,10 @@ class Model:
                 day = tariff.partner.day_of(call.setup_ms)
                 self.answered[tariff.partner] += 1
                 self._charges[tariff.partner].append((day, tariff.trunk.direction, price_of(call, tariff)))
+
+    def count_answered(self, partner: Partner, periods: Collection[str]) -> int:
+        """Return a partner's answered calls in some billing periods."""
+        return sum(period_of(partner, day) in periods for day, _, _ in self._charges[partner])
 
     def balance(self, partner: Partner, first: date, last: date) -> Decimal:
         """Return what a partner owes for some days; negative if it is owed. Each direction is rounded by itself."""

@@ -58,9 +58,14 @@ def run_warm(environment, *arguments):
 
 def test_the_command_prints_and_saves_its_figures(environment, tmp_path):
     full_size = {name: value for name, value in environment.items() if name != SMOKE_VARIABLE}
-    output = run(full_size, SCRIPTS / "bench", "ceilings", "--smoke", "--json", tmp_path / "figures.json")
+    file = tmp_path / "figures.json"
+    file.write_text('{"receipt_ms": 3, "runs": {"receipts": {"keys": ["receipt_ms"]}}}')
+    output = run(full_size, SCRIPTS / "bench", "ceilings", "--published", "--smoke", "--json", file, "--merge")
     assert "P-256 verification" in output
-    assert msgspec.json.decode((tmp_path / "figures.json").read_bytes())["ceiling_p256_often_per_s"] > 0
+    figures = msgspec.json.decode(file.read_bytes())
+    assert figures["ceiling_p256_often_per_s"] > 0
+    assert figures["receipt_ms"] == 3
+    assert figures["runs"]["ceilings"]["size"] == "smoke"
 
 
 @pytest.mark.parametrize("module", BENCHMARKS)

@@ -1,0 +1,154 @@
+"""The tables of the benchmarks page, from the file that ``./scripts/bench --published`` writes."""
+
+from __future__ import annotations
+
+import json
+from collections import defaultdict
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from manual.markup import table
+
+FILE_NAME: Final = "figures.json"
+"""Beside the page."""
+NOT_MEASURED: Final = "Not measured on this release.\n"
+
+
+class Row(NamedTuple):
+    """A published figure."""
+
+    key: str
+    label: str
+    unit: str = ""
+    factor: float = 1
+    """Converts the measured value to the unit."""
+
+
+# A slot lasts a second in all these parts.
+ROWS: Final = {
+    "ceilings": [
+        Row("ceiling_p256_verify_per_s", "P-256 signatures verified", "a second"),
+        Row("ceiling_sha256_per_s", "SHA-256 hashes of 200 bytes", "a second"),
+        Row("ceiling_msgspec_decode_per_s", "records decoded", "a second"),
+        Row("ceiling_leveldb_batch_per_s", "synced writes of 20 kB", "a second"),
+    ],
+    "four_nodes": [
+        Row("four_node_records_per_s", "records, 1,000 to a transaction", "a second"),
+        Row("finality_slots_median", "finality at that load, median", "s"),
+        Row("finality_slots_p99", "finality at that load, 99th percentile", "s"),
+        Row("four_node_single_records_per_s", "records, one to a transaction", "a second"),
+    ],
+    "wan": [
+        Row("wan_good_final_s", "median finality at 100 records a second", "s"),
+        Row("wan_loss_final_s", "median finality at 2,000 a second, with 2 % packet loss", "s"),
+        Row("wan_outages_final_s", "longest wait when two nodes' connections die silently", "s"),
+        Row("wan_record_bytes", "traffic to each of ten nodes for a single CDR", "kB", 1e-3),
+    ],
+    "consensus": [
+        Row("finality_slots_p99_4", "finality with 4 producers, 99th percentile", "s"),
+        Row("finality_slots_p99_21", "finality with 21 producers, 99th percentile", "s"),
+        Row("vote_cpu_percent_21", "load of the busiest of 21 nodes", "% of a core"),
+    ],
+    "audit": [
+        Row("audit_records_per_s", "records audited on one core", "a second"),
+        Row("audit_two_jobs_records_per_s", "records audited on two cores", "a second"),
+        Row("reference_records_per_s", "records audited by the second implementation", "a second"),
+        Row("receipt_ms", "time to create and verify a receipt", "ms"),
+    ],
+    "way": [
+        Row("way_records_per_s", "Kamailio CDRs, until they are final", "a second"),
+        Row("way_agent_us", "the agent's CPU time for a Kamailio CDR", "µs"),
+        Row("way_agent_us_freeswitch", "the agent's CPU time for a FreeSWITCH CDR", "µs"),
+        Row("way_agent_us_asterisk", "the agent's CPU time for an Asterisk CDR", "µs"),
+        Row("way_node_us", "the node's CPU time for a record", "µs"),
+        Row("steady_post_cpu_ms", "a node's CPU time for a single CDR", "ms"),
+        Row("steady_post_written_kb", "a node's disk writes for a single CDR", "kB"),
+    ],
+    "wholesale": [
+        Row("wholesale_calls_per_s", "calls in a burst", "a second"),
+        Row("wholesale_call_us", "CPU time for a call in a burst", "ms", 1e-3),
+        Row("wholesale_steady_us", "CPU time for a call at 350 a second", "ms", 1e-3),
+        Row("wholesale_import_us", "CPU time for an imported call", "ms", 1e-3),
+        Row("wholesale_call_bytes", "disk space for a call", "bytes"),
+        Row("wholesale_rss_mb", "memory after the burst", "MB"),
+    ],
+    "closing": [
+        Row("closing_statement_ms", "CPU time to preview and close a statement, without its calls", "ms"),
+        Row("closing_call_us", "CPU time to preview and close a call", "ms", 1e-3),
+        Row("closing_audit_call_us", "CPU time to audit a call, with the vault", "ms", 1e-3),
+    ],
+    "wholesale_cgrates": [
+        Row("wholesale_simple_us", "CPU time for a call: `ledgerd serve`", "ms", 1e-3),
+        Row("wholesale_cgrates_postgresql_us", "CGRateS with PostgreSQL", "ms", 1e-3),
+        Row("wholesale_cgrates_us", "CGRateS in memory", "ms", 1e-3),
+    ],
+}
+SYSTEMS: Final = {
+    "four_nodes": ("**four nodes**", "signed, validated, final on all four"),
+    "cometbft": ("CometBFT, four validators", "in a block on all four, not validated"),
+    "one_node": ("**one node**", "on disk, signed, validated, final"),
+    "tessera": ("Tessera", "on disk, in a signed tree, not validated"),
+    "immudb": ("immudb", "on disk, provable, not validated"),
+    "agent": ("**an agent and a node**", "on disk, encrypted, signed, validated, final"),
+    "cgrates_postgresql": ("CGRateS with PostgreSQL", "on disk"),
+    "cgrates": ("CGRateS in memory", "lost when it stops"),
+}
+"""The systems of ``peers``, each with its name and what holds for a record that it has accepted."""
+COLUMNS: Final = {
+    "records_per_s": "records a second, batched",
+    "single_records_per_s": "records a second, single",
+    "latency_ms": "latency, ms",
+    "cpu_us": "CPU time for a record, µs",
+}
+
+
+def part_table(part: str, page: Path) -> str:
+    """Return the rows of a part that have been measured."""
+    figures = _read_figures(page)
+    rows = [
+        (row.label, f"{format_number(figures[row.key] * row.factor)} {row.unit}")
+        for row in ROWS[part]
+        if row.key in figures
+    ]
+    return table(("what", "measured"), rows) or NOT_MEASURED
+
+
+def peers_table(page: Path) -> str:
+    """Return a row for each system that has been measured."""
+    figures = _read_figures(page)
+    rows = []
+    for system, (name, promise) in SYSTEMS.items():
+        values = [figures.get(f"peer_{system}_{column}") for column in COLUMNS]
+        if any(value is not None for value in values):
+            rows.append((name, *("-" if value is None else format_number(value) for value in values), promise))
+    return table(("system", *COLUMNS.values(), "an accepted record is"), rows) or NOT_MEASURED
+
+
+def conditions_list(page: Path) -> str:
+    """Return where and when the figures were measured, and which runs were smaller or disturbed."""
+    runs = _read_figures(page).get("runs", {})
+    by_origin = defaultdict[str, list[str]](list)
+    by_caveat = defaultdict[str, list[str]](list)
+    for module, run in runs.items():
+        by_origin[f"Version {run['version']} on {run['date']}, with {run['machine']}"].append(f"`{module}`")
+        if run["size"] == "smoke":
+            by_caveat["**Not meaningful**, because measured with `--smoke`"].append(f"`{module}`")
+        elif run["size"] != 1:
+            by_caveat[f"With `--size {run['size']:g}`"].append(f"`{module}`")
+        if run["is_disturbed"]:
+            by_caveat["With other load on the machine"].append(f"`{module}`")
+    lines = [
+        f"- {condition}: {'all figures' if len(modules) == len(runs) else ', '.join(modules)}.\n"
+        for condition, modules in (by_origin | by_caveat).items()
+    ]
+    return "".join(lines) or NOT_MEASURED
+
+
+def format_number(value: float) -> str:
+    """Return a value with three significant digits, which is more than two runs agree on."""
+    rounded = float(f"{value:.3g}")
+    return f"{rounded:,.0f}" if abs(rounded) >= 100 else f"{rounded:g}"
+
+
+def _read_figures(page: Path) -> Any:
+    return json.loads(page.with_name(FILE_NAME).read_bytes())
