@@ -33,7 +33,10 @@ class Month(NamedTuple):
 
 
 def run() -> list[Figure]:
-    """Close a quiet month and a busy one. Their difference separates a statement's cost from a call's."""
+    """Close a quiet month and a busy one. Their difference separates a statement's cost from a call's.
+
+    The statements of a month cost as much as tens of thousands of calls, so a small ``--size`` measures mostly noise.
+    """
     with installed(make_partners(FIRST_WEEK)) as service, service.started():
         quiet = _live_through(service, MONTH_STARTS[1], QUIET_CALLS, earlier_calls=WARM_UP_CALLS)
         busy = _live_through(service, MONTH_STARTS[2], BUSY_CALLS, earlier_calls=WARM_UP_CALLS + QUIET_CALLS)
@@ -44,13 +47,16 @@ def run() -> list[Figure]:
         f"{month.statements} statements with {month.calls:,.0f} calls: {month.preview_s:.1f} + {month.closing_s:.1f} s"
         for month in (quiet, busy)
     )
-    return [
+    figures = [
         Figure("closing_statement_ms", "CPU time to preview and close a statement", 1e3 * statement_s, "ms", note=note),
         Figure("closing_call_us", "and for each call", 1e6 * call_s, "us"),
         Figure("closing_preview_call_us", "of which in the preview", 1e6 * preview_call_s, "us"),
         Figure("closing_audit_call_us", "CPU time to audit a call, with the vault", 1e6 * audit_call_s, "us"),
         Figure("closing_audit_mb", "the audit's peak memory", busy.audit.rss_mb, "MB"),
     ]
+    if scaled(full=True, smoke=False) and any(figure.value <= 0 for figure in figures):
+        raise RuntimeError(f"the months differ by less than the noise ({note}); use a larger --size")
+    return figures
 
 
 def split_cost(first: Month, second: Month, first_s: float, second_s: float) -> tuple[float, float]:
