@@ -35,16 +35,14 @@ export function statementMailsForm(own, chains, signal) {
   async function review(days, failures = []) {
     const { statements, problems } = await send({ ...days, is_preview: true }, signal);
     const choices = new Map(
-      statements
-        .filter(isUnsent)
-        .map((row) => [
-          row,
-          h("input", {
-            type: "checkbox",
-            checked: !isPayable(row),
-            "aria-label": `Send ${periodName(row.period)} to ${nameOf(row)}`,
-          }),
-        ]),
+      statements.filter(isUnsent).map((row) => [
+        row,
+        h("input", {
+          type: "checkbox",
+          checked: !isPayable(row),
+          "aria-label": `Send ${periodName(row.period)} to ${nameOf(row)}`,
+        }),
+      ]),
     );
     const sendChosen = () =>
       runForm(form, async () => {
