@@ -1,6 +1,6 @@
 """``ledgerctl web``: serves a page on which to check an invoice or compare two call files.
 
-Source: docs/settle/browser-check.md.
+Source: docs/settle/invoices.md, "In the browser".
 """
 
 from __future__ import annotations

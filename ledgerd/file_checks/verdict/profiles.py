@@ -1,6 +1,6 @@
 """Reads and writes profiles: TOML files with the choices that apply to all files of a supplier or a switch.
 
-Source: docs/settle/browser-check.md, "Supplier profiles".
+Source: docs/settle/invoices.md, "Supplier profiles".
 """
 
 from __future__ import annotations

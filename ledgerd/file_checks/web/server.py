@@ -1,6 +1,6 @@
 """Serves the page of ``ledgerctl web`` and answers its requests.
 
-Source: docs/settle/browser-check.md, "Security".
+Source: docs/settle/invoices.md, "Security".
 """
 
 from __future__ import annotations

@@ -18,7 +18,9 @@ ROOT = Path(__file__).parents[4]
 def test_documented_commands_print_the_shown_output_and_same_amount(tmp_path):
     amounts = []
     for page, folder in (("README.md", ROOT), ("docs/settle/invoices.md", ROOT / "examples" / "settlement")):
-        blocks = re.findall(r"^```\w*\n(.*?)^```", (ROOT / page).read_text(), flags=re.MULTILINE | re.DOTALL)
+        # test_profile_options.py runs the commands with profiles, whose output is not shown.
+        text = (ROOT / page).read_text().partition("\n## Supplier profiles\n")[0]
+        blocks = re.findall(r"^```\w*\n(.*?)^```", text, flags=re.MULTILINE | re.DOTALL)
         for index, block in enumerate(blocks):
             for command in re.findall(
                 r"^ledgerctl ((?:invoice|compare) .*)", block.replace("\\\n", ""), flags=re.MULTILINE

@@ -39,7 +39,7 @@ def test_profile_saved_by_files_command_is_used_by_invoice_command():
 
 @pytest.mark.slow
 def test_the_manual_s_commands_and_profile_work():
-    manual = (SAMPLES.parents[1] / "docs" / "settle" / "browser-check.md").read_text().replace("\\\n", "")
+    manual = (SAMPLES.parents[1] / "docs" / "settle" / "invoices.md").read_text().replace("\\\n", "")
     commands = re.findall(r"^ledgerctl (.*profile.*)", manual.replace("examples/settlement/", ""), re.MULTILINE)
     assert list(map(our_amount, commands)) == ["106.09", "106.09"]
     assert read_profile(Path("carrier.toml")).choices.timezone == "Europe/London"
