@@ -7,7 +7,7 @@ in at most eight runs and a lookup reads one page of each.
 The index is derived data: it is written only after its source is durable, and whatever is missing, damaged or does not
 match the source is rebuilt from the source. So it needs no log of its own, and backups leave it out.
 
-Source: docs/adr/0049.
+Source: docs/adr/0057.
 """
 
 from __future__ import annotations

@@ -9,7 +9,7 @@ fit into their home page continue in the next one::
 
 The CRC starts from the page's number, so a page of zeros or a misplaced page is detected too.
 
-Source: docs/adr/0049.
+Source: docs/adr/0057.
 """
 
 from __future__ import annotations
