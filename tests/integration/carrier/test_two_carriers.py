@@ -1,4 +1,4 @@
-"""The tutorials and the README's carrier work as typed, on one or two machines (linked network namespaces)."""
+"""The tutorials and the README's two carriers work as typed, on one or two machines (linked network namespaces)."""
 
 import os
 import re
@@ -118,9 +118,14 @@ def machines(tmp_path):
 def write_cdrs(file, day, channel, destination):
     """Write Asterisk's Master.csv with CALLS, and a call that has nothing to do with the partner."""
     rows = [(number, seconds, channel, destination) for number, seconds in CALLS] + [("+4930901820", 99, "100", "101")]
-    with file.open("w") as output:
+    append_cdrs(file, day + timedelta(hours=9), rows)
+
+
+def append_cdrs(file, first_start, rows):
+    """Add a call an hour to Master.csv. A row has the called number, the seconds and the two channels."""
+    with file.open("a") as output:
         for index, (number, seconds, source, target) in enumerate(rows):
-            start = day + timedelta(hours=9 + index)
+            start = first_start + timedelta(hours=index)
             times = [f"{start + timedelta(seconds=offset):%Y-%m-%d %H:%M:%S}" for offset in (0, 5, 5 + seconds)]
             texts = [
                 "",
@@ -165,6 +170,26 @@ def wait_until_compared(machine, partner):
     wait_for(lambda: agreed.search(machine.run(f"ledgerctl account {partner} yesterday")), machine.everything)
 
 
+def check_the_readmes_difference(alpha, beta, start):
+    """Report one call as 600 and as 660 seconds, and wait until each carrier prints what the README shows."""
+    append_cdrs(alpha.folder / "Master.csv", start, [("+447700900051", 600, "office", "beta")])
+    append_cdrs(beta.folder / "Master.csv", start, [("+447700900051", 660, "alpha", "customer")])
+    blocks = [block for block in blocks_of("README.md") if block.section == "See where two carriers disagree"]
+    for machine, block in zip((alpha, beta), blocks, strict=True):
+        shown = re.sub(r"\d{4}-\d\d-\d\d [\d:]{8}", f"{start:%Y-%m-%d %H:%M:%S}", block.answer)
+        assert wait_for_difference(machine, block.commands) == shown
+
+
+def wait_for_difference(machine, command):
+    """Return what the command prints once it lists a call that both have recorded."""
+
+    def attempt():
+        printed = machine.run(command)
+        return printed.rstrip() if "differs" in printed else None
+
+    return wait_for(attempt, machine.everything)
+
+
 def test_the_page_has_at_most_twelve_commands_and_writes_no_file():
     commands = [command for _, command in commands_of("Steps")]
     assert 0 < len(commands) <= 12
@@ -206,6 +231,8 @@ def test_two_carriers_reach_an_agreed_balance(machines):
     unsigned = "LEDGERD_HOME=/dev/null ledgerctl records --url http://127.0.0.1:8080/chains/beta"
     assert "token" in alpha.run(f"! {unsigned}")
     alpha.run(f"echo {token.strip()} > token && {unsigned} --token-file token")
+
+    check_the_readmes_difference(alpha, beta, midnight + timedelta(hours=15))
 
 
 UPLOAD = """
@@ -249,11 +276,13 @@ def test_a_newcomer_connects_a_platform_to_the_service(machines):
     wait_for(lambda: "PJSIP/beta" in alpha.run_when_in_step("ledgerctl trunks list"), alpha.everything)
 
 
-def test_the_call_from_the_readmes_program_is_billed(machines):
-    alpha, readme = machines["alpha"], (ROOT / "README.md").read_text()
+def test_the_call_from_the_tutorials_program_is_billed(machines):
+    alpha = machines["alpha"]
+    page = "docs/start/first-call.md"
+    text = (ROOT / page).read_text()
     (alpha.folder / "examples").symlink_to(ROOT / "examples")
-    (alpha.folder / "program.py").write_text(re.search(r"^```python\n(.*?)^```", readme, re.MULTILINE | re.DOTALL)[1])
-    (block,) = (block for block in blocks_of("README.md") if block.section == "Run a carrier")
+    (alpha.folder / "program.py").write_text(re.search(r"^```python\n(.*?)^```", text, re.MULTILINE | re.DOTALL)[1])
+    (block,) = blocks_of(page)
     *set_up, serve = logical_lines(block.commands)
     for command in set_up:
         alpha.run(command)
@@ -262,10 +291,10 @@ def test_the_call_from_the_readmes_program_is_billed(machines):
     assert re.fullmatch(
         r"(trying again: beta-own: this chain is not running.*\n)*final\n", alpha.run("python3 program.py")
     )
-    command, balance = re.search(r"`(ledgerctl account beta)` shows `(.*?)`", readme).groups()
+    command, balance = re.search(r"`(ledgerctl account beta)` shows `(.*?)`", text).groups()
     assert balance == "alpha pays beta 0.85 EUR"  # ten minutes at 0.085 EUR
     wait_for(lambda: balance in alpha.run_when_in_step(command), alpha.everything)
-    mos, wh, grams = re.search(r"MOS of (\S+) and .* (\S+) Wh and (\S+) g CO2e", readme).groups()
+    mos, wh, grams = re.search(r"MOS of (\S+) and .* (\S+) Wh and (\S+) g CO2e", text).groups()
     # The traffic is summed after the account has the call, and the command waits only briefly for that.
     figures = re.compile(rf"(?s)total .* {mos} .*total .* {wh} +{grams}\n")
     wait_for(lambda: figures.search(alpha.run("ledgerctl traffic")), alpha.everything)

@@ -76,7 +76,7 @@ ELSEWHERE = {
     ("docs/operate/workers.md", "Add a worker"): (3, "tests/integration/carrier/workers/test_workers.py"),
     ("docs/operate/availability.md", "Take over"): (1, "tests/integration/carrier/test_availability.py"),
     ("docs/operate/availability.md", "A member without a node"): (4, "tests/integration/carrier/test_availability.py"),
-    ("README.md", "Run a carrier"): (1, "tests/integration/carrier/test_two_carriers.py"),
+    ("docs/start/first-call.md", "Steps"): (1, "tests/integration/carrier/test_two_carriers.py"),
     ("docs/connect/kamailio.md", "With the development cluster"): (
         1,
         "tests/integration/project/test_wheel.py",
