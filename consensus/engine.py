@@ -99,6 +99,10 @@ RESEND_SLOTS = 2
 class Engine(KnownChain):
     """Follows the chain for one node, makes its blocks and votes, and decides which blocks are final.
 
+    From ``KnownChain``, it has ``tree`` (the final block and all known blocks above it), ``head`` (the latest block of
+    the best branch), ``final`` (the latest final block on disk), ``index`` (the record keys and transaction ids in
+    final blocks) and ``guard`` (the limits that keep this node from contradicting its own signatures).
+
     Attributes:
         pending: The transactions that are not final yet.
         votes: The verified votes for blocks above the final one.
@@ -139,6 +143,7 @@ class Engine(KnownChain):
         """
         supported_rules = AllRulesSupported() if supported_rules is None else supported_rules
         keys = {node_key.key_id: node_key for node_key in (key, next_key) if node_key is not None}
+        # This sets ``tree``, ``head``, ``final``, ``index``, ``chain_id`` and an empty ``guard``.
         super().__init__(genesis, store, keys, check, supported_rules.check_version)
         # This is called only for the error that it raises if the rules are not supported.
         supported_rules.rules_of(self.head.chain.state)

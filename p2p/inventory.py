@@ -12,6 +12,9 @@ Each transaction has an ``InventoryEntry``, which goes through these stages::
     CHECKING   it has arrived, and the caller checks and stores it
     HELD       it is on disk, and stays in the inventory until it is final or expires
 
+A transaction that was fetched for an old block is *quiet*: it is not announced, and its entry is removed as soon as it
+is stored, instead of staying HELD.
+
 In the ordinary case, a push goes straight to CHECKING (``receive_transactions``). The caller stores the transaction and
 calls ``transactions_stored``, and the peers' confirmations (``receive_stored``) make it accepted. Requests are for the
 transactions that no push has brought.
@@ -180,6 +183,7 @@ class Inventory:
             is_any_new = self._receive_transaction(tx_id, raw, peer, now_ms) or is_any_new
 
         # A node sends only what it has on disk, so a producer's message also confirms these transactions.
+        # ``set_sender`` also chooses whom ``_count_storing_producer`` counts, until it is next called.
         is_producer = self._quorums.set_sender(peer.key_id)
         if is_producer:
             for tx_id in ids:
@@ -436,6 +440,8 @@ class Inventory:
         peer = self._peers.get(sender)
         if peer is not None:
             entry.holders &= ~peer.bit
+        # A wrong body is treated like a failed request. The entry is ASKED only for a moment, and no request is made
+        # here: ``_requeue`` makes it WANTED, or removes it.
         entry.stage = TransferStage.ASKED
         self._requeue(tx_id, entry, None)
 
@@ -689,6 +695,9 @@ class Inventory:
 
     def _count_storing_producer(self, tx_id: bytes, entry: InventoryEntry) -> None:
         """Count the producer given to ``QuorumCounter.set_sender`` as one that has stored a transaction.
+
+        The caller sets it once for all transactions of a message. Most of them were stored by the same producers, so
+        the counter decides only once for each such set whether it is now a quorum.
 
         Once a quorum has stored it, the transaction is accepted.
         """

@@ -85,7 +85,10 @@ def mos_milli(scale: Scale, r_milli: int) -> int:
 
 
 def r_milli_of(scale: Scale, mos: int) -> int:
-    """Return the least R of this scale, in thousandths, that gives at least a MOS, in millionths.
+    """Return an R of this scale, in thousandths, that gives at least a MOS, in millionths.
+
+    It is the least narrowband R, scaled and rounded. It need not be the least on this scale: ``mos_micro`` rounds on
+    the way back, so one thousandth less may give the same MOS.
 
     Raises FieldError for a MOS outside 1 to 4.5; see ``emodel.r_milli_of``.
     """

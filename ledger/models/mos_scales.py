@@ -1,8 +1,9 @@
 """The scales of MOS and R for each audio band, and the words for values on them.
 
-ITU-T P.800.1 distinguishes the MOS of narrowband, wideband, super-wideband and fullband calls: 4.4 is the best possible
-narrowband call, but only a fair wideband one. So the words are only a help for people, and not part of a record; a
-figure is always shown with its method and band.
+ITU-T P.800.1 distinguishes the MOS of narrowband, wideband, super-wideband and fullband calls. Each band has its own
+scale, so a narrowband call with 4.4 sounds worse than a wideband call with 4.4, although ``mos_class`` calls both "very
+good". So the words are only a help for people, and not part of a record; a figure is always shown with its method and
+band.
 """
 
 from __future__ import annotations

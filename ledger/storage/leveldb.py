@@ -312,6 +312,13 @@ class LevelStore(Store):
 
         Damage is not raised, but recorded in ``damage`` and in the portion. The rest of a damaged segment file is then
         skipped, or all other rows if LevelDB is damaged. Raises StoreError if the store is closed meanwhile.
+
+        The rows are verified first, and then the segment files. ``place`` says where to continue in either::
+
+            empty                              at the first row
+            a row's key and a zero byte        at the next row, because no key lies between the two
+            _END                               at the first segment
+            _END + TAIL.pack(segment, offset)  at that offset of that segment
         """
         try:
             while place < _END:
@@ -321,6 +328,7 @@ class LevelStore(Store):
                 yield VerifiedPortion(sum(len(row_key) + len(value) for row_key, value in rows), place)
         except StoreDamaged as error:
             yield VerifiedPortion(0, place := _END, error)
+        # A bare ``_END`` is padded to segment 0, offset 0.
         first, offset = TAIL.unpack(place[len(_END) :].ljust(TAIL.size, b"\0"))
         # A segment never changes up to where it ended.
         ends = {**segment_sizes(self._own_rows()), self._segments.tail[0]: self._segments.tail[1]}

@@ -47,6 +47,9 @@ def read_call_rates(log: AccountLog, tables: DatabaseReader, call: Mapping[str, 
     start_ms = round(call["start"].timestamp() * 1000)
     if call["price_ours"] is None or not call["seconds_ours"]:
         return CallRates([])
+    # A call is stored with its price, but not with its rate. ``UsedRates`` finds the rates that give that price, as it
+    # does for a statement, and takes an ``OwnCall``. It reads neither ``is_corrected``, ``answer_ms`` nor ``talk_ms``,
+    # so these are placeholders. The query adds the product.
     priced = [
         OwnCall(
             start_ms=start_ms,

@@ -1,5 +1,15 @@
 """Checks the books, the accounts, the rates and the manifests against the checkpoints on the carrier's chain.
 
+Terms:
+
+- A *checkpoint* is a transaction with a ``LogRange`` for each of two logs: the books, and the router's manifests.
+- A line or a manifest is *anchored* once a checkpoint's digest covers it. Any later change then shows.
+- A *seal* is a keyed hash at the start of a line of the books. It protects the lines that are not anchored yet, but
+  only against someone who lacks the carrier's secret.
+- A log *restarts* if it cannot continue its last range, for example after it was restored from an older backup. The
+  numbers of the lost items are then used again, so earlier ranges with those numbers can no longer be checked.
+- A chain is *adopted* if it began with a protocol version that has no checkpoints.
+
 Source: docs/spec/carrier-checkpoints.md.
 """
 
@@ -50,9 +60,12 @@ class LogRange(Array, frozen=True, gc=False):
     """Some lines of the books, or some manifests."""
 
     restarts: int
+    """How often the log had restarted when the range was written."""
     first: int
     last: int
+    """With ``first``, the numbers of the items that ``digest`` covers; 0 before the log's first item."""
     time_ms: int
+    """When the service read the last line, or the time of the last manifest."""
     digest: bytes
 
 
@@ -99,6 +112,12 @@ class _ManifestRanges:
         return Anchored(checkpoint, LogRange(*fields))
 
     def add(self, checkpoint: int, span: LogRange) -> None:
+        """Add a checkpoint's range, and drop those that it supersedes.
+
+        Example. The ranges are 1-10, 11-20 and 21-30. The vault is then restored to manifest 15, and the next range is
+        16-18, with one more restart. It supersedes 11-20 and 21-30, whose manifests are partly or wholly lost.
+        """
+        # A checkpoint without new manifests repeats the previous range.
         if self and self[-1].range == span:
             return
         while self and self[-1].range.restarts < span.restarts and self[-1].range.last >= span.first:
@@ -175,6 +194,7 @@ def check_books(checkpoints: Checkpoints, books: Books, files: CarrierFiles, fin
     _check_restarts(checkpoints.books, books, findings)
     anchored_lines = 0
     for number, span in checkpoints.books:
+        # Ranges from before the last restart may cover lines that were lost. ``_check_restarts`` reports that.
         if span.restarts < checkpoints.books[-1].range.restarts:
             continue
         if span.last > len(books.hashes):
@@ -264,7 +284,10 @@ def check_batches(checkpoints: Checkpoints, db: sqlite3.Connection | None, end_m
     ranges = checkpoints.batches
     count = len(checkpoints.batches)
     findings.skip("Checkpoints of manifests that were lost with the router's vault", ranges.lost)
-    lowest = db.execute("SELECT min(number) FROM manifest").fetchone()[0] if db else 0
+    lowest_stored = db.execute("SELECT min(number) FROM manifest").fetchone()[0] if db else 0
+
+    # The vault may be behind the chain. Leave out the latest ranges, back to one whose last manifest it has. The time
+    # must match too, because a restored vault gives the same numbers to other manifests.
     is_stored = "SELECT 1 FROM manifest WHERE number = ? AND time_ms = ?"
     while count:
         latest = ranges[count - 1].range
@@ -274,11 +297,16 @@ def check_batches(checkpoints: Checkpoints, db: sqlite3.Connection | None, end_m
         count -= 1
     if db is None:
         return
+
+    # Hash each remaining range again, unless it has expired. Manifests expire oldest first, and those of a range are no
+    # older than the end of the range before it. If that is too recent, missing manifests were removed, and fail.
     expiry_ms = end_ms - MANIFESTS_KEPT_MS + DAY_MS
     previous_ms = checkpoints.began_ms
     for number, span in map(ranges.__getitem__, range(count)):
         where = f"manifests {span.first} to {span.last}"
-        if span.first < lowest and previous_ms <= expiry_ms:
+        lacks_first_manifest = span.first < lowest_stored
+        may_have_expired = previous_ms <= expiry_ms
+        if lacks_first_manifest and may_have_expired:
             findings.skip("Checkpoints of manifests that have expired", 1)
         elif _hash_manifests(db, span) != span.digest:
             findings.fail("checkpoints", where, f"changed or removed since checkpoint {number}")
@@ -327,7 +355,19 @@ def check_named_data(account: Account, schedule: Schedule, findings: Findings) -
 
 
 def _hash_uploads(account: Account, schedule: Schedule) -> dict[str, str]:
-    """Return the hash of each upload's rows, by name. Raises StoreDamaged if a row belongs to none."""
+    """Return the hash of each upload's rows, by name. Raises StoreDamaged if a row belongs to none.
+
+    A row has the rates of one prefix (``stated``) in one series of decks. It applies from ``first_upload`` onwards in
+    ``current_code``, and until ``last_upload`` in ``earlier_code``. An upload's hash covers a ``+`` line for each row
+    with rates that it added, and then a ``-`` line for each row that it ended. Later uploads change neither.
+
+    Example. Upload 1 gives prefix 49 of series S the rates OLD, and upload 2 replaces them with NEW::
+
+        table         first_upload  last_upload  in upload 1  in upload 2
+        earlier_code  1             1            +S,49,OLD    -S,49,1
+        current_code  2                                       +S,49,NEW
+    """
+    # Both queries return the number of an upload, and one of its lines.
     added = """SELECT first_upload, '+' || series || ',' || prefix || ',' || stated FROM (
             SELECT series, prefix, first_upload, stated FROM current_code
             UNION ALL SELECT series, prefix, first_upload, stated FROM earlier_code
@@ -344,6 +384,10 @@ def _hash_uploads(account: Account, schedule: Schedule) -> dict[str, str]:
 
 
 def _find_stray_rows(schedule: Schedule) -> Iterator[str]:
+    """Yield the prefix of each row that could change a price without changing the hash of a stored upload.
+
+    Such a row was added or ended by an upload that does not exist, or has ended without a current row to succeed it.
+    """
     query = """SELECT prefix FROM current_code WHERE first_upload NOT BETWEEN 1 AND :last
         UNION ALL SELECT prefix FROM earlier_code AS earlier
         WHERE first_upload NOT BETWEEN 1 AND :last OR last_upload + 1 NOT BETWEEN 1 AND :last OR NOT EXISTS (

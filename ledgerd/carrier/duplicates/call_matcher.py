@@ -13,6 +13,9 @@ Terms:
 - A ``Sighting`` is an earlier CDR. The *original* of a side is the CDR from which that side was first delivered.
 - A *near miss* is a pair in doubt. A CDR that is held for it *claims* the earlier call's side, so that no weaker
   candidate is held for the same side.
+- A claim's *rank* is lower if it is stronger. ``BY_CALL_ID`` (-2) rests on an equal Call-ID, and ``BY_SOURCE`` (-1) on
+  a whole source that repeats another in a different time zone. From 0 up, it is the distance between the two CDRs in
+  milliseconds, with a penalty for a likely redial (``NearMiss.rank``).
 - A *leader* is the first of several CDRs of one call in the same step and source. Only it is matched with other
   sources; the rest find it later by its Call-ID.
 
@@ -238,6 +241,7 @@ class CallMatcher:
             if suspect.rank is not None:
                 taken_sides += suspect.sides
 
+        # Stored claims on the sides that this step has taken lapse, unless they rest on the Call-ID or have no rank.
         self._savers.append(partial(claims.save, held=rows_by_index, lapsed=claims.outranked_by(taken_sides)))
 
     def _named_sides(self, index: int) -> Holders:
@@ -283,6 +287,7 @@ class CallMatcher:
         for direction, original in self._originals_of(index, earlier).items():
             side = _side_name(direction, original)
             is_matched = any(other.cdr.writer == writer for other in self.nearby.cdrs_of_side(original, direction))
+            # Only a claim by Call-ID or by time zone keeps the side. One by similar times is weaker, and gives way.
             if direction in named and not is_matched and not self._claims.is_claimed(side, BY_SOURCE):
                 sides.append(side)
         return sides

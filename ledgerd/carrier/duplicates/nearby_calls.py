@@ -15,6 +15,14 @@ Terms:
 - A *slot* is a span of about four minutes. The hash of a number changes with each slot, so that the stored hashes do
   not link a person's calls. Numbers can therefore be compared only after they are hashed for the same slot.
 
+The layout of a key, from its highest bits to its lowest::
+
+    | setup_ms >> 18 | 2 more bits of the time | hash of the Call-ID, 31 bits |
+
+    key >> NUMBER_SLOT_SHIFT    the slot (262 s): the first field
+    key >> CALL_ID_BITS         the key slot (66 s): the first two fields
+    key & CALL_ID_MASK          the hash of the Call-ID
+
 Example. The platform reported a call that began at 10:00:00, and it was remembered.
 
 1. The platform sends the CDR again. It has the same key, so one look-up finds the first. If the call began within two

@@ -37,7 +37,11 @@ def _make_room(
     row_of: dict[Call, int],
     exhausted: set[Call],
 ) -> None:
-    """Give a row a call by moving other rows to free calls. If that fails, add the calls tried to ``exhausted``."""
+    """Give a row a call by moving other rows to free calls. If that fails, add the calls tried to ``exhausted``.
+
+    This is a breadth-first search for an *augmenting path*. Example: row 2 fits only call X, which row 1 has, and row 1
+    also fits the free call Y. The search notes that 2 wants X and 1 wants Y. Then 1 takes Y, and 2 takes X.
+    """
     wanted_by = dict[Call, int]()
     rows = deque([unmatched])
     while rows:
@@ -49,10 +53,14 @@ def _make_room(
             if call in row_of:
                 rows.append(row_of[call])
                 continue
+            # This call is free. Walk the path backwards: each row takes the call that it wants and frees the one that
+            # it had, until the unmatched row, which had none.
             freed: Call | None = call
             while freed is not None:
                 taker = wanted_by[freed]
                 row_of[freed] = taker
-                call_of[taker], freed = freed, call_of.get(taker)
+                given_up = call_of.get(taker)
+                call_of[taker] = freed
+                freed = given_up
             return
     exhausted.update(wanted_by)

@@ -202,6 +202,9 @@ class RepeatFinder:
     def route_of(self, index: int) -> Route | Doubt | None:
         """Decide how a call is routed, in view of earlier ones.
 
+        This is not only a query. For a repeat, it notes the match in ``_matches`` and the earlier partners in
+        ``_repeated``, and ``_route_of_repeat`` sets ``is_repeat`` and ``repeated_for`` of the ``RoutedCall``.
+
         Returns:
             None if the route by the present trunks stands, as for any new call; a ``Doubt`` if a person has to decide
             whether the CDR is a duplicate; otherwise the route to use instead.
@@ -234,6 +237,7 @@ class RepeatFinder:
         is_resumed = bool(interrupted) and earlier_partners <= call.routed.sent and not history.recorded
         history.deliveries.extend(interrupted)
 
+        # From here on, None means that the earlier deliveries change nothing, and not that the call is new.
         route = self._route_of_repeat(index, history, is_resumed=is_resumed)
         if route is not None and not is_resumed:
             self._repeated[index] = earlier_partners & call.routed.repeated_for
@@ -287,6 +291,7 @@ class RepeatFinder:
             for delivery in history.deliveries
             if not self._is_retired(delivery.chain)
         )
+        # No earlier delivery can be repeated, and none has to be avoided.
         if not repeatable and not history.recorded:
             return None
 
@@ -298,6 +303,7 @@ class RepeatFinder:
         kept.sort(key=lambda delivery: len(delivery.routes))
         recorded_for = {route.partner for route in recorded}
         served = (recorded_for | _partners_in(kept)) - withdrawn
+        # The call itself already knows of all these partners, as a held one may, or none of them is left.
         if served <= routed.sent:
             return None
 

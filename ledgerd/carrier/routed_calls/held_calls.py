@@ -2,6 +2,37 @@
 
 It also counts every routed call under exactly one state, and answered calls by day for the reconciliation.
 
+Three sets of words say what became of a call:
+
+- Its *state* is where it is now. Each call has one, and moves from one count to another when it changes.
+- Its *row fate* is what the step that first read it did with it. That step's manifest has it, and it never changes.
+- An *outcome* (see ``call_counts``) is a sum by day. Only answered calls count, once for each of their partners.
+
+``RoutedCall.state`` takes the first line that applies::
+
+    state       the call                                     held        row fate     outcome
+    unreadable  has become a dead letter                     no          rejected     rejected
+    waiting     waits for a chain or an agreement            yes         held         -
+    repeated    is a repeat, and went to no further partner  if is_open  repeated     duplicate
+    delivered   has gone to a partner                        if is_open  delivered    delivered
+    unassigned  may yet get a partner, and is no attempt     yes         held         -
+    other       has no partner                               if is_open  no_partner   own
+
+A repeat is not ``repeated`` if it was already counted as delivered, or if it is open and has gone nowhere yet.
+
+The outcome ``delivered`` is counted with each delivery, whatever the state. The other three are counted once the call
+is not held, and only for what was not delivered (``held_count``). The answer of the carrier's chain can override the
+row fate (``row_fate``). Deleting a held call that still lacks a delivery moves it to ``expired`` or ``erased``.
+
+Example. An answered call goes from customer A to supplier B, whose chain does not run at first::
+
+    step               sent  waits_for  states                    outcomes
+    1. it arrives      A     B          waiting +1                received +1, transit +1, delivered (A) +1
+    2. B's chain runs  A B   -          waiting -1, delivered +1  delivered (B) +1
+
+So ``received`` and ``transit`` add up to two sides. After step 1, one is delivered and one is held; after step 2, both
+are delivered. In step 2, ``counted_as`` is ``waiting`` and ``counted_for`` has A and B, so nothing is counted twice.
+
 Source: docs/operate/service.md, "Where a call goes".
 """
 
@@ -95,13 +126,24 @@ class PreparedSide(msgspec.Struct, array_like=True, gc=False):
 
 @dataclass(slots=True)
 class RoutedCall:
-    """A call on its way through the router."""
+    """A call on its way through the router.
+
+    Its fields are of three kinds:
+
+    - Stored while it is held: ``documents``, ``taken_ms``, ``end_ms``, ``sent``, ``waits_for``, ``setup_ms``,
+      ``seconds``, ``routes`` and ``open_sides``.
+    - Taken from its row, so that ``HeldCalls.save`` counts only what changes: ``number``, ``counted_as`` and
+      ``counted_for``.
+    - All others describe the present step, and start afresh whenever a held call is read.
+    """
 
     documents: Documents
     taken_ms: int
     end_ms: int
     sent: frozenset[str] = frozenset()
+    """The partners whose chains have it. The carrier's own name stands for a delivery without a partner."""
     waits_for: frozenset[str] = frozenset()
+    """The partners, or the carrier itself, for which it cannot be delivered yet."""
     is_open: bool = False
     """Whether it is held because assigning a trunk may give it a further partner."""
     is_unreadable: bool = False
@@ -173,8 +215,12 @@ class RoutedCall:
         self.delivered.append(delivery)
 
     def held_count(self, carrier: str) -> int:
-        """Return how often it counts while it is held: for each partner that it waits for, or once if it has none."""
-        return len(self.waits_for - {carrier}) or (0 if self.sent - {carrier} else 1)
+        """Return how often it counts as undelivered: for each partner that it waits for, or once if it has none."""
+        awaited_partners = self.waits_for - {carrier}
+        if awaited_partners:
+            return len(awaited_partners)
+        served_partners = self.sent - {carrier}
+        return 0 if served_partners else 1
 
     def state(self, carrier: str) -> str:
         """Return the state to count it under. carrier: the name that stands for calls without a partner."""
@@ -182,6 +228,7 @@ class RoutedCall:
             return UNREADABLE
         if self.waits_for:
             return WAITING
+        # A held call that was counted as delivered does not become a repeat afterwards.
         is_only_repeat = self.is_repeat and self.sent <= self.repeated_for and self.counted_as != DELIVERED
         # A copy that is held names a trunk that the call's other CDRs lack.
         if is_only_repeat and (self.sent or not self.is_open):
@@ -198,10 +245,14 @@ class RoutedCall:
             return "rejected"
         if state in {WAITING, UNASSIGNED} or not self.side_fates:
             return _ROW_FATES[state]
+
+        # The carrier's chain has answered for its sides. The row is a repeat unless something about it was new.
         # An interrupted step may have recorded it, and has no manifest.
         is_resumed = bool(self.repeated_for) and not self.is_repeat
+        # Only deliveries to the carrier's chain have a fate, so any further one went to another chain.
         is_new_elsewhere = len(self.delivered) > len(self.side_fates) and state == DELIVERED
-        if not (is_resumed or is_new_elsewhere or SideFate.RECORDED in self.side_fates):
+        is_newly_recorded = SideFate.RECORDED in self.side_fates
+        if not (is_resumed or is_new_elsewhere or is_newly_recorded):
             return "repeated"
         return "delivered" if self.sent - {carrier} else "no_partner"
 
@@ -265,6 +316,7 @@ class HeldCalls:
         """Count calls, and hold, update or release each, in the open transaction of ``db``; return the counts."""
         changes = Counter({AMBIGUOUS: ambiguous})
         by_day = CountChanges()
+        # ``alike`` has the seconds of each call that ``call`` stands for, including its own.
         for call, alike in _merge_delivered(calls):
             state = call.state(self._carrier)
             is_held = (call.is_open or bool(call.waits_for)) and not call.is_unreadable
@@ -292,25 +344,34 @@ class HeldCalls:
     def _daily_counts(self, call: RoutedCall, outcome: str) -> Iterator[tuple[str, str, str, int]]:
         """Yield what a step did with a call: an outcome, its partner and chain, and how often the call counts for it.
 
+        The count may be 0, or negative if the call has lost a partner. The module's docstring has an example.
+
         outcome: of what was not delivered; empty if that is held.
         """
-        before = call.counted_for
+        counted_partners = call.counted_for
         partners = (call.sent | call.waits_for) - {self._carrier}
-        if before is None:
+        if counted_partners is None:
             yield call_counts.RECEIVED, "", "", 1
             # Release 1.1.0 may have delivered it.
             for partner in call.sent.difference([self._carrier], *(each.partners for each in call.delivered)):
                 yield call_counts.DELIVERED, partner, "", 1
-        yield call_counts.TRANSIT, "", "", max(len(partners), 1) - max(len(before or ()), 1)
+
+        # RECEIVED covers one side, even of a call without a partner. TRANSIT covers any other.
+        sides_now = max(len(partners), 1)
+        sides_counted = max(len(counted_partners or ()), 1)
+        yield call_counts.TRANSIT, "", "", sides_now - sides_counted
+
         for delivery in call.delivered:
             for partner in partners.intersection(delivery.partners):
+                # A loop goes back to the partner that it came from. It has two sides, but only one was counted above.
                 is_loop = [route.partner for route in delivery.routes].count(partner) == 2
-                yield call_counts.TRANSIT, "", "", is_loop
-                sides = 1 + (is_loop and not delivery.completes_loop)
+                yield call_counts.TRANSIT, "", "", 1 if is_loop else 0
+                delivers_both_sides = is_loop and not delivery.completes_loop
+                sides = 2 if delivers_both_sides else 1
                 yield call_counts.DELIVERED, partner, delivery.chain, sides
                 if (delivery, partner) in call.delivered_again:
                     yield call_counts.DELIVERED_AGAIN, partner, delivery.chain, sides
-                yield call_counts.UNREFERENCED, partner, "", partner in delivery.unreferenced
+                yield call_counts.UNREFERENCED, partner, "", 1 if partner in delivery.unreferenced else 0
         if outcome:
             yield outcome, "", "", call.held_count(self._carrier)
 
@@ -423,7 +484,7 @@ class HeldCalls:
         with self._vault.read_connection() as db:
             rows = db.execute(query, (READ_CALLS,)).fetchall()
         calls = [
-            _DeletedCall(number, state, setup_ms, seconds, partners=[""] * (state == UNASSIGNED))
+            _DeletedCall(number, state, setup_ms, seconds, partners=_nameless_partner(state))
             for number, state, setup_ms, seconds, taken_ms in rows
             if taken_ms < before_ms
         ]
@@ -442,7 +503,7 @@ class HeldCalls:
                 call.counted_as,
                 call.setup_ms,
                 call.seconds,
-                partners=call.waits_for or [""] * (call.counted_as == UNASSIGNED),
+                partners=call.waits_for or _nameless_partner(call.counted_as),
             )
             for call in held
         ]
@@ -575,6 +636,14 @@ def held_documents_in(db: sqlite3.Connection, vault: Vault) -> Iterator[tuple[in
     if db.execute("SELECT 1 FROM sqlite_master WHERE name = 'held_call'").fetchone() is not None:
         for name, taken_ms, body in db.execute("SELECT name, taken_ms, body FROM held_call"):
             yield from ((*document, taken_ms) for document in _decode(vault.decrypt_with_member_secret(body, name)))
+
+
+def _nameless_partner(state: str) -> list[str]:
+    """Return the partners to count a deleted call for, if it waits for none.
+
+    An unassigned call counts once, under an empty name. Any other keeps the state that it was counted under.
+    """
+    return [""] if state == UNASSIGNED else []
 
 
 def _merge_delivered(calls: Iterable[RoutedCall]) -> Iterable[tuple[RoutedCall, list[int]]]:

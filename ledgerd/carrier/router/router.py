@@ -11,6 +11,8 @@ Terms:
   it separates the documents that are routed from those that are not.
 - A call is *held*, encrypted, if it cannot be delivered yet, for example because its trunk is not assigned. A *review*
   routes the held calls again, a page in each step.
+- A *gap* is a span for which accepted CDRs may have been lost, as after a restore. It lasts until the operator confirms
+  that they were resent (``spool_gap``). ``_row_before_gap`` means something else: a jump in the manifests' rows.
 - An *inlet* takes the calls of one chain. That of the carrier's own chain is a ``Committer``, which records them at
   once. Any other appends them to the chain's own spool.
 - A *manifest* says which rows of the spool a step has read, what became of them, and which transactions have them.
@@ -135,6 +137,9 @@ class _StepEnd(NamedTuple):
 
 class Router(SpoolService):
     """Passes calls to the agents of chains, one ``step`` after the other; ``start`` begins the work.
+
+    The base classes provide ``directory``, ``vault``, ``intake`` (which stores arriving CDRs), ``_spool`` and its
+    ``_writer``, ``_waiting`` (the parts that wait for others of their call), ``_letter_handler`` and ``_log``.
 
     Attributes:
         store: everything that the router keeps in its vault.
@@ -541,6 +546,7 @@ class Router(SpoolService):
             return False
 
         # A restored vault may hold a call whose other side was recorded later. Only its resent CDR links the two.
+        # ``has_gap`` says that the vault lacked some calls when it was opened.
         is_resent_transit_call = self.store.has_gap and len(repeat.repeated_for) > 1
         # Otherwise, the CDR must have gone to a partner that did not have the call before.
         return is_resent_transit_call or bool(repeat.sent - repeat.repeated_for)

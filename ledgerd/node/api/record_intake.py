@@ -242,7 +242,8 @@ class RecordIntake:
     async def store(self, incoming: Sequence[IncomingRecord]) -> list[Outcome]:
         """Store records durably; return the result of each, in order.
 
-        Raises Overloaded or StoreError. After such an error, none of the new records counts as stored.
+        Raises Overloaded, AllowanceExceeded, TransactionRefused or StoreError. A request may take several writes, so
+        some of its records may be stored despite an error. The sender can submit all again: none is stored twice.
         """
         is_full = self._waiting_records + len(incoming) > RECORDS_WAITING_MAX or self._node.engine.pool.is_full
         if is_full and not are_all_emergency([record.record for record in incoming]):

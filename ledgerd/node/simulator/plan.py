@@ -177,8 +177,8 @@ def draw_plan(
     kinds = _choose_faults(random, faults)
     nodes = producers + extra_members
     founders = nodes - random.randrange(2) if extra_members else nodes
-    bears = faults_tolerated(PERMANENT_MEMBERS if extra_members else producers)
-    liars = random.sample(range(nodes), bears) if Fault.BYZANTINE in kinds else []
+    liars_tolerated = faults_tolerated(PERMANENT_MEMBERS if extra_members else producers)
+    liars = random.sample(range(nodes), liars_tolerated) if Fault.BYZANTINE in kinds else []
     lies: list[Attack] = [lie for lie in COMMON_ATTACKS if random.randrange(3)] if liars else []
     unready = [n for n in range(nodes) if random.randrange(6) == 0] if extra_members else []
     skews = [random.randint(-SLOT_MS // 4, SLOT_MS // 4) if Fault.SKEW in kinds else 0 for _ in range(nodes)]
@@ -195,8 +195,8 @@ def draw_plan(
         lies += [Attack.EARLY_CHANGE] if liars else []
         old = [n for n in range(nodes) if n not in liars and random.randrange(4)]
         events += _draw_rule_change(random, nodes, old, slots)
-    age = _draw_storage_faults(random, nodes, liars, slots, kinds) if archiving else StorageFaults([], False, [])
-    events += age.events
+    storage = _draw_storage_faults(random, nodes, liars, slots, kinds) if archiving else StorageFaults([], False, [])
+    events += storage.events
     events += _draw_number_grants(Random(f"claim {seed}"), nodes, slots) if archiving else []  # noqa: S311 - the same
     lies += [Attack.ALTERED] if liars and archiving else []
     link_random = Random(f"links {seed}")  # noqa: S311 - the same
@@ -218,8 +218,8 @@ def draw_plan(
         skews_ms=skews,
         events=events,
         old=old,
-        keepers=age.keepers,
-        is_one_archive=age.is_one_archive,
+        keepers=storage.keepers,
+        is_one_archive=storage.is_one_archive,
         allowances=allowances,
         earlier_peers=earlier_peers,
     )

@@ -119,7 +119,9 @@ class RecordToMatch(NamedTuple):
     height: int = 0
     """The block that has the record. 0 stands for the last block of the step in which the record is added."""
     key_number: int = 0
-    """The same as ``link_number`` if a later agreement has replaced that one; otherwise 0."""
+    """The agreement whose key we must use to compute comparable hashes; 0 for the one that applies on the call's day.
+    If agreement 2 applies, a reference made with its key has ``link_number`` 2 and ``key_number`` 0. One that was still
+    made with the key of agreement 1 has 1 in both."""
     link_number: int = 0
     """The agreement with whose key the partner reference was made; 0 if the record has no partner reference."""
     settled_direction: str = ""

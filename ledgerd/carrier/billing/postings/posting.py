@@ -219,7 +219,8 @@ class _Poster:
         self._disputes = Counter[tuple[bytes, _Key]]()
         """What each dispute adds to the calls, less what was billed for it. The key begins with the dispute's ID."""
         self._revalued = Counter[_Key]()
-        """By how much the adjustments change the amounts of calls that were billed before."""
+        """By how much the adjustments change the amounts of calls that were billed before. If ``_adjustments`` merges
+        that change with the late and corrected calls, this is the amount of the whole line, and so includes them."""
         self._notes = {note.reference: note for note in books.notes}
         """The credit and debit notes that are still to be billed."""
 
@@ -483,6 +484,13 @@ class _Poster:
 
         Accepting a difference, or giving up a claim, is a decision about an amount. The price of a call that only the
         partner recorded is even the partner's word alone.
+
+        Example. The partner charges for a call. Its record gives 12.00 and ours 10.00, and we signed its statement. A
+        backdated rate then raises these to 18.00 and 15.00. The adjustment costs us 6.00, and the records are now 3.00
+        apart. The result is the smaller amount, 3.00. That is an upper bound: it includes the 2.00 that we accepted.
+
+        If we had instead claimed the 2.00 and given up, the call would now cost 6.00 more than the partner's figure in
+        the claim. This too is limited to the 3.00 by which the records are apart.
         """
         partner = other_side(self._books.own)
         decided = {call.group for call in self._decided}
@@ -518,7 +526,12 @@ class _Poster:
         return _only_positive(totals)
 
     def _unconfirmed(self, entries: Sequence[Entry], new_groups: Sequence[CallGroup]) -> dict[str, int]:
-        """Return what the partner's settled claims on this statement give it beyond their result, on its word alone."""
+        """Return what the partner's settled claims on this statement give it beyond their result, on its word alone.
+
+        Example. The partner charges for a call. It claims that its record gives 12.00 and ours 11.00, and the dispute
+        is settled with 0.50. A new agreement may have changed the price since, so the claim is taken at its word, and
+        the call costs 11.00 + 0.50. But our record now gives 10.00. The result is 11.00 - 10.00 = 1.00.
+        """
         partner = other_side(self._books.own)
         settled = [ruling for ruling in self._books.rulings if ruling.outcome == "settled"]
         their_claims = {ruling.dispute_id: ruling for ruling in settled if ruling.opener == partner}

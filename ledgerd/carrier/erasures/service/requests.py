@@ -67,6 +67,7 @@ class _Erasures:
         try:
             if not erasure.request.dry_run:
                 await app[UPLOADS].delete_all()
+            # Former chains neither run nor have their data moved meanwhile, so that no copy escapes the search.
             async with service.former.paused():
                 for place in await asyncio.to_thread(places_of, service.carrier):
                     progress.place = place.name
@@ -108,9 +109,11 @@ async def _visit(service: CarrierService, erasure: CarrierErasure, place: Place)
         await asyncio.to_thread(erasure.visit_files, place)
         return
 
+    # The search runs in a thread, but held calls are deleted by the router, on the event loop.
     def erase_held(calls: Sequence[RoutedCall]) -> list[RoutedCall]:
         return asyncio.run_coroutine_threadsafe(router.erase_held(calls), loop).result()
 
+    # CDRs that are still in the spool must first reach the vault, where the search finds them.
     await running.wait_until_purged()
     await asyncio.to_thread(erasure.visit_running, place, running.vault, erase_held)
 
@@ -122,6 +125,7 @@ async def _visit_settlement(service: CarrierService, erasure: CarrierErasure, pl
         with suppress(StoreError):
             if not await asyncio.to_thread(find_trunks, follower.tables, erasure.finder):
                 return
+    # The erasure opens the settlement database itself, so the traffic queries and the settlement must close it first.
     async with service.traffic.paused(), nullcontext() if runner is None else runner.pausing_settlement():
         erase = partial(erase_trunks, delete_copies=service.traffic.delete)
         await run_in_thread(partial(erasure.visit_settlement, place, erase))
@@ -131,7 +135,9 @@ async def post_erasure(request: web.Request) -> ErasureProgress:
     """Begin to erase a person, and wait some seconds for the result."""
     service = request.app[SERVICE]
     erasures = request.app[_ERASURES]
-    bearer, _ = (service.tokens.require(request, role) for role in ROLES)
+    # The request's token must have every role.
+    for role in ROLES:
+        bearer = service.tokens.require(request, role)
     body = await read_body(request, content_type="application/json", bytes_max=BODY_BYTES_MAX)
     keep = partial(keep_prices, service.carrier, service)
     try:

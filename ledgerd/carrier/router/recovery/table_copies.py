@@ -4,6 +4,10 @@ These tables have open tasks and decisions, which neither the chains nor resent 
 changes of each table, so the code that writes one need not know of its copy. Backups omit the copies, because they have
 the vault.
 
+That count is the *version* of a table, or of one part of a busy table. The vault has it in ``table_version``, and each
+file has the version that it was copied at. A file with a lower version is out of date, and ``save`` writes it again. A
+file with a higher one shows that the vault has lost changes, and is put back at the start.
+
 Source: docs/operate/troubleshooting.md, "A file is damaged".
 """
 
@@ -65,12 +69,14 @@ class TableCopies:
         self._directory = directory
         self._lock = Lock()
         self._copied_versions: dict[str, int] = {}
+        """The version that needs no further copying, by file name; 0 if the file is missing or unreadable."""
         self._noted_manifest = 0
         with vault.transaction() as db:
             for table in COPIED_TABLES:
                 _count_changes(db, table)
                 for name in self._names_of(table):
-                    _restore_if_newer(db, name, copy := self._read(name))
+                    copy = self._read(name)
+                    _restore_if_newer(db, name, copy)
                     self._copied_versions[name] = copy.version
 
     def _names_of(self, table: str) -> list[str]:

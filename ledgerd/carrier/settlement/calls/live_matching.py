@@ -221,6 +221,17 @@ class LiveMatcher:
         """Pair new records with each other, and with the open records of the same calls.
 
         legs: the leg of each record. last_id: the highest id before this step, so any leg up to it is a stored one.
+
+        The lists of legs::
+
+            name      has                                                     comes from
+            fresh     the legs to pair                                        ``legs`` less duplicates, and ``unpaired``
+            earlier   the open legs that may be of the same calls             the database
+            unpaired  both legs of each differing call that is paired anew    ``earlier``
+            opened    the legs to store as open                               leftover ``fresh``, and differing pairs
+            closed    the stored legs to delete                               ``unpaired``, and stored legs now paired
+
+        A leg that is paired anew and still differs is in both ``closed`` and ``opened``.
         """
         # 1. Set the duplicates aside. One that is marked as REPEAT may yet be paired, so it stays among the fresh legs.
         repeats = self._tables.duplicates.find(records, last_id + len(legs), time_ms, is_reread=self._is_rereading)
@@ -571,6 +582,7 @@ def _mark_repeats(legs: Sequence[CallLeg], repeats: Repeats) -> set[int]:
     duplicates = set[int]()
     for index, doubts in repeats.items():
         leg = legs[index]
+        # ``doubts`` is empty for a certain duplicate. Otherwise, the called number decides.
         if doubts and not leg.is_ours:
             # We do not know the partner's number. One of our own records may show later that this is another call.
             leg.standing = REPEAT
@@ -598,6 +610,7 @@ def _difference_reason(ours: CallLeg, theirs: CallLeg, terms: PartnerTerms) -> s
     # ``ours.minutes`` has a hash for each minute around our start. Hashes for the partner's shifted times follow them.
     last_minute = (ours.start_ms + terms.clock_tolerance_ms) // MINUTE_MS
     minute_count = min(len(ours.minutes), last_minute - ours.first_minute + 1)
+    # If the partner's start is outside those minutes, we have no hash to compare with, and the numbers count as equal.
     their_minute_index = theirs.start_ms // MINUTE_MS - ours.first_minute
     is_comparable = theirs.number_key is not None and 0 <= their_minute_index < minute_count
     return "called number" if is_comparable and theirs.number_key not in ours.minutes else None

@@ -1,6 +1,17 @@
 """Makes the records and private parts of parsed calls. ``RecordBuilder`` checks them against the chain's rules.
 
 Each step is done for all calls before the next one, which takes a third less time than one call after the other.
+
+A *side* is what one record is made from. Most calls have one. A transit call from customer A to supplier B has two,
+which arrive in one of two ways:
+
+- On a chain that has both partners, it is one ``CallToBuild`` with two routes. ``_sides_of`` splits it into A's side
+  and B's *onward* side. That gives two records and one result, whose ``onward`` has the second.
+- On the carrier's own chain, each account's side is a ``CallToBuild`` of its own, with the same ``call`` and another
+  slip. That gives two records and two results. If only the energy differs, the second record's figures are copied from
+  the first (``is_like_previous``).
+
+Either way, only the first record has the call's energy, and each gets its own key, commitments and partner reference.
 """
 
 from __future__ import annotations
@@ -13,6 +24,7 @@ import msgspec
 
 from ledger.cdr import CALL_COMMITMENT_BYTES, CallRecord, Leg, Service, call_commitments, record_keys_of_calls
 from ledger.codec import encode
+from ledger.commitment import PRIVATE_FIELDS
 from ledger.partner_references import ORIGIN_SINCE
 from ledger.rules.record_flags import flags_of
 from ledgerd.intake.agent.building.build_results import BuiltRecord, content_hash_input, national_number_warning
@@ -32,6 +44,10 @@ from ledgerd.intake.vault.keyed_hashes import KeyedHashes
 _NO_COMMITMENT: Final = bytes(32)
 """Stands in for the commitment to the private fields, whose salts depend on the record key."""
 _NO_SLIP: Final = RoutingSlip(())
+# The positions of some fields in ``_Private.values``.
+_CALLER: Final = PRIVATE_FIELDS.index("caller")
+_CALLEE: Final = PRIVATE_FIELDS.index("callee")
+_RAW_CDR: Final = PRIVATE_FIELDS.index("raw")
 
 
 class CallToBuild(msgspec.Struct, gc=False):
@@ -61,13 +77,16 @@ class _Side(msgspec.Struct, gc=False):
     """All that one record is made from."""
 
     call: SourceCall
-    """With its partner, and with the Call-ID that identifies its record."""
+    """What the public record is made from. It has the side's partner, and the Call-ID that identifies the record,
+    which has a suffix in a later generation or on the onward side of a loop."""
     source: SourceCall
-    """With the real Call-ID."""
+    """What the private fields are made from. It has the real Call-ID. An onward side has that of the first side."""
     bare: SourceCall
+    """The call without quality reports. The hash of its CDR tells a resent CDR from a different one."""
     profile: CarrierProfile
     route: CallRoute | None = None
     parties: tuple[str, str] = ("", "")
+    """The caller and the callee as the side's trunk understood them; each is empty to take it from the CDR."""
     is_like_previous: bool = False
     """The previous side is of the same call, and has the same figures apart from the energy."""
 
@@ -76,8 +95,11 @@ class _Private(msgspec.Struct, gc=False):
     """What the vault stores of a side, besides its route."""
 
     values: list[bytes]
+    """The encoded private fields, in the order of ``PRIVATE_FIELDS``."""
     content: bytes
+    """The input of the CDR's content hash."""
     lrn_at: int | None
+    """Where the CDR has the routing number (LRN) of a ported callee; see ``locate_lrn``."""
 
 
 class _Draft(msgspec.Struct, gc=False):
@@ -107,16 +129,18 @@ class RecordDrafter:
         """
         sides = list[_Side]()
         onward_sides = dict[int, _Side]()
-        previous = None
-        for place, each in enumerate(calls):
-            side, onward = self._sides_of(each)
-            is_same_call = each.call is previous and each.call.outgoing is None and each.call.stream is None
-            is_same_call = is_same_call and side.profile.leg is sides[-1].profile.leg
-            side.is_like_previous = is_same_call and side.profile.energy is None and not each.call.is_sensitive
+        previous_routed_call = None
+        for place, wanted in enumerate(calls):
+            side, onward = self._sides_of(wanted)
+            if wanted.call is previous_routed_call:
+                side.is_like_previous = _can_copy_figures(wanted.call, side, sides[-1])
             sides.append(side)
-            previous = each.call if each.slip is not None and side.route is not None else None
+            is_routed_to_partner = wanted.slip is not None and side.route is not None
+            previous_routed_call = wanted.call if is_routed_to_partner else None
             if onward is not None:
                 onward_sides[place] = onward
+
+        # The onward sides come last, so the first results are in the order of ``calls``.
         records, made = self._draft_sides([*sides, *onward_sides.values()])
         for place, onward_record in zip(onward_sides, made[len(calls) :], strict=True):
             made[place].onward = onward_record
@@ -156,32 +180,32 @@ class RecordDrafter:
         drafts = self._make_records(sides)
         keys = record_keys_of_calls(self._member_id, zip(known_as, [each.record.leg for each in drafts], strict=True))
         private = self._read_private(sides)
-        values = [own.values for own in private]
+        values = [part.values for part in private]
         entries, commitments = encode_new_entries(
             self._names,
             values=values,
             record_keys=keys,
             setups_ms=[draft.record.setup_ms for draft in drafts],
-            documents=[own.content for own in private],
-            routes=[route_with_lrn(side.route, own.lrn_at) for side, own in zip(sides, private, strict=True)],
+            documents=[part.content for part in private],
+            routes=[route_with_lrn(side.route, part.lrn_at) for side, part in zip(sides, private, strict=True)],
         )
         records = [
             msgspec.structs.replace(draft.record, party_commitment=commitment, call_commitment=name)
             for draft, commitment, name in zip(drafts, commitments, known_as, strict=True)
         ]
         if self._linking is not None:
-            callers = [own[0] for own in values] if self._version >= ORIGIN_SINCE else []
+            callers = [fields[_CALLER] for fields in values] if self._version >= ORIGIN_SINCE else []
             records = self._linking.add_references(
                 records,
                 keys,
                 calls,
-                [own[1] for own in values],
+                [fields[_CALLEE] for fields in values],
                 callers,
                 mark_of=lambda place: mark_of_routes(entries[place].routes, drafts[place].record.leg),
             )
         return records, [
-            BuiltRecord(encode(record), entry, draft.warning or national_number_warning(own, profile), draft.flags)
-            for record, draft, entry, own in zip(records, drafts, entries, values, strict=True)
+            BuiltRecord(encode(record), entry, draft.warning or national_number_warning(fields, profile), draft.flags)
+            for record, draft, entry, fields in zip(records, drafts, entries, values, strict=True)
         ]
 
     def _read_private(self, sides: Sequence[_Side]) -> list[_Private]:
@@ -194,13 +218,14 @@ class RecordDrafter:
                 continue
             values = encoded_private_fields(side.source, self._profile.region, side.parties)
             previous = side
-            lrn_at = locate_lrn(side.source, called=values[1], cdr=values[-1])
+            lrn_at = locate_lrn(side.source, called=values[_CALLEE], cdr=values[_RAW_CDR])
             private.append(_Private(values, _content_of(side.bare), lrn_at))
         return private
 
     def _make_records(self, sides: Sequence[_Side]) -> list[_Draft]:
         drafts = list[_Draft]()
         for side in sides:
+            # A record with a warning is not copied, so that each side gets the warning that applies to it.
             if side.is_like_previous and not (previous := drafts[-1]).warning:
                 drafts.append(_Draft(msgspec.structs.replace(previous.record, energy=None), "", previous.flags))
                 continue
@@ -223,6 +248,15 @@ class RecordDrafter:
                 energy=self._profile.energy if has_energy else None,
             )
         return profile
+
+
+def _can_copy_figures(call: SourceCall, side: _Side, previous: _Side) -> bool:
+    """Return whether a further side of a call may take the figures of the previous side's record, less the energy."""
+    # ``outgoing`` gives the supplier's side its own cause and quality.
+    is_plain_call = call.outgoing is None and call.stream is None and not call.is_sensitive
+    # The leg decides, for example, which packets count as sent and which as received.
+    has_same_leg = side.profile.leg is previous.profile.leg
+    return is_plain_call and has_same_leg and side.profile.energy is None
 
 
 def _in_generation(call: SourceCall, slip: RoutingSlip) -> SourceCall:

@@ -204,6 +204,8 @@ class TableRowReader:
             if first_line[:1] == '"':
                 # A spreadsheet that expects another delimiter saves a whole row as one quoted cell. The second quote
                 # of such a line is its last, or is doubled.
+                #     "10:00,Smith,61,..."        was    10:00,Smith,61,...
+                #     "10:00,""Smith"",61,..."    was    10:00,"Smith",61,...
                 second_quote = first_line.find('"', 1)
                 if second_quote == first_line.rfind('"') or first_line[second_quote + 1 : second_quote + 2] == '"':
                     text_lines[start] = unwrap_single_cell(first_line)
@@ -353,6 +355,8 @@ class TableRowReader:
         names = [name_by_key.get(key, "") for key in keys]
         if names[: self._column_count] != self._written_names[: self._column_count]:
             self._name_columns(names)
+            # Later parts need a header with the new order. After the row ``caller,start,seconds``, that is the line
+            # ``sep=,`` and then this row.
             # The format may skip some rows below the column names, so placeholders stand in for those.
             placeholder_rows = b"-\n" * self._table.rows_left_out
             self._later_header = b"sep=%b\n%b\n%b" % (self._delimiter.encode(), raw, placeholder_rows)
@@ -385,7 +389,10 @@ class TableRowReader:
         return join_row(plain_cells).encode()
 
     def _strip_padding(self, text: str, cells: list[str]) -> list[str]:
-        """Return the cells of a row without blanks after delimiters, and without empty cells at its end."""
+        """Return the cells of a row without blanks after delimiters, and without empty cells at its end.
+
+        In a table of three columns, ``10:00, +4930123, 61,,`` gives the cells ``10:00``, ``+4930123`` and ``61``.
+        """
         if _PADDED.match(text):
             parsed = parse_row(text, self._delimiter, QuoteStyle.DOUBLED)
             if isinstance(parsed, ParsedRow):

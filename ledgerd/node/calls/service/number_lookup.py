@@ -39,6 +39,7 @@ class NumberingCache:
         return self._numbering
 
     def _update(self, state: State) -> None:
+        """Follow a new state. After a change, ``_before`` keeps the former numbering for at least ``MOVED_MS``."""
         if not self._numbering.has_same_entries(state):
             if steady_ms() - self._changed_ms >= MOVED_MS:
                 # After several changes in a row, the one before the first counts.
@@ -46,6 +47,7 @@ class NumberingCache:
                 self._changed_ms = steady_ms()
             self._numbering = Numbering(state, self._before)
         elif self._before is not self._numbering and steady_ms() - self._changed_ms >= MOVED_MS:
+            # The time is up, so a range's former carrier may no longer confirm calls.
             self._numbering = self._before = Numbering(state)
         self._known = state
 
@@ -65,6 +67,7 @@ class NumberReader:
         self._member_id = member_id
         self._numbering = numbering
         self._served: tuple[object, str | None, str] = (None, None, "")
+        """The ranges and the member for which ``_served_region`` last computed a country, and that country."""
 
     @property
     def region(self) -> str:
@@ -75,16 +78,20 @@ class NumberReader:
         """Return the country in which this carrier serves numbers, empty if there are several or none."""
         ranges = self._numbering().ranges
         member_id = self._member_id()
-        if self._served[0] is not ranges or self._served[1] != member_id:
+        cached_ranges, cached_member_id, region = self._served
+        if cached_ranges is not ranges or cached_member_id != member_id:
             codes = {prefix[:CODE_DIGITS_MAX] for prefix, held in ranges.items() if held.member_id == member_id}
             countries = {country_of(code) for code in codes}
-            self._served = ranges, member_id, countries.pop() if len(countries) == 1 else ""
-        return self._served[2]
+            region = countries.pop() if len(countries) == 1 else ""
+            self._served = ranges, member_id, region
+        return region
 
     def digits(self, text: str) -> str | None:
         """Return the digits of a caller or callee; empty if withheld, None if ``text`` cannot be read."""
         # Most numbers need no region.
         digits = digits_of(text) if text.startswith(("+", "sip:+")) else digits_of(text, self.region)
+        # Without a plus, 442071838750 may be national or international. The international reading wins only if it is in
+        # a served range with a longer prefix.
         other = read_number_lacking_plus(text) if digits and "+" not in text else None
         if digits and other and self._served_prefix_length(other) > self._served_prefix_length(digits):
             return other

@@ -330,7 +330,12 @@ class SlotComparison:
         return None
 
     def _is_wrong(self, record: _Record) -> bool:
-        """Return whether applying the trunks would withdraw a record, turn it round, or price it again."""
+        """Return whether applying the trunks would withdraw a record, turn it round, or price it again.
+
+        ``side`` is the record. A trunk's ``side`` is the direction at which it is matched, and its ``shown_side`` the
+        one that the CDR shows; either may be empty. Its ``rivals`` are the trunks that match equally well. ``ends`` has
+        the values of ``shown_side`` with which another trunk would be at the record's end of the call.
+        """
         side, fields, route, _, matched = record
         trunk = matched.of_partner(side.partner, side.direction)
         if trunk is None:

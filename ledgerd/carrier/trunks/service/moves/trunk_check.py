@@ -264,7 +264,9 @@ def _find_undecided(
         scope = _find_scope(comparisons, changes, first_ms, period)
         is_complete = _compare(service, comparisons, runners, changes, scope=scope, deadline_s=deadline_s)
         doubts = list(_list_doubts(comparisons.by_slot.values(), changes))
+    # *Unread* calls are known only by their daily counts: their chain is stopped or closed, or they were dropped.
     doubts += starmap(_Doubt, find_unread(service, runners, changes, stopped_chains))
+    # *Uncounted* calls have lost those counts too, so even their number is unknown.
     doubts += starmap(_Doubt, find_uncounted(service, changes))
 
     # Leave out the calls on which the closing of a period has decided.
@@ -273,6 +275,7 @@ def _find_undecided(
         is_closed_for_all = not finding.partner and finding.until_ms <= open_ms
         if finding.partner in stopped_partners or is_closed_for_all:
             continue
+        # A retried or held call may have been recorded only after its period was closed.
         recorded_ms = retried.last_ms(finding.from_ms)
         has_lost_trunk = any(trunk.partner == finding.partner for trunk in change.lost)
         if has_lost_trunk:
