@@ -54,7 +54,7 @@ export async function mountAccount(page, { query, mayEdit }, signal) {
       mayEdit
         ? section(
             "New entry",
-            h("a", { href: viewUrl("payments", { partner }) }, "Due dates"),
+            h("a", { href: viewUrl("payments", { partner }) }, "Due dates and credit limit"),
             buttons(Object.entries(ACTIONS).map(([label, makeForm]) => action(label, () => makeForm(account, draw)))),
           )
         : readOnlyNote(),

@@ -121,7 +121,7 @@ export function noteForm(account, done) {
         period,
       ],
       remark:
-        "Enter the amount without tax. It is not sent to the partner. Do not enter a note that is already a line on a statement.",
+        "Enter the amount without tax. It is not sent to the partner. Do not enter a note that is already a line on a statement. With a period, the account and the journal show it in that period.",
     },
     account,
     done,
@@ -200,7 +200,7 @@ export function invoiceForm(account, done, given = {}) {
         field("Amount to hold back", heldBack),
       ],
       remark:
-        "The accepted amount replaces your own figure for the period's calls and fees, so enter the supplier's fees first. What you hold back is in doubt until it is credited or you release it.",
+        "The accepted amount replaces your own figure for the period's calls and fees, so enter the supplier's fees first. What you hold back is in doubt until it is credited or you release it. The account and the journal show the invoice in its period.",
     },
     account,
     done,

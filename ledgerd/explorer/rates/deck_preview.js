@@ -31,7 +31,7 @@ export function previewSummary(preview) {
         kinds.map((kind) => `${f.count(changes.counts[kind])} ${KINDS[kind]}`).join(", "),
       ),
       tile(
-        "Effect on the last 30 days",
+        "Last 30 days, at the new rates",
         cost.calls ? signedMoney(cost.difference, currency) : "–",
         cost.calls
           ? `${f.plural(cost.calls, "call")}: ${money(cost.after, "")} instead of ${money(cost.before, currency)}${unpriced}`

@@ -22,6 +22,12 @@ export function productInput(value) {
   suggestionLists += 1;
   const suggestions = h("datalist", { id: `products-${suggestionLists}` });
   const input = textInput("product", { value, list: suggestions.id, maxlength: 32, placeholder: "default" });
+  // A product's name is in lower case, but people type "Standard".
+  input.addEventListener("input", () => {
+    const { selectionStart, selectionEnd } = input;
+    input.value = input.value.toLowerCase();
+    input.setSelectionRange(selectionStart, selectionEnd);
+  });
   /** @param {(string | undefined)[]} products */
   const suggest = (products) =>
     setContent(

@@ -308,7 +308,7 @@ function accountTables(status, books, amounts, { arrange, showAll }) {
         ? h(
             "p",
             { class: "note" },
-            "Balance: closed periods, fees and notes, less payments. In doubt: open claims, and what the partner's differing records would change.",
+            "Balance: closed periods, notes and the fees of ended months, less payments. In doubt: open claims, and what the partner's differing records would change.",
           )
         : null,
     ],

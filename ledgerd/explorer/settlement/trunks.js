@@ -54,7 +54,12 @@ export async function mountTrunks(page, { path, own, partners, mayEdit, unshared
   const choices = trunkChoices({ owners, own, unshared, isTaken, assign });
   const choiceCell = (entry) => (mayEdit ? choices.cellOf(entry) : tag("unassigned", "warn-tag"));
   const summary = h("p", { class: "lead soft" });
-  const notice = h("div", { role: "status" });
+  const firstStep = [
+    "Trunks are assigned to partners, and you have none yet. ",
+    h("a", { href: "#/add-partner" }, "Add a partner"),
+  ];
+  const needsPartner = isService && mayEdit && !partners.length;
+  const notice = h("div", { role: "status" }, needsPartner ? h("p", { class: "banner" }, firstStep) : null);
   const editor = h("div");
   const questions = h("div");
   const footnote = h("div");

@@ -42,7 +42,7 @@ async def test_named_trunks_are_assigned_together_with_their_products(tmp_path, 
         await page.get_by_role("button", name="Import", exact=True).click()
         await expect(page.get_by_role("main")).to_contain_text("The file was imported")
         await page.goto(f"{alpha.carrier.api_url}/#/add-partner")
-        await add_partner(page, "Alpenruf GmbH", "gold")
+        await add_partner(page, "Alpenruf GmbH", "Gold")
         await add_partner(page, "Nordlys A/S", "")
         until_equal(lambda: alpha.request("GET", "/v1/trunks")["held"]["unassigned"], 12)
         await page.get_by_role("main").get_by_role("link", name="Trunks").click()
