@@ -56,7 +56,8 @@ function periodField({ periods }, none, value = "") {
  * Book the disputed invoice that a credit note is for, and return the note's period and currency. The balance has our
  * own figure, so without the invoice the note would deduct an excess that was never added.
  */
-async function bookCreditedInvoice({ period, currency, total }, { date, reference }, partner, requestId) {
+async function bookCreditedInvoice({ period, currency, total }, values, partner, requestId) {
+  const { date, reference } = values;
   const invoice = { kind: "invoice", period, currency, amount: total, hold_back: "difference", date, reference };
   await fetchJson("v1/books/entries", { body: { ...invoice, partner, request_id: `${requestId}-invoice` } });
   return { period, currency };

@@ -23,6 +23,7 @@ from ledger.errors import ArchiveUnavailable, StoreError, StoreVersion
 from ledger.genesis import Genesis, chain_id_of
 from ledger.storage.leveldb import RESERVE_BYTES
 from ledger.storage.store import Store
+from ledger.texts import Setting, Text
 from ledgerd.base.http.errors import NotConfigured
 from ledgerd.base.runtime.disk_usage import free_bytes
 from ledgerd.base.runtime.logs import get_log
@@ -108,7 +109,7 @@ class RecordTable:
         if not self.is_enabled:
             raise NotConfigured(
                 "the records table is turned off on this node",
-                hint="Use another node, or start this one with --records-table on",
+                hint=Text("Use another node, or start this one with ", Setting("records_table", "on")),
             )
 
     def catalogue(self) -> Catalogue:
