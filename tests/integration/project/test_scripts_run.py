@@ -30,6 +30,7 @@ BENCHMARKS = [
     # ceilings runs with the command itself; peers downloads and compiles other programs.
     if module not in {"ceilings", "peers"}
 ]
+ALL_BENCHMARKS = ", ".join(module for modules in PARTS.values() for module in modules)
 
 pytestmark = [pytest.mark.xdist_group("scripts")]
 
@@ -83,9 +84,10 @@ def test_a_benchmark_runs(environment, module):
     [
         ("1.0.0", "audit_chain, calls, dense, four_nodes, memory, overload, single_posts, single_records, way"),
         ("68334170", "partners, settle_follow, settle_scale, settle_seen, start_page, wholesale, wholesale_partners"),
-        ("1.4.0", ", ".join(module for modules in PARTS.values() for module in modules)),
+        ("1.4.0", ALL_BENCHMARKS),
+        ("1.5.0", ALL_BENCHMARKS),
     ],
-    ids=["first", "68334170", "last"],
+    ids=["first", "68334170", "1.4.0", "1.5.0"],
 )
 def test_benchmarks_can_be_imported_on_an_earlier_release(environment, tmp_path, version, modules):
     """If one cannot, add the module that has moved to benchmarks/moved_modules.py."""
