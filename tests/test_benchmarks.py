@@ -100,7 +100,7 @@ def test_tables_show_the_latest_run_of_each_module(tmp_path: Path, monkeypatch: 
 
 
 def test_closing_separates_the_cost_of_a_statement_from_that_of_a_call() -> None:
-    quiet = Month(statements=46, calls=5_000, preview_s=0, closing_s=0, audit=None)
+    quiet = Month(statements=46, calls=5_000, preview_s=0, closing_s=0, backup_s=0, audit=None)
     busy = quiet._replace(statements=53, calls=97_000)
     costs_s = [0.2 * month.statements + 0.0004 * month.calls for month in (quiet, busy)]
     assert split_cost(quiet, busy, *costs_s) == pytest.approx((0.2, 0.0004))

@@ -226,7 +226,8 @@ def test_documented_package_order_matches_the_import_contracts() -> None:
 
 def test_generated_tables_match_the_code() -> None:
     assert [named(page) for page in outdated_pages()] == [], "run ./scripts/make-reference"
-    blocks = [block[2] for page in DOCS.rglob("*.md") for block in GENERATED.finditer(page.read_text())]
+    pages = [ROOT / "README.md", *DOCS.rglob("*.md")]
+    blocks = [block[2] for page in pages for block in GENERATED.finditer(page.read_text())]
     assert sorted(blocks) == sorted(GENERATORS)
 
 

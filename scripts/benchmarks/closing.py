@@ -1,4 +1,4 @@
-"""The preview and the closing of a month for the reference carrier, and the audit afterwards."""
+"""The preview and the closing of a month for the reference carrier, and the backup and audit afterwards."""
 
 from __future__ import annotations
 
@@ -28,8 +28,9 @@ class Month(NamedTuple):
     """Those in the statements, answered or not. A call counts half for each of its two partners."""
     preview_s: float
     closing_s: float
+    backup_s: float
     audit: Run
-    """Of all months so far."""
+    """Like the backup, of all months so far."""
 
 
 def run() -> list[Figure]:
@@ -43,6 +44,7 @@ def run() -> list[Figure]:
     statement_s, call_s = split_cost(quiet, busy, quiet.preview_s + quiet.closing_s, busy.preview_s + busy.closing_s)
     _, preview_call_s = split_cost(quiet, busy, quiet.preview_s, busy.preview_s)
     audit_call_s = (busy.audit.cpu_s - quiet.audit.cpu_s) / BUSY_CALLS
+    backup_call_s = (busy.backup_s - quiet.backup_s) / BUSY_CALLS
     note = "; ".join(
         f"{month.statements} statements with {month.calls:,.0f} calls: {month.preview_s:.1f} + {month.closing_s:.1f} s"
         for month in (quiet, busy)
@@ -51,6 +53,7 @@ def run() -> list[Figure]:
         Figure("closing_statement_ms", "CPU time to preview and close a statement", 1e3 * statement_s, "ms", note=note),
         Figure("closing_call_us", "and for each call", 1e6 * call_s, "us"),
         Figure("closing_preview_call_us", "of which in the preview", 1e6 * preview_call_s, "us"),
+        Figure("closing_backup_call_us", "CPU time to back up a call, and verify that", 1e6 * backup_call_s, "us"),
         Figure("closing_audit_call_us", "CPU time to audit a call, with the vault", 1e6 * audit_call_s, "us"),
         Figure("closing_audit_mb", "the audit's peak memory", busy.audit.rss_mb, "MB"),
     ]
@@ -82,12 +85,13 @@ def _live_through(service: MonthsService, next_month: date, calls: int, *, earli
     closing = service.measure(lambda: periods.extend(service.close_previewed(last_day, partners)))
     closed_share = _check_statements(service, periods) / service.model.answered.total()
     backup = service.carrier.path.with_name(f"{last_day}.backup")
-    service.run_command("ledgerctl", "backup", backup)
+    backing_up = service.measure(lambda: service.run_command("ledgerctl", "backup", backup))
     return Month(
         statements=len(periods),
         calls=closed_share * (earlier_calls + calls),
         preview_s=preview.cpu_s,
         closing_s=closing.cpu_s,
+        backup_s=backing_up.cpu_s,
         # It exits with an error unless it passes.
         audit=service.run_command("ledger-verify", "carrier", backup, "--jobs", 1),
     )

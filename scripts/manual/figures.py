@@ -1,4 +1,4 @@
-"""The tables of the benchmarks page, from the file that ``./scripts/bench --published`` writes."""
+"""The tables of the README and the benchmarks page, from the file that ``./scripts/bench --published`` writes."""
 
 from __future__ import annotations
 
@@ -22,6 +22,10 @@ class Row(NamedTuple):
     unit: str = ""
     factor: float = 1
     """Converts the measured value to the unit."""
+
+    def format_value(self, figures: dict[str, float]) -> str:
+        """Return this row's figure with its unit."""
+        return f"{format_number(figures[self.key] * self.factor)} {self.unit}"
 
 
 # A slot lasts a second in all these parts.
@@ -100,17 +104,34 @@ COLUMNS: Final = {
     "latency_ms": "latency, ms",
     "cpu_us": "CPU time for a record, µs",
 }
+HEADLINES: Final = {
+    "four_node_records_per_s": "records that four nodes make final, in batches",
+    "four_node_single_records_per_s": "the same, one to a transaction",
+    "wan_good_final_s": "median time until a record is final, with round trips of up to 250 ms",
+    "audit_records_per_s": "records that `ledger-verify` audits on one core",
+    "wholesale_calls_per_s": "transit calls that `ledgerd serve` prices for both accounts, with 20 partners",
+    "wholesale_call_bytes": "disk space for a transit call",
+    "closing_call_us": "CPU time to close a call, which includes comparing it with the chain",
+    "wholesale_simple_us": "CPU time to record and price a simpler call",
+    "wholesale_cgrates_postgresql_us": "the same for CGRateS with PostgreSQL",
+    "wholesale_cgrates_us": "the same for CGRateS in memory",
+}
+"""The README's figures, with labels that need no context."""
 
 
 def part_table(part: str, page: Path) -> str:
     """Return the rows of a part that have been measured."""
     figures = _read_figures(page)
-    rows = [
-        (row.label, f"{format_number(figures[row.key] * row.factor)} {row.unit}")
-        for row in ROWS[part]
-        if row.key in figures
-    ]
+    rows = [(row.label, row.format_value(figures)) for row in ROWS[part] if row.key in figures]
     return table(("what", "measured"), rows) or NOT_MEASURED
+
+
+def headline_table(readme: Path) -> str:
+    """Return the README's selection from the tables of the benchmarks page."""
+    figures = _read_figures(readme.parent / "docs" / "develop" / "benchmarks.md")
+    by_key = {row.key: row for rows in ROWS.values() for row in rows}
+    rows = [(label, by_key[key].format_value(figures)) for key, label in HEADLINES.items()]
+    return table(("on two cores, shared with the client", "measured"), rows)
 
 
 def peers_table(page: Path) -> str:

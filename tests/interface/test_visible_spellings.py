@@ -11,8 +11,8 @@ from tests.interface.helps import visible_helps
 from tests.interface.snapshot import all_commands
 from tests.project_files import ROOT, named, tracked_files
 
-MAY_NAME_HIDDEN = {"docs/operate/release-notes.md", "docs/operate/earlier-upgrades.md", "docs/develop/benchmarks.md"}
-"""Pages about earlier releases, or about measurements of them."""
+MAY_NAME_HIDDEN = {"docs/operate/release-notes.md", "docs/operate/earlier-upgrades.md"}
+"""Pages about earlier releases."""
 EXCEPTIONS = {
     ("docs/operate/separate-services.md", "ledger-settle transit"),  # separate services have no Traffic page
 }
