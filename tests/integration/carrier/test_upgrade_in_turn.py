@@ -35,7 +35,7 @@ AGREED, SENT_BY_NEW, SENT_BY_OLD, DISPUTED, HELD, BUSY = range(TODAY - 7, TODAY 
 CURRENCIES = {"1.5.0": "EUR", "1.4.0": "EUR", "1.2.0": "KWD", "1.1.0": "EUR"}
 """By the release to upgrade from. Only later releases can read a statement with the dinar's three decimals."""
 SPARE_TRUNK = "198.51.100.7"
-EARLIER_MODULES = "ledgerd.cli.ledgerd", "ledgerd.cli.settle.settle", "ledgerd.carrier_service.main", "duckdb"
+EARLIER_MODULES = "ledgerd.cli.ledgerd", "ledgerd.cli.settle.settle", "duckdb"
 CREATE_CARRIERS = """
 import json, pathlib, sys
 from tests.carrier_kit import make_carrier, make_chain
@@ -108,7 +108,9 @@ def parties(request, tmp_path):
         settings[name] = {**addresses, "settlement": {"wait": 1}}
     command = [python_of(programs), "-c", CREATE_CARRIERS, tmp_path, json.dumps([settings, TRUNKS])]
     subprocess.run(command, cwd=programs, env=CLOCK_VARIABLES, check=True)
-    with warm_programs(programs, *EARLIER_MODULES) as earlier, ExitStack() as stack:
+    has_old_layout = (programs / "ledgerd" / "carrier_service").is_dir()
+    service_module = "ledgerd.carrier_service.main" if has_old_layout else "ledgerd.carrier.app.main"
+    with warm_programs(programs, service_module, *EARLIER_MODULES) as earlier, ExitStack() as stack:
         alpha, beta = (UpgradingParty(Carrier.open(tmp_path / name), stack, earlier) for name in ADDRESSES)
         for party in (alpha, beta):
             party.start()
