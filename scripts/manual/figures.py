@@ -111,9 +111,9 @@ HEADLINES: Final = {
     "audit_records_per_s": "records that `ledger-verify` audits on one core",
     "wholesale_calls_per_s": "transit calls that `ledgerd serve` prices for both accounts, with 20 partners",
     "wholesale_call_bytes": "disk space for a transit call",
-    "closing_call_us": "CPU time to close a call, which includes comparing it with the chain",
-    "wholesale_simple_us": "CPU time to record and price a simpler call",
-    "wholesale_cgrates_postgresql_us": "the same for CGRateS with PostgreSQL",
+    "closing_call_us": "CPU time for each call when the month's statements are closed",
+    "wholesale_simple_us": "CPU time to record and price a call without failovers",
+    "wholesale_cgrates_postgresql_us": "the same for CGRateS, an open-source rating engine, with PostgreSQL",
     "wholesale_cgrates_us": "the same for CGRateS in memory",
 }
 """The README's figures, with labels that need no context."""
