@@ -187,6 +187,11 @@ def _opening_account(view: Chain, listing: Listing, actor: str) -> Iterator[OwnS
     journal.enter_in_log()
 
 
+def has_own_account(carrier: Carrier, partner: str) -> bool:
+    """Return whether the directory has an account with a partner that has not been removed. Raises StoreError."""
+    return partner in account_folders(carrier.own_chain.settlement) and not _is_removed(carrier, partner)
+
+
 def _is_removed(carrier: Carrier, partner: str) -> bool:
     chain = carrier.own_chain
     folder = account_folders(chain.settlement).get(partner)

@@ -25,6 +25,7 @@ from ledgerd.carrier.books.records import Entry, PaymentTerm
 from ledgerd.carrier.books.requests import Author, PaymentRequest, ShortText
 from ledgerd.carrier.books.service.money import MoneyKeeper
 from ledgerd.carrier.books.views import MoneyOverview, PaymentEntry, PaymentList
+from ledgerd.carrier.partners.own_partners import has_own_account
 from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
 from ledgerd.rating.periods import EPOCH, format_period
@@ -112,7 +113,9 @@ async def get_payments(request: web.Request) -> PaymentList:
 
 def check_partner(request: web.Request, partner: str) -> None:
     """Raise NotFound unless the carrier has, or had, an account with a partner."""
-    if partner not in (partners := _known_partners(request)):
+    partners = _known_partners(request)
+    # A partner that was just added is not on the running chain yet.
+    if partner not in partners and not has_own_account(request.app[SERVICE].carrier, partner):
         raise NotFound("no such partner", where="partner", expected=" | ".join(partners), actual=partner)
 
 

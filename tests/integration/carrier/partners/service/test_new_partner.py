@@ -1,0 +1,35 @@
+"""A partner can be used as soon as it has been added, and no longer once it has been removed."""
+
+import pytest
+
+from ledgerd.carrier.service.chain_runner import ChainRunner
+from tests.integration.legs.kit import Carrier, deck
+from tests.integration.service.virtual_kit import virtual_carrier
+from tests.integration.service.whole_way_kit import RefusedError
+
+DELTA = {"partner": "delta", "prices": deck({"44": 3})}
+CONTACT = {"email": "billing@delta.example"}
+
+
+@pytest.fixture
+def alpha(tmp_path):
+    with virtual_carrier(tmp_path, kind=Carrier) as carrier:
+        carrier.add_partners()
+        carrier.wait_until_idle()
+        yield carrier
+
+
+def test_addresses_are_saved_before_the_chain_has_read_the_new_account(alpha, monkeypatch):
+    monkeypatch.setattr(ChainRunner, "read_accounts", lambda _: None)
+    alpha.request("POST", "/v1/partners", DELTA)
+    saved = alpha.request("PUT", "/v1/contacts/delta", CONTACT)
+    assert saved["partners"]["delta"]["email"] == ["billing@delta.example"]
+
+
+def test_a_removed_partner_stays_unknown(alpha):
+    alpha.request("POST", "/v1/partners", DELTA)
+    alpha.wait_until_idle()
+    alpha.request("POST", "/v1/partners/delta/removal", {})
+    alpha.wait_until_idle()
+    with pytest.raises(RefusedError, match="no such partner"):
+        alpha.request("PUT", "/v1/contacts/delta", CONTACT)
