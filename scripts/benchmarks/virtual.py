@@ -27,7 +27,6 @@ from ledgerd.node.core.driver import Driver
 from ledgerd.node.service import node as node_module
 from ledgerd.node.service.node import Node
 from p2p.handshake import AuthenticatedPeer
-from p2p.links import LinkState
 from p2p.messages import VERSIONS, Message, decode_message, encode_message
 
 
@@ -118,8 +117,10 @@ class VirtualNode:
         self.network.carry(self.peer.key_id, peer, self._encoded[1])
         return True
 
-    def link_state(self, _peer_id: bytes) -> LinkState:
+    def link_state(self, _peer_id: bytes) -> object:
         """Return a fast, idle link."""
+        from p2p.links import LinkState  # Earlier releases lack it.
+
         return LinkState()
 
     def close_connections_with_old_keys(self) -> None:
