@@ -13,6 +13,8 @@ from tests.integration.service.books_kit import carrier_with_open_periods, check
 from tests.virtual.dates import PRESENT
 
 FIRST, SECOND, LAST_MONTH = periods_before(PRESENT)
+INVOICED = SECOND if SECOND.endswith("-01") else FIRST
+"""Not a month's last day, whose invoice would include last month's fee, and so refuse it."""
 pytestmark = BROWSER
 MARKUP = "<img src=x>"
 
@@ -58,7 +60,7 @@ async def test_period_is_closed_and_the_account_is_kept(alpha, page, faults):
 
     await page.get_by_role("link", name="Partners", exact=True).click()
     await page.get_by_role("link", name="You owe gamma 20.00").click()
-    invoice = {"period": FIRST, "amount": "14", "dispute": "difference", "reference": MARKUP}
+    invoice = {"period": INVOICED, "amount": "14", "dispute": "difference", "reference": MARKUP}
     await enter(page, "Supplier's invoice", MARKUP, **invoice)
     await enter(page, "Enter the credit note", "1.50 EUR", amount="2,50", reference="C1")
     await enter(page, "Release", "You owe gamma 21.50", reference="Agreed")

@@ -42,6 +42,7 @@ async def test_columns_are_confirmed_once_and_become_a_profile(alpha, page, faul
         "+442079460000, +442079460001"
     )
     await form.get_by_label("Time zone").select_option("Europe/Berlin")
+    await form.get_by_role("button", name="Update the preview").click()
     await expect(form.get_by_role("table", name="Charges by day")).to_contain_text(f"{day(3)}413.06 EUR2.46 EUR")
     async with page.expect_download() as download:
         await form.get_by_role("button", name="Download the profile").click()

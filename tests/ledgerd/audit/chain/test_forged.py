@@ -86,7 +86,7 @@ def test_genuine_chain_passes_the_audit_and_the_light_client(
         report = verify_chain(source, governed, rules=rules)
     assert (report.first_difference, report.height) == (None, 59)
     assert (report.elections, report.set_changes, report.struck) == (7, 4, ["charlie"])
-    assert "(0 void), 7 elections, 4 voting set changes, struck: charlie, final at" in report.sentence()
+    assert "(0 void), 7 elections, 4 voting set changes, struck: charlie, last block dated" in report.sentence()
     follower = Follower(LightClient(governed), ForgedSource(good))
     assert len(list(follower.poll())) == 59 + 4
     assert (follower.client.point.height, follower.client.trusted.set_id) == (59, 4)
