@@ -27,7 +27,8 @@ async def get_forecast(request: web.Request) -> schemas.ElectionForecast:
     """Return the producers that an election would choose now, and which of them are down."""
     node = request.app[CONTEXT].node
     state = node.engine.head.chain.state
-    if "kind" in request.query or "item" in request.query:
+    names_change = any(name in request.query for name in ("kind", "item", "member_id"))
+    if names_change:
         state = _apply_change(node, request)
     if "seats" in request.query:
         state = state_with_seats(state, number_in(request, "seats", 0, least=1, most=SEATS_MAX))
