@@ -12,7 +12,9 @@ import pytest
 from ledger.block import Vote
 from ledger.rules.record_flags import FLAGS
 from ledger.state.governance_payloads import FAULTS
+from ledgerd.base.http.server_tls import CertificateMetrics
 from ledgerd.base.runtime.disk_usage import DiskUsage
+from ledgerd.base.runtime.keys.token_metrics import TokenMetrics
 from ledgerd.node.api.metrics import Metrics
 from ledgerd.node.core.monitoring.node_status import KafkaExportStatus
 from p2p.messages import TYPE_BYTES, Peers
@@ -43,7 +45,11 @@ async def run_and_scrape() -> str:
     counters.count_vote(Vote(1, bytes(32), 2, bytes(32), KEY.key_id, bytes(64)))
     node.traffic.count_received(Peers([]), 12)
     node.traffic.count_received(Peers([]), 8)
-    body, content_type = Metrics(node).render()
+    metrics = Metrics(node)
+    # The program adds these when it opens its ports.
+    metrics.registry.register(CertificateMetrics([]))
+    metrics.registry.register(TokenMetrics())
+    body, content_type = metrics.render()
     assert content_type.startswith("text/plain")
     return body.decode()
 
