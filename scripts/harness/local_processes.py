@@ -26,8 +26,6 @@ LEDGERD: Final = ("-m", "ledgerd.cli.ledgerd")
 """Arguments with which Python runs a node."""
 AGENT: Final = ("-m", "ledgerd.cli.agent.agent", "run")
 SETTLE: Final = ("-m", "ledgerd.cli.settle.settle", "run")
-"""Arguments with which Python runs a faulty producer, for tests: it signs a contradictory vote on SIGUSR1, and a
-contradictory block on SIGUSR2. It only exists in a checkout of the repository."""
 
 
 class LocalProcess:

@@ -18,6 +18,8 @@ from harness.local_processes import LocalNode, LocalProcess, stop_all
 from ledger.errors import LedgerError
 
 EQUIVOCATOR = (str(Path(__file__).parents[1] / "demos" / "equivocator.py"),)
+"""Arguments with which Python runs a faulty producer: it signs a contradictory vote on SIGUSR1, and a contradictory
+block on SIGUSR2."""
 STEP_SECONDS = 90.0
 """No step waits longer."""
 INTERRUPTIONS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)

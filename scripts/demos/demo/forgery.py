@@ -12,7 +12,7 @@ from ledger.cdr import CallRecord
 from ledger.codec import decode, encode
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import KeySpace, WriteBatch, space_range
-from ledger.transaction import Transaction
+from ledger.transaction import Kind, Transaction
 
 
 def forge_record(data: Path) -> str:
@@ -31,8 +31,10 @@ def forge_record(data: Path) -> str:
 
 
 def _forged(body: bytes) -> tuple[bytes, int] | None:
-    """Return the transaction with one call made longer, and which."""
+    """Return the transaction with one call made longer, and that call's index; None if it has no answered call."""
     transaction = decode(body, Transaction)
+    if transaction.envelope.kind is not Kind.RECORDS:
+        return None
     for index, item in enumerate(transaction.items):
         record = decode(item, CallRecord)
         if record.answer_ms:
