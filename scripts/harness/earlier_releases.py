@@ -24,6 +24,7 @@ RELEASES: Final = {
     "68334170": "68334170",  # released after 1.3.0, without a version number of its own
     "1.4.0": "6fa99744",
     "1.5.0": "03a2f134",
+    "1.6.0": "4dc33968",
 }
 """The commits of the earlier releases, oldest first."""
 LATEST_RELEASE: Final = next(reversed(RELEASES))
