@@ -39,6 +39,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from dataclasses import replace
 
 from consensus.block_checks import BlockValidator, check_sealed_header
 from consensus.engine_output import BlockFinal, EngineOutput, HeadChanged, MessageVerdict, StepOutput
@@ -169,6 +170,7 @@ class Engine(KnownChain):
         """The final block at the last ``take_ready``. It is on disk once ``written`` is called."""
         self._has_left_branch = False
         """Whether finality has deleted the head's branch, which ``_update_head`` must still report."""
+        self._records_height_before_snapshot = 0
 
         self.pending = PendingTransactions(store, self.index, self, self._output)
         self.votes = VotePool(self.chain_id, is_valid)
@@ -229,6 +231,19 @@ class Engine(KnownChain):
     def note_sealable_transactions(self) -> None:
         """Note that more transactions may be ready for a block, so that an unused slot of this node is still used."""
         self._is_block_due = self._is_slot_unused
+
+    def note_final_before_snapshot(self, tx_ids: Iterable[bytes]) -> None:
+        """Note that the store now has the locations of old transactions. Any that was sent again stops waiting."""
+        self.index.forget_absent()
+        self.pending.remove_final(filter(self.pool.__contains__, tx_ids))
+
+    def note_records_before_snapshot(self, height: int) -> None:
+        """Store the height of the latest block with transactions, which a snapshot leaves out if it is certified.
+
+        No decision depends on it, but an audit from genesis compares it.
+        """
+        self._records_height_before_snapshot = height
+        self._put_final_point()
 
     def receive_block(self, block: Block, *, now_ms: int) -> MessageVerdict:
         """Validate a block whose transactions are all on disk, and follow it if it is on the best branch.
@@ -510,7 +525,7 @@ class Engine(KnownChain):
         # Only the changes of the state are written. That of genesis is not stored, so the first write has it all.
         stored_state = EMPTY_STATE if old_root.block is None else old_root.chain.state
         puts.extend(changed_entry_rows(state_changes(stored_state, node.chain.state)))
-        puts.append((FINAL_POINT, encode(make_final_point(node.position, node.voting, self.tree.below.values()))))
+        self._put_final_point()
 
         self.votes.prune(node.height)
         self.rule_changes.remove_final(self.tree)
@@ -521,6 +536,14 @@ class Engine(KnownChain):
             self.pending.forget_refusals()
             self.head = node
             self._has_left_branch = True
+
+    def _put_final_point(self) -> None:
+        """Write the position of the final block."""
+        root = self.tree.root
+        position = root.position
+        if not position.last_records_height:
+            position = replace(position, last_records_height=self._records_height_before_snapshot)
+        self._output.put(FINAL_POINT, encode(make_final_point(position, root.voting, self.tree.below.values())))
 
     def _update_head(self) -> None:
         """Make the latest block of the best branch the head of the chain: this node votes for it and builds on it."""

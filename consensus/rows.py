@@ -15,11 +15,11 @@ from consensus.voting_set_proof import VotingProof, prove_voting_sets
 from ledger import merkle
 from ledger.block import Block, BodyItem, Certificate, SealedHeader
 from ledger.codec import Bytes32, Count, TimeMs, Wire, decode, encode
-from ledger.errors import ArchiveUnavailable, EncodingError, StoreDamaged
+from ledger.errors import EncodingError, StoreDamaged
 from ledger.state.governance_payloads import Evidence
 from ledger.state.state import State
 from ledger.state_entries import Producers
-from ledger.storage.store import KeySpace, Store, height_key, space_range
+from ledger.storage.store import KeySpace, Store, StoreView, height_key, space_range
 
 T = TypeVar("T")
 
@@ -48,7 +48,7 @@ JOINING_DAY_PREFIX = KeySpace.META.value + b"joining-day/"
 """Name of a day of the record index -> its entry in the state, once its rows are complete and verified."""
 JOINED = KeySpace.META.value + b"joined"
 JOINED_BASE = KeySpace.META.value + b"joined-base"
-OTHER_NODE_HINT = "Query a node that has all blocks"
+BACKFILL = KeySpace.META.value + b"backfill"
 
 
 class SigningWaitRow(Wire, frozen=True):
@@ -122,17 +122,24 @@ class DroppedBlocksRow(Wire, frozen=True):
 
 
 class JoinedSnapshotRow(Wire, frozen=True):
-    """Height and time of the snapshot by which this node joined. The node never had the blocks below it."""
+    """Height and time of the snapshot with which this index began. A backfill to the first block deletes this row."""
 
     height: Count
     at_ms: TimeMs
     """When the node joined, by its clock."""
 
 
+class BackfillRow(Wire, frozen=True):
+    """How far the blocks up to that of the snapshot have been fetched; see ``consensus.held_blocks.HeldBlocks``."""
+
+    first_height: Count
+    goal_height: Count
+
+
 def read_audit_start(store: Store) -> AuditStartRow | None:
     """Return the block at which an audit of this store begins; None if the node did not join by a snapshot."""
     data = store.get(JOINED_BASE)
-    return None if data is None else _decode(data, AuditStartRow, "snapshot's base block")
+    return None if data is None else decode_row(data, AuditStartRow, "snapshot's base block")
 
 
 def history_root_key(index: int) -> bytes:
@@ -151,22 +158,13 @@ def history_subtree_key(level: int) -> bytes:
 def read_joined_snapshot(store: Store) -> JoinedSnapshotRow | None:
     """Return the snapshot by which this node joined; None if it has had every block."""
     data = store.get(JOINED)
-    return None if data is None else _decode(data, JoinedSnapshotRow, "snapshot metadata")
+    return None if data is None else decode_row(data, JoinedSnapshotRow, "snapshot metadata")
 
 
-def below_snapshot_error(joined: JoinedSnapshotRow, height: int) -> ArchiveUnavailable:
-    """Return the error for a request for a block below the snapshot by which this node joined."""
-    return ArchiveUnavailable(
-        f"this node joined from a snapshot at block {joined.height} and does not have block {height}",
-        where=f"height {height}",
-        hint=OTHER_NODE_HINT,
-    )
-
-
-def read_dropped_blocks(store: Store) -> DroppedBlocksRow:
+def read_dropped_blocks(store: Store | StoreView) -> DroppedBlocksRow:
     """Return the heights of the final blocks that were deleted here, because they are in the archive."""
     data = store.get(DROPPED)
-    return DroppedBlocksRow(0, 0) if data is None else _decode(data, DroppedBlocksRow, "range of archived blocks")
+    return DroppedBlocksRow(0, 0) if data is None else decode_row(data, DroppedBlocksRow, "range of archived blocks")
 
 
 def unfinal_block_rows(block_id: bytes, block: Block) -> list[tuple[bytes, bytes | None]]:
@@ -213,13 +211,13 @@ def read_final_id(store: Store, height: int) -> bytes | None:
 def read_final_point(store: Store) -> FinalPoint | None:
     """Return the stored properties of the final block; None if the store has only genesis."""
     data = store.get(FINAL_POINT)
-    return None if data is None else _decode(data, FinalPoint, "latest final block")
+    return None if data is None else decode_row(data, FinalPoint, "latest final block")
 
 
 def read_best_certificate(store: Store) -> Certificate | None:
     """Return the certificate for the highest block, whether it is in a block already or not; None if there is none."""
     data = store.get(BEST_CERTIFICATE)
-    return None if data is None else _decode(data, Certificate, "certificate")
+    return None if data is None else decode_row(data, Certificate, "certificate")
 
 
 def read_vote_guard(store: Store) -> VoteGuard:
@@ -231,7 +229,7 @@ def read_vote_guard(store: Store) -> VoteGuard:
     for key, _ in store.scan(*space_range(KeySpace.VOTE)):
         data = store.get(key)
         if data is not None:
-            guards.append(_decode(data, VoteGuard, "vote guard"))
+            guards.append(decode_row(data, VoteGuard, "vote guard"))
     return VoteGuard(
         max((guard.next_target for guard in guards), default=0),
         max((guard.max_source for guard in guards), default=0),
@@ -266,19 +264,19 @@ def voting_set_change_rows(old: State, node: BlockNode, certificate: Certificate
 def read_voting_set_changes(store: Store) -> list[VotingProof]:
     """Return the proof of each change of the voting set, in order."""
     rows = store.scan(SET_CHANGE_PREFIX, SET_CHANGE_PREFIX + b"\xff" * 9)
-    return [_decode(value, VotingProof, "proof of a voting set change") for _, value in rows]
+    return [decode_row(value, VotingProof, "proof of a voting set change") for _, value in rows]
 
 
 def read_signing_wait(store: Store, key_id: bytes) -> SigningWaitRow | None:
     """Return why a key was not allowed to sign when the node stopped; None if it was allowed to."""
     data = store.get(signing_wait_key(key_id))
-    return None if data is None else _decode(data, SigningWaitRow, "signing suspension state")
+    return None if data is None else decode_row(data, SigningWaitRow, "signing suspension state")
 
 
 def read_header(store: Store, block_id: bytes) -> SealedHeader | None:
     """Return the header of a block; None if the store lacks it."""
     data = store.get(KeySpace.HEADER.value + block_id)
-    return None if data is None else _decode(data, SealedHeader, f"header {block_id.hex()}")
+    return None if data is None else decode_row(data, SealedHeader, f"header {block_id.hex()}")
 
 
 def signing_wait_rows(store: Store) -> list[tuple[bytes, bytes | None]]:
@@ -300,7 +298,7 @@ def evidence_key(key_id: bytes) -> bytes:
 def read_evidence(store: Store) -> dict[bytes, Evidence]:
     """Return the stored evidence, by the id of the accused key."""
     rows = store.scan(EVIDENCE_PREFIX, EVIDENCE_PREFIX + b"\xff" * 21)
-    return {key[len(EVIDENCE_PREFIX) :]: _decode(value, Evidence, "evidence") for key, value in rows}
+    return {key[len(EVIDENCE_PREFIX) :]: decode_row(value, Evidence, "evidence") for key, value in rows}
 
 
 def vote_guard_key(key_id: bytes) -> bytes:
@@ -308,7 +306,8 @@ def vote_guard_key(key_id: bytes) -> bytes:
     return KeySpace.VOTE.value + key_id
 
 
-def _decode(data: bytes, kind: type[T], what: str) -> T:
+def decode_row(data: bytes, kind: type[T], what: str) -> T:
+    """Decode the value of a row. Raises StoreDamaged, which names ``what`` the row contains."""
     try:
         return decode(data, kind)
     except EncodingError as error:

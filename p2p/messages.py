@@ -335,7 +335,7 @@ class SnapshotPart(Wire, frozen=True):
 
 
 class Begins(Wire, frozen=True):
-    """Height of the lowest block that the sender has, if it joined by a snapshot; sent when a connection begins."""
+    """Height of the sender's lowest block, if it began with a snapshot; sent on connecting, and after changes."""
 
     height: Count
 

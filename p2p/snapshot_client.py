@@ -102,6 +102,16 @@ class SnapshotClient:
         whys = {peer.refusal for peer in self._peers.values() if peer.refusal} or {*self._invalid_peers.values()}
         return "; ".join(sorted(whys)) or ("no peer has reported its height yet" if self._peers else NO_PEER)
 
+    @property
+    def has_peers(self) -> bool:
+        """Return whether any peer is connected."""
+        return bool(self._peers)
+
+    @property
+    def is_refused(self) -> bool:
+        """Return whether peers are connected, and none of them will ever send a snapshot."""
+        return self.has_peers and all(peer.retry_ms is None for peer in self._peers.values())
+
     # -- peers -----------------------------------------------------------------------------------------------------
 
     def peer_up(self, peer_id: PeerId, version: int, *, now_ms: int) -> None:

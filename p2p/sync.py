@@ -134,13 +134,32 @@ class Sync:
         peer = self._peers.get(peer_id)
         return peer.status if peer else None
 
+    def final_heights_of(self, peer_id: PeerId) -> range:
+        """Return the heights of the final blocks that a peer claims to have."""
+        peer = self._peers.get(peer_id)
+        if peer is None or peer.status is None:
+            return range(0)
+        return range(peer.first_height, peer.status.final_height + 1)
+
+    def version_of(self, peer_id: PeerId) -> int:
+        """Return the peering version that was negotiated with a peer; 1 if it is not connected."""
+        peer = self._peers.get(peer_id)
+        return peer.version if peer else 1
+
+    def set_first_height(self, height: int) -> None:
+        """Tell the peers that this node can send the blocks from a lower height on, because it has fetched them."""
+        if height != self._first_height:
+            self._first_height = height
+            peer_ids = [peer_id for peer_id, peer in self._peers.items() if peer.version >= SNAPSHOTS_SINCE]
+            self._sends += [(peer_id, Begins(height)) for peer_id in peer_ids]
+
     # --- Peers ------------------------------------------------------------------------------------------------------
 
     def peer_up(self, peer_id: PeerId, *, now_ms: int, version: int = 1) -> None:
         """Add a peer that has connected, with the negotiated protocol version, and send it this node's status."""
         # An earlier release that is reading its archive answers NotFound to any further request.
         body_requests_max = limits.SYNC_BODY_REQUESTS_MAX if version >= SLOW_LINKS_SINCE else 1
-        self._peers[peer_id] = SyncPeer(body_requests_max=body_requests_max)
+        self._peers[peer_id] = SyncPeer(version=version, body_requests_max=body_requests_max)
         if self._first_height > 1 and version >= SNAPSHOTS_SINCE:
             self._sends.append((peer_id, Begins(self._first_height)))
         self._sends.append((peer_id, self._chain.status()))

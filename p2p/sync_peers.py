@@ -61,6 +61,8 @@ class SyncPeer:
     """The last status of a peer, and the open requests to it."""
 
     status: Status | None = None
+    version: int = 1
+    """The negotiated peering version."""
     first_height: int = 1
     """Height of the lowest block that it can serve: higher than 1 if it joined by a snapshot."""
     unknown_since_ms: int | None = None

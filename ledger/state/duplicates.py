@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from ledger.block import EMPTY_TOTALS, MosTotal, Totals, totals_of
+from ledger.block import EMPTY_TOTALS, MosTotal, Totals, is_void, totals_of
 from ledger.cdr import read_records, record_keys_of_calls
 from ledger.state.record_index import RecordsOnBranch
 from ledger.state.validation import EDGE_MS, CheckedTransaction
@@ -95,6 +95,16 @@ def has_only_duplicates(tx: CheckedTransaction, seen: RecordsOnBranch, read_item
             return False
     # Of two records with one key, only one may be near the edge of the minute. The keys do not tell.
     return not judge_records(tx, seen, read_items).totals.records if tx.has_repeats else bool(tx.minutes)
+
+
+def counted_keys(member_id: str, items: Sequence[bytes], bitmap: bytes) -> dict[int, set[bytes]]:
+    """Return by setup minute the keys of a final transaction's records, without those that ``bitmap`` marks as void."""
+    calls = [_decode_identity(item) for index, item in enumerate(items) if not is_void(bitmap, index)]
+    keys = record_keys_of_calls(member_id, [(call.call_commitment, call.leg) for call in calls])
+    by_minute: defaultdict[int, set[bytes]] = defaultdict(set)
+    for call, key in zip(calls, keys, strict=True):
+        by_minute[call.setup_ms // MINUTE_MS].add(key)
+    return by_minute
 
 
 def _lookups(tx: CheckedTransaction) -> Iterator[tuple[int, AbstractSet[bytes]]]:

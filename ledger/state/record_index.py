@@ -48,6 +48,14 @@ class Overlay:
             self._rows = {minute: sorted_row(keys) for minute, keys in sorted(self.minutes.items())}
         return self._rows
 
+    def index_rows(self, height: int) -> list[Row]:
+        """Return the rows by which the records and transactions are found, once the block is final at ``height``."""
+        suffix = height.to_bytes(8)
+        rows: list[Row] = [(record_keys_key(minute, suffix), row) for minute, row in self.rows().items()]
+        rows += [(_LOCATION + tx_id, suffix) for tx_id in self.tx_ids]
+        rows += [(prefix + suffix + tx_id, row) for (prefix, tx_id), row in self.found_by.items()]
+        return rows
+
 
 class FinalRecords(Protocol):
     """The records and transactions in final blocks, as a node or an audit knows them."""
@@ -97,23 +105,23 @@ class RecordIndex:
 
         They stay in memory until ``trim`` is called after that write.
         """
-        suffix = height.to_bytes(8)
-        rows: list[Row] = [(record_keys_key(minute, suffix), row) for minute, row in overlay.rows().items()]
+        rows = overlay.index_rows(height)
         pages = self._keys.add(overlay.minutes)
         self._has_pages = self._has_pages or bool(pages)
         if self._has_pages:
-            rows += [*pages, (PAGES_HEIGHT, suffix)]
+            rows += [*pages, (PAGES_HEIGHT, height.to_bytes(8))]
         self._absent -= overlay.tx_ids
-        for tx_id in overlay.tx_ids:
-            self._unwritten[tx_id] = height
-            rows.append((_LOCATION + tx_id, suffix))
-        rows += [(prefix + suffix + tx_id, row) for (prefix, tx_id), row in overlay.found_by.items()]
+        self._unwritten.update(dict.fromkeys(overlay.tx_ids, height))
         return rows
 
     def trim(self) -> None:
         """Free the memory that was held for the rows returned by ``add``; call this once they are on disk."""
         self._unwritten.clear()
         self._keys.written()
+
+    def forget_absent(self) -> None:
+        """Forget which transactions are in no final block, because earlier blocks were added to the store."""
+        self._absent.clear()
 
     def _rows_of(self, minute: int) -> Iterator[bytes]:
         for _, row in self._store.scan(record_keys_key(minute), record_keys_key(minute + 1)):

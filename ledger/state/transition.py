@@ -45,7 +45,7 @@ from ledger.state.duplicates import ReadItems, judge_records
 from ledger.state.erasures import ERASURE_PREFIX, ErasureNotes, ErasureRow
 from ledger.state.governance_payloads import TransactionContext
 from ledger.state.protocol_versions import apply_non_record_payload
-from ledger.state.record_index import RecordsOnBranch
+from ledger.state.record_index import Overlay, RecordsOnBranch
 from ledger.state.state import State
 from ledger.state.validation import CheckedTransaction
 from ledger.state_entries import PAYLOADS_PER_BLOCK_MAX
@@ -112,6 +112,16 @@ def _after_payload(state: State, tx: CheckedTransaction, height: int, time_ms: i
         tx.payload,
         TransactionContext(envelope.member_id, tx.tx_id, height, time_ms, envelope.chain_id),
     )
+
+
+def list_payload(overlay: Overlay, tx_id: bytes, member_id: str, payload: object, time_ms: int) -> None:
+    """Add the row by which nodes list an erasure report, a message or a step of a dispute. Others need none."""
+    if isinstance(payload, ErasureNotes):
+        overlay.found_by[ERASURE_PREFIX, tx_id] = encode(ErasureRow(member_id, time_ms, payload.erased))
+    elif isinstance(payload, EncryptedMessage):
+        overlay.found_by[LETTER_PREFIX, tx_id] = encode((member_id, payload.member_id))
+    elif isinstance(payload, DisputeStep):
+        overlay.found_by[STEP_PREFIX, tx_id] = encode(make_step_row(member_id, payload, tx_id, time_ms))
 
 
 class BodyBuilder:
@@ -246,15 +256,7 @@ class BodyBuilder:
         self.state = _after_payload(self.state, tx, self._height, self._time_ms)
         self._has_payloads = True
         self._spent.append((tx.tx_id, tx.envelope.expires_ms))
-        if isinstance(tx.payload, ErasureNotes):
-            row = ErasureRow(tx.envelope.member_id, self._time_ms, tx.payload.erased)
-            self.seen.overlay.found_by[ERASURE_PREFIX, tx.tx_id] = encode(row)
-        elif isinstance(tx.payload, EncryptedMessage):
-            names = tx.envelope.member_id, tx.payload.member_id
-            self.seen.overlay.found_by[LETTER_PREFIX, tx.tx_id] = encode(names)
-        elif isinstance(tx.payload, DisputeStep):
-            step = make_step_row(tx.envelope.member_id, tx.payload, tx.tx_id, self._time_ms)
-            self.seen.overlay.found_by[STEP_PREFIX, tx.tx_id] = encode(step)
+        list_payload(self.seen.overlay, tx.tx_id, tx.envelope.member_id, tx.payload, self._time_ms)
 
     def state_after(self) -> State:
         """Return the state after the block: ``state``, with digests of its records and the bytes that members used."""

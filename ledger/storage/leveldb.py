@@ -30,6 +30,7 @@ from ledger.storage.leveldb_handle import (
     SIZE_KEY,
     TAIL,
     TAIL_KEY,
+    UNINDEXED_KEY,
     DatabaseError,
     LevelView,
     StoreCopy,
@@ -40,7 +41,7 @@ from ledger.storage.leveldb_handle import (
 )
 from ledger.storage.rebuilt_rows import finish_interrupted_replacement
 from ledger.storage.recent_bodies import RecentBodies
-from ledger.storage.segments import REPAIR, SMALL_BYTES, Segments
+from ledger.storage.segments import REPAIR, SMALL_BYTES, Segments, end_of_body
 from ledger.storage.store import (
     BODIES_BYTES_MAX,
     FORMAT_BEFORE,
@@ -152,7 +153,31 @@ class LevelStore(Store):
 
     def count_unfinished_bodies(self) -> int:
         """Return how many transactions the segment files have from a write that was interrupted before its end."""
-        return self._segments.count_beyond_tail()
+        return sum(1 for _ in self._segments.scan_beyond_tail())
+
+    def index_more_bodies(self) -> bool:
+        """Make about a megabyte of the transactions from before a rebuild readable; return False if none were left.
+
+        The latest segment comes first. Transactions behind a damaged one in the same file are left out.
+        """
+        with self._writing:
+            position = self.get(UNINDEXED_KEY)
+            if position is None:
+                return False
+            self._check_writable(self._reserve_bytes)
+            segment, offset = TAIL.unpack(position)
+            pointers = self._segments.scan_portion(segment, offset)
+            if not pointers:
+                earlier = [number for number in self._segments.numbers() if number < segment]
+                self._commit([(UNINDEXED_KEY, TAIL.pack(earlier[-1], 0) if earlier else None)])
+                return True
+            end = end_of_body(pointers[-1][1])
+            # A transaction that was written again keeps its later position.
+            indexed = self._read_pointers([tx_id for tx_id, _ in pointers])
+            rows: list[Row] = [(transaction_key(tx_id), pointer) for tx_id, pointer in pointers if tx_id not in indexed]
+            rows += [(SIZE_KEY + segment.to_bytes(4), end.to_bytes(4)), (UNINDEXED_KEY, TAIL.pack(segment, end))]
+            self._commit(rows)
+            return True
 
     def write(self, batch: WriteBatch) -> None:
         """Write rows and transactions together, as a whole or not at all; they are on disk when this returns."""
@@ -407,7 +432,12 @@ class LevelStore(Store):
 
         is_waste: returns whether a transaction is not needed, although it was not dropped.
         """
-        for segment, end in segment_sizes(self._own_rows()).items():
+        rows = self._own_rows()
+        sizes = segment_sizes(rows)
+        if UNINDEXED_KEY in rows:
+            # Its recorded size does not cover all its transactions yet.
+            sizes.pop(TAIL.unpack(rows[UNINDEXED_KEY])[0], None)
+        for segment, end in sizes.items():
             # If the beginning of a body cannot be read, nothing says what else is in the file: it stays.
             with contextlib.suppress(StoreDamaged):
                 waste = self._unneeded_bodies(segment, end, is_waste)

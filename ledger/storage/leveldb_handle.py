@@ -44,6 +44,9 @@ TAIL: Final = struct.Struct(">II")
 SIZE_KEY: Final = b"\x00size"
 """Beginning of the keys of segment sizes: number of a segment before the last one (4 bytes) -> its valid size (4
 bytes)."""
+UNINDEXED_KEY: Final = b"\x00unindexed"
+"""Key of a row in the format of the tail, in a rebuilt index: no rows point at that segment beyond that offset yet, nor
+at any earlier segment."""
 
 WRITE_ROWS: Final = 10_000
 """Rows written in one batch when a store is restored."""

@@ -4,7 +4,7 @@
 
     DIR/renewal/       a store with the new rows, and the segments of DIR; of no value until it is complete
     DIR/db.whole/      complete new rows, which replace the old ones when DIR is opened next
-    DIR/db.damaged/    the rows that were replaced
+    DIR/db.damaged/    the rows that were replaced; its subdirectory ``earlier`` has those of the repair before
 
 The caller holds the lock of DIR. The old rows stay in use and do not change until ``replace_rows`` is called.
 
@@ -14,64 +14,36 @@ Source: docs/adr/0028.
 from __future__ import annotations
 
 import shutil
-from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from ledger.storage.durable_files import disk_errors, sync_directory
-from ledger.storage.leveldb_handle import SIZE_KEY, TAIL, TAIL_KEY, LevelView, open_database, write_rows
-from ledger.storage.segments import FRAME_BYTES, POINTER, Segments
-from ledger.storage.store import StoreView, transaction_key
+from ledger.storage.leveldb_handle import TAIL, TAIL_KEY, UNINDEXED_KEY, write_rows
+from ledger.storage.segments import Segments
 
 REBUILD_DIRECTORY: Final = "renewal"
 NEW_DIRECTORY: Final = "db.whole"
 DAMAGED_DIRECTORY: Final = "db.damaged"
-
-
-@contextmanager
-def open_damaged_rows(path: Path) -> Iterator[StoreView]:
-    """Open the damaged rows of the data directory ``path``; the checksum of each row read is verified.
-
-    Raises StoreDamaged if no row can be read; reading a single damaged row from the view raises it as well.
-    """
-    db = open_database(path / "db", create=False)
-    try:
-        yield LevelView(db.snapshot(), nullcontext(), path / "db")
-    finally:
-        db.close()
+EARLIER_DIRECTORY: Final = "earlier"
 
 
 def begin_rebuild(path: Path) -> Path:
-    """Make a new store in a subdirectory of ``path``, with only the old one's transactions; return its path.
+    """Make an empty store in a subdirectory of ``path``, and return its path. Raises StoreError.
 
-    The new store uses the segment files of the old one, but appends only to new files. Raises StoreError.
+    The new store shares the segment files of the old one, but appends only to new files. It does not read the old ones
+    until ``Store.index_more_bodies`` is called, and never deletes one before that.
     """
     new = path / REBUILD_DIRECTORY
     with disk_errors(new):
         discard_rebuild(path)
         new.mkdir(mode=0o700)
         (new / "segments").symlink_to(Path("..") / "segments", target_is_directory=True)
-        # Before the store is opened: without rows it would delete the segments, since nothing points at them.
-        write_rows(new, _initial_rows(Segments(path / "segments", is_read_only=True)))
+        last = max(Segments(path / "segments", is_read_only=True).numbers(), default=None)
+        rows = [] if last is None else [(TAIL_KEY, TAIL.pack(last + 1, 0)), (UNINDEXED_KEY, TAIL.pack(last, 0))]
+        # Before the store is opened, which deletes all segments beyond the tail.
+        write_rows(new, rows)
     return new
-
-
-def _initial_rows(segments: Segments) -> Iterator[tuple[bytes, bytes]]:
-    """Yield the first rows of the new store: the position of each transaction, and the size of each segment file.
-
-    Transactions behind a damaged one in the same file are left out.
-    """
-    numbers = segments.numbers()
-    # Nothing is appended to the segments that the old rows know.
-    yield TAIL_KEY, TAIL.pack(numbers[-1] + 1 if numbers else 0, 0)
-    for number in numbers:
-        end = 0
-        for tx_id, pointer in segments.scan_body_pointers(number):
-            yield transaction_key(tx_id), pointer
-            _, offset, length = POINTER.unpack(pointer)
-            end = offset + length + FRAME_BYTES
-        yield SIZE_KEY + number.to_bytes(4), end.to_bytes(4)
 
 
 def discard_rebuild(path: Path) -> None:
@@ -98,20 +70,22 @@ def finish_interrupted_replacement(path: Path) -> None:
         return
     if (path / "db").is_dir():
         if (path / DAMAGED_DIRECTORY).exists():
-            # From an earlier replacement.
-            shutil.rmtree(path / DAMAGED_DIRECTORY)
+            # The backfill after an earlier repair may not have read these rows yet.
+            (path / DAMAGED_DIRECTORY).rename(path / "db" / EARLIER_DIRECTORY)
+            sync_directory(path / "db")
         (path / "db").rename(path / DAMAGED_DIRECTORY)
         sync_directory(path)
     (path / NEW_DIRECTORY).rename(path / "db")
     sync_directory(path)
 
 
-def delete_leftovers(path: Path, *, keep_replaced: bool) -> None:
-    """Delete the files of an interrupted rebuild and, unless ``keep_replaced``, the damaged rows that were replaced.
-
-    Files that cannot be deleted now stay until this is called again.
-    """
+def delete_interrupted_rebuild(path: Path) -> None:
+    """Delete the files of an interrupted rebuild. Those that cannot be deleted now stay until this is called again."""
     with suppress(OSError):
         discard_rebuild(path)
-        if not keep_replaced and (path / DAMAGED_DIRECTORY).exists():
-            shutil.rmtree(path / DAMAGED_DIRECTORY)
+
+
+def delete_replaced_rows(path: Path, *, keep_latest: bool) -> None:
+    """Delete the damaged rows that repairs have replaced, once nothing needs them. Errors are ignored."""
+    damaged = path / DAMAGED_DIRECTORY
+    shutil.rmtree(damaged / EARLIER_DIRECTORY if keep_latest else damaged, ignore_errors=True)

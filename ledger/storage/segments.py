@@ -243,29 +243,35 @@ class Segments:
         names = (name.partition(".") for name in self._sizes())
         return sorted(int(number) for number, _, ending in names if ending == "seg" and number.isdecimal())
 
-    def scan_body_pointers(self, segment: int) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the id and the position of each transaction in a segment, up to the first damaged one.
+    def scan_body_pointers(self, segment: int, offset: int = 0) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the id and the position of each transaction in a segment, from ``offset`` to the first damaged one.
 
         This includes transactions beyond the end that the store has recorded. Raises StoreError if the file cannot be
         read for a reason other than damage.
         """
-        with contextlib.suppress(StoreDamaged):
-            for offset, frames in self._read_frames(segment, 0):
-                begin = 0
-                while begin < len(frames):
-                    _, length, _, tx_id = _FRAME.unpack_from(frames, begin)
-                    yield tx_id, POINTER.pack(segment, offset + begin, length)
-                    begin += _FRAME.size + length
+        while portion := self.scan_portion(segment, offset):
+            yield from portion
+            offset = end_of_body(portion[-1][1])
 
-    def count_beyond_tail(self) -> int:
-        """Return how many whole transactions are beyond the recorded end: from a write that was interrupted."""
+    def scan_portion(self, segment: int, offset: int) -> list[tuple[bytes, bytes]]:
+        """Return the first results of ``scan_body_pointers``: those of about PORTION_BYTES of the file."""
+        frames = b""
+        with contextlib.suppress(StoreDamaged):
+            _, frames = next(self._read_frames(segment, offset), (offset, b""))
+        pointers = []
+        begin = 0
+        while begin < len(frames):
+            _, length, _, tx_id = _FRAME.unpack_from(frames, begin)
+            pointers.append((tx_id, POINTER.pack(segment, offset + begin, length)))
+            begin += _FRAME.size + length
+        return pointers
+
+    def scan_beyond_tail(self) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the id and the position of each whole transaction beyond the recorded end."""
         last, end = self.tail
-        return sum(
-            segment > last or POINTER.unpack(pointer)[1] >= end
-            for segment in self.numbers()
-            if segment >= last
-            for _, pointer in self.scan_body_pointers(segment)
-        )
+        for segment in self.numbers():
+            if segment >= last:
+                yield from self.scan_body_pointers(segment, end if segment == last else 0)
 
     def delete(self, segment: int) -> None:
         """Delete the file of a segment, if it is still there. Raises StoreError."""
@@ -307,6 +313,12 @@ class Segments:
         if self._fd >= 0:
             os.close(self._fd)
         self._fd = self._fd_segment = -1
+
+
+def end_of_body(pointer: bytes) -> int:
+    """Return the offset in its segment at which the frame of a transaction ends."""
+    _, offset, length = POINTER.unpack(pointer)
+    return int(offset + FRAME_BYTES + length)
 
 
 def _name_of(segment: int) -> str:

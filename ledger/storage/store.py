@@ -205,6 +205,13 @@ class Store(ABC):
     def view(self) -> StoreView:
         """Return a view of all rows as they are at this moment; the caller has to close it."""
 
+    def index_more_bodies(self) -> bool:
+        """Make more of the transactions from before a rebuild of the index readable; return False if none were left.
+
+        Like ``write``, only one thread at a time may call this.
+        """
+        return False
+
     def begin_file_if_first_dropped(self) -> None:  # noqa: B027 - a store without files has nothing to do
         """Start a new file for transactions if the first transaction in the present file was dropped.
 

@@ -28,7 +28,7 @@ from ledgerd.base.schemas.governance import (
     Producers,
     RankedCandidate,
 )
-from ledgerd.node.core.monitoring.node_status import ArchiveStatus, ScrubStatus, SyncState
+from ledgerd.node.core.monitoring.node_status import ArchiveStatus, BackfillStatus, ScrubStatus, SyncState
 from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
 from p2p.links import LinkReport
 
@@ -94,6 +94,9 @@ class StatusAnswer(msgspec.Struct, frozen=True):
     archive: ArchiveStatus | None = None
     scrub: ScrubStatus | None = None
     joined: JoinedSnapshotAnswer | None = None
+    first_height: int | None = None
+    """None from releases up to 1.6."""
+    backfill: BackfillStatus | None = None
     unread_numbers: int = 0
     unsettled_records: int = 0
     oldest_call_age_ms: int | None = None

@@ -305,17 +305,33 @@ def _check_scrub(node: NodeAnswers) -> Iterator[DoctorFinding]:
         yield good("scrub", node.name, f"the last full disk scan finished {ago} ago, and nothing is damaged")
 
 
+def _check_history(node: NodeAnswers) -> Iterator[DoctorFinding]:
+    status = node.status
+    backfill = status.backfill
+    if backfill is None:
+        first_height = status.first_height or (1 if status.joined is None else status.joined.height + 1)
+        if first_height > 1:
+            what = f"the node joined from a snapshot at block {first_height - 1}; earlier blocks are on other nodes"
+            yield good("archive", node.name, what)
+        return
+    heights = f"blocks {backfill.missing_from_height:,} to {backfill.missing_to_height:,}"
+    if backfill.problem:
+        todo = "Settlement waits for these blocks. See docs/operate/history.md, When a backfill waits"
+        yield warn("backfill", node.name, f"{heights} are missing: {backfill.problem}", todo)
+    else:
+        yield good("backfill", node.name, f"the node is fetching {heights}, {backfill.done_percent} % done")
+
+
 def _check_archive(node: NodeAnswers) -> Iterator[DoctorFinding]:
+    yield from _check_history(node)
     archive = node.status.archive
-    joined = node.status.joined
-    if joined is not None:
-        what = f"the node joined from a snapshot at block {joined.height}; earlier blocks are on other nodes"
-        yield good("archive", node.name, what)
     if archive is None:
         return
     if archive.problem:
         todo = "Old blocks stay on this disk until archiving works. See docs/operate/archive.md, Where files go"
         yield warn("archive", node.name, f"archiving failed: {archive.problem}", todo)
+    elif node.status.backfill is not None:
+        return
     elif archive.from_height <= 1:
         yield good("archive", node.name, "the node has all blocks; none is old enough to be archived")
     else:

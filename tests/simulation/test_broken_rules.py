@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 
 import pytest
 
@@ -13,7 +13,6 @@ from consensus.pending_transactions import PendingTransactions
 from consensus.rule_changes import RuleChangeSupport
 from consensus.tree import BlockNode
 from consensus.votes import BranchFinality, VoteGuard, VotingSet
-from ledger.codec import decode
 from ledger.state import decision, governance
 from ledger.state.governance_payloads import Evidence
 from ledger.state.state import State
@@ -21,10 +20,9 @@ from ledger.state.transition import BodyBuilder, block_time_ms
 from ledger.state.validation import CheckedTransaction
 from ledger.state_entries import EjectionEntry
 from ledger.storage.store import WriteBatch
-from ledger.transaction import Transaction, tx_id_of
 from ledgerd.audit.archive.storage import ArchiveStorage
+from ledgerd.node.core import peer_fetcher
 from ledgerd.node.core.block_archiver import BlockArchiver
-from ledgerd.node.core.peer_fetcher import PeerFetcher
 from ledgerd.node.core.segment_repair import SegmentRepair
 from ledgerd.node.simulator.archiving_node import ArchivingNode
 from ledgerd.node.simulator.cluster import ALL_FAULTS, Fault, run_plan
@@ -243,11 +241,7 @@ def test_trusting_an_invalid_archive_file_is_detected(monkeypatch: pytest.Monkey
 def test_storing_unverified_transactions_from_peers_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     """Where a disk rots, what a liar gives instead of what was lost."""
 
-    def id_alone(_self: PeerFetcher, raw: bytes, wanted: Collection[bytes]) -> bytes:
-        tx_id = tx_id_of(decode(raw, Transaction).envelope)
-        return tx_id if tx_id in wanted else b""
-
-    monkeypatch.setattr(PeerFetcher, "id_if_requested_and_valid", id_alone)
+    monkeypatch.setattr(peer_fetcher, "is_authentic_transaction", lambda *_: True)
     assert "stores a transaction that no member signed" in first_violation(ALL_FAULTS, archiving=True, known_seed=16)
 
 

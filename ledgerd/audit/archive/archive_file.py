@@ -66,7 +66,6 @@ COMPRESSION_LEVEL: Final = 3
 
 _VERSION: Final = struct.Struct(">H")
 _PART_OFFSETS: Final = struct.Struct(">QQ")
-_BEGIN_BYTES: Final = len(MAGIC) + _VERSION.size
 _END_BYTES: Final = HEADER_BYTES + _PART_OFFSETS.size
 
 
@@ -157,36 +156,56 @@ class Seekable(Readable, Protocol):
 # -- writing -----------------------------------------------------------------------------------------------------------
 
 
+class ArchiveEncoder:
+    """Encodes an archive file piece by piece: ``begin``, ``add`` for each block in order, and ``finish``."""
+
+    def __init__(self, span: Span) -> None:
+        """span: the chain, and the heights of the blocks."""
+        self._span = span
+        self._chunk_offsets: list[ChunkOffset] = []
+        self._chunk: list[ArchivedBlock] = []
+        self._chunk_bytes = 0
+        self._chunk_height = span.first_height
+        self._offset = 0
+
+    def begin(self) -> bytes:
+        """Return the beginning of the file."""
+        piece = MAGIC + _VERSION.pack(ARCHIVE_VERSION) + make_frame(FrameType.SPAN, encode(self._span))
+        self._offset = len(piece)
+        return piece
+
+    def add(self, block: ArchivedBlock) -> bytes:
+        """Add the next block; return the next piece of the file, which is empty until a chunk is full."""
+        self._chunk.append(block)
+        self._chunk_bytes += len(block.sealed) + len(block.body) + sum(map(len, block.transactions))
+        is_last = self._chunk_height + len(self._chunk) > self._span.last_height
+        if self._chunk_bytes < CHUNK_BYTES and not is_last:
+            return b""
+        piece = make_frame(FrameType.BLOCKS, _compress(self._chunk))
+        self._chunk_offsets.append(ChunkOffset(self._chunk_height, self._offset))
+        self._offset += len(piece)
+        self._chunk_height += len(self._chunk)
+        self._chunk = []
+        self._chunk_bytes = 0
+        return piece
+
+    def finish(self, proof: ArchiveProof) -> bytes:
+        """Return the end of the file, with the proof that its blocks are final."""
+        piece = make_frame(FrameType.PROOF, _compress(proof))
+        end = make_frame(FrameType.END, _PART_OFFSETS.pack(self._offset, self._offset + len(piece)))
+        return piece + make_frame(FrameType.INDEX, encode(self._chunk_offsets)) + end
+
+
 def encode_archive(span: Span, blocks: Iterable[ArchivedBlock], prove: Callable[[], ArchiveProof]) -> Iterator[bytes]:
     """Yield an archive file with ``blocks``, piece by piece. Only a few blocks are in memory at a time.
 
     span: the chain, and the heights of ``blocks``. prove: returns the proof that they are final; called after the last
     block.
     """
-    chunk_offsets: list[ChunkOffset] = []
-    chunk: list[ArchivedBlock] = []
-    size = 0
-    height = span.first_height
-    yield MAGIC + _VERSION.pack(ARCHIVE_VERSION)
-    piece = make_frame(FrameType.SPAN, encode(span))
-    offset = _BEGIN_BYTES + len(piece)
-    yield piece
-    for block in blocks:
-        chunk.append(block)
-        size += len(block.sealed) + len(block.body) + sum(map(len, block.transactions))
-        is_last = height + len(chunk) > span.last_height
-        if size >= CHUNK_BYTES or is_last:
-            piece = make_frame(FrameType.BLOCKS, _compress(chunk))
-            chunk_offsets.append(ChunkOffset(height, offset))
-            offset += len(piece)
-            height += len(chunk)
-            chunk = []
-            size = 0
-            yield piece
-    piece = make_frame(FrameType.PROOF, _compress(prove()))
-    yield piece
-    yield make_frame(FrameType.INDEX, encode(chunk_offsets))
-    yield make_frame(FrameType.END, _PART_OFFSETS.pack(offset, offset + len(piece)))
+    encoder = ArchiveEncoder(span)
+    yield encoder.begin()
+    yield from filter(None, map(encoder.add, blocks))
+    yield encoder.finish(prove())
 
 
 def _compress(value: object) -> bytes:
@@ -375,30 +394,37 @@ def make_archive(store: Store, reader: ProofReader, span: Span) -> Iterator[byte
             transactions = [data for data in raw.transactions if data is not None]
             if len(transactions) != len(raw.transactions):
                 raise StoreDamaged("a transaction is missing", where=f"height {height}")
+            block = ArchivedBlock(raw.sealed, raw.body, transactions)
             try:
-                header = decode_noncanonical(raw.sealed, SealedHeader).header
-                key_ids.update(decode_noncanonical(data, Transaction).envelope.key_id for data in transactions)
+                key_ids.update(signer_ids(block))
             except EncodingError as error:
                 raise StoreDamaged(f"cannot read the block: {error}", where=f"height {height}") from None
-            key_ids.add(header.producer_key_id)
-            yield ArchivedBlock(raw.sealed, raw.body, transactions)
+            yield block
 
-    def prove() -> ArchiveProof:
-        view = reader.final_block()
-        if view is None or view.header.height <= span.last_height:
-            raise StoreDamaged("the blocks to archive are not final", where=f"height {span.last_height}")
-        final = view.voting_proof()
-        path = reader.history.path(span.last_height, view.header.height)
-        # The lower part of the path follows from the file's blocks.
-        inner = (span.leaf_count - 1).bit_length()
-        return ArchiveProof(
-            path[inner:],
-            final,
-            reader.set_changes(count=final.voting.set_id),
-            [_proven_key(view, key_id) for key_id in sorted(key_ids)],
-        )
+    return encode_archive(span, blocks(), lambda: prove_span(reader, span, key_ids))
 
-    return encode_archive(span, blocks(), prove)
+
+def signer_ids(block: ArchivedBlock) -> set[bytes]:
+    """Return the ids of the keys that signed a block and its transactions. Raises EncodingError."""
+    producer_key_id = decode_noncanonical(block.sealed, SealedHeader).header.producer_key_id
+    return {producer_key_id, *(decode_noncanonical(data, Transaction).envelope.key_id for data in block.transactions)}
+
+
+def prove_span(reader: ProofReader, span: Span, key_ids: Iterable[bytes]) -> ArchiveProof:
+    """Return the proof for an archive file, with the keys that signed its contents. Raises StoreDamaged."""
+    view = reader.final_block()
+    if view is None or view.header.height <= span.last_height:
+        raise StoreDamaged("the blocks to archive are not final", where=f"height {span.last_height}")
+    final = view.voting_proof()
+    path = reader.history.path(span.last_height, view.header.height)
+    # The lower part of the path follows from the file's blocks.
+    inner = (span.leaf_count - 1).bit_length()
+    return ArchiveProof(
+        path[inner:],
+        final,
+        reader.set_changes(count=final.voting.set_id),
+        [_proven_key(view, key_id) for key_id in sorted(key_ids)],
+    )
 
 
 def _proven_key(view: FinalBlock, key_id: bytes) -> ProvenKey:

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from functools import lru_cache
 from typing import Final
 
-from consensus.rows import FinalPoint, read_final_point, read_joined_snapshot, read_voting_set_changes
+from consensus.rows import BACKFILL, FinalPoint, read_final_point, read_joined_snapshot, read_voting_set_changes
 from consensus.votes import VotingSet
 from ledger.block import BodyItem, block_id_of, is_void
 from ledger.cdr import CallRecord, read_records
@@ -51,6 +51,9 @@ class IndexRowChecker:
         """row_counts: number of rows of each kind in the store, by the first byte of their keys."""
         self._store = store
         self._row_counts = row_counts
+        joined = read_joined_snapshot(store) if store.get(BACKFILL) is not None else None
+        self._unaudited_heights = range(1, 0 if joined is None else joined.height + 1)
+        """An unfinished backfill has added rows of these blocks, which the audit does not read."""
         self._transactions = 0
         self._heights = 0
         self._record_rows = 0
@@ -125,7 +128,7 @@ class IndexRowChecker:
             return
         for key, row in self._store.scan(*space_range(KeySpace.LOCATION)):
             height = int.from_bytes(row[:8])
-            if key[1:] not in {item.tx_id for item in self._body_at(height)}:
+            if height not in self._unaudited_heights and key[1:] not in {item.tx_id for item in self._body_at(height)}:
                 field = f"location_row[{key[1:].hex()}]"
                 yield Difference(
                     height, field, "unexpected row for a transaction that is not in the chain", "no row", str(height)
@@ -148,7 +151,7 @@ class IndexRowChecker:
         for key, _ in self._store.scan(*space_range(KeySpace.RECORD)):
             minute = int.from_bytes(key[1:5])
             height = int.from_bytes(key[5:])
-            if len(key) != 13 or minute not in minutes_at(height):
+            if len(key) != 13 or (height not in self._unaudited_heights and minute not in minutes_at(height)):
                 what = "unexpected row in the record index"
                 yield Difference(height, f"record_row[minute {minute}]", what, "no row", key.hex())
 

@@ -8,13 +8,12 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final, NamedTuple, NoReturn, TypeVar
 
+from consensus.held_blocks import read_held_blocks
 from consensus.rows import (
     FINAL_CERTIFICATE,
-    below_snapshot_error,
     read_best_certificate,
     read_block,
     read_final_point,
-    read_joined_snapshot,
     read_unfinal_ids,
 )
 from ledger.block import BodyItem, Certificate
@@ -114,9 +113,9 @@ def _fail(error: LedgerError) -> NoReturn:
 
 
 def _read_block_with_ids(store: Store, height: int) -> _BlockWithIds | None:
-    joined = read_joined_snapshot(store)
-    if joined is not None and height <= joined.height:
-        raise below_snapshot_error(joined, height)
+    held = read_held_blocks(store)
+    if height < held.first_height:
+        raise held.missing_block_error(height)
     block_id = store.get(height_key(height))
     if block_id is None:
         return None

@@ -13,7 +13,7 @@ from typing import Final
 
 from consensus.position_from_headers import VotingSetStart, are_headers_sufficient, check_linked, derive_position
 from consensus.recovery import make_final_point
-from consensus.rows import AuditStartRow, read_header, read_voting_set_changes
+from consensus.rows import BACKFILL, AuditStartRow, read_header, read_voting_set_changes
 from consensus.snapshot_records import row_sort_number, verify_day
 from consensus.votes import VotingSet
 from ledger import merkle
@@ -117,6 +117,7 @@ def _add_records(store: Store, state: State, height: int, auditor: ChainAuditor,
     The record keys come from the store, and must agree with the state. Returns how many rows of the store have them.
     """
     days = state.entries_of("counted")
+    has_backfill = store.get(BACKFILL) is not None
     rows = 0
     positions: dict[bytes, array[int]] = {}
     for key, value in store.scan(*space_range(KeySpace.RECORD)):
@@ -125,6 +126,9 @@ def _add_records(store: Store, state: State, height: int, auditor: ChainAuditor,
         if row_height > height:
             continue
         name = (minute // DAY_MINUTES).to_bytes(4)
+        if has_backfill and state.horizon is not None and minute // DAY_MINUTES < state.horizon.oldest_day:
+            # A backfill has added them. They cannot affect any later block.
+            continue
         # [REJECT] The state names its day
         if name not in days:
             raise InvalidProof(

@@ -217,6 +217,8 @@ class _AuditRun:
         for name in AuditTotals.__struct_fields__:
             setattr(report, name, getattr(sums, name))
         report.struck = list(sums.struck)
+        # The saved audit may have begun at a snapshot, even if the node has fetched the earlier blocks since.
+        report.joined_height = report.height - report.blocks
         return _compare_known(self.known, self.auditor.chain)
 
     def _start_after_snapshot(self, rows: IndexRowChecker | None) -> Difference | None:
@@ -228,10 +230,10 @@ class _AuditRun:
         base = None if self.source.store is None else read_audit_start(self.source.store)
         if self.source.store is None or rows is None or base is None:
             return None
-        self.report.joined_height = base.proof.header.height
         if self.report.height:
-            # The saved audit has begun with this block already.
+            # The saved audit has passed its first block already.
             return None
+        self.report.joined_height = base.proof.header.height
         counts = start_after_snapshot(self.source.store, base, self.auditor)
         rows.continue_after(counts)
         chain = self.auditor.chain

@@ -12,10 +12,10 @@ import itertools
 import threading
 from typing import Final
 
+from consensus.held_blocks import read_held_blocks
 from consensus.rows import (
     HISTORY_LEAVES,
     ROOTS_PREFIX,
-    below_snapshot_error,
     history_root_key,
     history_subtree_key,
     read_header,
@@ -206,9 +206,9 @@ class HistoryTree:
         ids: list[bytes] = [] if start else [self._genesis_id]
         ids += [row for _, row in self._store.scan(height_key(max(start, 1)), height_key(end))]
         if len(ids) != end - start:
-            joined = read_joined_snapshot(self._store)
-            if joined is not None and start < joined.height:
-                raise below_snapshot_error(joined, start)
+            held = read_held_blocks(self._store)
+            if max(start, 1) < held.first_height:
+                raise held.missing_block_error(start)
             raise StoreDamaged("a final block is missing", where=f"heights {start} to {end - 1}")
         return ids
 

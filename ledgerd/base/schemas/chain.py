@@ -78,6 +78,8 @@ class Promise(Struct):
     state: State
     height: int | None
     block_id: Id | None
+    first_height: Count = 1
+    """The node has the final blocks from this height on. An `unknown` transaction may be in an earlier one."""
 
 
 class TransactionState(Struct):
@@ -96,6 +98,8 @@ class Promises(Head):
     now_ms: TimeMs
     """The node's current time."""
     promises: list[TransactionState]
+    first_height: Count = 1
+    """The node has the final blocks from this height on. An `unknown` transaction may be in an earlier one."""
 
 
 class Transaction(Struct):

@@ -40,16 +40,27 @@ def archive(
         trusted = genesis_from_json(read_file(genesis, bytes_max=GENESIS_BYTES_MAX), where=genesis)
     else:
         trusted = genesis_from_json(client.get_bytes("/v1/genesis"), where=f"{client.url}/v1/genesis")
-    final_height = client.get("/v1/head")["final"]["height"]
-    spans = [span_of_file(chain_id_of(trusted), number) for number in range(count_complete_files(final_height))]
+    status = client.get("/v1/status")
+    final_height = status["final"]["height"]
+    # Releases up to 1.6 report only the snapshot.
+    first_height = status.get("first_height") or (status.get("joined") or {"height": 0})["height"] + 1
+    all_spans = [span_of_file(chain_id_of(trusted), number) for number in range(count_complete_files(final_height))]
+    spans = [span for span in all_spans if span.first_height >= first_height]
     made = 0
     with tempfile.TemporaryDirectory(prefix="ledgerctl-archive-") as work:
-        for number, span in enumerate(spans):
+        for number, span in enumerate(spans, len(all_spans) - len(spans)):
             if storage.exists(archive_name(span)) and _is_intact(storage, span, trusted if check else None):
                 continue
             sentence = _fetch_file(client, number, span, trusted, storage, Path(work))
             typer.echo(f"{storage.location_of(archive_name(span))}: {sentence}")
             made += 1
+    if len(spans) < len(all_spans):
+        last_skipped = all_spans[-len(spans) - 1].last_height
+        todo = "run this again after its backfill" if status.get("backfill") else "use a node that has all blocks"
+        typer.echo(
+            f"skipped blocks 1 to {last_skipped:,}, because the node's first block is {first_height:,}; {todo}",
+            err=True,
+        )
     if not spans:
         typer.echo(
             (f"nothing to archive yet: the latest final block is {final_height:,}, and each file holds 1,024 blocks"),

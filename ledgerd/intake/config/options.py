@@ -176,9 +176,14 @@ class NodeConfig:
     )
     """See docs/start/join.md, "Join a chain"."""
     initial_sync: str = option(
-        "blocks", parse_choice("blocks", "snapshot"), "blocks | snapshot: how to initialise an empty data directory."
+        "blocks",
+        parse_choice("blocks", "snapshot", "backfill"),
+        (
+            "blocks | snapshot | backfill: how to initialise an empty data directory; backfill starts from a "
+            "snapshot, and then fetches the earlier blocks."
+        ),
     )
-    """See docs/start/join.md, "Join by a snapshot"."""
+    """See docs/operate/history.md, "Three ways to join"."""
     retention: int | None = option(
         None, parse_duration, "Archive and drop blocks older than this, e.g. 400d.", default_text="keep all"
     )

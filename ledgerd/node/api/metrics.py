@@ -209,7 +209,7 @@ class _NodeCollector(Collector):
                 "Size of the data directory in bytes, including the vault, measured once a minute.",
                 status.disk.store_bytes,
             )
-        archive = status.archive or ArchiveStatus(1 if status.joined is None else status.joined.height + 1, "")
+        archive = status.archive or ArchiveStatus(status.first_height, "")
         yield _gauge(
             "ledgerd_whole_from_height",
             (
@@ -222,6 +222,11 @@ class _NodeCollector(Collector):
             "ledgerd_archive_problem",
             "1 while archiving is failing. Old blocks remain on disk in the meantime.",
             bool(archive.problem),
+        )
+        yield _gauge(
+            "ledgerd_backfill_remaining_blocks",
+            'Old blocks that the node has yet to fetch. See docs/operate/history.md, "Follow a backfill".',
+            0 if status.backfill is None else status.backfill.remaining_blocks,
         )
         scrub = status.scrub or ScrubStatus(None, 0, [])
         finished = (scrub.finished_ms or 0) / MS_PER_S

@@ -10,7 +10,8 @@ from typing import Any
 import msgspec
 from msgspec.structs import asdict
 
-from consensus.rows import OTHER_NODE_HINT, below_snapshot_error, read_block, read_dropped_blocks, read_joined_snapshot
+from consensus.held_blocks import OTHER_NODE_HINT, read_held_blocks
+from consensus.rows import read_block, read_dropped_blocks
 from consensus.tree import BlockNode
 from ledger.block import Block, bitmap_indexes, block_id_of, is_void
 from ledger.cdr import read_records
@@ -125,10 +126,11 @@ def find_block(node: Backend, name: str) -> Block:
         if height == 0:
             hint = "Height 0 is the genesis, which has no header; see /v1/genesis"
             raise NotFound("block not found", where="height", actual=0, hint=hint)
-        joined = read_joined_snapshot(node.store)
-        if joined is not None and height < joined.height:
-            raise below_snapshot_error(joined, height)
         block_id = engine.block_id_at(height)
+        held = read_held_blocks(node.store)
+        # The node has the snapshot's own block, though not its transactions.
+        if height < held.first_height and (block_id is None or block_of(node, block_id) is None):
+            raise held.missing_block_error(height)
         if block_id is None:
             raise NotFound(
                 "there is no block at this height yet",
@@ -147,10 +149,17 @@ def find_block(node: Backend, name: str) -> Block:
 def missing_data_hint(node: Backend) -> str:
     """Return a hint for error messages about missing data: that this node lacks old blocks, and whom to ask instead.
 
-    The hint is empty if this node did not join by a snapshot: then it does not lack old blocks.
+    The hint is empty if this node has all blocks.
     """
-    joined = read_joined_snapshot(node.store)
-    return f"This node joined from a snapshot of block {joined.height}. {OTHER_NODE_HINT}" if joined is not None else ""
+    held = read_held_blocks(node.store)
+    if held.is_backfilling:
+        return (
+            f"This node has the blocks from {held.first_height} onwards, and is fetching earlier ones. "
+            "Retry later, or query a node that has all blocks"
+        )
+    if held.first_height == 1:
+        return ""
+    return f"This node joined from a snapshot, and has the blocks from {held.first_height} onwards. {OTHER_NODE_HINT}"
 
 
 def block_view(node: Backend, block: Block) -> schemas.Block:
@@ -189,13 +198,16 @@ def transaction_status_view(node: Backend, tx_id: bytes, index: int | None = Non
     A record's status is ``void`` if it is a duplicate.
     """
     promise = node.transaction_status(tx_id)
+    first_height = read_held_blocks(node.store).first_height
     if promise is None:
-        return schemas.Promise(state="unknown", height=None, block_id=None)
+        return schemas.Promise(state="unknown", height=None, block_id=None, first_height=first_height)
     block_id = node.engine.block_id_at(promise.height) if promise.height is not None else None
     state = promise.state
     if index is not None and is_void(_void_bitmap(node, tx_id, block_id), index):
         state = "void"
-    return schemas.Promise(state=state, height=promise.height, block_id=(block_id.hex() if block_id else None))
+    return schemas.Promise(
+        state=state, height=promise.height, block_id=block_id.hex() if block_id else None, first_height=first_height
+    )
 
 
 def archived_block_ids(node: Backend, tx_ids: Iterable[bytes]) -> set[bytes]:
@@ -240,7 +252,8 @@ def transaction_statuses_view(
             void = bitmap_indexes(bitmaps[block_id].get(tx_id, b""))
         state = promise.state if promise else "unknown"
         promises.append(schemas.TransactionState(tx_id=tx_id.hex(), state=state, height=height, void=void))
-    return schemas.Promises(**asdict(head_view(node)), now_ms=now_ms, promises=promises)
+    first_height = read_held_blocks(node.store).first_height
+    return schemas.Promises(**asdict(head_view(node)), now_ms=now_ms, promises=promises, first_height=first_height)
 
 
 def _void_bitmap(node: Backend, tx_id: bytes, block_id: bytes | None) -> bytes:

@@ -7,10 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import partial
-from typing import NamedTuple
 
 from consensus.rows import read_dropped_blocks, read_final_id, read_header
-from ledger.block import BodyItem, body_root
+from ledger.block import BodyItem, Header
 from ledger.codec import decode, encode
 from ledger.errors import EncodingError, StoreDamaged, StoreError
 from ledger.storage.store import KeySpace, Store, VerifiedPortion, WriteBatch
@@ -18,18 +17,12 @@ from ledgerd.audit.archive.archive_file import HEIGHTS_PER_FILE, ArchivedBlock, 
 from ledgerd.audit.archive.storage import ArchiveStorage, FolderStorage, check_storage_has_files
 from ledgerd.base.runtime.threads import RunBetweenWrites, RunInThread, run_in_thread
 from ledgerd.node.core.block_archiver import first_complete_file
+from ledgerd.node.core.final_data_checks import is_authentic_body, is_authentic_transaction
+from ledgerd.node.core.intact_chunks import IntactChunks
 from ledgerd.node.core.peer_fetcher import PeerFetcher
 from p2p.limits import BODIES_MAX
 
 _HINT = "The node will fetch the file's blocks from its peers. If no peer has them, restore the file from a backup"
-
-
-class _Chunk(NamedTuple):
-    """Consecutive blocks that are compressed together in an archive file."""
-
-    heights: range
-    blocks: list[ArchivedBlock]
-    """All blocks of the chunk, or none if they are unreadable."""
 
 
 class ArchiveRepair:
@@ -103,58 +96,44 @@ class ArchiveRepair:
 
         Raises StoreError if no peer has a missing part.
         """
-        chunk = _Chunk(range(0), [])
+        chunks = IntactChunks(self._storage, span)
         for first in range(span.first_height, span.last_height + 1, BODIES_MAX):
-            tx_roots: dict[bytes, bytes] = {}
+            headers: dict[bytes, Header] = {}
             bodies: dict[bytes, list[BodyItem]] = {}
             for height in range(first, min(first + BODIES_MAX, span.last_height + 1)):
-                block_id, tx_root = self._block_id_and_tx_root(height)
-                if height not in chunk.heights:
-                    chunk = await self._run_in_thread(partial(self._intact_blocks_around, span, height))
-                archived = chunk.blocks[height - chunk.heights.start] if chunk.blocks else None
-                body = _matching_body(archived, tx_root)
-                tx_roots[block_id] = tx_root
-                if archived is not None and body is not None:
+                block_id, header = self._final_header(height)
+                headers[block_id] = header
+                body, transactions = await self._run_in_thread(partial(self._read_intact, chunks, header))
+                if body is not None:
                     bodies[block_id] = body
-                    await self._store_intact(archived, body)
-            await self._fetch_missing(tx_roots, bodies, where=f"from height {first}")
+                if transactions:
+                    await self._store_transactions(transactions)
+            await self._fetch_missing(headers, bodies, where=f"from height {first}")
 
-    def _block_id_and_tx_root(self, height: int) -> tuple[bytes, bytes]:
-        """Return the id of the final block at a height, and the Merkle root of its list of transactions."""
+    def _final_header(self, height: int) -> tuple[bytes, Header]:
+        """Return the id and the header of the final block at a height."""
         block_id = read_final_id(self._store, height)
         sealed = None if block_id is None else read_header(self._store, block_id)
         if block_id is None or sealed is None:
             raise StoreDamaged("the block header is missing", where=f"height {height}")
-        return block_id, sealed.header.tx_root
+        return block_id, sealed.header
 
-    def _intact_blocks_around(self, span: Span, height: int) -> _Chunk:
-        """Return the chunk with the block at ``height``; it has no blocks if it is unreadable."""
-        try:
-            with self._storage.open_archive(archive_name(span)) as archive:
-                heights = archive.chunk_heights(height)
-                try:
-                    blocks = archive.read_chunk(height)[1] if archive.span == span else []
-                except StoreDamaged:
-                    blocks = []
-                return _Chunk(heights, blocks if len(blocks) == len(heights) else [])
-        except StoreError:
-            # The whole file is unreadable.
-            return _Chunk(range(height, span.last_height + 1), [])
-
-    async def _store_intact(self, archived: ArchivedBlock, body: list[BodyItem]) -> None:
-        ids = {item.tx_id for item in body}
-        found = {self._fetcher.id_if_requested_and_valid(raw, ids): raw for raw in archived.transactions}
-        found.pop(b"", None)
-        if found:
-            await self._store_transactions(found)
+    def _read_intact(self, chunks: IntactChunks, header: Header) -> tuple[list[BodyItem] | None, dict[bytes, bytes]]:
+        """Return a block's body and its transactions by id, as far as the damaged file has authentic copies."""
+        archived = chunks.block(header.height)
+        body = _matching_body(archived, header)
+        if archived is None or body is None:
+            return None, {}
+        copies = zip((item.tx_id for item in body), archived.transactions, strict=False)
+        return body, {tx_id: raw for tx_id, raw in copies if is_authentic_transaction(raw, tx_id, self._fetcher.key_of)}
 
     async def _fetch_missing(
-        self, tx_roots: dict[bytes, bytes], bodies: dict[bytes, list[BodyItem]], *, where: str
+        self, headers: dict[bytes, Header], bodies: dict[bytes, list[BodyItem]], *, where: str
     ) -> None:
         """Fetch missing bodies and transactions of some blocks, and store them."""
-        lacking = {block_id: tx_root for block_id, tx_root in tx_roots.items() if block_id not in bodies}
+        lacking = {block_id: header for block_id, header in headers.items() if block_id not in bodies}
         bodies |= await self._fetcher.fetch_bodies(lacking)
-        if len(bodies) < len(tx_roots):
+        if len(bodies) < len(headers):
             raise StoreError("a block in the damaged archive file is not available from any peer", where=where)
         ids = [item.tx_id for body in bodies.values() for item in body]
         missing = await self._fetcher.fetch_and_save_transactions(
@@ -172,7 +151,7 @@ class ArchiveRepair:
         await self._write(lambda: self._store.write(WriteBatch(bodies=[*transactions.items()])))
 
 
-def _matching_body(archived: ArchivedBlock | None, tx_root: bytes) -> list[BodyItem] | None:
+def _matching_body(archived: ArchivedBlock | None, header: Header) -> list[BodyItem] | None:
     """Return a block's list of transactions from a damaged file if it matches the block's header, else None."""
     if archived is None:
         return None
@@ -180,4 +159,4 @@ def _matching_body(archived: ArchivedBlock | None, tx_root: bytes) -> list[BodyI
         body = decode(archived.body, list[BodyItem])
     except EncodingError:
         return None
-    return body if body_root(body) == tx_root else None
+    return body if is_authentic_body(body, header) else None

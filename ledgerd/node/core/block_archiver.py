@@ -12,11 +12,14 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Final, Protocol, TypeVar
 
+from consensus.held_blocks import has_blocks_since, read_held_blocks
 from consensus.rows import (
     DROPPED,
     DroppedBlocksRow,
@@ -25,8 +28,8 @@ from consensus.rows import (
     read_final_id,
     read_final_point,
     read_header,
-    read_joined_snapshot,
 )
+from ledger.block import Header
 from ledger.codec import decode, encode
 from ledger.errors import EncodingError, InvalidProof, LedgerError, StoreDamaged, WorkInterrupted
 from ledger.genesis import Genesis, chain_id_of
@@ -37,10 +40,14 @@ from ledger.transaction import Transaction
 from ledger.util.time_units import HOUR_MS
 from ledgerd.audit.archive.archive_file import (
     HEIGHTS_PER_FILE,
+    ArchivedBlock,
+    ArchiveEncoder,
     ArchiveReader,
     Span,
     archive_name,
     make_archive,
+    prove_span,
+    signer_ids,
     span_of_file,
 )
 from ledgerd.audit.archive.storage import ArchiveStorage, check_chain_id, check_storage_has_files
@@ -80,6 +87,7 @@ class BlockArchiver:
 
     Attributes:
         problem: why archiving fails at present, or empty.
+        lock: held while a file is archived or repaired, here or by the backfill.
     """
 
     def __init__(
@@ -105,6 +113,7 @@ class BlockArchiver:
         archive files.
         """
         self.problem = ""
+        self.lock = asyncio.Lock()
         self._store = store
         self._genesis = genesis
         self._chain_id = chain_id_of(genesis)
@@ -114,7 +123,7 @@ class BlockArchiver:
         self._write = write
         self._now_ms = now_ms
         self._heights = heights
-        self._first = first_complete_file(store, heights)
+        self._proofs = ProofReader(store, genesis)
         self._pause_ratio = pause_ratio
         self._check_s = check_s
         self._run_in_thread = run_in_thread
@@ -142,9 +151,8 @@ class BlockArchiver:
 
     def status(self) -> ArchiveStatus:
         """Return which blocks are only in the archive, and the current problem."""
-        joined = read_joined_snapshot(self._store)
-        seen_from = 1 if joined is None else joined.height + 1
-        return ArchiveStatus(max(seen_from, read_dropped_blocks(self._store).floor), self.problem)
+        first_height = read_held_blocks(self._store).first_height
+        return ArchiveStatus(max(first_height, read_dropped_blocks(self._store).floor), self.problem)
 
     async def _repair_damaged(self) -> None:
         """Repair damaged archive files, as far as peers have their blocks."""
@@ -166,8 +174,12 @@ class BlockArchiver:
 
     async def repair(self, number: int) -> None:
         """Restore a damaged archive file from its intact parts and from peers. Raises LedgerError if that fails."""
+        async with self.lock:
+            await self._repair(number)
+
+    async def _repair(self, number: int) -> None:
         assert self._files is not None
-        await self._run_in_thread(lambda: self._check_archive_mounted(read_dropped_blocks(self._store)))
+        await self._run_in_thread(self.check_mounted)
         span = span_of_file(self._chain_id, number, heights=self._heights)
         if not await self._run_in_thread(
             lambda: self._storage.exists(archive_name(span)) and self._has_valid_archive(span)
@@ -189,14 +201,20 @@ class BlockArchiver:
 
         Raises LedgerError if that fails; nothing was deleted then.
         """
+        async with self.lock:
+            return await self._archive_next_file()
+
+    async def _archive_next_file(self) -> bool:
         log = get_log("archive")
         dropped = read_dropped_blocks(self._store)
         if dropped.swept < dropped.floor:
             await self._delete_blocks(dropped)
-        await self._run_in_thread(lambda: self._check_archive_mounted(dropped))
-        number = max(self._first, dropped.floor // self._heights)
+        await self._run_in_thread(self.check_mounted)
+        number = max(first_complete_file(self._store, self._heights), dropped.floor // self._heights)
         span = span_of_file(self._chain_id, number, heights=self._heights)
-        if not self._is_old(span):
+        block_id = read_final_id(self._store, span.last_height)
+        last = None if block_id is None else read_header(self._store, block_id)
+        if last is None or not self.is_due(last.header):
             return False
         await self._run_in_thread(lambda: self._archive(span))
         # The blocks are in the archive now, and still in the store.
@@ -212,44 +230,75 @@ class BlockArchiver:
         log.info("archived blocks deleted", first=span.first_height, last=span.last_height, freed_bytes=freed)
         return True
 
-    def _is_old(self, span: Span) -> bool:
-        """Return whether a file's blocks may be archived: a later block is final, and the retention time is over."""
+    def is_due(self, last: Header) -> bool:
+        """Return whether the blocks of a file belong in the archive, given the header of the last of them.
+
+        They do if later blocks are there already, or if a later block is final and the retention time is over.
+        """
         final = read_final_point(self._store)
-        if self._keep_ms is None or final is None or final.height <= span.last_height:
+        if final is None or final.height <= last.height:
             return False
-        block_id = read_final_id(self._store, span.last_height)
-        sealed = None if block_id is None else read_header(self._store, block_id)
-        return sealed is not None and block_time_ms(self._genesis, sealed.header.slot) < self._now_ms() - self._keep_ms
+        is_old = self._keep_ms is not None and block_time_ms(self._genesis, last.slot) < self._now_ms() - self._keep_ms
+        return is_old or last.height < read_dropped_blocks(self._store).floor
 
     # -- archiving -------------------------------------------------------------------------------------------------
 
-    def _check_archive_mounted(self, dropped: DroppedBlocksRow) -> None:
+    def check_mounted(self) -> None:
         """Raise StoreError if earlier archive files are missing, for example because the disk is not mounted.
 
         Otherwise new files would be written to the wrong disk.
         """
-        count = dropped.floor // self._heights
-        if count > self._first:
+        if count := read_dropped_blocks(self._store).floor // self._heights:
             check_storage_has_files(
                 self._storage, archive_name(span_of_file(self._chain_id, count - 1, heights=self._heights))
             )
+
+    async def archive_from(self, span: Span, slices: AsyncIterator[Sequence[ArchivedBlock]]) -> None:
+        """Write and verify the archive file of blocks that are not in the store. Raises LedgerError.
+
+        The caller holds ``lock``, and the store must have the ids of these blocks once the last one is yielded.
+        """
+        name = archive_name(span)
+        # Only for its errors: an unavailable archive, or a file that must not be replaced.
+        await self._run_in_thread(lambda: self._storage.exists(name) and self._has_valid_archive(span))
+        encoder = ArchiveEncoder(span)
+        key_ids: set[bytes] = set()
+
+        def encode_blocks(blocks: Sequence[ArchivedBlock]) -> bytes:
+            key_ids.update(*map(signer_ids, blocks))
+            return b"".join(map(encoder.add, blocks))
+
+        with _deleted_afterwards(
+            await self._run_in_thread(lambda: self._storage.draft_path(name, self._work))
+        ) as draft:
+            with draft.open("wb") as file:
+                await self._run_in_thread(lambda: file.write(encoder.begin()))
+                async for blocks in slices:
+                    await self._run_in_thread(lambda blocks=blocks: file.write(encode_blocks(blocks)))  # type: ignore[misc]
+                await self._run_in_thread(lambda: file.write(encoder.finish(prove_span(self._proofs, span, key_ids))))
+            await self._run_in_thread(lambda: self._publish(draft, span))
+
+    def row_for_archived(self, span: Span) -> tuple[bytes, bytes]:
+        """Return the row which records that blocks are in the archive, after the backfill has put them there."""
+        dropped = read_dropped_blocks(self._store)
+        floor = max(dropped.floor, span.last_height + 1)
+        return DROPPED, encode(DroppedBlocksRow(floor, floor if dropped.swept == dropped.floor else dropped.swept))
 
     def _archive(self, span: Span) -> None:
         """Write and verify the archive file of these blocks, unless it exists. Raises LedgerError."""
         name = archive_name(span)
         if self._storage.exists(name) and self._has_valid_archive(span):
             return
-        draft = self._storage.draft_path(name, self._work)
-        try:
+        with _deleted_afterwards(self._storage.draft_path(name, self._work)) as draft:
             self._write_archive(span, draft)
-            with draft.open("rb") as file:
-                self._check_archive(ArchiveReader(file, name=str(draft)), span)
-            # ``put`` reads the file back and compares it.
-            self._storage.put(draft, name)
-        except OSError as error:
-            raise store_error_of(error, draft) from error
-        finally:
-            draft.unlink(missing_ok=True)
+            self._publish(draft, span)
+
+    def _publish(self, draft: Path, span: Span) -> None:
+        """Verify a new archive file, and store it under its name."""
+        with draft.open("rb") as file:
+            self._check_archive(ArchiveReader(file, name=str(draft)), span)
+        # ``put`` reads the file back and compares it.
+        self._storage.put(draft, archive_name(span))
 
     def _has_valid_archive(self, span: Span) -> bool:
         """Return whether an existing archive file, from an earlier attempt or another node, is valid.
@@ -265,7 +314,7 @@ class BlockArchiver:
         return True
 
     def _write_archive(self, span: Span, draft: Path) -> None:
-        pieces = make_archive(self._store, ProofReader(self._store, self._genesis), span)
+        pieces = make_archive(self._store, self._proofs, span)
         with draft.open("wb") as file:
             while True:
                 began = time.perf_counter()
@@ -310,13 +359,22 @@ class BlockArchiver:
             batch = WriteBatch([(key, None) for key in some], makes_room=True)
             await self._write(lambda batch=batch: self._store.write(batch))  # type: ignore[misc]
             await asyncio.sleep(self._pause_ratio * (time.perf_counter() - began))
+        freed = await self._delete_unused_files()
+        done = DroppedBlocksRow(row.floor, row.floor)
+        await self._write(lambda: self._store.write(WriteBatch([(DROPPED, encode(done))], makes_room=True)))
+        return freed
+
+    async def delete_unused_files(self) -> None:
+        """Delete the segment files whose transactions are all archived or expired. Raises StoreError."""
+        async with self.lock:
+            await self._delete_unused_files()
+
+    async def _delete_unused_files(self) -> int:
         await self._write(self._store.begin_file_if_first_dropped)
         freed = 0
         for spent in await self._run_in_thread(lambda: list(self._store.unused_files(self._is_unneeded))):
-            await self._write(lambda spent=spent: self._store.delete_file(spent))  # type: ignore[misc]
+            await self._write(partial(self._store.delete_file, spent))
             freed += spent.size
-        done = DroppedBlocksRow(row.floor, row.floor)
-        await self._write(lambda: self._store.write(WriteBatch([(DROPPED, encode(done))], makes_room=True)))
         return freed
 
     def _row_keys_of(self, first: int, until: int) -> Iterator[bytes]:
@@ -334,26 +392,40 @@ class BlockArchiver:
         final = read_final_point(self._store)
         location = self._store.get(KeySpace.LOCATION.value + tx_id)
         if location is not None:
-            return self._first * self._heights <= int.from_bytes(location) < read_dropped_blocks(self._store).floor
+            first_archived = first_complete_file(self._store, self._heights) * self._heights
+            return first_archived <= int.from_bytes(location) < read_dropped_blocks(self._store).floor
         if final is None or self._store.get(KeySpace.PENDING.value + tx_id) is not None:
             return False
         raw = self._store.body(tx_id)
+        if raw is None:
+            return True
         try:
-            # It has expired on all branches.
-            return raw is None or decode(raw, Transaction).envelope.expires_ms <= block_time_ms(
-                self._genesis, final.slot_after - 1
-            )
+            envelope = decode(raw, Transaction).envelope
         except EncodingError:
             return False
+        has_expired_on_all_branches = envelope.expires_ms <= block_time_ms(self._genesis, final.slot_after - 1)
+        # After a repair, it may be the only copy of a transaction in a block that the backfill has not reached.
+        return has_expired_on_all_branches and has_blocks_since(self._store, self._genesis, envelope.created_ms)
+
+
+@contextmanager
+def _deleted_afterwards(draft: Path) -> Iterator[Path]:
+    """Yield the path of a temporary file, and delete that at the end. Errors of the disk become StoreError."""
+    try:
+        yield draft
+    except OSError as error:
+        raise store_error_of(error, draft) from error
+    finally:
+        draft.unlink(missing_ok=True)
 
 
 def first_complete_file(store: Store, heights: int) -> int:
     """Return the number of the first archive file for which this node has all blocks.
 
-    A node that joined by a snapshot never archives its first blocks, because they are too few for a file.
+    A node that joined by a snapshot does not archive its first blocks, because they are too few for a file.
     """
-    joined = read_joined_snapshot(store)
-    return 0 if joined is None else -(-(joined.height + 1) // heights)
+    first_height = read_held_blocks(store).first_height
+    return 0 if first_height == 1 else -(-first_height // heights)
 
 
 def archive_status(archiver: BlockArchiver | None, store: Store) -> ArchiveStatus | None:

@@ -107,6 +107,16 @@ class SnapshotJoin:
             receiver.height if receiver else 0, *(receiver.records if receiver else (0, 0)), self._client.problem
         )
 
+    @property
+    def has_peers(self) -> bool:
+        """Return whether any peer is connected."""
+        return self._client.has_peers
+
+    @property
+    def is_refused(self) -> bool:
+        """Return whether peers are connected, and none of them will ever send a snapshot."""
+        return self._client.is_refused
+
     # -- for the transport -----------------------------------------------------------------------------------------
 
     def peer_up(self, peer_id: PeerId, version: int) -> None:

@@ -16,7 +16,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import tee
 from typing import Final, NamedTuple
 
-from consensus.rows import below_snapshot_error, read_dropped_blocks, read_header, read_joined_snapshot
+from consensus.held_blocks import read_held_blocks
+from consensus.rows import read_dropped_blocks, read_header
 from ledger.block import BodyItem
 from ledger.codec import decode
 from ledger.errors import ArchiveUnavailable, LedgerError, StoreDamaged
@@ -104,6 +105,10 @@ class StoreWithArchive(Store):
     def view(self) -> StoreView:
         """Return a view of the rows as they are at this moment. The caller must close it."""
         return self._store.view()
+
+    def index_more_bodies(self) -> bool:
+        """Make more transactions from before a rebuild readable, as ``Store.index_more_bodies`` does."""
+        return self._store.index_more_bodies()
 
     def begin_file_if_first_dropped(self) -> None:
         """Start a new file for transactions (segment file) if the present one begins with a deleted transaction."""
@@ -231,9 +236,9 @@ class StoreWithArchive(Store):
             raise self._unavailable_error(height, error.what) from None
 
     def _unavailable_error(self, height: int, why: str) -> ArchiveUnavailable:
-        joined = read_joined_snapshot(self._store)
-        if joined is not None and height <= joined.height:
-            return below_snapshot_error(joined, height)
+        held = read_held_blocks(self._store)
+        if height < held.first_height:
+            return held.missing_block_error(height)
         name = archive_name(span_with_height(self._chain_id, height, heights=self._heights))
         return ArchiveUnavailable(
             f"block {height} was archived and removed from this node: {why}",

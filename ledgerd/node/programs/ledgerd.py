@@ -23,7 +23,7 @@ from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError, StoreDamaged
 from ledger.genesis import GENESIS_BYTES_MAX, Genesis, genesis_from_json
 from ledger.storage.leveldb import LevelStore
-from ledger.storage.rebuilt_rows import DAMAGED_DIRECTORY, NEW_DIRECTORY, REBUILD_DIRECTORY, delete_leftovers
+from ledger.storage.rebuilt_rows import DAMAGED_DIRECTORY, NEW_DIRECTORY, REBUILD_DIRECTORY, delete_interrupted_rebuild
 from ledgerd.audit.archive.storage import ArchiveStorage, FolderStorage, open_storage
 from ledgerd.audit.transparency_log.chain_notes import log_name_of
 from ledgerd.audit.transparency_log.signed_notes import COSIGNATURE, parse_note_key
@@ -75,11 +75,12 @@ from ledgerd.node.calls.service.fraud_monitor import FILE as USUAL_CALLS
 from ledgerd.node.core.node_keys import read_transparency_log_key
 from ledgerd.node.core.scrubber import describe_damage
 from ledgerd.node.programs.extensions import NO_EXTENSIONS, Extensions
+from ledgerd.node.service.backfill_task import plan_backfill
 from ledgerd.node.service.call_supervisor import CallSupervisor
 from ledgerd.node.service.maintenance import maintenance_tasks
 from ledgerd.node.service.node import Node
 from ledgerd.node.service.peer_transport import make_transport
-from ledgerd.node.service.snapshot_start import SNAPSHOT, Stopped, join_by_snapshot, needs_snapshot
+from ledgerd.node.service.snapshot_start import Stopped, join_by_snapshot, needs_snapshot
 from ledgerd.node.service.store_rebuild import can_rebuild, rebuild_store
 from ledgerd.node.service.vault_maintenance import apply_retention, report_erasures
 from p2p.limits import HANDSHAKES_MAX
@@ -303,6 +304,7 @@ async def running_node(
         if needs_snapshot(config, store):
             api = await join_by_snapshot(config, genesis, store, key, serve, stop or asyncio.Event())
             config = replace(config, api=api)
+        await asyncio.to_thread(plan_backfill, config, genesis, store, archive)
         node = Node(
             genesis,
             store,
@@ -311,11 +313,10 @@ async def running_node(
             submit_key=submit_key,
             member_secret=secret,
             # The key may have been admitted after the final block of the snapshot.
-            is_joining=config.await_admission or config.initial_sync == SNAPSHOT,
+            is_joining=config.await_admission or config.initial_sync != "blocks",
             archive=archive,
         )
-        # The index is readable: remains of a rebuild can be deleted.
-        await asyncio.to_thread(delete_leftovers, config.data, keep_replaced=config.rebuild != "yes")
+        await asyncio.to_thread(delete_interrupted_rebuild, config.data)
         _run_in_background(stack, _measure_disk_usage(node, config.data))
         _run_in_background(stack, measure_loop_lag(node.counters.loop_lag_s))
         listen, transport = await _serve_peers(stack, config, node, serve, tls)

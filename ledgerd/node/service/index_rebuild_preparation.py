@@ -1,7 +1,7 @@
 """Saves the rows of a damaged index that peers cannot restore, and decides when a node may stop to rebuild the index.
 
-Also detects when the new index has caught up with the chain. No other rows need to be saved: peers send headers and
-block bodies again, and everything else is computed from these and the transactions, which have files of their own.
+Also detects when the new index has caught up with the chain. No other rows need to be saved: a snapshot brings the
+state, and the backfill derives everything else from the blocks.
 During the rebuild, the node signs and confirms nothing, so the damaged index can be used again if the rebuild fails.
 
 Source: docs/operate/runbook.md, "The store is damaged"; docs/adr/0028.
@@ -10,42 +10,47 @@ Source: docs/operate/runbook.md, "The store is damaged"; docs/adr/0028.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
-from itertools import islice
 from pathlib import Path
 from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from consensus.engine import Engine
+from consensus.held_blocks import read_held_blocks
 from consensus.rows import (
     DROPPED,
     EVIDENCE_PREFIX,
     FINAL_POINT,
-    JOINED,
     DroppedBlocksRow,
     FinalPoint,
     SigningWaitRow,
+    read_dropped_blocks,
     signing_wait_key,
     vote_guard_key,
 )
 from ledger.codec import decode, encode
 from ledger.errors import EncodingError, InvalidTransaction, StoreDamaged, StoreFull, UnusableTransaction
 from ledger.state.daily_record_digests import will_allow_snapshots
+from ledger.storage.damaged_index import BodyPointer, find_pending_bodies, find_recent_bodies
 from ledger.storage.data_directory import check_free_space
 from ledger.storage.leveldb import RESERVE_BYTES, LevelStore
-from ledger.storage.store import KeySpace, Store, StoreView, WriteBatch, space_range
-from ledger.transaction import Transaction
+from ledger.storage.store import KeySpace, Store, StoreView, WriteBatch
+from ledger.transaction import LIFETIME_MS_MAX, Transaction
+from ledger.util.time_units import HOUR_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.ticks import poll_until
+from ledgerd.node.core.backfill.goal import set_backfill_goal
 from ledgerd.node.service.node import Node
 
 CHECK_S: Final = 1.0
 """Interval of checks for damage."""
-ROWS_PER_BATCH: Final = 10_000
-"""Rows in one write."""
+BATCH_BYTES: Final = 4 << 20
+"""Size of the pending transactions in one write."""
+PENDING_AGE_MS_MAX: Final = LIFETIME_MS_MAX + HOUR_MS
+"""A transaction that was stored longer ago than this has expired. The hour allows for wrong clocks."""
 
 Row = tuple[bytes, bytes]
 
@@ -66,13 +71,15 @@ class PreservedRows(NamedTuple):
             unreadable are missing.
         others: evidence of double signing, and further rows that the caller asked for.
         final_height: height of the final block; 0 if unreadable.
-        has_all: whether the store had all blocks since genesis; None if unreadable.
+        goal_height: the lowest block that the node had, or was fetching; None if unreadable.
+        archived_below: the blocks below this height were only in the archive; None if unreadable.
     """
 
     guards: Mapping[bytes, Sequence[Row]] = MappingProxyType({})
     others: Sequence[Row] = ()
     final_height: int = 0
-    has_all: bool | None = None
+    goal_height: int | None = None
+    archived_below: int | None = None
 
 
 def read_preserved_rows(rows: StoreView, key_ids: Iterable[bytes], other_row_keys: Iterable[bytes]) -> PreservedRows:
@@ -98,16 +105,31 @@ def read_preserved_rows(rows: StoreView, key_ids: Iterable[bytes], other_row_key
     with suppress(StoreDamaged):
         point = rows.get(FINAL_POINT)
         height = 0 if point is None else decode(point, FinalPoint).height
-    return PreservedRows(guards, others, height, has_all_blocks(rows.get))
+    goal_height = archived_below = None
+    with suppress(StoreDamaged):
+        goal_height = read_held_blocks(rows).goal_height
+    with suppress(StoreDamaged):
+        archived_below = read_dropped_blocks(rows).floor
+    return PreservedRows(guards, others, height, goal_height, archived_below)
 
 
-def has_all_blocks(get: Callable[[bytes], bytes | None]) -> bool | None:
-    """Return whether a store has all blocks since genesis, None if unreadable. get: returns a row by its key."""
+def find_unfinal_bodies(data: Path, rows: StoreView | None, now_ms: int) -> list[BodyPointer]:
+    """Return the stored transactions that may still be pending, without reading the whole history.
+
+    rows: the damaged index; None if it cannot be opened. Raises StoreError.
+    """
+    if rows is not None:
+        with suppress(StoreDamaged):
+            return find_pending_bodies(data, rows)
+    return find_recent_bodies(data, since_ms=now_ms - PENDING_AGE_MS_MAX)
+
+
+def _has_all_blocks(store: Store) -> bool:
+    """Return whether a store is known to have all blocks since genesis, without its archive."""
     try:
-        dropped = get(DROPPED)
-        return get(JOINED) is None and (dropped is None or not decode(dropped, DroppedBlocksRow).floor)
+        return read_held_blocks(store).first_height == 1 and not read_dropped_blocks(store).floor
     except StoreDamaged:
-        return None
+        return False
 
 
 def signing_guard_rows(preserved: PreservedRows, key_ids: Iterable[bytes]) -> list[Row]:
@@ -119,16 +141,26 @@ def signing_guard_rows(preserved: PreservedRows, key_ids: Iterable[bytes]) -> li
     return [row for key_id in key_ids for row in preserved.guards.get(key_id, [(signing_wait_key(key_id), lost)])]
 
 
-def pending_transaction_rows(store: Store, engine: Engine, now_ms: int) -> Iterator[Row]:
-    """Yield rows for transactions on disk that are pending: in no final block, and still valid."""
-    for row_key, _ in store.scan(*space_range(KeySpace.TRANSACTION)):
-        tx_id = row_key[1:]
-        if store.get(KeySpace.LOCATION.value + tx_id) is None:
-            # New damage is repaired once the node runs.
-            with suppress(StoreDamaged, EncodingError, InvalidTransaction, UnusableTransaction):
-                raw = store.body(tx_id)
-                if raw is not None and _is_still_valid(raw, engine, now_ms):
-                    yield KeySpace.PENDING.value + tx_id, b""
+def write_pending_transactions(
+    store: Store, engine: Engine, candidates: Iterable[tuple[bytes, bytes]], now_ms: int
+) -> None:
+    """Queue those transactions in a new index that are in no final block, and still valid. Raises StoreError.
+
+    candidates: the id and the bytes of each transaction that may be pending.
+    """
+    batch = WriteBatch()
+    size = 0
+    for tx_id, raw in candidates:
+        with suppress(EncodingError, InvalidTransaction, UnusableTransaction):
+            if engine.final_height(tx_id) is None and _is_still_valid(raw, engine, now_ms):
+                batch.puts.append((KeySpace.PENDING.value + tx_id, b""))
+                batch.bodies += [] if store.has_body(tx_id) else [(tx_id, raw)]
+                size += len(raw)
+        if size >= BATCH_BYTES:
+            store.write(batch)
+            batch = WriteBatch()
+            size = 0
+    store.write(batch)
 
 
 def _is_still_valid(raw: bytes, engine: Engine, now_ms: int) -> bool:
@@ -141,22 +173,20 @@ def _is_still_valid(raw: bytes, engine: Engine, now_ms: int) -> bool:
     )
 
 
-def write_preserved_rows(
-    store: Store, engine: Engine, preserved: PreservedRows, key_ids: Iterable[bytes], now_ms: int
-) -> None:
-    """Write the preserved rows and pending transactions to a new index that has all blocks. Raises StoreError.
+def write_preserved_rows(store: Store, preserved: PreservedRows, key_ids: Iterable[bytes]) -> None:
+    """Write the preserved rows to a new index that has caught up with the chain. Raises StoreError.
 
     key_ids: this node's keys. A key whose last signatures were not preserved has to wait before it signs again.
     """
-    waiting = pending_transaction_rows(store, engine, now_ms)
-    while portion := [*islice(waiting, ROWS_PER_BATCH)]:
-        store.write(WriteBatch([*portion]))
-    # Written last: without these rows the index is incomplete.
-    store.write(WriteBatch([*preserved.others, *signing_guard_rows(preserved, key_ids)]))
+    rows = [*preserved.others, *signing_guard_rows(preserved, key_ids)]
+    if preserved.archived_below:
+        rows.append((DROPPED, encode(DroppedBlocksRow(preserved.archived_below, preserved.archived_below))))
+    store.write(WriteBatch([*rows]))
+    # If it is unknown which blocks the node had, it gets them all.
+    set_backfill_goal(store, preserved.goal_height or 1)
 
 
-# -- when to stop
-# ----------------------------------------------------------------------------------------------------------
+# -- when to stop ------------------------------------------------------------------------------------------------------
 
 
 class VotingSetView(NamedTuple):
@@ -248,7 +278,7 @@ async def watch_index_damage(
     """
     log = get_log("store")
     condition = None
-    if not will_allow_snapshots(node.genesis) and not has_all_blocks(store.get):
+    if not will_allow_snapshots(node.genesis) and not _has_all_blocks(store):
         # Peers cannot restore its state, neither by blocks nor by a snapshot: the operator has to decide.
         return
     while True:

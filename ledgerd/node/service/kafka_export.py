@@ -16,7 +16,8 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from consensus.rows import read_block, read_final_id, read_joined_snapshot
+from consensus.held_blocks import read_held_blocks
+from consensus.rows import read_block, read_final_id
 from ledger.cdr import read_record, record_key_of
 from ledger.codec import encode
 from ledger.commitment import check_field
@@ -183,8 +184,7 @@ class KafkaExport:
         position = None if row is None else msgspec.json.decode(row, type=ExportPosition)
         if position is not None and self._address.is_same_topic(parse_topic_address(position.topic, where="handed-on")):
             return position.height
-        joined = read_joined_snapshot(self._store)
-        begin = self._final_height() if self._begins_at_end else 0 if joined is None else joined.height
+        begin = self._final_height() if self._begins_at_end else read_held_blocks(self._store).goal_height - 1
         self._log.info("kafka export started", topic=str(self._address), after_block=begin)
         return begin
 
@@ -196,6 +196,10 @@ class KafkaExport:
         view = self._reader.final_block()
         if view is None or view.header.height <= self._height:
             return None
+        held = read_held_blocks(self._store)
+        if self._height + 1 < held.first_height:
+            # The export waits, and shows this as its problem. It never skips a block.
+            raise held.missing_block_error(self._height + 1)
         batch = ExportBatch([])
         records = 0
         height = self._height

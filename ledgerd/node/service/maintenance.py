@@ -1,10 +1,11 @@
-"""Background tasks of a running node: checks and repair of stored data, archiving, and the export to Kafka."""
+"""Background tasks of a node: checks and repairs of stored data, archiving, the backfill, and the export to Kafka."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine, Iterator
 
+from consensus.held_blocks import read_held_blocks
 from consensus.rows import read_dropped_blocks
 from ledger.errors import StoreDamaged
 from ledger.storage.leveldb import LevelStore
@@ -17,15 +18,14 @@ from ledgerd.intake.vault.vault import Vault
 from ledgerd.intake.vault.vault_check import check_vault
 from ledgerd.node.core.archive_repair import ArchiveRepair
 from ledgerd.node.core.block_archiver import BlockArchiver
-from ledgerd.node.core.peer_fetcher import PeerFetcher
+from ledgerd.node.core.peer_fetcher import FetchPeer, PeerFetcher
 from ledgerd.node.core.scrubber import SCRUB_ROW, Check, Scrubber
 from ledgerd.node.core.segment_repair import SegmentRepair
+from ledgerd.node.service.backfill_task import run_backfill
 from ledgerd.node.service.index_rebuild_preparation import watch_index_damage
 from ledgerd.node.service.kafka_export import make_kafka_export
 from ledgerd.node.service.node import Node
 from ledgerd.node.service.store_rebuild import is_rebuild_enabled
-from p2p.messages import Message
-from p2p.peer_scores import PeerId
 
 
 def maintenance_tasks(
@@ -53,6 +53,7 @@ def maintenance_tasks(
         if config.retention is not None or read_dropped_blocks(store).floor:
             node.archiver = _make_archiver(config, node, store, archive, files)
             yield node.archiver.run()
+    yield run_backfill(config, node, store, archive, fetcher)
     node.scrubber = Scrubber(
         store,
         parts,
@@ -69,17 +70,17 @@ def maintenance_tasks(
 
 def _make_fetcher(node: Node) -> PeerFetcher:
     """Return the object that fetches lost data from peers, and pass the node's messages to it."""
+    driver = node.driver
+    sync = node.sync
 
-    def send(peer_id: PeerId, message: Message) -> None:
-        if node.driver.transport is not None:
-            node.driver.transport.send(peer_id, message)
+    def peers() -> list[FetchPeer]:
+        peer_ids = [peer.key_id for peer in driver.transport.peers] if driver.transport is not None else []
+        return [FetchPeer(peer_id, sync.version_of(peer_id), sync.final_heights_of(peer_id)) for peer_id in peer_ids]
 
     fetcher = PeerFetcher(
-        key_of=node.engine.key_entry,
-        peers=lambda: [peer.key_id for peer in node.driver.transport.peers] if node.driver.transport else [],
-        send=send,
+        key_of=node.engine.key_entry, peers=peers, send=driver.send, reject=driver.reject, link_of=driver.link_state
     )
-    node.driver.interceptors.append(lambda message, _peer_id: fetcher.receive(message))
+    driver.interceptors.append(fetcher.receive)
     return fetcher
 
 
@@ -88,7 +89,10 @@ def _make_segment_repair(node: Node, store: LevelStore, fetcher: PeerFetcher) ->
 
     def is_needed(tx_id: bytes) -> bool:
         status = node.transaction_status(tx_id)
-        return status is not None and status.state not in {"expired", "void"}
+        if status is None:
+            # It may be in a block that the backfill has not reached.
+            return read_held_blocks(store).is_backfilling
+        return status.state not in {"expired", "void"}
 
     return SegmentRepair(store, fetcher, write=node.driver.run_between_writes, is_needed=is_needed)
 

@@ -10,9 +10,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
 from consensus.engine import STALL_SLOTS, Engine
+from consensus.held_blocks import has_blocks_since, read_held_blocks
 from consensus.rows import read_joined_snapshot
 from consensus.tree import BlockNode
 from consensus.votes import FAULT_TOLERANT_MIN, quorum_of
+from ledger.codec import decode_noncanonical
 from ledger.crypto import PrivateKey
 from ledger.emergency_priority import is_urgent_record, may_be_urgent
 from ledger.errors import ConfigError, EncodingError, InvalidTransaction, LedgerError, UnusableTransaction
@@ -23,6 +25,7 @@ from ledger.state.state import State
 from ledger.state.transition import block_time_ms
 from ledger.state_entries import KeyStatus
 from ledger.storage.store import KeySpace, Store, WriteBatch, read_if_available
+from ledger.transaction import Transaction
 from ledgerd.audit.archive.storage import ArchiveStorage
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.disk_usage import DiskMonitor
@@ -35,6 +38,7 @@ from ledgerd.node.api.calls.call_endpoints import CallEndpoints
 from ledgerd.node.calls.service.call_client import CallClient
 from ledgerd.node.calls.service.call_service import CallService
 from ledgerd.node.calls.service.rpc import LocalObjects
+from ledgerd.node.core.backfill.progress import Obstacle, backfill_status
 from ledgerd.node.core.block_archiver import BlockArchiver, archive_status
 from ledgerd.node.core.decisions import DecisionStore, due_enactments
 from ledgerd.node.core.driver import Driver
@@ -94,6 +98,7 @@ class Node:
         store: the store with the chain, including archived blocks.
         archiver: archives old blocks; None if all are kept.
         scrubber: verifies stored data in the background; None until its task is created.
+        backfill_obstacle: returns why the backfill cannot continue at present.
         kafka_export: returns the status of the export to Kafka; None without one.
         agent_age_ms: returns the age of the oldest call that the embedded agent has not seen final; None without one.
         calls: access to the call service.
@@ -133,6 +138,7 @@ class Node:
         self.disk: DiskMonitor | None = None
         self.archiver: BlockArchiver | None = None
         self.scrubber: Scrubber | None = None
+        self.backfill_obstacle: Callable[[], Obstacle] = Obstacle
         self.events = EventHub()
         self._clock = clock
         self._log = get_log("node")
@@ -203,7 +209,7 @@ class Node:
         return Sync(
             LocalChainView(self.engine, self.store, lambda: self.member_id, self.gossip.has_transaction),
             request_transactions=self.gossip.request_transactions,
-            first_height=self.start_snapshot.height + 1 if self.start_snapshot is not None else 1,
+            first_height=read_held_blocks(self.store).first_height,
             link_of=self._link_state,
         )
 
@@ -402,6 +408,7 @@ class Node:
         """Return the status of a transaction, None if it is unknown.
 
         A transaction that a change of rules made invalid counts as unknown. Submitting it again returns the error.
+        So does one that may be in a block which this node lacks.
         """
         height = self.engine.final_height(tx_id)
         if height is not None:
@@ -413,12 +420,25 @@ class Node:
             return TransactionStatus("accepted" if tx_id in self.driver.accepted else "stored")
         reason = self.driver.dropped.get(tx_id)
         if reason is not None:
-            return TransactionStatus(reason) if reason != REFUSED else None
+            # Its records may only seem to be duplicates, because they count in a block that the backfill will bring.
+            needs_lifetime = reason == "expired" or read_held_blocks(self.store).is_backfilling
+            is_unknown = reason == REFUSED or (needs_lifetime and not self._has_lifetime_of(tx_id))
+            return None if is_unknown else TransactionStatus(reason)
         if not self.store.has_body(tx_id):
             return None
         if self.driver.is_being_stored(tx_id):
             return TransactionStatus("stored")
-        return None if self._has_become_invalid(tx_id) else TransactionStatus("expired")
+        is_expired = self._has_lifetime_of(tx_id) and not self._has_become_invalid(tx_id)
+        return TransactionStatus("expired") if is_expired else None
+
+    def _has_lifetime_of(self, tx_id: bytes) -> bool:
+        """Return whether this node has all final blocks that could contain a stored transaction."""
+        if read_held_blocks(self.store).first_height == 1:
+            return True
+        raw = read_if_available(self.store.body, tx_id)
+        if raw is None:
+            return False
+        return has_blocks_since(self.store, self.genesis, decode_noncanonical(raw, Transaction).envelope.created_ms)
 
     def _has_become_invalid(self, tx_id: bytes) -> bool:
         """Return whether a transaction became invalid by a change of rules."""
@@ -463,6 +483,8 @@ class Node:
             archive=archive_status(self.archiver, self.store),
             scrub=self.scrubber.status() if self.scrubber is not None else None,
             joined=self.start_snapshot,
+            first_height=read_held_blocks(self.store).first_height,
+            backfill=backfill_status(self.store, self.backfill_obstacle()),
             unread_numbers=self.calls.figures.unread_numbers,
             call_impairments=tuple(reason.value for reason in self.calls.figures.impairments),
             unsettled_records=self.counters.unsettled_records,

@@ -9,13 +9,12 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
-from typing import Final
 
 from aiohttp import web
 
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError
-from ledger.genesis import Genesis
+from ledger.genesis import Genesis, chain_id_of
 from ledger.state.daily_record_digests import will_allow_snapshots
 from ledger.storage.store import MemoryStore, Store
 from ledger.texts import Command, Text
@@ -35,13 +34,10 @@ from p2p.transport import Transport, TransportConfig
 Listen = Callable[[AsyncExitStack, web.Application, Address, str], Awaitable[Address]]
 """Serves an application at an address until a stack is closed; returns the actual address."""
 
-SNAPSHOT: Final = "snapshot"
-"""The value of ``--initial-sync``."""
-
 
 def needs_snapshot(config: NodeConfig, store: Store) -> bool:
     """Return whether the node has to fetch a snapshot before it can start."""
-    return has_partial_snapshot(store) or (config.initial_sync == SNAPSHOT and is_empty(store))
+    return has_partial_snapshot(store) or (config.initial_sync != "blocks" and is_empty(store))
 
 
 class Stopped(Exception):
@@ -68,10 +64,21 @@ async def join_by_snapshot(
             where="--initial-sync",
             hint="Start without --initial-sync to fetch every block",
         )
+    bind_store(store, chain_id_of(genesis))
+    joining = SnapshotJoin(genesis, store)
+    async with AsyncExitStack() as stack:
+        api = await listen(stack, make_progress_api(joining, config.allowed_hosts), config.api, "--api")
+        get_log("ledgerd").info("joining by a snapshot", api=f"http://{api}", chain=genesis.name)
+        await fetch_snapshot(config, genesis, key, joining, stop)
+    return api
+
+
+async def fetch_snapshot(
+    config: NodeConfig, genesis: Genesis, key: PrivateKey, joining: SnapshotJoin, stop: asyncio.Event
+) -> None:
+    """Connect to the peers, and run a transfer. Raises StoreError, ProgramTooOld, and Stopped once ``stop`` is set."""
     # Only for checking the keys of peers, which needs just the genesis.
     node = Node(genesis, MemoryStore(), key=key, is_joining=True)
-    bind_store(store, node.chain_id)
-    joining = SnapshotJoin(genesis, store)
     log = get_log("peering")
 
     def on_peer_up(peer: AuthenticatedPeer) -> None:
@@ -95,8 +102,6 @@ async def join_by_snapshot(
         may_have_joined=node.identity.may_have_joined,
     )
     async with AsyncExitStack() as stack:
-        api = await listen(stack, make_progress_api(joining, config.allowed_hosts), config.api, "--api")
-        get_log("ledgerd").info("joining by a snapshot", api=f"http://{api}", chain=genesis.name)
         stack.push_async_callback(transport.stop)
         await transport.start()
         work = asyncio.create_task(joining.run(transport))
@@ -105,7 +110,7 @@ async def join_by_snapshot(
         stopped.cancel()
         if work.done():
             work.result()
-            return api
+            return
         work.cancel()
         with contextlib.suppress(asyncio.CancelledError):
             await work

@@ -1,5 +1,8 @@
 """Rebuilds the damaged index of a node's store from peers; meanwhile its API reports the progress.
 
+The new index begins with a snapshot, so that the node votes again after a time that does not depend on the age of the
+chain. The backfill restores the earlier blocks afterwards. Only without a snapshot are all blocks applied again.
+
 Source: docs/operate/runbook.md, "The store is damaged".
 """
 
@@ -9,7 +12,7 @@ import asyncio
 import os
 import time
 from collections.abc import AsyncIterator, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from pathlib import Path
 from typing import Final
 
@@ -19,9 +22,10 @@ from ledger.crypto import PrivateKey
 from ledger.errors import StoreDamaged, StoreError
 from ledger.genesis import Genesis
 from ledger.state.daily_record_digests import will_allow_snapshots
+from ledger.storage.damaged_index import BodyPointer, open_damaged_rows, read_intact_bodies
 from ledger.storage.data_directory import lock
 from ledger.storage.leveldb import LevelStore
-from ledger.storage.rebuilt_rows import begin_rebuild, open_damaged_rows, replace_rows
+from ledger.storage.rebuilt_rows import begin_rebuild, replace_rows
 from ledger.storage.store import WriteBatch
 from ledgerd.base.http.access import host_check_middleware
 from ledgerd.base.http.json_responses import json_response, problem_middleware, problem_response
@@ -35,16 +39,20 @@ from ledgerd.intake.config.options import NodeConfig
 from ledgerd.node.api.chain.checkpoints import NOTES_ROW
 from ledgerd.node.core.decisions import DECISIONS_ROW
 from ledgerd.node.core.scrubber import describe_damage
+from ledgerd.node.core.snapshot_join import SnapshotJoin
 from ledgerd.node.service.index_rebuild_preparation import (
     PreservedRows,
+    find_unfinal_bodies,
     is_caught_up,
     is_index_damage,
     read_preserved_rows,
+    write_pending_transactions,
     write_preserved_rows,
 )
+from ledgerd.node.service.kafka_export import ROW as KAFKA_POSITION_ROW
 from ledgerd.node.service.node import Node
 from ledgerd.node.service.peer_transport import make_transport
-from ledgerd.node.service.snapshot_start import SNAPSHOT, Listen, Stopped, join_by_snapshot
+from ledgerd.node.service.snapshot_start import Listen, Stopped, fetch_snapshot
 from p2p.messages import Message, Stored
 from p2p.peer_scores import PeerId
 from p2p.transport import Transport
@@ -53,6 +61,8 @@ CHECK_S: Final = 0.5
 """Interval of checks for completion."""
 TIMEOUT_S: Final = 600.0
 """If no block arrives for this long, the node continues with the damaged index as long as it can."""
+REFUSED_S: Final = 3.0
+"""If all connected peers have refused a snapshot for this long, no other is expected to connect and offer one."""
 
 
 def is_rebuild_enabled(config: NodeConfig) -> bool:
@@ -63,6 +73,10 @@ def is_rebuild_enabled(config: NodeConfig) -> bool:
 def can_rebuild(config: NodeConfig, error: StoreDamaged) -> bool:
     """Return whether rebuilding the index can repair ``error``."""
     return is_rebuild_enabled(config) and is_index_damage(error, config.data)
+
+
+class _NoSnapshot(StoreError):
+    """Peers are connected, but none of them sends a snapshot."""
 
 
 class _UnconfirmingTransport(Transport):
@@ -89,6 +103,7 @@ class _Progress:
 
     def __init__(self, target: int) -> None:
         self._target = target
+        self.snapshot: SnapshotJoin | None = None
         self.node: Node | None = None
 
     @property
@@ -98,6 +113,8 @@ class _Progress:
 
     def sentence(self) -> str:
         """Return the progress as a sentence."""
+        if self.node is None and self.snapshot is not None:
+            return f"the store is damaged: the index is being rebuilt ({self.snapshot.progress.sentence()})"
         if self.node is None:
             return "the store is damaged: its transactions are being checked to rebuild the index"
         target = max(self._target, self.node.sync.status().target_height)
@@ -131,11 +148,9 @@ async def _rebuild_index(
     """Rebuild the index; return its final height. Raises StoreError if that fails."""
     keys = [read_key(path, is_dev=config.dev) for path in (config.key, config.next_key) if path is not None]
     key_ids = [key.key_id for key in keys]
-    kept = await asyncio.to_thread(_read_preserved, config.data, key_ids)
-    is_partial = kept.has_all is False or (
-        kept.has_all is None and (config.retention or config.initial_sync == SNAPSHOT)
-    )
-    if is_partial and not will_allow_snapshots(genesis):
+    kept, unfinal = await asyncio.to_thread(_read_preserved, config.data, key_ids)
+    can_replay = not _lacks_blocks(config, kept)
+    if not can_replay and not will_allow_snapshots(genesis):
         raise StoreError(
             "cannot rebuild the index: this node is missing old blocks, and its chain does not support snapshots",
             where=str(config.data),
@@ -143,28 +158,32 @@ async def _rebuild_index(
     get_log("store").error("repairing damaged rows", error=describe_damage(damage), height=kept.final_height)
     progress = _Progress(kept.final_height)
     async with _serve_progress(config, progress, listen):
-        path = await asyncio.to_thread(begin_rebuild, config.data)
-    store = _TimedStore(path)
-    try:
-        if is_partial:
-            await _fetch_snapshot(config, genesis, store, keys[0], listen, stop)
-        next_key = keys[1] if keys[1:] else None
-        progress.node = Node(genesis, store, key=keys[0], next_key=next_key, is_joining=True, is_observer=True)
-        async with _serve_progress(config, progress, listen):
-            await _catch_up(config, progress.node, kept.final_height, stop)
-            await asyncio.to_thread(write_preserved_rows, store, progress.node.engine, kept, key_ids, now_ms())
-    finally:
-        store.close()
+        path = await _begin_new_store(config, genesis, keys[0], progress, stop, can_replay=can_replay)
+        with closing(LevelStore(path)) as store:
+            next_key = keys[1] if keys[1:] else None
+            node = Node(genesis, store, key=keys[0], next_key=next_key, is_joining=True, is_observer=True)
+            progress.node = node
+            await _catch_up(config, node, kept.final_height, stop)
+            candidates = read_intact_bodies(config.data, unfinal)
+            await asyncio.to_thread(write_pending_transactions, store, node.engine, candidates, now_ms())
+            await asyncio.to_thread(write_preserved_rows, store, kept, key_ids)
     await asyncio.to_thread(replace_rows, config.data)
     return progress.height
 
 
-def _read_preserved(data: Path, key_ids: Sequence[bytes]) -> PreservedRows:
-    try:
-        with open_damaged_rows(data) as rows:
-            return read_preserved_rows(rows, key_ids, (DECISIONS_ROW, NOTES_ROW))
-    except StoreDamaged:
-        return PreservedRows()
+def _lacks_blocks(config: NodeConfig, kept: PreservedRows) -> bool:
+    """Return whether the store lacked old blocks. Applying all blocks again could then fill the disk."""
+    had_snapshot = config.initial_sync == "snapshot" if kept.goal_height is None else kept.goal_height > 1
+    had_archived = config.retention is not None if kept.archived_below is None else kept.archived_below > 0
+    return had_snapshot or had_archived
+
+
+def _read_preserved(data: Path, key_ids: Sequence[bytes]) -> tuple[PreservedRows, list[BodyPointer]]:
+    """Return the rows to preserve, and the transactions that may be pending."""
+    with suppress(StoreDamaged), open_damaged_rows(data / "db") as rows:
+        kept = read_preserved_rows(rows, key_ids, (DECISIONS_ROW, NOTES_ROW, KAFKA_POSITION_ROW))
+        return kept, find_unfinal_bodies(data, rows, now_ms())
+    return PreservedRows(), find_unfinal_bodies(data, None, now_ms())
 
 
 @asynccontextmanager
@@ -192,23 +211,65 @@ async def _serve_progress(config: NodeConfig, progress: _Progress, listen: Liste
         yield
 
 
+async def _begin_new_store(
+    config: NodeConfig, genesis: Genesis, key: PrivateKey, progress: _Progress, stop: asyncio.Event, *, can_replay: bool
+) -> Path:
+    """Make a new store with a snapshot, or else with the old transactions; return its path.
+
+    Raises StoreError, and Stopped once ``stop`` is set.
+    """
+    if will_allow_snapshots(genesis):
+        path = await asyncio.to_thread(begin_rebuild, config.data)
+        try:
+            with closing(_TimedStore(path)) as store:
+                progress.snapshot = SnapshotJoin(genesis, store)
+                await _fetch_snapshot(config, genesis, key, progress.snapshot, store, stop)
+        except _NoSnapshot as error:
+            if not can_replay:
+                raise
+            get_log("store").warning("repair applies every block again", reason=error.sentence())
+            progress.snapshot = None
+        else:
+            return path
+    path = await asyncio.to_thread(begin_rebuild, config.data)
+    with closing(LevelStore(path)) as store:
+        while await asyncio.to_thread(store.index_more_bodies):
+            if stop.is_set():
+                raise Stopped
+    return path
+
+
 async def _fetch_snapshot(
-    config: NodeConfig, genesis: Genesis, store: _TimedStore, key: PrivateKey, listen: Listen, stop: asyncio.Event
+    config: NodeConfig,
+    genesis: Genesis,
+    key: PrivateKey,
+    joining: SnapshotJoin,
+    store: _TimedStore,
+    stop: asyncio.Event,
 ) -> None:
-    """Fetch a snapshot into ``store``. Raises StoreError if no peer sends one."""
+    """Run the transfer of a snapshot into ``store``. Raises StoreError if no peer sends one, and Stopped."""
     over = asyncio.Event()
-    joining = asyncio.create_task(join_by_snapshot(config, genesis, store, key, listen, over))
-    began_s = time.monotonic()
-    while not joining.done():
-        await asyncio.wait({joining}, timeout=CHECK_S)
-        if stop.is_set() or time.monotonic() > max(began_s, store.written_s) + TIMEOUT_S:
-            over.set()
+    task = asyncio.create_task(fetch_snapshot(config, genesis, key, joining, over))
     try:
-        await joining
-    except Stopped:
-        if stop.is_set():
-            raise
-        raise StoreError("no peer provided a snapshot", where="--peers") from None
+        await _watch_transfer(task, joining, store, stop)
+    finally:
+        over.set()
+        await asyncio.gather(task, return_exceptions=True)
+    task.result()
+
+
+async def _watch_transfer(
+    task: asyncio.Task[None], joining: SnapshotJoin, store: _TimedStore, stop: asyncio.Event
+) -> None:
+    """Return once a transfer has ended or ``stop`` is set. Raises StoreError if no peer sends a snapshot."""
+    began_s = hopeful_s = time.monotonic()
+    while not task.done() and not stop.is_set():
+        now_s = time.monotonic()
+        hopeful_s = hopeful_s if joining.is_refused else now_s
+        if now_s > hopeful_s + REFUSED_S or now_s > max(began_s, store.written_s) + TIMEOUT_S:
+            kind = _NoSnapshot if joining.has_peers else StoreError
+            raise kind("no peer provided a snapshot", where="--peers", actual=joining.progress.problem)
+        await asyncio.wait({task}, timeout=CHECK_S)
 
 
 async def _catch_up(config: NodeConfig, node: Node, final_height: int, stop: asyncio.Event) -> None:

@@ -10,7 +10,8 @@ from collections.abc import Sequence
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from consensus.rows import read_dropped_blocks, read_final_point, read_joined_snapshot
+from consensus.held_blocks import read_held_blocks
+from consensus.rows import JOINED, JOINED_BASE, read_dropped_blocks, read_final_point
 from ledger.block import Block, BodyItem, SealedHeader, block_id_of
 from ledger.codec import decode, encode
 from ledger.errors import StoreError
@@ -64,7 +65,7 @@ class ArchiveChecker:
     def find_lost_block(self, node: ArchivingNode) -> int | None:
         """Return the height of a final block that a node has lost, None if it has them all."""
         point = read_final_point(node.store)
-        for height in range(1 + _joined_snapshot_height(node), 1 + (point.height if point is not None else 0)):
+        for height in range(read_held_blocks(node.store).first_height, 1 + (point.height if point is not None else 0)):
             # Blocks that no node has reported yet are too new to be deleted.
             kept = self._blocks.get(height)
             if kept is not None and not _is_on_disk(node, kept) and not _is_in_archive(node, height, kept):
@@ -83,7 +84,7 @@ class ArchiveChecker:
     def check_readable_blocks(self, node: ArchivingNode) -> None:
         """Check that a node can read all final blocks. Raises Violation."""
         for height, kept in self._blocks.items():
-            if height <= _joined_snapshot_height(node):
+            if height < read_held_blocks(node.store).first_height:
                 continue
             try:
                 found = FinalBlock(
@@ -105,15 +106,24 @@ class ArchiveChecker:
             raise Violation(f"n{node.number} has a different record index from the other nodes")
 
     @staticmethod
+    def check_backfilled(node: ArchivingNode, nodes: Sequence[SimNode]) -> None:
+        """Check that a node has the same rows after its backfill as one that began at genesis. Raises Violation."""
+        other = next(other for other in nodes if other is not node)
+        if node.store.get(JOINED) is not None or node.store.get(JOINED_BASE) is not None:
+            raise Violation(f"n{node.number} still counts as joined by a snapshot after its backfill")
+        if read_final_point(node.store) != read_final_point(other.store):
+            raise Violation(f"n{node.number} has a different final position after its backfill")
+        for space in (KeySpace.HEIGHT, KeySpace.LOCATION):
+            if list(node.store.scan(*space_range(space))) != list(other.store.scan(*space_range(space))):
+                raise Violation(f"n{node.number} has different {space.name.lower()} rows after its backfill")
+        for _, block_id in node.store.scan(*space_range(KeySpace.HEIGHT)):
+            if node.store.get(KeySpace.HEADER.value + block_id) != other.store.get(KeySpace.HEADER.value + block_id):
+                raise Violation(f"n{node.number} stores a header that no producer signed")
+
+    @staticmethod
     def count_archived_only(node: ArchivingNode) -> int:
         """Return the number of blocks that a node has deleted from its store, and has only in the archive."""
         return max(0, read_dropped_blocks(node.store).floor - 1)
-
-
-def _joined_snapshot_height(node: ArchivingNode) -> int:
-    """Return the height up to which a node has no blocks, because it joined by a snapshot."""
-    joined = read_joined_snapshot(node.store)
-    return 0 if joined is None else joined.height
 
 
 def _is_on_disk(node: ArchivingNode, kept: FinalBlock) -> bool:

@@ -1,4 +1,4 @@
-"""Simulated nodes that run the real code for archiving old blocks, repairing damaged data and joining by snapshots."""
+"""Simulated nodes that run the real code for archives, repairs of damaged data, snapshots and backfills."""
 
 from __future__ import annotations
 
@@ -12,20 +12,25 @@ from typing import Any, Final, TypeVar, cast
 from msgspec.structs import replace
 
 from consensus.engine import Engine
+from consensus.rows import BACKFILL, DROPPED, DroppedBlocksRow, read_audit_start, read_dropped_blocks
 from consensus.snapshot import SnapshotReceiver
+from ledger.block import BodyItem, SealedHeader
 from ledger.codec import decode, encode
-from ledger.errors import InvalidProof, StoreError
+from ledger.errors import InvalidProof, LedgerError, StoreError
 from ledger.storage.leveldb import LevelStore
-from ledger.storage.store import KeySpace, Store, space_range
+from ledger.storage.store import KeySpace, Store, WriteBatch, space_range
 from ledger.transaction import Transaction
 from ledgerd.node.core.archive_repair import ArchiveRepair
+from ledgerd.node.core.backfill.backfill import Backfill
+from ledgerd.node.core.backfill.goal import set_backfill_goal
 from ledgerd.node.core.block_archiver import BlockArchiver
-from ledgerd.node.core.peer_fetcher import PeerFetcher
+from ledgerd.node.core.peer_fetcher import FetchPeer, PeerFetcher
 from ledgerd.node.core.segment_repair import SegmentRepair
 from ledgerd.node.core.snapshot_and_archive_requests import ArchivedBlockRequestHandler
 from ledgerd.node.core.snapshot_join import has_partial_snapshot, is_empty
 from ledgerd.node.core.status_messages import LocalChainView
 from ledgerd.node.core.store_with_archive import StoreWithArchive
+from ledgerd.node.simulator.backfill_host import SimBackfillHost, SimReplacedIndex
 from ledgerd.node.simulator.byzantine import ByzantineNode
 from ledgerd.node.simulator.clock import SimClock
 from ledgerd.node.simulator.consensus_checks import Violation
@@ -35,9 +40,21 @@ from ledgerd.node.simulator.network import SimNetwork
 from ledgerd.node.simulator.node import SimNode
 from ledgerd.node.simulator.peering_node import PeeringNode
 from ledgerd.node.simulator.plan import Attack
+from ledgerd.node.simulator.plan_events import ReplaceDisk
 from ledgerd.node.simulator.sim_archive import ArchiveState, SimArchiveStorage
 from ledgerd.node.simulator.sim_chain import SLOT_MS, member_name, producer_key, real_key
-from p2p.messages import SNAPSHOTS_SINCE, GetPart, GetSnapshot, Message, Snapshot, SnapshotPart, Status, Transactions
+from p2p.messages import (
+    SNAPSHOTS_SINCE,
+    Bodies,
+    GetPart,
+    GetSnapshot,
+    Headers,
+    Message,
+    Snapshot,
+    SnapshotPart,
+    Status,
+    Transactions,
+)
 from p2p.snapshot_client import SnapshotClient
 from p2p.snapshot_server import SnapshotServer
 
@@ -50,7 +67,7 @@ KEEP_MS: Final = 3 * SLOT_MS
 SCRUB_INTERVAL_S: Final = 2.0
 """Pause between two searches for damaged data."""
 ALTERED_SHARE: Final = 0.5
-"""Probability that a dishonest node alters requested transactions."""
+"""Probability that a dishonest node alters requested transactions, or the headers and bodies of old blocks."""
 SNAPSHOT_PARTS: Final = 7
 """Approximate number of parts of a snapshot."""
 REPAIR_RETRY_MS: Final = 5 * SLOT_MS
@@ -192,7 +209,8 @@ class ArchivingNode(PeeringNode):
         loop: the event loop that runs its background tasks.
         archive_state: its archive files.
         keeps_all_blocks: whether it keeps all blocks in the store instead of archiving them.
-        joins_by_snapshot: whether it starts with a snapshot if its store is empty.
+        replacement: how its disk was replaced, after which it starts with a snapshot; None if it never was.
+        backfill_kills, false_answers, backfilled_set_changes: counts of what happened in its backfill.
         snapshot_source: sends snapshots to joining nodes.
         archive_reads: number of requests of peers that were answered from the archive.
         archive_crash_after: number of writes and other steps of archiving until it crashes; None: no crash is planned.
@@ -202,7 +220,7 @@ class ArchivingNode(PeeringNode):
     loop: SimLoop
     archive_state: ArchiveState
     keeps_all_blocks = False
-    joins_by_snapshot = False
+    replacement: ReplaceDisk | None = None
     snapshot_source: SnapshotSource
     archive_crash_after: int | None = None
 
@@ -212,6 +230,8 @@ class ArchivingNode(PeeringNode):
         self.key = real_key(producer_key(self.number))
         self.store = SegmentedStore()
         self.archive_reads = 0
+        self.backfill_kills = self.false_answers = self.backfilled_set_changes = 0
+        self._former_store: SegmentedStore | None = None
         self._tasks: list[asyncio.Task[None]] = []
 
     @property
@@ -221,9 +241,11 @@ class ArchivingNode(PeeringNode):
 
     def start(self) -> None:
         """Start with the data on the disk and in the archive, or join by a snapshot."""
-        if self.joins_by_snapshot and (is_empty(self.store) or has_partial_snapshot(self.store)):
+        if self.replacement is not None and (is_empty(self.store) or has_partial_snapshot(self.store)):
             self._join()
             return
+        if self.replacement is not None and self.replacement.backfills:
+            self._plan_backfill(self.replacement)
         self.snapshot_source = SnapshotSource(self)
         place = SimArchiveStorage(self.archive_state, self._pass_archive_crash_point)
         self._archived_store = StoreWithArchive(self.store, self.sim_chain.chain_id, place, heights=ARCHIVE_FILE_BLOCKS)
@@ -235,12 +257,28 @@ class ArchivingNode(PeeringNode):
 
     # -- snapshots -------------------------------------------------------------------------------------------------
 
-    def replace_disk(self) -> None:
+    def replace_disk(self, event: ReplaceDisk) -> None:
         """Restart with an empty disk, and download a snapshot of the chain's state instead of all blocks."""
         self.stop()
+        self._former_store = self.store if event.is_repair else None
         self.store = SegmentedStore()
-        self.joins_by_snapshot = True
+        self.replacement = event
         self.start()
+
+    def _plan_backfill(self, event: ReplaceDisk) -> None:
+        """Begin the backfill unless it is under way or complete, and plan its next crash."""
+        self.store.recover()
+        start = read_audit_start(self.store)
+        if start is None:
+            return
+        if self.store.get(BACKFILL) is None:
+            if self._former_store is not None:
+                floor = read_dropped_blocks(self._former_store).floor
+                self.store.write(WriteBatch([(DROPPED, encode(DroppedBlocksRow(floor, floor)))]))
+            set_backfill_goal(self.store, 1)
+            self.backfilled_set_changes = start.proof.voting.set_id
+        if self.backfill_kills < len(event.kills):
+            self.archive_crash_after = event.kills[self.backfill_kills]
 
     def _join(self) -> None:
         self._cancel_tasks()
@@ -288,14 +326,17 @@ class ArchivingNode(PeeringNode):
         """Yield the background tasks of a node, as in ``ledgerd/node/service/maintenance.py``."""
         fetcher = PeerFetcher(
             key_of=engine.key_entry,
-            peers=lambda: [self._key_id_of(number) for number in self.connections],
+            peers=self._peers_to_fetch_from,
             send=lambda key_id, message: self._send_all([(key_id, message)]),
+            reject=self._reject_false_answer,
+            link_of=self._link_state,
             clock=self.loop.time,
+            run_in_thread=self._run_in_thread,
         )
         archive = ArchivedBlockRequestHandler(
             self._archived_store, self._deliver_later(self.starts), run_in_thread=self._run_in_thread
         )
-        self.interceptors = [archive.intercept, lambda message, _sender: fetcher.receive(message)]
+        self.interceptors = [archive.intercept, fetcher.receive]
         # It has all methods that the repair uses.
         store = cast("LevelStore", self.store)
         yield SegmentRepair(
@@ -315,8 +356,9 @@ class ArchivingNode(PeeringNode):
             run_in_thread=self._run_in_thread,
         )
         yield self._scrub(files)
+        archiver = None
         if not self.keeps_all_blocks:
-            yield BlockArchiver(
+            archiver = BlockArchiver(
                 self.store,
                 self.sim_chain.genesis,
                 place,
@@ -330,7 +372,33 @@ class ArchivingNode(PeeringNode):
                 run_in_thread=self._run_in_thread,
                 files=files,
                 repair_retry_ms=REPAIR_RETRY_MS,
+            )
+            yield archiver.run()
+        if self.store.get(BACKFILL) is not None:
+            yield Backfill(
+                self.store,
+                self.sim_chain.genesis,
+                SimBackfillHost(engine, self.gossip, self.sync, lambda: self._clock.call_later(0, self.run_turn)),
+                fetcher,
+                write=self._run_between_writes,
+                replaced=None if self._former_store is None else SimReplacedIndex(self._former_store),
+                archive=place,
+                archiver=archiver,
+                heights=ARCHIVE_FILE_BLOCKS,
+                pause_ratio=0.0,
+                retry_s=SLOT_MS / 1000,
+                run_in_thread=self._run_in_thread,
             ).run()
+
+    def _peers_to_fetch_from(self) -> list[FetchPeer]:
+        key_ids = map(self._key_id_of, self.connections)
+        return [
+            FetchPeer(key_id, self.sync.version_of(key_id), self.sync.final_heights_of(key_id)) for key_id in key_ids
+        ]
+
+    def _reject_false_answer(self, sender: bytes, error: LedgerError) -> None:
+        self.false_answers += self.store.get(BACKFILL) is not None
+        self._reject(sender, error)
 
     @staticmethod
     def _is_transaction_needed(engine: Engine, tx_id: bytes) -> bool:
@@ -380,6 +448,7 @@ class ArchivingNode(PeeringNode):
         """Crash: everything except the disk and the archive is lost."""
         self._cancel_tasks()
         self.archive_crash_after = None
+        self.backfill_kills += self.store.get(BACKFILL) is not None
         super().crash(where)
 
     def stop(self) -> None:
@@ -476,10 +545,29 @@ class ByzantineArchivingNode(ByzantineNode, ArchivingNode):
         return replace(status, final_height=status.final_height + 1) if Attack.ALTERED in self.lies else status
 
     def send(self, peer: SimNode, message: Any) -> None:
-        """Send a message; sometimes change the transactions in it."""
-        if isinstance(message, Transactions) and Attack.ALTERED in self.lies and self._random() < ALTERED_SHARE:
-            message = Transactions([_alter_transaction(raw) for raw in message.raws])
+        """Send a message; sometimes change the transactions in it, or the history that a backfill asks for."""
+        if Attack.ALTERED in self.lies:
+            is_for_backfill = peer.store.get(BACKFILL) is not None
+            is_alterable = isinstance(message, (Transactions | Headers | Bodies) if is_for_backfill else Transactions)
+            if is_alterable and self._random() < ALTERED_SHARE:
+                message = self._alter_data(message)
         super().send(peer, message)
+
+    def _alter_data(self, message: Transactions | Headers | Bodies) -> Message:
+        if isinstance(message, Transactions):
+            return Transactions([_alter_transaction(raw) for raw in message.raws])
+        if isinstance(message, Bodies):
+            return Bodies([replace(body, items=[*body.items[1:], BodyItem(bytes(32), b"")]) for body in message.bodies])
+        return Headers([*map(self._alter_header, message.headers[:1]), *message.headers[1:]])
+
+    def _alter_header(self, sealed: SealedHeader) -> SealedHeader:
+        """Change a header's signature or certificate, which leaves its id as it is, or else its contents."""
+        choice = int(self._random() * 3)
+        if choice == 0:
+            return replace(sealed, signature=flip_bit(sealed.signature))
+        if choice == 1 and sealed.certificate is not None:
+            return replace(sealed, certificate=None)
+        return replace(sealed, header=replace(sealed.header, state_root=flip_bit(sealed.header.state_root)))
 
 
 def _alter_transaction(raw: bytes) -> bytes:

@@ -7,6 +7,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 from random import Random
 
+from consensus.rows import BACKFILL
 from consensus.votes import quorum_of
 from ledger.codec import decode
 from ledger.genesis import VERSION_NEWEST
@@ -70,6 +71,8 @@ __all__ = ["ALL_FAULTS", "Fault", "Report", "Simulation", "run_plan"]
 
 RECOVERY_SLOTS_PER_NODE = 8
 """Number of slots for each node that the cluster may take to recover after the faults have ended."""
+BACKFILL_SLOTS_PER_BLOCK = 3
+"""Further slots for the recovery after a backfill, for each block of the chain."""
 CHANGE_SLOTS = 12
 """Number of slots that recovery may take longer if a change of the voting set or of the rules must be completed."""
 CHECKS_PER_SLOT = 4
@@ -293,10 +296,10 @@ class Simulation:
     def _replace_disk(self, event: ReplaceDisk) -> None:
         node = self.nodes[event.node]
         assert isinstance(node, ArchivingNode)
-        self.watch.on_new_disk(node)
-        if not self.plan.is_one_archive:
+        self.watch.on_new_disk(node, backfills=event.backfills)
+        if not self.plan.is_one_archive and not event.is_repair:
             node.archive_state.files.clear()
-        node.replace_disk()
+        node.replace_disk(event)
 
     def _grant_number_range(self, event: GrantNumberRange) -> None:
         node = self.nodes[event.node]
@@ -475,7 +478,9 @@ class Simulation:
         early = max(e.guard.next_slot for e in engines) - (self.clock.now_ms - GENESIS_MS) // SLOT_MS
         peering = PEERING_SLOTS if self.plan.peering else 0
         change = CHANGE_SLOTS if self.plan.nodes > self.plan.seats or self._sufficiently_signed_decisions else 0
-        return 2 * ahead + max(early, 0) + change + RECOVERY_SLOTS_PER_NODE * len(self.nodes) + peering
+        # A backfill reads every block, and each of its steps waits for a thread or a peer.
+        backfill = BACKFILL_SLOTS_PER_BLOCK * max(e.final.height for e in engines) if self.watch.has_backfill else 0
+        return 2 * ahead + max(early, 0) + change + backfill + RECOVERY_SLOTS_PER_NODE * len(self.nodes) + peering
 
     def has_recovered(self) -> bool:
         """Return whether all honest nodes have the same final blocks, and nothing is pending.
@@ -492,7 +497,11 @@ class Simulation:
             and not self.watch.find_lost_transactions(self.honest)
             and not is_changing
             and self.watch.is_damage_repaired()
+            and not self._backfilling_nodes()
         )
+
+    def _backfilling_nodes(self) -> list[int]:
+        return [node.number for node in self.honest if node.store.get(BACKFILL) is not None]
 
     def is_voting_set_change_pending(self) -> bool:
         """Return whether a change of the voting set is incomplete. It needs further blocks."""
@@ -505,6 +514,7 @@ class Simulation:
             if (e := node.engine)
         ]
         damage = "" if self.watch.is_damage_repaired() else "damage has not been repaired; "
+        damage += "".join(f"n{number} has not finished its backfill; " for number in self._backfilling_nodes())
         return (
             f"{damage}{len(self.watch.find_lost_transactions(self.honest))} accepted transactions waiting; "
             + ", ".join(states)

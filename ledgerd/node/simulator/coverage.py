@@ -52,6 +52,10 @@ STATES: Mapping[str, str] = {
     "rot in an archive": "an archive file was corrupted or lost",
     "disk replaced": "a node lost all its data, and rejoins from a snapshot",
     "joined by a snapshot": "a node finished joining from a snapshot",
+    "backfill complete": "a node fetched all blocks below its snapshot, and has the same rows as the others",
+    "backfill killed": "a node crashed before its backfill was complete",
+    "backfill across a set change": "the voting set had changed before the snapshot",
+    "false history refused": "a peer sent a backfilling node altered headers, bodies or transactions",
     "crash: while a file is archived": "just before or after the file is moved into place",
 }
 """Situations that faults cause, with their descriptions."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import Counter
 
 from consensus.engine_output import BlockFinal, Event, FaultProven, HeadChanged, TransactionDropped
-from consensus.rows import read_final_id, read_joined_snapshot
+from consensus.rows import read_final_id
 from consensus.tree import BlockNode
 from consensus.votes import Link, link_of
 from ledger.block import Block, Totals, Vote, block_id_of, is_void
@@ -59,6 +59,7 @@ class Invariants:
         self.voting_checker = VotingChecker(sim_chain.chain_id, sim_chain.founding, liars, self.seen)
         self.rule_change_checker = RuleChangeChecker(sim_chain.chain_id, sim_chain.founding)
         self.archive_checker = ArchiveChecker(sim_chain)
+        self.has_backfill = False
         self._chain = sim_chain
         self._liars = liars
         self._keys: dict[bytes, list[bytes]] = {}
@@ -369,16 +370,23 @@ class Invariants:
                 self.archive_checker.check(node)
                 self.archive_checker.check_readable_blocks(node)
                 self.archive_checker.check_index(node, nodes)
-                self.seen["joined by a snapshot"] += read_joined_snapshot(node.store) is not None
+                self.seen["joined by a snapshot"] += node.replacement is not None
+                if node.replacement is not None and node.replacement.backfills:
+                    self.archive_checker.check_backfilled(node, nodes)
+                    self.seen["backfill complete"] += 1
+                    self.seen["backfill killed"] += node.backfill_kills
+                    self.seen["false history refused"] += node.false_answers
+                    self.seen["backfill across a set change"] += node.backfilled_set_changes > 0
                 self.seen["block archived and dropped"] += self.archive_checker.count_archived_only(node)
                 self.seen["archived block asked for"] += node.archive_reads
 
-    def on_new_disk(self, node: SimNode) -> None:
+    def on_new_disk(self, node: SimNode, *, backfills: bool) -> None:
         """Forget what was on a node's disk, because the disk was replaced.
 
         The node's earlier votes and blocks are not forgotten: it must still not contradict them.
         """
         self.seen["disk replaced"] += 1
+        self.has_backfill = self.has_backfill or backfills
         self._reached.pop(node.number, None)
         self._damaged.discard(node)
 

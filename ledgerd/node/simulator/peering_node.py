@@ -15,6 +15,7 @@ from typing import Any
 
 from consensus.engine import Engine
 from consensus.engine_output import MessageVerdict
+from consensus.held_blocks import read_held_blocks
 from ledger.block import Block, Vote
 from ledger.errors import (
     InvalidBlock,
@@ -85,6 +86,7 @@ class PeeringNode(SimNode):
         self.sync = Sync(
             LocalChainView(engine, self.readable_store, lambda: member_name(self.number), self.gossip.has_transaction),
             request_transactions=self.gossip.request_transactions,
+            first_height=read_held_blocks(self.store).first_height,
             link_of=self._link_state,
         )
         seen = SignatureReports(engine, lambda: self.now_ms)

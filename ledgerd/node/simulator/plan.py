@@ -196,7 +196,8 @@ def draw_plan(
         old = [n for n in range(nodes) if n not in liars and random.randrange(4)]
         events += _draw_rule_change(random, nodes, old, slots)
     storage = _draw_storage_faults(random, nodes, liars, slots, kinds) if archiving else StorageFaults([], False, [])
-    events += storage.events
+    backfill_random = Random(f"backfill {seed}")  # noqa: S311 - the same
+    events += [_draw_backfill(backfill_random, event, kinds) for event in storage.events]
     events += _draw_number_grants(Random(f"claim {seed}"), nodes, slots) if archiving else []  # noqa: S311 - the same
     lies += [Attack.ALTERED] if liars and archiving else []
     link_random = Random(f"links {seed}")  # noqa: S311 - the same
@@ -263,6 +264,14 @@ def _draw_storage_faults(
         if random.randrange(4):
             events.append(ReplaceDisk(random.randrange(slots * SLOT_MS // 3, slots * SLOT_MS), node))
     return StorageFaults(keepers, is_one_archive, events)
+
+
+def _draw_backfill(random: Random, event: AnyEvent, kinds: frozenset[Fault]) -> AnyEvent:
+    """Return an event unchanged, except that most replaced disks are followed by a backfill."""
+    if not isinstance(event, ReplaceDisk) or random.randrange(4) == 0:
+        return event
+    kills = [random.randrange(ARCHIVE_POINTS_MAX) for _ in range(random.randrange(4))] if Fault.CRASH in kinds else []
+    return msgspec.structs.replace(event, backfills=True, is_repair=random.randrange(2) > 0, kills=tuple(kills))
 
 
 def _draw_link_faults(random: Random, nodes: int, slots: int, kinds: frozenset[Fault]) -> list[AnyEvent]:

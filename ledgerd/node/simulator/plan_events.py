@@ -210,7 +210,17 @@ class DamageData(NodeEvent, tag="rot", frozen=True):
 
 
 class ReplaceDisk(NodeEvent, tag="replace", frozen=True):
-    """Replaces the disk of a node, which then joins by a snapshot."""
+    """Replaces the disk of a node, which then joins by a snapshot.
+
+    Attributes:
+        backfills: whether the node then fetches the earlier blocks.
+        is_repair: whether only its index is replaced. The backfill can read most of the old one, and the archive.
+        kills: for each crash during the backfill, the number of steps before it.
+    """
+
+    backfills: bool = False
+    is_repair: bool = False
+    kills: tuple[int, ...] = ()
 
 
 class GrantNumberRange(NodeEvent, tag="claim", frozen=True):

@@ -56,7 +56,7 @@ class ScheduleType:
 LONG_SLOTS = 40
 """Number of slots in long schedules, which have long pauses of finality and several changes of the voting set."""
 MIX = (
-    ScheduleType(4, 0, peering=False, share=48),
+    ScheduleType(4, 0, peering=False, share=47),
     ScheduleType(4, 0, peering=False, share=4, allowances=True),
     ScheduleType(4, 0, peering=False, share=4, rule_change=True),
     ScheduleType(4, 0, peering=True, share=1, rule_change=True),
@@ -67,12 +67,13 @@ MIX = (
     ScheduleType(7, 0, peering=False, share=1),
     ScheduleType(4, 0, peering=True, share=1),
     ScheduleType(4, 1, peering=True, share=1),
+    ScheduleType(4, 1, peering=True, share=1, slots=LONG_SLOTS, archiving=True),
     ScheduleType(4, 0, peering=True, share=1, slots=LONG_SLOTS, archiving=True),
 )
 """The types of schedules with their shares. Most use simple nodes: without TCP, single messages are lost, repeated and
 reordered, which is a harder test for consensus than real gossip, and they run nearly twice as fast.
 """
-ARCHIVING_TYPE = MIX[-1]
+ARCHIVING_TYPES = [shape for shape in MIX if shape.archiving]
 SHARES = sum(shape.share for shape in MIX)
 
 
@@ -96,7 +97,7 @@ class ScheduleSelection:
 
     def type_of(self, seed: int) -> ScheduleType:
         """Return the type of schedule for ``seed``."""
-        mixed = ARCHIVING_TYPE if self.archiving else _default_type(seed)
+        mixed = ARCHIVING_TYPES[seed % len(ARCHIVING_TYPES)] if self.archiving else _default_type(seed)
         extra_members = mixed.extra_members if self.extra_members is None else self.extra_members
         return ScheduleType(
             mixed.producers if self.producers is None else self.producers,
@@ -104,7 +105,7 @@ class ScheduleSelection:
             peering=mixed.peering if self.peering is None else self.peering,
             slots=mixed.slots if self.slots is None else self.slots,
             rule_change=mixed.rule_change and not extra_members,
-            archiving=mixed.archiving and not extra_members and self.peering is not False,
+            archiving=mixed.archiving and self.peering is not False,
             allowances=mixed.allowances and not extra_members,
         )
 

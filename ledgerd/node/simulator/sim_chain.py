@@ -300,6 +300,8 @@ class SimChain:
         self, member: int, kind: Kind, payload: Wire, *, now_ms: int, key: PrivateKey | None = None
     ) -> bytes:
         """Return a signed governance transaction. key: signs it; by default the member's govern key."""
+        if isinstance(key, StandInKey) and not self._stand_ins:
+            key = real_key(key)
         transaction = make_transaction(
             [encode(payload)],
             key=key or govern_key(member, stand_in=self._stand_ins),

@@ -4,19 +4,22 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from ledger.errors import StoreDamaged, StoreError
 from ledger.storage import rebuilt_rows
+from ledger.storage.damaged_index import ReplacedIndexes
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.rebuilt_rows import (
     DAMAGED_DIRECTORY,
     NEW_DIRECTORY,
     REBUILD_DIRECTORY,
     begin_rebuild,
-    delete_leftovers,
+    delete_interrupted_rebuild,
+    delete_replaced_rows,
     replace_rows,
 )
 from ledger.storage.store import WriteBatch, transaction_key
@@ -57,10 +60,16 @@ def renew(path: Path) -> None:
     store.close()
 
 
+def index_all(store: LevelStore) -> None:
+    while store.index_more_bodies():
+        pass
+
+
 def bodies(path: Path) -> tuple[bytes | None, set[int]]:
     """Open a store; return what its row says, and which bodies it has, each of them whole."""
     store = LevelStore(path, create=False)
     try:
+        index_all(store)
         found = {number for number in range(COUNT + 1) if store.has_body(tx(number))}
         assert all(store.body(tx(number)) == body(number) for number in found)
         assert [portion.damage for portion in store.verify_checksums() if portion.damage] == []
@@ -77,9 +86,9 @@ def test_new_rows_have_every_transaction(path: Path) -> None:
     replace_rows(path)
     assert bodies(path) == (b"new", {*range(COUNT + 1)})
     assert (path / DAMAGED_DIRECTORY).is_dir()
-    delete_leftovers(path, keep_replaced=True)
+    delete_replaced_rows(path, keep_latest=True)
     assert (path / DAMAGED_DIRECTORY).is_dir()
-    delete_leftovers(path, keep_replaced=False)
+    delete_replaced_rows(path, keep_latest=False)
     assert sorted(entry.name for entry in path.iterdir()) == ["FORMAT", "LOCK", "db", "segments"]
     assert bodies(path) == (b"new", {*range(COUNT + 1)})
 
@@ -87,7 +96,7 @@ def test_new_rows_have_every_transaction(path: Path) -> None:
 def test_incomplete_rebuild_keeps_the_old_rows(path: Path) -> None:
     renew(path)
     assert bodies(path) == (b"old", {*range(COUNT)})
-    delete_leftovers(path, keep_replaced=False)
+    delete_interrupted_rebuild(path)
     assert not (path / REBUILD_DIRECTORY).exists()
     assert bodies(path) == (b"old", {*range(COUNT)})
 
@@ -98,8 +107,38 @@ def test_rebuild_points_to_the_latest_copy_of_a_rewritten_body(path: Path) -> No
     pointer = store.get(transaction_key(tx(0)))
     store.close()
     new = LevelStore(begin_rebuild(path))
+    index_all(new)
     assert new.get(transaction_key(tx(0))) == pointer
     new.close()
+
+
+def test_old_segments_are_indexed_from_the_latest_and_never_deleted_before(path: Path) -> None:
+    """Also across restarts, and with a file that takes several portions."""
+    renew(path)
+    replace_rows(path)
+    counts = []
+    is_more = True
+    while is_more:
+        with pytest.MonkeyPatch.context() as patch, closing(LevelStore(path)) as store:
+            patch.setattr("ledger.storage.segments.PORTION_BYTES", 400)
+            readable = {number for number in range(COUNT) if store.has_body(tx(number))}
+            whole_files = {file for file in range(COUNT // 5) if readable >= {*range(5 * file, 5 * file + 5)}}
+            assert {file.number for file in store.unused_files(lambda _: True)} <= whole_files
+            assert all(file in whole_files for file in range(min(readable, default=COUNT) // 5 + 1, COUNT // 5))
+            counts.append(len(readable))
+            is_more = store.index_more_bodies()
+    assert (counts[:4], counts[-1]) == ([0, 2, 4, 5], COUNT)
+
+
+def test_second_repair_keeps_the_rows_that_the_first_replaced(path: Path) -> None:
+    for _ in range(2):
+        renew(path)
+        replace_rows(path)
+    with closing(ReplacedIndexes(path)) as replaced:
+        assert (replaced.get(ROW), replaced.body(tx(3))) == (b"new", body(3))
+    delete_replaced_rows(path, keep_latest=True)
+    with closing(ReplacedIndexes(path)) as replaced:
+        assert (replaced.get(ROW), replaced.body(tx(3))) == (b"new", None)
 
 
 def test_rebuild_skips_the_rest_of_a_segment_after_damage(path: Path) -> None:

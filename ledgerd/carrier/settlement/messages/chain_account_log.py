@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from ledger.codec import decode, encode
-from ledger.errors import ConfigError, EncodingError, LedgerError
+from ledger.errors import ArchiveUnavailable, ConfigError, EncodingError, LedgerError
 from ledger.readable_json import from_readable
 from ledger.state.agreements import EncryptedMessage, pair_of
 from ledger.state.statements import StatementDigest
@@ -150,7 +150,13 @@ class ChainAccountLog(MemberClient):
         is_more = True
         while is_more:
             first = entries[-1]["height"] + 1 if entries else 0
-            answer = self.signer.get(f"{path}?member_id={self.member_id}&from={first}")
+            try:
+                answer = self.signer.get(f"{path}?member_id={self.member_id}&from={first}")
+            except ApiFault as error:
+                if str(error.problem.get("type", "")).endswith(f":{ArchiveUnavailable.code}"):
+                    # The node is fetching earlier blocks, whose entries it may not have listed before.
+                    self.forget_lists()
+                raise
             # Other threads may be using the list.
             entries = [*entries, *(row for row in answer[name] if row["height"] >= first)]
             is_more = answer["is_more"]

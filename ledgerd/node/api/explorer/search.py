@@ -13,7 +13,7 @@ from contextlib import suppress
 from datetime import timedelta
 from typing import Final
 
-from consensus.rows import read_block, read_final_id
+from consensus.rows import read_block, read_final_id, read_header
 from ledger.cdr import read_records
 from ledger.crypto import key_id_of
 from ledger.errors import LedgerError
@@ -88,13 +88,15 @@ def _find_members(node: Backend, word: str) -> Iterator[schemas.Match]:
 
 def _find_blocks(node: Backend, word: str) -> Iterator[schemas.Match]:
     for block_id in _find_ids(node.store, KeySpace.HEADER, word, 64):
-        block = read_block(node.store, block_id)
-        if block is not None:
-            yield schemas.BlockMatch(id=block_id.hex(), height=block.sealed.header.height)
+        sealed = read_header(node.store, block_id)
+        if sealed is not None:
+            yield schemas.BlockMatch(id=block_id.hex(), height=sealed.header.height)
 
 
 def _find_transactions(node: Backend, word: str) -> Iterator[schemas.Match]:
-    for tx_id in _find_ids(node.store, KeySpace.TRANSACTION, word, 64):
+    # An archived transaction has only a location, and a pending one has none.
+    spaces = (KeySpace.TRANSACTION, KeySpace.LOCATION)
+    for tx_id in sorted({tx_id for space in spaces for tx_id in _find_ids(node.store, space, word, 64)}):
         with suppress(LedgerError):
             envelope = find_transaction(node, tx_id)[1].envelope
             yield schemas.TransactionMatch(

@@ -10,7 +10,7 @@ from typing import Final
 
 from aiohttp import web
 
-from consensus.rows import read_joined_snapshot
+from consensus.held_blocks import read_held_blocks
 from ledger.errors import FieldError, StoreDamaged
 from ledger.rules.written_rule_compiler import parse_rule
 from ledgerd.audit.chain.raw_blocks import read_final_block_range, read_raw_block
@@ -47,8 +47,7 @@ async def get_rule_shares(request: web.Request) -> RuleShares:
 
 
 def _count(node: Backend, text: str, from_height: int) -> RuleShares:
-    joined = read_joined_snapshot(node.store)
-    from_height = max(from_height, joined.height + 1 if joined else 1)
+    from_height = max(from_height, read_held_blocks(node.store).first_height)
     final_height = read_final_block_range(node.store, node.chain_id).final_height
     counter = ShareCounter(text)
     to_height = min(final_height, from_height + BLOCKS_PER_REQUEST - 1)

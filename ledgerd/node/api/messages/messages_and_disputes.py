@@ -13,7 +13,8 @@ from typing import Final, TypeVar
 
 from aiohttp import web
 
-from consensus.rows import read_final_id, read_header, read_joined_snapshot
+from consensus.held_blocks import read_held_blocks
+from consensus.rows import read_final_id, read_header
 from ledger.codec import decode
 from ledger.errors import EncodingError, StoreDamaged
 from ledger.readable_json import to_readable
@@ -52,6 +53,10 @@ async def get_disputes(request: web.Request) -> schemas.DisputeSteps:
 
 async def _read_page(request: web.Request, prefix: bytes, read_row: RowReader[Row]) -> tuple[int, list[Row], bool]:
     node = request.app[CONTEXT].node
+    held = read_held_blocks(node.store)
+    if held.is_backfilling:
+        # Clients read these lists once, forwards, and sign statements by them. They would never see earlier entries.
+        raise held.missing_block_error(held.first_height - 1)
     height = request.app[CONTEXT].node.engine.final.height
     count = min(number_in(request, "count", COUNT_MAX, least=1), COUNT_MAX)
     first = min(number_in(request, "from", 0), height + 1)
@@ -120,10 +125,9 @@ async def get_erasures(request: web.Request) -> schemas.ErasureList:
     before = min(number_in(request, "before", height + 1), height + 1)
     count = min(number_in(request, "count", COUNT_MAX, least=1), COUNT_MAX)
     member_id = request.query.get("member_id")
+    first = read_held_blocks(node.store).first_height
     # In a thread: many rows may have to be read to find those of one member.
     erasures, is_more = await asyncio.to_thread(find_erasures, node.store, member_id, before, count)
-    joined = read_joined_snapshot(node.store)
-    first = 1 if joined is None else joined.height + 1
     return schemas.ErasureList(from_height=first, final_height=height, erasures=erasures, is_more=is_more)
 
 

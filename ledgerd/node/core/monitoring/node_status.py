@@ -117,7 +117,7 @@ class ScrubStatus:
 
 @dataclass(frozen=True, slots=True)
 class StartSnapshot:
-    """The snapshot from which a node began. The node lacks all blocks up to the snapshot's ``height``.
+    """The snapshot from which a node began. It lacks the blocks up to ``height``, until a backfill fetches them.
 
     Attributes:
         at_ms: when it joined, by its clock.
@@ -125,6 +125,24 @@ class StartSnapshot:
 
     height: int
     at_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class BackfillStatus:
+    """Progress of the backfill, which fetches the blocks below a snapshot, newest first.
+
+    Attributes:
+        missing_from_height, missing_to_height: the blocks that are still missing. If no peer has the next ones, those
+            that the archive has are left out.
+        remaining_blocks: how many blocks it has yet to add.
+        problem: why it cannot continue at present, or empty.
+    """
+
+    missing_from_height: int
+    missing_to_height: int
+    remaining_blocks: int
+    done_percent: int
+    problem: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,6 +156,8 @@ class NodeStatus:
         archive: which blocks are only in the archive; None if the node keeps all blocks.
         scrub: progress of verifying all stored data; None if the node does not do that.
         joined: the snapshot by which the node joined; None if it has all blocks.
+        first_height: the node has every final block from this height on, on its disk or in its archive.
+        backfill: progress of fetching earlier blocks; None if the node is not doing that.
         handing_on: the export to Kafka; None without one.
         unread_numbers: how many numbers in national format could not be read, because ``region`` is not
             configured.
@@ -207,3 +227,5 @@ class NodeStatus:
     is_backlogged: bool = False
     disk_sync_ms: int = 0
     token_problems: tuple[str, ...] = ()
+    first_height: int = 1
+    backfill: BackfillStatus | None = None

@@ -18,12 +18,13 @@ from ledger.storage.store import VerifiedPortion
 from ledgerd.audit.archive.storage import ArchiveStorage, open_storage
 from ledgerd.node.core.archive_repair import ArchiveRepair
 from ledgerd.node.core.block_archiver import BlockArchiver
-from ledgerd.node.core.peer_fetcher import PeerFetcher
+from ledgerd.node.core.peer_fetcher import FetchPeer, PeerFetcher
 from p2p.messages import BlockBody, Bodies, GetBodies, GetTransactions, Message, MissingType, NotFound, Transactions
 from tests.ledgerd.audit.archive.archive_kit import HEIGHTS, opened
 from tests.ledgerd.audit.chains import GENESIS_MS, Cluster, fill, make_genesis
 
 FLOOR = 12
+PEER = FetchPeer(b"peer", 1, range(1, 100))
 SECOND = "000000000004-000000000007.archive"
 
 
@@ -45,15 +46,16 @@ class Peer:
             blocks = [(block_id, read_block(self.store, block_id)) for block_id in message.block_ids[:3]]
             lie = [BodyItem(bytes(32), b"")]
             self.fetcher.receive(
-                Bodies([BlockBody(one, lie if self.is_liar else block.body) for one, block in blocks if block])
+                Bodies([BlockBody(one, lie if self.is_liar else block.body) for one, block in blocks if block]),
+                PEER.peer_id,
             )
         elif isinstance(message, GetTransactions):
             found = [self.store.body(tx_id) or b"" for tx_id in message.tx_ids if tx_id not in self.lacks]
             self.fetcher.receive(
-                NotFound(MissingType.TRANSACTION, [one for one in message.tx_ids if one in self.lacks])
+                NotFound(MissingType.TRANSACTION, [one for one in message.tx_ids if one in self.lacks]), PEER.peer_id
             )
             if found:
-                self.fetcher.receive(Transactions(found))
+                self.fetcher.receive(Transactions(found), PEER.peer_id)
 
 
 @dataclass
@@ -95,7 +97,9 @@ async def place(filled: Path, genesis: Genesis, tmp_path: Path) -> Iterator[Plac
         work()
 
     key_of = Cluster(genesis).peers[0].engine.key_entry
-    peer.fetcher = PeerFetcher(key_of=key_of, peers=lambda: [b"peer"], send=peer.send, answer_s=0.01)
+    peer.fetcher = PeerFetcher(
+        key_of=key_of, peers=lambda: [PEER], send=peer.send, reject=lambda *_: None, answer_s=0.01
+    )
     files = ArchiveRepair(store, chain_id_of(genesis), archive, peer.fetcher, write=write, heights=HEIGHTS)
     keeper = BlockArchiver(
         store,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
@@ -16,7 +17,7 @@ from ledger.storage.leveldb import LevelStore
 from ledger.storage.segments import REPAIR
 from ledger.storage.store import WriteBatch
 from ledger.transaction import Transaction, tx_id_of
-from ledgerd.node.core.peer_fetcher import PeerFetcher
+from ledgerd.node.core.peer_fetcher import FetchPeer, PeerFetcher
 from ledgerd.node.core.scrubber import describe_damage
 from ledgerd.node.core.segment_repair import SegmentRepair
 from p2p.limits import GET_TRANSACTIONS_MAX
@@ -81,11 +82,11 @@ class Peers:
         has = self.have[peer_id]
         missing = [tx_id for tx_id in message.tx_ids if tx_id not in has]
         if missing:
-            self.fetcher.receive(NotFound(MissingType.TRANSACTION, missing))
+            self.fetcher.receive(NotFound(MissingType.TRANSACTION, missing), peer_id)
         # Never more than fit a message.
         raws = [has[tx_id] for tx_id in message.tx_ids if tx_id in has][:5]
         if raws:
-            self.fetcher.receive(Transactions(raws))
+            self.fetcher.receive(Transactions(raws), peer_id)
 
 
 def mender(store: LevelStore, genesis: Genesis, peers: Peers) -> SegmentRepair:
@@ -94,7 +95,8 @@ def mender(store: LevelStore, genesis: Genesis, peers: Peers) -> SegmentRepair:
 
     peers.fetcher = PeerFetcher(
         key_of=Cluster(genesis).peers[0].engine.key_entry,
-        peers=lambda: [*peers.have],
+        peers=lambda: [FetchPeer(peer_id, 1, range(0)) for peer_id in peers.have],
+        reject=lambda *_: None,
         send=peers.send,
         answer_s=0.01,
         clock=lambda: 0.0,
@@ -210,15 +212,18 @@ async def test_forged_repair_data_is_ignored(
 async def test_unrequested_data_is_left_to_other_handlers(
     store: LevelStore, genesis: Genesis, bodies: dict[bytes, bytes]
 ) -> None:
-    peers = Peers({})
+    peers = Peers({b"peer": bodies}, silent={b"peer"})
     mender(store, genesis, peers)
     fetcher = peers.fetcher
     assert fetcher is not None
-    raw = next(iter(bodies.values()))
-    assert not fetcher.receive(Transactions([raw]))
-    fetcher._asked = {*[*bodies][:1]}
-    assert not fetcher.receive(Transactions([*bodies.values()][:2]))
-    assert fetcher.receive(Transactions([raw]))
+    tx_id, raw = next(iter(bodies.items()))
+    assert not fetcher.receive(Transactions([raw]), b"peer")
+    fetching = asyncio.create_task(fetcher.fetch_and_save_transactions([tx_id], lambda _: asyncio.sleep(0)))
+    await asyncio.sleep(0)
+    assert not fetcher.receive(Transactions([*bodies.values()][:2]), b"peer")
+    assert not fetcher.receive(Transactions([raw]), b"another")
+    assert fetcher.receive(Transactions([raw]), b"peer")
+    assert await fetching == []
 
 
 async def test_a_silent_peer_is_waited_for_only_once(

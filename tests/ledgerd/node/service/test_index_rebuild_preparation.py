@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import pytest
@@ -14,15 +15,19 @@ from consensus.signing_permissions import read_status
 from consensus.votes import VoteGuard
 from ledger.codec import encode
 from ledger.errors import StoreDamaged, StoreError
+from ledger.storage.damaged_index import open_damaged_rows, read_intact_bodies
 from ledger.storage.leveldb import LevelStore
-from ledger.storage.rebuilt_rows import open_damaged_rows
 from ledger.storage.store import KeySpace, MemoryStore, WriteBatch, space_range
+from ledger.util.time_units import DAY_MS
+from ledgerd.base.runtime.clock import now_ms
 from ledgerd.node.service.index_rebuild_preparation import (
     NodeStopCondition,
     PreservedRows,
     VotingSetView,
+    find_unfinal_bodies,
     is_index_damage,
     read_preserved_rows,
+    write_pending_transactions,
     write_preserved_rows,
 )
 from tests.ledgerd.audit.chains import Cluster, make_genesis, make_raw
@@ -54,7 +59,7 @@ def path(tmp_path: Path) -> Path:
 
 
 def kept_of(path: Path) -> PreservedRows:
-    with open_damaged_rows(path) as rows:
+    with open_damaged_rows(path / "db") as rows:
         return read_preserved_rows(rows, [OWN, NEXT], [NAMED])
 
 
@@ -64,9 +69,8 @@ def test_the_last_promise_is_kept_and_a_key_without_one_has_lost_it(path: Path) 
     assert is_index_damage(caught.value, path)
     kept = kept_of(path)
     assert kept.guards == {OWN: [(vote_guard_key(OWN), encode(GUARD))]}
-    genesis = make_genesis()
     store = MemoryStore()
-    write_preserved_rows(store, Cluster(genesis).peers[0].engine, kept, [OWN, NEXT], genesis.genesis_time_ms)
+    write_preserved_rows(store, kept, [OWN, NEXT])
     assert read_vote_guard(store) == GUARD
     assert (read_status(store, OWN), read_status(store, NEXT)) == (
         SigningStatus.AWAITING_REPORTS,
@@ -76,7 +80,7 @@ def test_the_last_promise_is_kept_and_a_key_without_one_has_lost_it(path: Path) 
 
 def test_unreadable_vote_guard_does_not_fall_back_to_an_older_one(path: Path) -> None:
     """Its newest version is in a table that does not hold; in an older one it is whole."""
-    with open_damaged_rows(path):
+    with open_damaged_rows(path / "db"):
         # The log becomes a table, too.
         pass
     newest = max((path / "db").glob("*.ldb"), key=lambda table: table.name)
@@ -91,25 +95,48 @@ def test_signing_wait_of_a_key_is_preserved(tmp_path: Path) -> None:
     rows = [(vote_guard_key(OWN), encode(GUARD)), (signing_wait_key(OWN), encode(SigningWaitRow("old")))]
     store.write(WriteBatch([*rows, (NAMED, b"value")]))
     store.close()
-    assert kept_of(tmp_path) == PreservedRows({OWN: rows}, [(NAMED, b"value")], 0, has_all=True)
+    assert kept_of(tmp_path) == PreservedRows({OWN: rows}, [(NAMED, b"value")], 0, goal_height=1, archived_below=0)
 
 
 def test_submitted_transactions_in_no_block_are_queued_again(tmp_path: Path) -> None:
     genesis = make_genesis()
     cluster = Cluster(genesis, [LevelStore(tmp_path / "data"), *(MemoryStore() for _ in genesis.members[1:])])
     peer = cluster.peers[0]
-    cluster.submit(make_raw(genesis, [1], now_ms=cluster.now_ms))
+    final = make_raw(genesis, [1], now_ms=cluster.now_ms)
+    cluster.submit(final)
     while peer.engine.pool.records:
         cluster.step()
-    alone = peer.engine.check_transaction(make_raw(genesis, [2], now_ms=cluster.now_ms))
-    void = peer.engine.check_transaction(make_raw(genesis, [1], now_ms=cluster.now_ms + 1))
-    raws = [make_raw(genesis, [2], now_ms=cluster.now_ms), make_raw(genesis, [1], now_ms=cluster.now_ms + 1)]
-    peer.store.write(WriteBatch(bodies=[(alone.tx_id, raws[0]), (void.tx_id, raws[1])]))
-    write_preserved_rows(peer.store, peer.engine, PreservedRows(), [], cluster.now_ms)
-    waiting = [key[1:] for key, _ in peer.store.scan(*space_range(KeySpace.PENDING))]
-    assert waiting == [alone.tx_id]
-    write_preserved_rows(peer.store, peer.engine, PreservedRows(), [], alone.envelope.expires_ms)
+    alone, void = make_raw(genesis, [2], now_ms=cluster.now_ms), make_raw(genesis, [1], now_ms=cluster.now_ms + 1)
+    checked = {raw: peer.engine.check_transaction(raw) for raw in (final, alone, void)}
+    candidates = [(tx.tx_id, raw) for raw, tx in checked.items()]
+
+    def waiting() -> list[bytes | None]:
+        return [peer.store.body(key[1:]) for key, _ in peer.store.scan(*space_range(KeySpace.PENDING))]
+
+    write_pending_transactions(peer.store, peer.engine, candidates, checked[alone].envelope.expires_ms)
+    assert waiting() == []
+    write_pending_transactions(peer.store, peer.engine, candidates, cluster.now_ms)
+    assert waiting() == [alone]
     peer.store.close()
+
+
+def test_pending_transactions_are_found_without_reading_old_ones(tmp_path: Path, monkeypatch) -> None:
+    """By their rows, or if the index is unreadable, in the files of the last day."""
+    monkeypatch.setattr("ledger.storage.segments.SEGMENT_BYTES", 200)
+    old, final, pending = (bytes([number]) * 32 for number in range(3))
+    store = LevelStore(tmp_path)
+    store.write(WriteBatch([], [(old, bytes(150))]))
+    store.write(WriteBatch([(KeySpace.PENDING.value + pending, b"")], [(final, b"final"), (pending, b"pending")]))
+    store._segments.append([(b"u" * 32, b"unacknowledged")])
+    store.close()
+    os.utime(tmp_path / "segments" / "00000000.seg", ((now_ms() - 2 * DAY_MS) / 1000,) * 2)
+
+    def found(rows) -> list[bytes]:
+        return [raw for _, raw in read_intact_bodies(tmp_path, find_unfinal_bodies(tmp_path, rows, now_ms()))]
+
+    with open_damaged_rows(tmp_path / "db") as rows:
+        assert found(rows) == [b"pending", b"unacknowledged"]
+    assert found(None) == [b"final", b"pending", b"unacknowledged"]
 
 
 def test_segment_damage_and_write_errors_are_not_index_damage(tmp_path: Path) -> None:

@@ -70,11 +70,11 @@ def row_of(config: NodeConfig) -> bytes | None:
 async def test_damage_is_reported_until_the_node_stops(config: NodeConfig) -> None:
     doors, stop = Doors(), asyncio.Event()
     work = asyncio.create_task(rebuild_store(config, read_genesis(config), DAMAGE, doors.listen, stop))
-    # The first is open while the old rows are looked through, which may be over by now.
-    await doors.next(work)
     client = await doors.next(work)
-    health = await (await client.get("/healthz")).json()
-    assert (health["status"], "index is being rebuilt" in health["reason"]) == ("damaged", True)
+    # At first the new store is still being created.
+    while "index is being rebuilt" not in (health := await (await client.get("/healthz")).json())["reason"]:
+        assert health["status"] == "damaged"
+    assert (health["status"], "snapshot" in health["reason"]) == ("damaged", True)
     answer = await client.get("/v1/status")
     assert (answer.status, (await answer.json())["type"]) == (503, "urn:ledgerd:problem:store-damaged")
     assert "ledgerd_store_damaged 1.0\n" in await (await client.get("/metrics")).text()

@@ -17,8 +17,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from consensus.held_blocks import read_held_blocks
 from consensus.rows import read_block, read_final_id
-from ledger.block import Block
+from ledger.block import Header
 from ledger.errors import StoreDamaged, StoreError
 from ledger.genesis import Genesis
 from ledger.storage.store import Store
@@ -72,6 +73,9 @@ class FinalBlocks:
 
     def read_batch(self, csv: Path, *, after: int, rows_max: int, last: int | None = None) -> BlockBatch:
         """Read the blocks above ``after``, up to the one that reaches ``rows_max`` or ``last``. Raises StoreError."""
+        held = read_held_blocks(self.store)
+        if after + 1 < held.first_height:
+            raise held.missing_block_error(after + 1)
         batch = BlockBatch(csv, after)
         last = min(last or after + STEP_BLOCKS, after + STEP_BLOCKS)
         with csv.open("wb") as file:
@@ -82,9 +86,9 @@ class FinalBlocks:
                 block = read_block(self.store, block_id)
                 if block is None:
                     raise StoreDamaged("a final block is missing", where=f"height {batch.height + 1}")
-                if batch.block_id and self._day_ms(block) != batch.day_ms:
+                if batch.block_id and self.day_of(block.sealed.header) != batch.day_ms:
                     break
-                batch.day_ms = self._day_ms(block)
+                batch.day_ms = self.day_of(block.sealed.header)
                 batch.height = batch.height + 1
                 batch.block_id = block_id
                 totals = block.sealed.header.totals
@@ -96,8 +100,9 @@ class FinalBlocks:
                     batch.void += totals.void
         return batch
 
-    def _day_ms(self, block: Block) -> int:
-        time_ms = self.genesis.genesis_time_ms + block.sealed.header.slot * self.genesis.parameters.slot_ms
+    def day_of(self, header: Header) -> int:
+        """Return the start of the day (UTC) on which a block was sealed."""
+        time_ms = self.genesis.genesis_time_ms + header.slot * self.genesis.parameters.slot_ms
         return time_ms // DAY_MS * DAY_MS
 
 
@@ -201,15 +206,42 @@ def _replace_segments(session: Session, segments: Sequence[RecordFile], draft: P
 
 def rebuild_file(session: Session, blocks: FinalBlocks, file: RecordFile) -> None:
     """Write a damaged file again from the chain. Raises StoreError."""
-    height = file.first_height - 1
+    draft = _write_blocks(session, blocks, file.first_height, file.last_height)
+    session.catalogue.update(file, identity=session.place(draft, file.name))
+    session.catalogue.damaged.discard(file.name)
+
+
+def write_closed_partition(
+    session: Session, blocks: FinalBlocks, first_height: int, last_height: int, day_ms: int
+) -> RecordFile:
+    """Write a whole partition from the chain, given its first and last block with records. Raises StoreError."""
+    draft = _write_blocks(session, blocks, first_height, last_height)
+    ((rows, first_ms, last_ms),) = session.rows(
+        f"SELECT count(*), min(setup_ms), max(setup_ms) FROM {read_files_sql([draft])}"
+    )
+    name = partition_name(day_ms, first_height, session.snapshot.progress.chain_id)
+    return RecordFile(
+        name=name,
+        identity=session.place(draft, name),
+        rows=rows,
+        first_ms=first_ms,
+        last_ms=last_ms,
+        first_height=first_height,
+        last_height=last_height,
+        day_ms=day_ms,
+        partition_height=first_height,
+    )
+
+
+def _write_blocks(session: Session, blocks: FinalBlocks, first_height: int, last_height: int) -> Path:
+    """Write the records of some blocks of one day to a temporary file, as in a closed partition."""
+    height = first_height - 1
     drafts = []
-    while height < file.last_height:
-        batch = blocks.read_batch(session.draft(".csv"), after=height, rows_max=STEP_RECORDS, last=file.last_height)
+    while height < last_height:
+        batch = blocks.read_batch(session.draft(".csv"), after=height, rows_max=STEP_RECORDS, last=last_height)
         if batch.height == height:
             raise StoreError("a final block is missing", where=f"height {height + 1}")
         height = batch.height
         if batch.rows:
             drafts.append(_convert(session, batch)[0])
-    draft = _write_partition(session, read_files_sql(drafts))
-    session.catalogue.update(file, identity=session.place(draft, file.name))
-    session.catalogue.damaged.discard(file.name)
+    return _write_partition(session, read_files_sql(drafts))

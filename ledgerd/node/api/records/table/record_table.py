@@ -18,7 +18,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from consensus.rows import read_dropped_blocks, read_final_id, read_final_point, read_joined_snapshot
+from consensus.held_blocks import read_held_blocks
+from consensus.rows import read_dropped_blocks, read_final_id, read_final_point
 from ledger.errors import ArchiveUnavailable, StoreError, StoreVersion
 from ledger.genesis import Genesis, chain_id_of
 from ledger.storage.leveldb import RESERVE_BYTES
@@ -72,8 +73,10 @@ class RecordTable:
         self._directory = directory
         self._is_temporary = directory is None
         self._secret = secret
-        joined = read_joined_snapshot(store)
-        unseen_height = 0 if joined is None else joined.height
+        held = read_held_blocks(store)
+        unseen_height = held.first_height - 1
+        self._has_history = held.goal_height < held.first_height
+        """Whether the node has earlier blocks, or will have, even if it has no final block above its snapshot yet."""
         self._start = Progress(
             chain_id_of(genesis), unseen_height, b"", from_height=unseen_height + 1, has_short_links=shortens_links
         )
@@ -90,7 +93,9 @@ class RecordTable:
     @property
     def is_empty(self) -> bool:
         """Return whether the node has no final block yet, so that the table need not be opened."""
-        return self._open is None and read_final_id(self.blocks.store, self._start.height + 1) is None
+        if self._open is not None or self._has_history:
+            return False
+        return read_final_id(self.blocks.store, self._start.height + 1) is None
 
     @property
     def unverified_height(self) -> int:
@@ -218,14 +223,22 @@ class RecordTable:
             shutil.rmtree(self._directory, ignore_errors=True)
 
     def has_new_blocks(self) -> bool:
-        """Return whether the chain has final blocks that the table lacks."""
-        return not self.is_closed and read_final_id(self.blocks.store, self.progress.height + 1) is not None
+        """Return whether the node has the next final block that the table lacks."""
+        if self.is_closed:
+            return False
+        height = self.progress.height + 1
+        is_awaited = read_held_blocks(self.blocks.store).is_awaited(height)
+        return not is_awaited and read_final_id(self.blocks.store, height) is not None
 
     def _append(self) -> None:
         """Add one batch of blocks, in one commit."""
         with self.session() as session:
             self.require_free_space()
             progress = session.snapshot.progress
+            if not self._is_on_chain(progress):
+                # It was kept during a backfill, before its last block could be compared.
+                hint = "Restart the node, which then builds the table again"
+                raise StoreError("the records table ends at a block that is not in this node's chain", hint=hint)
             room = partitions.PARTITION_RECORDS - progress.open_rows
             try:
                 batch = self.blocks.read_batch(session.draft(".csv"), after=progress.height, rows_max=room)
@@ -256,10 +269,7 @@ class RecordTable:
         if session.snapshot.records or floor <= session.snapshot.progress.height + 1:
             raise error
         session.catalogue.commit(height=floor - 1, block_id=b"", from_height=floor)
-        hint = (
-            "To include archived records, stop the node, delete the records directory, and restart the node "
-            "with its archive"
-        )
+        hint = "They are added once the archive is available"
         get_log("records").warning("record table: archived records missing", error=error.sentence(), hint=hint)
 
     def _delete_legacy_database(self) -> None:
@@ -294,6 +304,12 @@ class RecordTable:
         return Catalogue(directory, self._secret, self._start, self._is_on_chain)
 
     def _is_on_chain(self, progress: Progress) -> bool:
-        if progress.height < self._start.height:
+        """Return whether the table's last block is final here, or cannot be compared before the backfill brings it."""
+        store = self.blocks.store
+        held = read_held_blocks(store)
+        if progress.height + 1 < held.goal_height:
             return False
-        return not progress.block_id or read_final_id(self.blocks.store, progress.height) == progress.block_id
+        block_id = read_final_id(store, progress.height)
+        if block_id is None and progress.height < held.first_height:
+            return True
+        return progress.block_id in {b"", block_id}

@@ -141,11 +141,15 @@ def add_sums(session: Session) -> bool:
             rows += file.rows
     if not files or (rows < UNSUMMED_RECORDS_MAX and not files[0].is_closed):
         return False
-    records = f"{session.verified_source(files)} WHERE position >= {(summed_height + 1) << BLOCK_BITS}"
-    hourly = _write(session, f"(SELECT {_RECORD_AS_SUMS} FROM {records})", HOUR_MS)
-    daily = _write(session, session.source(hourly), DAY_MS)
-    session.catalogue.commit(add=[*hourly, *daily], summed_height=files[-1].last_height)
+    session.catalogue.commit(add=sums_of(session, files, above=summed_height), summed_height=files[-1].last_height)
     return True
+
+
+def sums_of(session: Session, files: Sequence[RecordFile], *, above: int) -> list[SumsFile]:
+    """Write the hourly and daily sums of the records in ``files`` above a height, and return their files."""
+    records = f"{session.verified_source(files)} WHERE position >= {(above + 1) << BLOCK_BITS}"
+    hourly = _write(session, f"(SELECT {_RECORD_AS_SUMS} FROM {records})", HOUR_MS)
+    return [*hourly, *_write(session, session.source(hourly), DAY_MS)]
 
 
 def compact_sums(session: Session) -> bool:

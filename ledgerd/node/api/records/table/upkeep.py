@@ -23,6 +23,7 @@ from ledgerd.base.runtime import clock
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.node.api.records.table.catalogue import Catalogue
 from ledgerd.node.api.records.table.connections import Session
+from ledgerd.node.api.records.table.earlier_records import add_earlier_partition
 from ledgerd.node.api.records.table.partitions import close_partition, merge_small_segments, rebuild_file
 from ledgerd.node.api.records.table.record_table import RecordTable
 from ledgerd.node.api.records.table.snapshot import RecordFile, Snapshot
@@ -73,6 +74,7 @@ class Upkeep:
             self._needing_space(add_sums),
             self._needing_space(close_partition),
             self._needing_space(merge_small_segments),
+            self._needing_space(self._add_earlier),
             self._scrub,
         ]
         self._retry_at_s: dict[Callable[[Session], bool], float] = {}
@@ -138,6 +140,11 @@ class Upkeep:
         self._table.require_free_space()
         rebuild_file(session, self._table.blocks, file)
         return True
+
+    def _add_earlier(self, session: Session) -> bool:
+        keep_ms = self._retention.keep_ms
+        kept_after_ms = -1 if keep_ms is None else self._now_ms() - keep_ms - DAY_MS
+        return add_earlier_partition(session, self._table.blocks, kept_after_ms=kept_after_ms)
 
     def _scrub(self, session: Session) -> bool:
         if time.monotonic() < self._scrub_at_s:
