@@ -19,20 +19,12 @@ JOURNEYS = (
     "tests/integration/cluster/test_development_network.py::test_a_record_is_final_on_each_node_and_another_after_one_has_stopped",
     # ./scripts/demo: four nodes, of which one is killed and restarted.
     "tests/integration/project/test_demo.py::test_demo_completes_and_passes_all_checks",
-    # The tutorial: init, invite, join and serve, up to a signed balance.
-    "tests/integration/carrier/test_two_carriers.py::test_two_carriers_reach_an_agreed_balance",
     # A wholesale carrier's customer and supplier without ledgerd, from trunks and decks to verified statements.
     "tests/integration/service/test_reference_carrier.py::test_partners_without_ledgerd_get_statements_that_equal_the_model",
     # An agent is killed and restarted.
     "tests/integration/intake/agent/test_agent.py::test_killed_under_load_it_loses_nothing_that_it_acknowledged",
-    # Backup and restore.
-    "tests/integration/carrier/test_losing_and_leaving.py::test_a_destroyed_machine_is_restored_and_reaches_the_same_balance",
-    # The manual's settlement commands: an invoice check, an agreement, a dispute and a balance.
-    "tests/integration/carrier/settlement/test_settlement_docs.py::test_the_page_leads_from_two_files_to_a_signed_balance",
     # An upgrade from the latest release, and back.
     f"{UPGRADE}[{LATEST_RELEASE}]",
-    # A dispute that an arbiter decides.
-    "tests/integration/carrier/settlement/test_disputes.py::test_an_arbiter_decides_and_learns_nothing_else",
 )
 """What users do, through real processes. These need no program other than Python and git."""
 NODE_TESTS = (
@@ -42,6 +34,14 @@ NODE_TESTS = (
 )
 """A node takes records and CDRs over HTTP, and makes them final."""
 CI_TESTS = (
+    # The tutorial: init, invite, join and serve, up to a signed balance.
+    "tests/integration/carrier/test_two_carriers.py::test_two_carriers_reach_an_agreed_balance",
+    # Backup and restore.
+    "tests/integration/carrier/test_losing_and_leaving.py::test_a_destroyed_machine_is_restored_and_reaches_the_same_balance",
+    # The manual's settlement commands: an invoice check, an agreement, a dispute and a balance.
+    "tests/integration/carrier/settlement/test_settlement_docs.py::test_the_page_leads_from_two_files_to_a_signed_balance",
+    # A dispute that an arbiter decides.
+    "tests/integration/carrier/settlement/test_disputes.py::test_an_arbiter_decides_and_learns_nothing_else",
     # The cluster: an installed wheel with a real Kamailio, lost quorums, expired records and votes.
     "tests/integration/project/test_wheel.py",
     "tests/integration/node/test_without_billing.py",
@@ -96,6 +96,25 @@ ADDED_TESTS = {
     "ci": (*NODE_TESTS, *JOURNEYS, *CI_TESTS),
 }
 """What a tier runs besides the unit tests and simulations."""
+COSTLY_UNIT_TESTS = (
+    "tests/ledgerd/audit/reference/test_differential.py::test_both_agree_on_mutants_of_chains",
+    "tests/ledgerd/carrier/billing/sums/test_day_trees.py::test_only_days_whose_calls_have_changed_are_hashed_again",
+    "tests/ledgerd/carrier/settlement/statements/test_honest_statements.py",
+    "tests/ledgerd/carrier/traffic/test_views.py",
+    "tests/ledgerd/file_checks/exports/test_partial_records.py",
+    "tests/ledgerd/intake/agent/test_crashes.py",
+    "tests/ledgerd/intake/vault/old_rows/test_release_1_3.py",
+)
+"""Files and tests that take several seconds each. Continuous integration runs them, and the default tier does not."""
+ONE_CASE_BY_DEFAULT = (
+    "tests/ledger/test_codec.py",
+    "tests/ledgerd/audit/",
+    "tests/ledgerd/carrier/",
+    "tests/ledgerd/file_checks/",
+    "tests/ledgerd/intake/",
+    "tests/ledgerd/rating/",
+)
+"""Where the cases of tests add up to minutes. The default tier runs one of each test, and continuous integration all."""
 SAMPLED_WHEN_QUICK = (
     "tests/ledgerd/file_checks/",
     "tests/ledgerd/rating/decks/",
@@ -142,7 +161,7 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     kept, added = items, _added_tests(config)
     if added is not None:
-        if missing := set(added).difference(*map(_names_of, items)):
+        if missing := {*added, *COSTLY_UNIT_TESTS}.difference(*map(_names_of, items)):
             raise pytest.UsageError(f"tests/plugins/tiers.py lists tests that were not collected: {sorted(missing)}")
         kept = [item for item in _select_unit_tests(items, config.getoption("tier")) if is_unit_test(item.nodeid)]
         kept += first_cases(item for item in items if item.nodeid.startswith(SIMULATIONS))
@@ -164,9 +183,16 @@ def _names_of(item: pytest.Item) -> set[str]:
 def _select_unit_tests(items: list[pytest.Item], tier: str) -> list[pytest.Item]:
     fast = [item for item in items if not _is_slow(item)]
     if tier != "quick":
-        return fast + first_cases(item for item in items if _is_slow(item) and hasattr(item, "callspec"))
+        kept = fast + first_cases(item for item in items if _is_slow(item) and hasattr(item, "callspec"))
+        return kept if tier == "ci" else _leave_costly_to_ci(kept)
     first_of_file = {item.path: item for item in reversed(fast)}
     return [item for item in fast if not item.nodeid.startswith(SAMPLED_WHEN_QUICK) or item is first_of_file[item.path]]
+
+
+def _leave_costly_to_ci(items: list[pytest.Item]) -> list[pytest.Item]:
+    cheap = [item for item in items if _names_of(item).isdisjoint(COSTLY_UNIT_TESTS)]
+    first = set(first_cases(cheap))
+    return [item for item in cheap if item in first or not item.nodeid.startswith(ONE_CASE_BY_DEFAULT)]
 
 
 def _is_slow(item: pytest.Item) -> bool:
