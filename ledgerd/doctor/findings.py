@@ -57,6 +57,7 @@ CHECKS: Final = {
     "worker": "whether each worker is connected, and can read its topics",
     "scrub": "when the disk was last verified, and any damage",
     "archive": "what is archived, and any archiving errors",
+    "backfill": "which old blocks a node is still fetching, and why it waits",
     "peers": "missing peers, one-sided connections, and connections without TLS",
     "calls": "whether the phone numbers in calls can be parsed",
     "topic": "whether final records reach their Kafka topic",

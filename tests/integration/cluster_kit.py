@@ -59,12 +59,12 @@ class WarmAgent(Warm, LocalAgent):
 class Feeder:
     """Signs synthetic records as one member and hands them to nodes as raw transactions."""
 
-    def __init__(self, cluster: Cluster, member: int = 0, seed: int = 1) -> None:
+    def __init__(self, cluster: Cluster, member: int = 0, seed: int = 1, start_ms: int | None = None) -> None:
         self.cluster = cluster
         place = cluster.nodes[member]
         self._member_id = place.member_id
         self._key = read_key(place.home / "submit.pem", is_dev=False)
-        self._records = generate_records(Traffic(seed=seed, start_ms=wall_ms() - 3 * HOUR_MS))
+        self._records = generate_records(Traffic(seed=seed, start_ms=start_ms or wall_ms() - 3 * HOUR_MS))
         self.sent: dict[bytes, int] = {}
         """Records of each transaction that a node said it has on disk."""
 

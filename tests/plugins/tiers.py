@@ -50,6 +50,7 @@ CI_TESTS = (
     "tests/integration/node/api/test_supervision.py",
     "tests/integration/cluster/test_cluster.py::test_finality_stops_without_a_quorum_and_resumes_with_one",
     "tests/integration/cluster/test_governance.py",
+    "tests/integration/cluster/test_backfill.py",
     "tests/integration/carrier/leaving/test_lost_quorum.py",
     "tests/integration/legs/test_true_health.py",
     "tests/integration/node/api/governance/test_halt_check.py",
@@ -114,7 +115,7 @@ ONE_CASE_BY_DEFAULT = (
     "tests/ledgerd/intake/",
     "tests/ledgerd/rating/",
 )
-"""Where the cases of tests add up to minutes. The default tier runs one of each test, and continuous integration all."""
+"""Where cases add up to minutes. The default tier runs one case of each test, and continuous integration all."""
 SAMPLED_WHEN_QUICK = (
     "tests/ledgerd/file_checks/",
     "tests/ledgerd/rating/decks/",

@@ -13,6 +13,7 @@ from consensus.pending_transactions import PendingTransactions
 from consensus.rule_changes import RuleChangeSupport
 from consensus.tree import BlockNode
 from consensus.votes import BranchFinality, VoteGuard, VotingSet
+from ledger.block import block_id_of
 from ledger.state import decision, governance
 from ledger.state.governance_payloads import Evidence
 from ledger.state.state import State
@@ -21,7 +22,7 @@ from ledger.state.validation import CheckedTransaction
 from ledger.state_entries import EjectionEntry
 from ledger.storage.store import WriteBatch
 from ledgerd.audit.archive.storage import ArchiveStorage
-from ledgerd.node.core import peer_fetcher
+from ledgerd.node.core import final_data_checks, peer_fetcher
 from ledgerd.node.core.block_archiver import BlockArchiver
 from ledgerd.node.core.segment_repair import SegmentRepair
 from ledgerd.node.simulator.archiving_node import ArchivingNode
@@ -243,6 +244,14 @@ def test_storing_unverified_transactions_from_peers_is_detected(monkeypatch: pyt
 
     monkeypatch.setattr(peer_fetcher, "is_authentic_transaction", lambda *_: True)
     assert "stores a transaction that no member signed" in first_violation(ALL_FAULTS, archiving=True, known_seed=16)
+
+
+def test_backfilling_unverified_headers_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
+    def has_id(sealed, block_id, _key_of):
+        return block_id_of(sealed.header) == block_id
+
+    monkeypatch.setattr(final_data_checks, "is_authentic_header", has_id)
+    assert "stores a header that no producer signed" in first_violation(ALL_FAULTS, archiving=True, known_seed=55)
 
 
 def test_serving_damaged_transactions_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:

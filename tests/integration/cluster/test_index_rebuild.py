@@ -49,7 +49,8 @@ def test_node_repairs_damaged_rows_while_running_and_at_startup(tmp_path: Path) 
         wait_until("it replaces them again", lambda: len(events(damaged, "damaged rows repaired")) == 2)
         # Nothing says what its key has signed.
         wait_until("it waits", lambda: signing(damaged) == "lost")
-        assert all(is_final(damaged, tx_id) for tx_id in feeder.sent)
+        wait_until("it has its history", lambda: all(is_final(damaged, tx_id) for tx_id in feeder.sent))
+        wait_until("the backfill is complete", lambda: get(damaged, "/v1/status")["joined"] is None)
         damaged.terminate()
         assert damaged.wait_stopped() == 0
         audit(damaged, cluster.genesis_file)
@@ -75,6 +76,9 @@ def test_a_node_that_joined_by_a_snapshot_does_so_again(tmp_path: Path) -> None:
         assert [event["height"] for event in events(late, "snapshot complete")][1:] == [
             get(late, "/v1/status")["joined"]["height"]
         ]
+        # It gets back the blocks that it had, and no earlier ones.
+        first_height = events(late, "snapshot complete")[0]["height"] + 1
+        wait_until("it has its blocks", lambda: get(late, "/v1/status")["first_height"] == first_height)
         new = feeder.send(late)
         assert new is not None
         wait_until("records handed in there are final", lambda: is_final(late, new))

@@ -59,7 +59,7 @@ from ledgerd.doctor.answers import (
 )
 from ledgerd.doctor.examine import examine, findings_of_agent
 from ledgerd.doctor.findings import CHECKS, DoctorFinding, Level, bytes_text, duration_text, worst_level
-from ledgerd.node.core.monitoring.node_status import ArchiveStatus, ScrubStatus, SyncState
+from ledgerd.node.core.monitoring.node_status import ArchiveStatus, BackfillStatus, ScrubStatus, SyncState
 from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
 from p2p.links import LinkReport
 from tests.manual import read_page, read_section
@@ -207,6 +207,7 @@ def test_four_healthy_nodes_produce_only_ok_findings() -> None:
         "agent",
         "allowance",
         "archive",
+        "backfill",
         "billing",
         "books",
         "certificate",
@@ -229,6 +230,19 @@ def test_which_blocks_are_archived() -> None:
         findings = examine(Answers(four(status={"archive": ArchiveStatus(height, "")})))
         assert [each.what for each in findings if each.check == "archive" and words not in each.what] == []
         assert "archive" in {each.check for each in findings}
+
+
+@pytest.mark.parametrize(
+    ("problem", "level", "what"),
+    [
+        ("", Level.OK, "the node is fetching blocks 1,024 to 3,071, 25 % done"),
+        ("no peer has them", Level.WARN, "blocks 1,024 to 3,071 are missing: no peer has them"),
+    ],
+)
+def test_a_backfill_is_reported_with_its_missing_heights(problem, level, what) -> None:
+    status = {"backfill": BackfillStatus(1_024, 3_071, 3_071, 25, problem), "archive": ArchiveStatus(3_072, "")}
+    findings = examine(Answers(four(status=status)))
+    assert {(each.level, each.what) for each in findings if each.check in {"archive", "backfill"}} == {(level, what)}
 
 
 def test_every_problem_comes_with_a_fix() -> None:

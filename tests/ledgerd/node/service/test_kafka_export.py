@@ -11,8 +11,9 @@ from typing import Any
 
 import pytest
 
-from consensus.rows import read_final_point
-from ledger.errors import LedgerError, StoreFull
+from consensus.rows import BACKFILL, BackfillRow, read_final_point
+from ledger.codec import encode
+from ledger.errors import ArchiveUnavailable, LedgerError, StoreFull
 from ledger.genesis import Genesis
 from ledger.storage.store import MemoryStore, Store, WriteBatch
 from ledgerd.audit.receipts.receipt import verify_receipt
@@ -105,6 +106,20 @@ async def test_every_record_that_counts_leaves_once_with_its_receipt(chain: tupl
     assert places == sorted(places)
     assert not any(verdict.void for verdict in verdicts)
     assert b"revealed" not in topic.messages[0].value
+
+
+async def test_export_waits_for_a_backfill_and_skips_no_block(chain: tuple[Genesis, Store]) -> None:
+    expected, topic = Topic(), Topic()
+    await all_of(started(chain, expected))
+    chain[1].write(WriteBatch([(ROW, None), (BACKFILL, encode(BackfillRow(first_height=8, goal_height=1)))]))
+    one = started(chain, topic)
+    try:
+        with pytest.raises(ArchiveUnavailable, match="still fetching block 1;"):
+            await one.publish_next_blocks()
+    finally:
+        chain[1].write(WriteBatch([(BACKFILL, None)]))
+    await all_of(one)
+    assert topic.messages == expected.messages
 
 
 async def test_member_exports_its_own_records(chain: tuple[Genesis, Store]) -> None:

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from consensus.rows import BACKFILL, BackfillRow
 from ledger.codec import encode
 from ledger.state.agreements import LETTER_PREFIX
 from ledger.state.disputes import STEP_PREFIX, Step, StepRow
@@ -29,6 +30,13 @@ async def _api(tmp_path: Path) -> Any:
         letter = (LETTER_PREFIX + (2).to_bytes(8) + OTHER, encode(("alfa", "bravo")))
         api.node.store.write(WriteBatch([*puts, letter]))
         yield api
+
+
+@pytest.mark.parametrize("path", ["/v1/letters", "/v1/disputes"])
+async def test_no_partial_list_is_sent_during_a_backfill(api: Api, path: str) -> None:
+    api.node.store.write(WriteBatch([(BACKFILL, encode(BackfillRow(first_height=4, goal_height=1)))]))
+    status, problem = await api.get(f"{path}?member_id=alfa&from=4")
+    assert (status, problem["type"].rpartition(":")[2]) == (503, "archived")
 
 
 async def test_dispute_steps_are_listed_in_order(api: Api) -> None:
