@@ -86,6 +86,7 @@ class SnapshotReceiver:
         body: list[BodyItem],
         *,
         check_version: Callable[[int, int], None],
+        headers_first: int = HEADERS_FIRST,
         is_valid: SignatureCheck = is_valid_signature,
     ) -> None:
         """Begin with the final block of a snapshot.
@@ -95,6 +96,7 @@ class SnapshotReceiver:
         proof: proves that ``sealed`` is final, and whose votes certify its children.
         check_version: gets the chain's protocol version and the final height; raises ProgramTooOld if the program does
             not support that version.
+        headers_first: how many headers are requested at first.
         """
         header = sealed.header
         # [REJECT] Proof, header and body are of one block
@@ -116,6 +118,7 @@ class SnapshotReceiver:
         """Rows to write last, all at once: they make the store complete."""
         self._set_changes: dict[int, VotingSetStart] = {}
         self._headers: list[SealedHeader] = []
+        self._headers_first = headers_first
         self._state_rows: list[Row] = []
         self._state: State | None = None
         self._history = merkle.Frontier()
@@ -250,7 +253,7 @@ class SnapshotReceiver:
 
     def _receive_headers(self) -> Receiving:
         """Receive enough headers below the final block to know whose votes count for it."""
-        count = HEADERS_FIRST
+        count = self._headers_first
         height = self._final.header.height
         while True:
             found: list[SealedHeader] = []

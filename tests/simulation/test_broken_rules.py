@@ -243,7 +243,7 @@ def test_storing_unverified_transactions_from_peers_is_detected(monkeypatch: pyt
     """Where a disk rots, what a liar gives instead of what was lost."""
 
     monkeypatch.setattr(peer_fetcher, "is_authentic_transaction", lambda *_: True)
-    assert "stores a transaction that no member signed" in first_violation(ALL_FAULTS, archiving=True, known_seed=16)
+    assert "stores a transaction that no member signed" in first_violation(ALL_FAULTS, archiving=True, known_seed=12)
 
 
 def test_backfilling_unverified_headers_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -251,7 +251,7 @@ def test_backfilling_unverified_headers_is_detected(monkeypatch: pytest.MonkeyPa
         return block_id_of(sealed.header) == block_id
 
     monkeypatch.setattr(final_data_checks, "is_authentic_header", has_id)
-    assert "stores a header that no producer signed" in first_violation(ALL_FAULTS, archiving=True, known_seed=55)
+    assert "stores a header that no producer signed" in first_violation(ALL_FAULTS, archiving=True, known_seed=143)
 
 
 def test_serving_damaged_transactions_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -22,7 +22,7 @@ from ledgerd.node.simulator.sim_chain import GENESIS_MS, SLOT_MS
 SEEDS = st.integers(0, 10**9)
 ROW = KeySpace.META.value + b"row"
 OTHER = KeySpace.META.value + b"other"
-LUCKY_SEEDS = (131, 136, 184, 213, 226, 233, 234, 235, 239, 306, 316, 317, 319)
+LUCKY_SEEDS = (131, 136, 184, 213, 226, 233, 234, 235, 239, 306, 316, 317, 319, 847)
 """These reach the states that one round of the mix misses. If they cease to, the test searches other seeds."""
 
 
@@ -60,10 +60,10 @@ def test_schedule_shares_match_the_configured_mix() -> None:
     assert sum(ScheduleSelection().shares().values()) == SHARES
     assert ScheduleSelection().shares() == {shape.name: shape.share for shape in MIX}
     assert ScheduleSelection(producers=7, extra_members=0, peering=False).shares() == {
-        "7 nodes, simple peers": SHARES - 13,
+        "7 nodes, simple peers": SHARES - 14,
         "7 nodes, simple peers, allowances": 4,
         "7 nodes, simple peers, other rules": 5,
-        "7 nodes, simple peers, 40 slots": 4,
+        "7 nodes, simple peers, 40 slots": 5,
     }
 
 

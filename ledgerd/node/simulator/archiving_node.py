@@ -67,9 +67,12 @@ KEEP_MS: Final = 3 * SLOT_MS
 SCRUB_INTERVAL_S: Final = 2.0
 """Pause between two searches for damaged data."""
 ALTERED_SHARE: Final = 0.5
-"""Probability that a dishonest node alters requested transactions, or the headers and bodies of old blocks."""
+"""Probability that a dishonest node alters requested transactions. A node that backfills always gets altered data."""
 SNAPSHOT_PARTS: Final = 7
 """Approximate number of parts of a snapshot."""
+SNAPSHOT_HEADERS: Final = 2
+"""Headers that are first requested with a snapshot. The usual number would leave a backfill none to fetch."""
+LIAR_TURNS: Final = 3
 REPAIR_RETRY_MS: Final = 5 * SLOT_MS
 """Pause after a failed repair of an archive file."""
 JOIN_TURN_S: Final = 0.05
@@ -124,7 +127,13 @@ class SnapshotJoin:
         node = self.node
         check_version = node.program.check_version
         return SnapshotReceiver(
-            node.sim_chain.genesis, node.store, message.proof, message.sealed, message.body, check_version=check_version
+            node.sim_chain.genesis,
+            node.store,
+            message.proof,
+            message.sealed,
+            message.body,
+            check_version=check_version,
+            headers_first=SNAPSHOT_HEADERS,
         )
 
     async def run(self) -> None:
@@ -391,7 +400,9 @@ class ArchivingNode(PeeringNode):
             ).run()
 
     def _peers_to_fetch_from(self) -> list[FetchPeer]:
-        key_ids = map(self._key_id_of, self.connections)
+        """Return the connected peers. A short chain needs few requests, so dishonest peers get the first turns."""
+        liars = [peer.number for peer in self.peers if not peer.is_honest and peer.number in self.connections]
+        key_ids = map(self._key_id_of, [*liars * LIAR_TURNS, *self.connections])
         return [
             FetchPeer(key_id, self.sync.version_of(key_id), self.sync.final_heights_of(key_id)) for key_id in key_ids
         ]
@@ -547,9 +558,8 @@ class ByzantineArchivingNode(ByzantineNode, ArchivingNode):
     def send(self, peer: SimNode, message: Any) -> None:
         """Send a message; sometimes change the transactions in it, or the history that a backfill asks for."""
         if Attack.ALTERED in self.lies:
-            is_for_backfill = peer.store.get(BACKFILL) is not None
-            is_alterable = isinstance(message, (Transactions | Headers | Bodies) if is_for_backfill else Transactions)
-            if is_alterable and self._random() < ALTERED_SHARE:
+            is_history = isinstance(message, Transactions | Headers | Bodies) and peer.store.get(BACKFILL) is not None
+            if is_history or (isinstance(message, Transactions) and self._random() < ALTERED_SHARE):
                 message = self._alter_data(message)
         super().send(peer, message)
 

@@ -57,6 +57,7 @@ LONG_SLOTS = 40
 """Number of slots in long schedules, which have long pauses of finality and several changes of the voting set."""
 MIX = (
     ScheduleType(4, 0, peering=False, share=47),
+    ScheduleType(4, 1, peering=True, share=1, slots=LONG_SLOTS, archiving=True),
     ScheduleType(4, 0, peering=False, share=4, allowances=True),
     ScheduleType(4, 0, peering=False, share=4, rule_change=True),
     ScheduleType(4, 0, peering=True, share=1, rule_change=True),
@@ -67,7 +68,6 @@ MIX = (
     ScheduleType(7, 0, peering=False, share=1),
     ScheduleType(4, 0, peering=True, share=1),
     ScheduleType(4, 1, peering=True, share=1),
-    ScheduleType(4, 1, peering=True, share=1, slots=LONG_SLOTS, archiving=True),
     ScheduleType(4, 0, peering=True, share=1, slots=LONG_SLOTS, archiving=True),
 )
 """The types of schedules with their shares. Most use simple nodes: without TCP, single messages are lost, repeated and
