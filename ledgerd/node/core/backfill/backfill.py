@@ -137,7 +137,6 @@ class Backfill:
         )
         self.obstacle = Obstacle()
         self._rested_s = time.perf_counter()
-        self._log = get_log("backfill")
 
     async def run(self) -> None:
         """Run until the backfill is complete. Failures are logged, and the work is tried again."""
@@ -150,14 +149,16 @@ class Backfill:
                     await self._finish(held)
                     break
                 if logged_s is None or (time.monotonic() >= logged_s + LOG_S and not self.obstacle.problem):
-                    self._log.info("backfill in progress", first_height=held.first_height, goal=held.goal_height)
+                    get_log("backfill").info(
+                        "backfill in progress", first_height=held.first_height, goal=held.goal_height
+                    )
                     logged_s = time.monotonic()
                 await self.fill_next_group()
             except LedgerError as error:
                 await self._note_problem(error)
                 await asyncio.sleep(self._retry_s)
         if was_backfilling:
-            self._log.info("backfill complete", first_height=held.first_height)
+            get_log("backfill").info("backfill complete", first_height=held.first_height)
 
     async def _note_problem(self, error: LedgerError) -> None:
         if error.sentence() == self.obstacle.problem:
@@ -167,7 +168,7 @@ class Backfill:
             with suppress(LedgerError):
                 missing_from_height = await self._run_in_thread(self._find_start_of_gap)
         self.obstacle = Obstacle(error.sentence(), missing_from_height)
-        self._log.warning("backfill waits", reason=error.sentence())
+        get_log("backfill").warning("backfill waits", reason=error.sentence())
 
     def _find_start_of_gap(self) -> int:
         """Return the lowest of the consecutive blocks that must come from peers: the archive has the one before."""
