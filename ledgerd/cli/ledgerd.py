@@ -14,6 +14,7 @@ from ledgerd.base.runtime.keys.passphrases import KEYS
 from ledgerd.base.runtime.structlog_import import import_structlog
 from ledgerd.cli.common.command_groups import Command, CommandGroup, Version, accept_old_options
 from ledgerd.cli.common.config_options import ConfigFile, add_config_options
+from ledgerd.cli.common.exit_status import EXIT_PROGRAM_TOO_OLD, exit_status_of
 from ledgerd.cli.common.extensions import node_extensions
 from ledgerd.cli.common.option_spelling import command_line_spellings, options_as_given
 from ledgerd.cli.common.passphrase_options import PassphraseFile
@@ -57,9 +58,6 @@ app = typer.Typer(
     pretty_exceptions_enable=False,
     context_settings=accept_old_options(RENAMED_NODE_OPTIONS),
 )
-
-EXIT_PROGRAM_TOO_OLD = 4
-"""Exit status if the chain now has rules that this release does not support, so that a restart would not help."""
 
 
 @app.callback(invoke_without_command=True)
@@ -112,7 +110,7 @@ def serve(
         sys.exit(run_service(home_path(home)))
     except LedgerError as error:
         typer.echo(f"ledgerd: {error.sentence()}", err=True)
-        sys.exit(1)
+        sys.exit(exit_status_of(error))
 
 
 @app.command(
@@ -141,7 +139,7 @@ def _run(context: typer.Context, flags: dict[str, Any], config_file: Path | None
             return run_node(config, lambda: load_config(flags, os.environ, config_file), node_extensions(config))
     except LedgerError as error:
         typer.echo(f"ledgerd: {error.sentence()}", err=True)
-        return EXIT_PROGRAM_TOO_OLD if isinstance(error, ProgramTooOld) else 1
+        return EXIT_PROGRAM_TOO_OLD if isinstance(error, ProgramTooOld) else exit_status_of(error)
 
 
 def main() -> None:

@@ -15,6 +15,7 @@ from typer.core import TyperCommand, TyperGroup
 from ledger.errors import LedgerError
 from ledgerd.cli.common.ca_file import add_ca_file_option
 from ledgerd.cli.common.carrier_defaults import add_carrier_defaults
+from ledgerd.cli.common.exit_status import exit_status_of
 from ledgerd.cli.common.help_layout import HelpLayout
 from ledgerd.cli.common.input_protection import protect_input_files
 from ledgerd.cli.common.option_spelling import ARGUMENTS_KEY, command_line_spellings, options_as_given
@@ -187,9 +188,9 @@ def make_program(
 
 
 def run_program(app: typer.Typer) -> None:
-    """Run a program. Exit status: 0 for success, 1 for errors, 2 for a wrong command line."""
+    """Run a program. Exit status: 0 for success, 1 for errors, 2 for a wrong command line, 5 for a refused PIN."""
     try:
         app()
     except LedgerError as error:
         print_error(error)
-        sys.exit(1)
+        sys.exit(exit_status_of(error))

@@ -32,7 +32,7 @@ from ledgerd.setup.founding import parse_public_key
 
 key_app = command_group("Show, add, rotate or revoke member keys.")
 ROLE_NAMES: Final = ("node", "submit", "govern")
-NewKey = Annotated[str, typer.Argument(help="The new public key: a .pub or PEM file, or hex.")]
+NewKey = Annotated[str, typer.Argument(help="The new public key: a .pub or PEM file, hex, or a pkcs11: URI.")]
 OldKey = Annotated[str, typer.Argument(help="The old key: a key file, or its ID or public key in hex.")]
 
 
@@ -64,8 +64,9 @@ def keygen(
     if is_token_uri(file):
         if secret or log or encrypt or passphrase_file:
             raise ConfigError("--secret, --log and the options for a passphrase cannot be used with a pkcs11: URI")
-        key: PrivateKey = open_token_key(str(file), create=True)
-        print_facts({"key_id": key.key_id.hex(), "public_key": key.public_key.hex()}, as_json=as_json)
+        token_key = open_token_key(str(file), create=True)
+        token_key.check_signing()
+        print_facts({"key_id": token_key.key_id.hex(), "public_key": token_key.public_key.hex()}, as_json=as_json)
         return
     source_for(file).use_file(passphrase_file)
     lock = lock_for(file) or (choose_lock(file) if encrypt or passphrase_file else None)
@@ -128,7 +129,7 @@ def key_add(
 ) -> Change:
     """Add a key for this member. It is valid from the next block."""
     roles = parse_roles(role)
-    public_key = parse_public_key(new, where="NEW")
+    public_key = _parse_new_key(new)
 
     def effect(signer: TransactionSubmitter, _tx_id: str, height: int) -> list[str]:
         return [
@@ -143,7 +144,7 @@ def key_add(
 def key_rotate(old: OldKey, new: NewKey) -> Change:
     """Replace a key with a new one, which takes over its roles and candidacy."""
     old_id = parse_key_id(old)
-    public_key = parse_public_key(new, where="NEW")
+    public_key = _parse_new_key(new)
 
     def effect(signer: TransactionSubmitter, _tx_id: str, height: int) -> list[str]:
         new_id = key_id_of(public_key).hex()
@@ -165,6 +166,15 @@ def key_revoke(old: OldKey) -> Change:
         return old_key_status_lines(signer, old_id) or [f"{old_id.hex()} cannot sign after height {height}"]
 
     return Change(Kind.KEY, KeyChanges([KeyChange(KeyOperation.REVOKE, None, 0, old_id)]), effect)
+
+
+def _parse_new_key(text: str) -> bytes:
+    """Return the public key that a member is about to use. One in a token must prove that it can sign."""
+    if not is_token_uri(text):
+        return parse_public_key(text, where="NEW")
+    key = open_token_key(text)
+    key.check_signing()
+    return key.public_key
 
 
 def old_key_status_lines(signer: TransactionSubmitter, key_id: bytes) -> list[str]:

@@ -30,6 +30,10 @@ class PassphraseRequired(PassphraseError):
     """No passphrase was given for an encrypted file."""
 
 
+class PinRefused(ConfigError):
+    """A hardware token has refused its PIN, or would lock itself after one more wrong one."""
+
+
 @dataclass
 class _Process:
     """What this process knows.

@@ -4,6 +4,9 @@ Consensus signs on the event loop, so a signature there has a short deadline and
 discarded. After a failure, every request fails at once, until a test signature in the background is in time again.
 A token that hangs therefore delays the loop only once.
 
+A signature that has begun cannot be interrupted. The deadline therefore counts from the start of a signature, which may
+first wait as long again for its turn.
+
 Source: docs/operate/key-protection.md, "A hardware token".
 """
 
@@ -93,10 +96,22 @@ class TokenKey(PrivateKey):
         self.failures += 1
         raise SignerUnavailable(problem, where=self.uri.name, hint="Check the token, and retry")
 
+    def check_signing(self) -> None:
+        """Raise ConfigError unless the key can sign, before a chain comes to depend on it."""
+        self._sign_within(os.urandom(32), COMMAND_DEADLINE_S)
+
     def _sign_within(self, digest: bytes, deadline_s: float, *, is_probe: bool = False) -> bytes:
-        job = partial(self._module.sign, self.uri, self._pin, digest)
-        is_urgent = deadline_s <= LOOP_DEADLINE_S and not is_probe
-        raw = _result_within(self._module.submit(self.uri, job, is_urgent=is_urgent), deadline_s, self.uri)
+        has_begun = threading.Event()
+
+        def job() -> bytes:
+            has_begun.set()
+            return self._module.sign(self.uri, self._pin, digest)
+
+        future = self._module.submit(self.uri, job, is_urgent=deadline_s <= LOOP_DEADLINE_S and not is_probe)
+        # A probe goes last, so its wait says nothing about how long a vote would wait.
+        if not has_begun.wait(COMMAND_DEADLINE_S if is_probe else deadline_s) and future.cancel():
+            raise _late_error(self.uri, deadline_s)
+        raw = _result_within(future, deadline_s, self.uri)
         s = int.from_bytes(raw[32:]) % ORDER
         signature = raw[:32] + min(s, ORDER - s).to_bytes(32)
         # Peers would ban this node for the signatures of another token with the same labels.
@@ -181,7 +196,11 @@ def _result_within(future: Future[T], deadline_s: float, uri: TokenUri) -> T:
         return future.result(deadline_s)
     except TimeoutError:
         future.cancel()
-        raise ConfigError(f"the token has not responded within {deadline_s:g} s", where=uri.name) from None
+        raise _late_error(uri, deadline_s) from None
+
+
+def _late_error(uri: TokenUri, deadline_s: float) -> ConfigError:
+    return ConfigError(f"the token has not responded within {deadline_s:g} s", where=uri.name)
 
 
 def _module_of(uri: TokenUri) -> TokenModule:
@@ -211,6 +230,13 @@ def ask_for_pins(keys: Iterable[Path]) -> None:
     """Get the PINs of a long-running program's keys while it may still ask at the terminal. Raises ConfigError."""
     for key in filter(is_token_uri, keys):
         read_pin(parse_token_uri(str(key)))
+
+
+def token_has_key(text: str) -> bool:
+    """Return whether the key that a URI names exists. Raises ConfigError."""
+    uri = parse_token_uri(text)
+    module = _module_of(uri)
+    return _result_within(module.submit(uri, partial(module.has_key, uri, read_pin(uri))), COMMAND_DEADLINE_S, uri)
 
 
 def open_token_key(text: str, *, create: bool = False) -> TokenKey:
