@@ -24,6 +24,10 @@ HALF_OPEN_S = 30.0
 duplicates."""
 BANNED_WITHIN_S = 15.0
 """A peer that has banned this node says so whenever this node dials, which it does every few seconds."""
+LOST_MIN = 3
+LOST_WITHIN_S = 120.0
+"""A restart or an outage loses one connection. If they are lost this often, the handshake passes and later data does
+not, as on a path that drops large packets."""
 FOREIGN_MAX = 64
 FOREIGN_WITHIN_S = 30.0
 """A node on another chain is reported for this long after its last attempt. Nodes dial every few seconds."""
@@ -40,6 +44,7 @@ class Farewells:
         self.absence = ""
         self._displaced: deque[tuple[bytes, float]] = deque(maxlen=64 * DISPLACED_MIN)
         self._repeated: deque[tuple[str, float]] = deque(maxlen=64 * REPEATED_MIN)
+        self._lost: deque[tuple[str, float]] = deque(maxlen=64 * LOST_MIN)
         self._foreign: deque[tuple[str, float]] = deque(maxlen=FOREIGN_MAX)
         self._died_s: dict[bytes, float] = {}
         """By peer: when its last dead connection was noticed."""
@@ -65,6 +70,15 @@ class Farewells:
         self._died_s[peer] = now_s
         unexplained = [(other, at_s) for other, at_s in self._repeated if other != member]
         self._repeated = deque(unexplained, self._repeated.maxlen)
+
+    def note_lost_connection(self, member: str, *, now_s: float) -> None:
+        """Note that a connection to a member's node has ended although neither side meant to close it."""
+        self._lost.append((member, now_s))
+
+    def reconnecting_members(self, *, now_s: float) -> tuple[str, ...]:
+        """Return the members whose connections are lost again and again."""
+        counts = Counter(member for member, at_s in self._lost if now_s - at_s < LOST_WITHIN_S)
+        return tuple(sorted(member for member, count in counts.items() if count >= LOST_MIN))
 
     def banning_members(self, *, now_s: float) -> tuple[str, ...]:
         """Return the members whose nodes have banned this one."""

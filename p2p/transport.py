@@ -251,6 +251,11 @@ class Transport:
         return self.farewells.copied_members(now_s=asyncio.get_running_loop().time())
 
     @property
+    def reconnecting_peers(self) -> tuple[str, ...]:
+        """The members whose connections are lost again and again."""
+        return self.farewells.reconnecting_members(now_s=asyncio.get_running_loop().time())
+
+    @property
     def foreign_peers(self) -> tuple[str, ...]:
         """The addresses of nodes that were just refused because they have a different genesis."""
         return self.farewells.foreign_addresses(now_s=asyncio.get_running_loop().time())
@@ -500,6 +505,7 @@ class Transport:
 
     async def _serve_running(self, ws: Channel, side: Side, address: str, certificate: bytes | None) -> None:
         """Run the handshake, admit the connection, and serve it. Raises PeerError if either side refuses it."""
+        self._key = self._current_key()
         own_key_id = self._key.key_id
         try:
             # A node that is far behind may not know its peers' keys. It accepts an unknown key only at an address that
@@ -660,6 +666,7 @@ class Transport:
                     await asyncio.sleep(0)
         except ConnectionLostError as error:
             reason = CloseReason(error.sentence())
+            self._note_loss(connection)
         except (EncodingError, PeerError) as error:
             # [REJECT] Every frame can be decoded, and no message is out of place.
             reason = CloseReason(error.sentence(), CloseCode.FAULT)
@@ -695,6 +702,7 @@ class Transport:
             await connection.watch()
             peer = connection.peer
             self.farewells.note_dead_connection(peer.key_id, peer.member_id, now_s=asyncio.get_running_loop().time())
+            self._note_loss(connection)
             self._end_connection(connection, CloseReason("the peer does not respond", is_dead=True))
 
     async def _write(self, connection: Connection) -> None:
@@ -702,7 +710,15 @@ class Transport:
         try:
             await connection.write()
         except (OSError, aiohttp.ClientError) as error:
+            self._note_loss(connection)
             self._end_connection(connection, CloseReason(f"the connection was lost: {error}"))
+
+    def _note_loss(self, connection: Connection) -> None:
+        """Count a direct connection that is about to end without a Close message."""
+        if not connection.end.done() and not connection.is_relayed:
+            peer = connection.peer
+            name = peer.member_id or peer.key_id.hex()
+            self.farewells.note_lost_connection(name, now_s=asyncio.get_running_loop().time())
 
     def _end_connection(self, connection: Connection, reason: CloseReason) -> None:
         """Unregister a connection and report its end to ``on_peer_down``; ``_run`` closes it afterwards."""

@@ -28,3 +28,13 @@ def test_duplicates_after_a_silent_loss_show_no_second_node():
             farewells.note_repeated("beta", now_s=outage_s + 2 * attempt)
         assert not farewells.is_key_in_use_elsewhere(now_s=outage_s + 16)
         assert farewells.copied_members(now_s=outage_s + 16) == ()
+
+
+def test_only_repeated_losses_of_one_members_connection_are_reported():
+    farewells = Farewells()
+    for now_s, member in enumerate(["beta", "gamma", "delta", "beta"]):
+        farewells.note_lost_connection(member, now_s=10 * now_s)
+    assert farewells.reconnecting_members(now_s=40) == ()
+    farewells.note_lost_connection("beta", now_s=40)
+    assert farewells.reconnecting_members(now_s=41) == ("beta",)
+    assert farewells.reconnecting_members(now_s=200) == ()

@@ -53,6 +53,8 @@ class NodeKeys:
         self._clock_ms = clock_ms
         self._keys = keys
         self._current = keys[0]
+        self._alternative: PrivateKey | None = None
+        """The key to offer because peers have refused the other, whatever this node's copy of the chain says."""
         self._was_known = False
         self._first_refusal_ms = 0
         self._last_refusal_ms: int | None = None
@@ -107,7 +109,13 @@ class NodeKeys:
 
     @property
     def connection_key(self) -> PrivateKey:
-        """Return the key for connections to peers: the first active key of this node, else the one it used last."""
+        """Return the key for connections to peers: the first active key of this node, else the one it used last.
+
+        After ``offer_other_key``, that key comes first, until the chain shows that it has ended.
+        """
+        other = self._alternative
+        if other is not None and (other.key_id not in self._state.keys or self.node_key(other.key_id)):
+            return other
         fit = next((key for key in self._keys if self.node_key(key.key_id)), None)
         if fit is None:
             if self._was_known:
@@ -119,6 +127,17 @@ class NodeKeys:
             self._current = fit
             self._log.info("next key in use", key_id=fit.key_id.hex())
         return fit
+
+    def offer_other_key(self, reason: str) -> None:
+        """Change between the node key and the next one, if a handshake failed because the peer refused the present one.
+
+        A node that missed the end of a rotation can learn of it only from peers, which accept only the next key.
+        Call this only while no peer is connected: a peer that is behind refuses valid keys too.
+        """
+        offered = self.connection_key
+        # The ID tells this refusal from a late one of the other key.
+        if "other side closed" in reason and UNKNOWN_KEY in reason and offered.key_id.hex() in reason:
+            self._alternative = next((key for key in self._keys if key is not offered), None)
 
     def note_failed_dial(self, reason: str) -> None:
         """Note why a connection to a configured peer failed. Others must not be believed: refusals are not signed."""
