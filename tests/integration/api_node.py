@@ -79,6 +79,7 @@ class OnePeer:
 
     is_key_in_use_elsewhere = False
     copied_peers = ()
+    reconnecting_peers = ()
     foreign_peers = ()
     bans = ()
     banned_by = ()

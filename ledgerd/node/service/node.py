@@ -477,6 +477,7 @@ class Node:
             sole_relay=transport.sole_relay(self.member_id or "") if transport is not None else "",
             has_second_node=transport is not None and transport.is_key_in_use_elsewhere,
             copied_peers=transport.copied_peers if transport is not None else (),
+            reconnecting_peers=transport.reconnecting_peers if transport is not None else (),
             foreign_peers=transport.foreign_peers if transport is not None else (),
             bans=transport.bans if transport is not None else (),
             banned_by=transport.banned_by if transport is not None else (),

@@ -43,6 +43,9 @@ def make_transport(
     def on_refused(address: str, reason: str) -> None:
         if address in config.peers:
             node.identity.note_failed_dial(reason)
+        # Anyone can send a refusal, so only a node that dials nobody acts on those of callers.
+        if (address in config.peers or not config.peers) and not transport.peers:
+            node.identity.offer_other_key(reason)
         # Expected until the member is admitted, and the start has logged that.
         is_expected = node.identity.member_id is None and "other side closed" in reason and UNKNOWN_KEY in reason
         (log.debug if is_expected else log.warning)("peer connection failed", address=address, reason=reason)

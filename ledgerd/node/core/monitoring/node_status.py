@@ -154,6 +154,7 @@ class NodeStatus:
         sole_relay: the member whose node alone accepts connections, and relays between all others; else empty.
         has_second_node: whether another process connects to the peers with the same node key.
         copied_peers: the members from which two nodes keep connecting with one key.
+        reconnecting_peers: the members whose connections were lost at least three times in two minutes.
         foreign_peers: the addresses of nodes that were just refused because they have a different genesis.
         bans: the peers that this node refuses because they sent invalid messages.
         banned_by: the members whose nodes have banned this one.
@@ -200,6 +201,7 @@ class NodeStatus:
     sole_relay: str = ""
     has_second_node: bool = False
     copied_peers: tuple[str, ...] = ()
+    reconnecting_peers: tuple[str, ...] = ()
     foreign_peers: tuple[str, ...] = ()
     bans: tuple[Ban, ...] = ()
     banned_by: tuple[str, ...] = ()
