@@ -107,6 +107,7 @@ class StatusAnswer(msgspec.Struct, frozen=True):
     sole_relay: str = ""
     has_second_node: bool = False
     copied_peers: tuple[str, ...] = ()
+    reconnecting_peers: tuple[str, ...] = ()
     foreign_peers: tuple[str, ...] = ()
     bans: tuple[BanAnswer, ...] = ()
     banned_by: tuple[str, ...] = ()

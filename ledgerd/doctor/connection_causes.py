@@ -35,8 +35,17 @@ def with_known_causes(findings: list[DoctorFinding], answers: Answers) -> list[D
     # Anyone can connect with another genesis, so that matters only to a node that lacks a peer.
     foreign = {node.name: node.status.foreign_peers for node in answers.nodes}
     findings = [_with_foreign_peers(finding, foreign.get(finding.about, ())) for finding in findings]
+    if any(node.status.reconnecting_peers for node in answers.nodes):
+        findings = [_with_reconnections(finding) for finding in findings]
     with_bans = {node.name for node in answers.nodes if node.status.bans or node.status.banned_by}
     return causes + [_with_ban(finding) if finding.about in with_bans else finding for finding in findings]
+
+
+def _with_reconnections(finding: DoctorFinding) -> DoctorFinding:
+    """Put the cause before the advice to wait or to start a producer, which does not help while connections fail."""
+    if finding.check not in {"sync", "finality"} or not finding.todo:
+        return finding
+    return replace(finding, todo=f"First resolve the reconnections that the links check reports. Then: {finding.todo}")
 
 
 def _with_ban(finding: DoctorFinding) -> DoctorFinding:

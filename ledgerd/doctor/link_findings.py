@@ -1,4 +1,4 @@
-"""The findings about a node's links to its peers: bans, full links and lost packets.
+"""The findings about a node's links to its peers: bans, lost connections, full links and lost packets.
 
 Source: docs/operate/runbook.md, "A link is full or loses packets".
 """
@@ -20,7 +20,7 @@ _SEE_BANDWIDTH: Final = "See docs/operate/network.md, Bandwidth"
 
 def findings_of_links(node: NodeAnswers) -> Iterator[DoctorFinding]:
     """Yield the findings about one node's links."""
-    problems = [*_check_bans(node), *_check_full_links(node), *_check_loss(node)]
+    problems = [*_check_bans(node), *_check_reconnections(node), *_check_full_links(node), *_check_loss(node)]
     yield from problems
     round_trips_ms = [peer.link.round_trip_ms for peer in node.peers or () if peer.link is not None]
     if round_trips_ms and not problems:
@@ -37,6 +37,16 @@ def _check_bans(node: NodeAnswers) -> Iterator[DoctorFinding]:
     if members := ", ".join(node.status.banned_by):
         todo = f"Ask {members} for the reason, which their doctor shows. A ban ends after ten minutes. {_SEE_RUNBOOK}"
         yield report("links", node.name, f"this node is banned by {members}", todo)
+
+
+def _check_reconnections(node: NodeAnswers) -> Iterator[DoctorFinding]:
+    if members := ", ".join(node.status.reconnecting_peers):
+        report = bad if node.status.sync.state in {"alone", "stalled"} else warn
+        todo = (
+            "Unless that node keeps restarting, the path probably drops large packets. Run sysctl "
+            "net.ipv4.tcp_mtu_probing=1 on both machines. See docs/operate/network.md, A path drops large packets"
+        )
+        yield report("links", node.name, f"this node keeps losing its connection to {members} and reconnecting", todo)
 
 
 def _check_full_links(node: NodeAnswers) -> Iterator[DoctorFinding]:

@@ -326,6 +326,7 @@ CASES: dict[str, tuple[dict[str, Any], list[tuple[Level, str, str]]]] = {
         [(Level.BAD, "signing", "delta")],
     ),
     "is banned": ({"status": {"banned_by": ("beta",)}}, [(Level.WARN, "links", "delta")]),
+    "keeps reconnecting": ({"status": {"reconnecting_peers": ("beta",)}}, [(Level.WARN, "links", "delta")]),
     "a full link": ({"status": {"full_links": ("beta",)}}, [(Level.WARN, "links", "delta")]),
     "loss with cubic": ({"peers": lossy_peers("cubic", 20)}, [(Level.WARN, "links", "delta")]),
     "little loss with cubic": ({"peers": lossy_peers("cubic", 4)}, []),
