@@ -11,14 +11,42 @@ from functools import cached_property
 from typing import Final
 
 import aiohttp
+from aiohttp.connector import Connection
 
 from ledgerd.client.connection_errors import add_certificate, no_answer_error, tls_context
 from ledgerd.client.errors import LedgerdError
 from ledgerd.client.node_requests import Answer, Request, response_error
+from ledgerd.client.upload_progress import POLL_S, acknowledged_bytes
 
 FAULTS: Final = (aiohttp.ClientError, OSError, ValueError)
 """Errors of a broken connection; aiohttp raises ValueError for lines that are too long."""
 LINE_BYTES_MAX: Final = 1 << 20
+
+
+class ResponseAfterUpload(aiohttp.ClientResponse):
+    """A response whose ``sock_read`` timeout restarts while the request makes progress; see ``upload_progress``."""
+
+    async def start(self, connection: Connection) -> aiohttp.ClientResponse:
+        """Wait for the response's headers, while aiohttp sends the request's body."""
+        loop = asyncio.get_running_loop()
+        protocol = connection.protocol
+        tcp = connection.transport.get_extra_info("socket") if connection.transport is not None else None
+
+        timer: asyncio.TimerHandle
+
+        def poll(before: int) -> None:
+            nonlocal timer
+            acknowledged = acknowledged_bytes(tcp)
+            if acknowledged != before and protocol is not None:
+                protocol.start_timeout()
+            timer = loop.call_later(POLL_S, poll, acknowledged)
+
+        # The first poll also starts the timeout for a body that the server never reads, which aiohttp does not.
+        timer = loop.call_later(POLL_S, poll, 0)
+        try:
+            return await super().start(connection)
+        finally:
+            timer.cancel()
 
 
 class AsyncioHttp:
@@ -84,7 +112,9 @@ class AsyncioHttp:
         self, url: str, request: Request, timeout_s: float
     ) -> AbstractAsyncContextManager[aiohttp.ClientResponse]:
         if self._session is None:
-            self._session = aiohttp.ClientSession(read_bufsize=LINE_BYTES_MAX, auto_decompress=False)
+            self._session = aiohttp.ClientSession(
+                read_bufsize=LINE_BYTES_MAX, auto_decompress=False, response_class=ResponseAfterUpload
+            )
         headers = {"Accept": request.accept, "Accept-Encoding": "identity"}
         if request.body is not None:
             headers["Content-Type"] = request.content_type

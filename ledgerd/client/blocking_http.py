@@ -13,6 +13,7 @@ from functools import cached_property
 from typing import Final
 from urllib.parse import urlsplit
 
+from ledgerd.client import upload_progress
 from ledgerd.client.connection_errors import add_certificate, no_answer_error, tls_context
 from ledgerd.client.default_tokens import default_token_for
 from ledgerd.client.errors import NodeError
@@ -129,7 +130,14 @@ class BlockingHttp:
             headers["Content-Type"] = request.content_type
         if token := self._token or default_token_for(url):
             headers["Authorization"] = f"Bearer {token}"
-        connection.request(request.method, urlsplit(url).path.rstrip("/") + request.path, request.body, headers)
+        path = urlsplit(url).path.rstrip("/") + request.path
+        if request.body is None or len(request.body) <= upload_progress.SMALL_BODY_BYTES:
+            connection.response_class = http.client.HTTPResponse
+            connection.request(request.method, path, request.body, headers)
+        else:
+            connection.response_class = upload_progress.ResponseAfterUpload
+            connection.request(request.method, path, None, {**headers, "Content-Length": str(len(request.body))})
+            upload_progress.send_body(connection.sock, request.body)
         return connection.getresponse()
 
     def _new_connection(self, url: str, timeout_s: float) -> http.client.HTTPConnection:

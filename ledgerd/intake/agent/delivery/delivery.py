@@ -63,6 +63,7 @@ from ledgerd.intake.agent.delivery.node_answers import (
 )
 from ledgerd.intake.agent.delivery.node_selection import BACKOFF_MS_MAX, NodeSelector
 from ledgerd.intake.agent.delivery.outbox import OriginalDocuments, Outbox, OutboxEntry, SignableRecord, Signer
+from ledgerd.intake.agent.delivery.request_size import RequestSize
 from ledgerd.intake.cdr.platforms.base import Adapter
 
 LOADED_TRANSACTIONS_MAX: Final = 2_000
@@ -74,8 +75,6 @@ STALLED_TRANSACTIONS_MAX: Final = 32
 block, and validates them again at every start. Emergency calls are exempt."""
 POST_TRANSACTIONS: Final = 32
 """The most transactions in one request to a node."""
-POST_BYTES: Final = 1024 * 1024
-"""The most bytes of transactions in one request, unless it has only one."""
 SIMULTANEOUS_POSTS_MAX: Final = 3
 """The number of simultaneous requests, because a node answers each only after a disk sync."""
 STATUS_BATCH_SIZE: Final = 64
@@ -220,6 +219,7 @@ class Delivery:
         """The ids of urgent transactions, which are loaded ahead of that order."""
         self._probe_transaction = b""
         """A transaction that a node has accepted, with which failed nodes are tested."""
+        self._request_size = RequestSize()
         self._grown = asyncio.Event()
         """Is set when the outbox has new transactions, which ends the pause of the tasks."""
         self._is_all_loaded = False
@@ -313,7 +313,7 @@ class Delivery:
             # Read only when a node is available, because this takes megabytes, and an outage may last long.
             url = await self._choose_node()
             raws = await self._in_thread(self._outbox.signed_bytes, [loaded.entry.number for loaded in batch])
-            answer = await self._ask("POST", f"{url}/v1/transactions", msgspec.msgpack.encode(raws))
+            answer = await self._post(url, msgspec.msgpack.encode(raws))
             answers = parse_submit_answer(answer, len(batch))
             outcomes = [self._tolerate_key_fault(outcome, raw) for outcome, raw in zip(answers, raws, strict=True)]
 
@@ -330,6 +330,16 @@ class Delivery:
             for loaded in batch:
                 loaded.is_under_way = False
         return True
+
+    async def _post(self, url: str, body: bytes) -> NodeAnswer:
+        """Post transactions, and size later requests by the time that this takes."""
+        began_ms = self._steady_ms()
+        answer = await self._ask("POST", f"{url}/v1/transactions", body)
+        if answer.status:
+            self._request_size.note_answer(len(body), self._steady_ms() - began_ms)
+        else:
+            self._request_size.note_no_answer()
+        return answer
 
     async def _load_transactions(self) -> None:
         """Load more transactions from the outbox. Concurrent calls are safe: none loads a transaction again."""
@@ -364,7 +374,7 @@ class Delivery:
             if loaded.node or loaded.is_under_way or loaded.not_before_ms > now_ms:
                 continue
             size += loaded.entry.size
-            is_request_full = size > POST_BYTES or len(batch) == POST_TRANSACTIONS
+            is_request_full = size > self._request_size.bytes_max or len(batch) == POST_TRANSACTIONS
             if batch and is_request_full:
                 break
             loaded.is_under_way = True

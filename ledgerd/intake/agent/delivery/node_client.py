@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 
 import aiohttp
 
+from ledgerd.client.asyncio_http import ResponseAfterUpload
 from ledgerd.client.node_requests import Request
 from ledgerd.client.tls import make_tls_context
 from ledgerd.intake.agent.delivery.node_answers import NodeAnswer
@@ -20,7 +21,9 @@ if TYPE_CHECKING:
     from ledgerd.base.http.local_api import LocalApi
 
 RESPONSE_TIMEOUT_S: Final = 30.0
-"""The longest time to wait for a node's answer."""
+"""The longest time to wait for a node, while neither the request nor its answer makes progress."""
+BYTES_PER_S_MIN: Final = 1024
+"""A request that is slower than this on average fails too, so that a node cannot hold it by trickling its answer."""
 CONNECT_S: Final = 5.0
 ANSWER_BYTES_MAX: Final = 4 * 1024 * 1024
 
@@ -74,11 +77,13 @@ class NodeClient:
 
     def open(self, urls: Iterable[str]) -> None:
         """Open the HTTP session for the nodes at ``urls``. Call it from the event loop's thread."""
-        timeout = aiohttp.ClientTimeout(total=RESPONSE_TIMEOUT_S, sock_connect=CONNECT_S)
+        timeout = aiohttp.ClientTimeout(
+            connect=RESPONSE_TIMEOUT_S, sock_connect=CONNECT_S, sock_read=RESPONSE_TIMEOUT_S
+        )
         # Loading the authorities takes tens of milliseconds and a megabyte for each agent.
         uses_tls = any(url.lower().startswith("https:") for url in urls)
         connector = aiohttp.TCPConnector(ssl=make_tls_context() if uses_tls else True)
-        self._session = aiohttp.ClientSession(connector=connector, timeout=timeout)
+        self._session = aiohttp.ClientSession(connector=connector, timeout=timeout, response_class=ResponseAfterUpload)
 
     async def close(self) -> None:
         """Close all connections."""
@@ -91,14 +96,18 @@ class NodeClient:
         headers = {"Content-Type": "application/msgpack"} if body is not None else {}
         if token := self._token():
             headers["Authorization"] = f"Bearer {token}"
+        due_s = asyncio.get_running_loop().time() + RESPONSE_TIMEOUT_S + len(body or b"") / BYTES_PER_S_MIN
         try:
-            # Redirects are not followed, because another server would receive the token.
-            async with self._session.request(
-                method, url, data=body, headers=headers, allow_redirects=False
-            ) as response:
+            async with (
+                asyncio.timeout_at(due_s) as deadline,
+                # Redirects are not followed, because another server would receive the token.
+                self._session.request(method, url, data=body, headers=headers, allow_redirects=False) as response,
+            ):
                 parts = bytearray()
                 async for chunk in response.content.iter_any():
                     parts += chunk
+                    if not deadline.expired():
+                        deadline.reschedule(due_s + len(parts) / BYTES_PER_S_MIN)
                     if len(parts) > ANSWER_BYTES_MAX:
                         break
                 return NodeAnswer(response.status, bytes(parts))
@@ -117,6 +126,6 @@ def _reason_of(error: Exception) -> str:
     cause = error.os_error if isinstance(error, aiohttp.ClientConnectorError) else error
     if isinstance(cause, OSError) and not isinstance(cause, ssl.SSLError) and (cause.errno or 0) > 0:
         return os.strerror(cause.errno or 0).lower()
-    if isinstance(error, TimeoutError) and not str(error):
+    if isinstance(error, aiohttp.SocketTimeoutError) or (isinstance(error, TimeoutError) and not str(error)):
         return f"no response within {RESPONSE_TIMEOUT_S:.0f} s"
     return str(cause) or type(cause).__name__
