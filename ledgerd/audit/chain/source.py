@@ -41,9 +41,13 @@ from ledgerd.client.node_requests import Request
 TIMEOUT_S: Final = 30
 RECONNECTS_MAX: Final = 3
 """Maximum number of reconnections in a row without receiving another block."""
+OUTAGE_S: Final = 300.0
+"""How long an audit that has begun keeps trying to reach its node."""
+RETRY_DELAY_S: Final = 2.0
 SLOW_S: Final = 60.0
 SLOW_BYTES: Final = 6_000
 """An audit ends with an error if a node sends fewer bytes than this within SLOW_S seconds of waiting."""
+_PASSING_STATUSES: Final = frozenset({429, 502, 503, 504})
 EXPORT_PATH: Final = "/v1/export"
 
 AddArchivedBlocks = Callable[[Store, bytes, Path], Store]
@@ -259,6 +263,10 @@ class ExportSource(ChainSource):
         self._file.close()
 
 
+class _NodeAway(StoreError):
+    """The node cannot be reached or cannot answer at present, as during an outage or a restart."""
+
+
 class NodeSource(ExportSource):
     """Reads the chain of a running node over its HTTP API. After a lost connection, it continues at the same block."""
 
@@ -304,7 +312,15 @@ class NodeSource(ExportSource):
 
     def _reconnect(self, height: int) -> None:
         genesis = self._reader.genesis
-        self._reader = self._request_export(height)
+        give_up_s = time.monotonic() + OUTAGE_S
+        while True:
+            try:
+                self._reader = self._request_export(height)
+                break
+            except _NodeAway:
+                if time.monotonic() >= give_up_s:
+                    raise
+            time.sleep(RETRY_DELAY_S)
         if self._reader.genesis != genesis:
             raise StoreError("the node's genesis changed during the audit", where=self._url)
         self.head = self._reader.head
@@ -325,7 +341,9 @@ class NodeSource(ExportSource):
             elif error.status == http.HTTPStatus.NOT_FOUND:
                 hint = "Use the node's API address, not its peer address"
             text = f"{error.status} {error.problem.get('detail', error.what)}"
-            raise StoreError("the node did not return its chain", where=self._url, actual=text, hint=hint) from None
+            is_passing = error.status in _PASSING_STATUSES and error.code != ArchiveUnavailable.code
+            kind = _NodeAway if is_passing else StoreError
+            raise kind("the node did not return its chain", where=self._url, actual=text, hint=hint) from None
 
     def close(self) -> None:
         """Close the connection."""
@@ -358,7 +376,7 @@ def yield_unless_slow(
 
 def _unreachable(url: str, error: Exception) -> StoreError:
     reason = error.what if isinstance(error, NodeError) else str(error) or type(error).__name__
-    return StoreError("cannot connect to the node", where=url, actual=reason)
+    return _NodeAway("cannot connect to the node", where=url, actual=reason)
 
 
 def file_from_pieces(pieces: Iterator[bytes]) -> BinaryIO:

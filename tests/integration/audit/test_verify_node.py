@@ -9,7 +9,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import chain, cycle
 from pathlib import Path
@@ -118,6 +118,32 @@ def test_lost_connection_is_reopened(node: Node, genesis: Genesis) -> None:
     assert (report.first_difference, report.height) == (None, 14)
     assert (len(node.asked), node.asked[0]) == (3, "/v1/export?from=1")
     assert node.asked[1] != node.asked[0]
+
+
+def test_audit_outlasts_failed_reconnections_up_to_a_limit(
+    node: Node, genesis: Genesis, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ledgerd.audit.chain.source.RETRY_DELAY_S", 0)
+    answer = node.answer
+    outage = iter([False, *[True] * 8])
+
+    def answer_unless_away(request: BaseHTTPRequestHandler) -> None:
+        if next(outage, False):
+            request.close_connection = True
+        else:
+            answer(request)
+
+    monkeypatch.setattr(node, "answer", answer_unless_away)
+    node.cut_after = [12]
+    with closing(NodeSource(node.url)) as source:
+        report = verify_chain(source, genesis, rules=rules_of(genesis))
+    assert (report.first_difference, report.height, list(outage)) == (None, 14, [])
+
+    monkeypatch.setattr("ledgerd.audit.chain.source.OUTAGE_S", 0)
+    outage = iter([False, True])
+    node.cut_after = [12]
+    with closing(NodeSource(node.url)) as source, pytest.raises(StoreError, match="cannot connect"):
+        verify_chain(source, genesis, rules=rules_of(genesis))
 
 
 def test_permanently_lost_connection_gives_no_verdict(node: Node, genesis: Genesis) -> None:
