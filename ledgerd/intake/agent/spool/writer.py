@@ -52,6 +52,7 @@ class SpoolWriter:
         self._late: asyncio.TimerHandle | None = None
         """The timer that ends the wait for further requests."""
         self._is_busy = False
+        self._is_closed = False
         self._idle = asyncio.Event()
         self._idle.set()
 
@@ -78,8 +79,12 @@ class SpoolWriter:
     def put(self, documents: Sequence[tuple[int, bytes]], done: Done, readings: Sequence[bytes] = ()) -> None:
         """Write like ``append``, but call ``done`` with the result instead of waiting.
 
-        readings: as in ``append``. Raises StoreError if too many requests are waiting; then ``done`` is not called.
+        readings: as in ``append``. Raises StoreError after ``close``, or if too many requests are waiting; then
+        ``done`` is not called.
         """
+        if self._is_closed:
+            # A chain's API outlives the service's intake, when the service stops or applies new settings.
+            raise StoreError("the intake is stopping", hint="Retry in a few seconds")
         size = HEADER_BYTES * len(documents)
         for _, document in documents:
             size += len(document)
@@ -97,6 +102,7 @@ class SpoolWriter:
 
     async def close(self) -> None:
         """Finish the waiting writes and stop."""
+        self._is_closed = True
         await self._idle.wait()
         self._executor.shutdown()
 

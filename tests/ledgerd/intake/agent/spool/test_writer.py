@@ -127,3 +127,12 @@ async def test_writer_waits_only_once_for_senders_that_do_not_return(
     assert spool.backlog == 32
     await writer.close()
     spool.close()
+
+
+async def test_closed_writer_asks_senders_to_retry(tmp_path: Path) -> None:
+    spool = Spool(tmp_path, reserve_bytes=0)
+    writer = SpoolWriter(spool, lambda: 7)
+    await writer.close()
+    with pytest.raises(StoreError, match="stopping"):
+        await writer.append(documents(1))
+    spool.close()
