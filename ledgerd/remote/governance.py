@@ -38,6 +38,16 @@ class TransactionProgress:
     """If it is still waiting: a sentence on the producers whose votes are missing."""
 
 
+class FinalityTimeout(LedgerError):
+    """A transaction is stored, but was not final in time.
+
+    Attributes:
+        missing_votes: as in ``TransactionProgress``.
+    """
+
+    missing_votes: Text | None = None
+
+
 class TransactionSubmitter:
     """Signs and submits transactions with a member's key.
 
@@ -212,7 +222,7 @@ def not_final_error(progress: TransactionProgress, tx_id: str, expires: str) -> 
                 otherwise="Reload the page to see what has changed, then try again",
             ),
         )
-    return LedgerError(
+    error = FinalityTimeout(
         "timed out waiting for finality",
         where=tx_id,
         expected="status final",
@@ -229,3 +239,5 @@ def not_final_error(progress: TransactionProgress, tx_id: str, expires: str) -> 
             ),
         ),
     )
+    error.missing_votes = progress.missing_votes
+    return error

@@ -222,7 +222,7 @@ def open_dispute(
         words=words,
     )
     letter = _send_claim(settlement, partner, claim, calls)
-    settlement.send_messages(partner, [signed_step(letter, "open", actor)])
+    settlement.send_before_step(partner, [signed_step(letter, "open", actor)])
     opened = settlement.submit_dispute_step(
         DisputeStep(partner, Step.OPEN, DisputeOpening(why, statement), None, letter, None)
     )
@@ -341,7 +341,7 @@ def answer_dispute(
         messages.append(MessageContents(claim=claim))
     elif words:
         messages.append(MessageContents(said=StepComment(name, taken, words)))
-    sent = settlement.send_messages(case.partner, messages)
+    sent = settlement.send_before_step(case.partner, messages)
     document = sent[-1] if taken is Step.COUNTER else None
     settlement.submit_dispute_step(DisputeStep(case.partner, taken, None, name, document, None))
     return summarize_dispute(settlement.member_id, find_dispute(settlement, name.hex(), case.partner))
@@ -368,9 +368,10 @@ def submit_award(settlement: SharedAccounts, dispute_id: str, signed: SignedAwar
     if not is_known:
         check_step_is_allowed(case, settlement.member_id, Step.DECIDE)
     if case.award is None:
-        settlement.send_messages(case.partner, [MessageContents(award=signed)])
+        send = settlement.send_messages if is_known else settlement.send_before_step
+        send(case.partner, [MessageContents(award=signed)])
     if not is_known:
-        settlement.send_messages(case.partner, [signed_step(state.dispute_id, "decide", actor)])
+        settlement.send_before_step(case.partner, [signed_step(state.dispute_id, "decide", actor)])
         settlement.submit_dispute_step(
             DisputeStep(case.partner, Step.DECIDE, None, state.dispute_id, digest, signed.signature)
         )
@@ -474,8 +475,10 @@ def _send_claim(settlement: SharedAccounts, partner: str, claim: Claim, calls: S
     Calls that do not fit into this message are sent first, in messages of their own.
     """
     first, *rest = split_for_messages(calls)
-    more = settlement.send_messages(partner, [MessageContents(calls=CallList(part)) for part in rest]) if rest else []
-    (letter,) = settlement.send_messages(
+    more = (
+        settlement.send_before_step(partner, [MessageContents(calls=CallList(part)) for part in rest]) if rest else []
+    )
+    (letter,) = settlement.send_before_step(
         partner, [MessageContents(claim=msgspec.structs.replace(claim, calls=first, more=more))]
     )
     return letter

@@ -41,7 +41,7 @@ from ledgerd.carrier.settlement.messages.encrypted_messages import (
 )
 from ledgerd.carrier.settlement.messages.key_store import KeyStore
 from ledgerd.remote.api_client import ApiFault
-from ledgerd.remote.governance import TransactionSubmitter, not_final_error
+from ledgerd.remote.governance import FinalityTimeout, TransactionSubmitter, not_final_error
 
 LIFETIME_MS: Final = HOUR_MS
 """Time after which a transaction that is in no block expires."""
@@ -124,6 +124,19 @@ class ChainAccountLog(MemberClient):
     def send_messages(self, partner: str, contents: Sequence[MessageContents]) -> list[bytes]:
         """Send messages in order, and return their ids once they are final."""
         return self.send_encrypted(partner, self.require_mailbox_key(partner), contents)
+
+    def send_before_step(self, partner: str, contents: Sequence[MessageContents]) -> list[bytes]:
+        """Send the messages that must be final before a statement or a step of a dispute is signed."""
+        try:
+            return self.send_messages(partner, contents)
+        except FinalityTimeout as error:
+            # The messages can still be included, but nothing then takes the step that they announce.
+            hint = Text(
+                "Nothing has been signed yet, and this will not complete by itself. When the chain runs again, ",
+                Text(Command("repeat this command"), otherwise="try again"),
+                Text(". ", error.missing_votes) if error.missing_votes else "",
+            )
+            raise FinalityTimeout.from_error(error, hint=hint) from None
 
     def submit_statement(self, payload: StatementDigest) -> None:
         """Record the digest of a statement on the chain."""

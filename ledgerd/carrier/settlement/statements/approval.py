@@ -72,7 +72,7 @@ def agree_to_statement(
         remarks: list[Gap | ToleratedDifference] = [*account.find_doubts(days), *tolerated_differences(draft)]
         notices = account.notices.get(days, [])
         store_particulars(settlement.folder, account, sent)
-    (step_id,) = settlement.send_messages(partner, [signed_step(sent.digest, "agree", approval.actor, overrides)])
+    (step_id,) = settlement.send_before_step(partner, [signed_step(sent.digest, "agree", approval.actor, overrides)])
     _check_is_first(settlement.correspondence(partner), step_id, days)
     settlement.submit_statement(StatementDigest(partner, *chain_days(days), sent.digest))
     agreed = {period.agreed for period in settlement.statements_with(partner)}

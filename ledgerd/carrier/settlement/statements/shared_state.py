@@ -221,7 +221,7 @@ class SharedAccountState(AccountState):
             MessageContents(stated=stated),
             signed_step(digest, "send", actor, overrides),
         ]
-        self._settlement.send_messages(self.partner, [*prices[:PRICE_MESSAGES_MAX], *messages])
+        self._settlement.send_before_step(self.partner, [*prices[:PRICE_MESSAGES_MAX], *messages])
         self._settlement.submit_statement(StatementDigest(self.partner, *chain_days(days), digest))
 
     def describe(self, common: Account) -> Account:

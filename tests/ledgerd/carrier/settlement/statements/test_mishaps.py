@@ -8,6 +8,7 @@ from ledger.errors import LedgerError
 from ledgerd.carrier.accounts.corrections.corrections import RecordChange
 from ledgerd.carrier.settlement.statements.statement_messages import signed_step
 from ledgerd.carrier.statements.refusals import Obstructed
+from ledgerd.remote.governance import TransactionProgress
 from tests.ledgerd.carrier.billing.postings.steps import (
     account,
     adjustments,
@@ -185,3 +186,19 @@ def test_unpriced_calls_are_flagged_and_billed_once_they_have_a_rate(pair: Carri
         assert [(gap.kind, gap.calls, gap.seconds) for gap in gaps] == [("unpriced", 1, 6_000)]
     pair.agree_terms(deck("1.00", "331", "44"), FIRST_DAY)
     assert adjustments(pair) == [("Rate changes for 2027-01-30", "beta", "100.00")]
+
+
+def test_agreement_that_times_out_says_that_it_must_be_repeated(
+    pair: Carriers, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pair.call("a", at(30), 60)
+    send(pair, pair.alpha, DAY)
+    with monkeypatch.context() as outage:
+        signer = type(pair.beta.client.submit_signer)
+        outage.setattr(signer, "wait_until_final", lambda *_, **__: TransactionProgress("stored", None))
+        with pytest.raises(LedgerError, match="timed out") as timeout:
+            agree(pair, pair.beta, DAY)
+    assert "repeat this command" in timeout.value.hint
+    assert "can still be included" not in timeout.value.hint
+    agree(pair, pair.beta, DAY)
+    assert [period.agreed is not None for period in pair.beta.client.statements_with("alpha")] == [True]
