@@ -3,10 +3,16 @@
 from __future__ import annotations
 
 from ipaddress import ip_address
+from typing import Final
 from urllib.parse import urlsplit
 
 from ledger.errors import ConfigError
 from p2p.peer_scores import PeerId
+
+ALL_INTERFACES: Final = "*"
+"""The host of a listen address for both IPv4 and IPv6."""
+LOOPBACK_OF_WILDCARD: Final = {ALL_INTERFACES: "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 - not bound
+"""The hosts that mean every interface, each with the address at which this machine reaches such a port."""
 
 
 class DialledPeers:
@@ -51,7 +57,9 @@ def is_remote(address: str) -> bool:
 
 def announced_endpoint(endpoint: str, peer_address: str) -> str:
     """Return the address to announce to a peer: none if it could not dial ``endpoint`` from its machine."""
-    is_local = not is_remote(endpoint) or host_in(endpoint) in {"0.0.0.0", "::"}  # noqa: S104 - nothing is bound here
+    # An asterisk is not valid in an endpoint.
+    endpoint = endpoint.replace(f"//{ALL_INTERFACES}:", f"//{LOOPBACK_OF_WILDCARD[ALL_INTERFACES]}:")
+    is_local = not is_remote(endpoint) or host_in(endpoint) in LOOPBACK_OF_WILDCARD
     return "" if is_local and is_remote(peer_address) else endpoint
 
 

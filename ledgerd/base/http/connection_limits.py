@@ -20,6 +20,7 @@ from aiohttp.typedefs import Handler
 from ledgerd.base.http.client_limits import ClientLimits, LimitedConnection
 from ledgerd.base.http.json_responses import LINE_BYTES_MAX, HttpConnection
 from ledgerd.base.runtime.file_limit import backlog_allowed, connections_allowed
+from ledgerd.base.runtime.listeners import start_listening
 from ledgerd.base.runtime.logs import get_log
 
 CONNECTIONS_MAX: Final = 1_024
@@ -70,7 +71,7 @@ class PortListener:
 
     async def open(self, server: web.Server, host: str, port: int, tls: ssl.SSLContext | None) -> asyncio.Server:
         """Listen on a port for ``server``, which runs the application. Raises OSError."""
-        return await asyncio.get_running_loop().create_server(
+        return await start_listening(
             lambda: self._accept(server),
             host,
             port,

@@ -27,7 +27,7 @@ from ledger.errors import ConfigError, LedgerError
 from ledgerd.base.http.errors import ApiError, Busy, HeadTooLarge, TooLarge, TooSlow
 from ledgerd.base.http.messages import HEAD_BYTES_MAX, HEADERS_MAX, Head, Reply, encode_reply, head_too_large, path_of
 from ledgerd.base.runtime.file_limit import backlog_allowed, connections_allowed
-from ledgerd.base.runtime.listeners import stop_listening
+from ledgerd.base.runtime.listeners import start_listening, stop_listening
 from ledgerd.base.runtime.tasks import cancel_tasks
 
 WIRE_FACTOR: Final = 3
@@ -119,8 +119,7 @@ class HttpServer:
 
     async def start(self, host: str, port: int, tls: ssl.SSLContext | None = None) -> int:
         """Listen; return the port, which the system chooses if ``port`` is 0. Raises OSError."""
-        loop = asyncio.get_running_loop()
-        self._server = await loop.create_server(
+        self._server = await start_listening(
             lambda: _Connection(self),
             host,
             port,

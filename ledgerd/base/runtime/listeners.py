@@ -1,12 +1,40 @@
-"""Closes a listening port without abandoning the connections that it has just accepted."""
+"""Opens a listening port, and closes it without abandoning the connections that it has just accepted."""
 
 from __future__ import annotations
 
 import asyncio
-from typing import Final
+import socket
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, Final
+
+from p2p.addresses import ALL_INTERFACES
 
 HANDOVER_TURNS: Final = 4
 """Turns of the event loop from ``accept`` to the transport, to ``connection_made``, and to the protocol's task."""
+
+
+async def start_listening(
+    make_protocol: Callable[[], asyncio.BaseProtocol], host: str, port: int, **options: Any
+) -> asyncio.Server:
+    """Listen on a TCP port, with the options of ``create_server``. Raises OSError.
+
+    ``ALL_INTERFACES`` gets a socket for each of IPv4 and IPv6, as far as the system has them. A single socket for both
+    would report IPv4 clients by IPv6 addresses, which no list of allowed senders contains.
+    """
+    loop = asyncio.get_running_loop()
+    if host != ALL_INTERFACES:
+        return await loop.create_server(make_protocol, host, port, **options)
+    return await loop.create_server(make_protocol, "", port or _port_free_in_both_families(), **options)
+
+
+def _port_free_in_both_families() -> int:
+    """Return a free port, because each socket would choose a different one; 0 on a system without IPv6."""
+    with suppress(OSError), socket.socket(socket.AF_INET6) as probe:
+        probe.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+        probe.bind(("::", 0))
+        return int(probe.getsockname()[1])
+    return 0
 
 
 async def stop_listening(server: asyncio.Server) -> None:

@@ -87,10 +87,10 @@ from ledgerd.setup.carrier_location import (
     is_worker,
 )
 from ledgerd.setup.founding import parse_public_key
+from p2p.addresses import LOOPBACK_OF_WILDCARD
 
 S = TypeVar("S", bound=msgspec.Struct)
 CONTACTS_FILE: Final = "contacts.json"
-_WILDCARDS: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 - nothing is bound here
 _FORMATS: Final = {
     "page_url": (r"https?://[^\s/?#]+[^\s?#]*", "a URL such as https://ledger.example.net"),
     "daily_summary": (r"([01][0-9]|2[0-3]):[0-5][0-9]", "a time such as 07:00"),
@@ -326,7 +326,7 @@ class Carrier:
     def _local_url(self, address_text: str, option: str) -> str:
         """Return the URL of one of the service's addresses, whose certificate this process trusts from now on."""
         address = parse_address(address_text, where=f"{self.settings_file}: {option}")
-        host = _WILDCARDS.get(address.host, address.host)
+        host = LOOPBACK_OF_WILDCARD.get(address.host, address.host)
         location = f"[{host}]:{address.port}" if ":" in host else f"{host}:{address.port}"
         if not self.settings.api_tls_certificate:
             return f"http://{location}"

@@ -107,7 +107,7 @@ async def _serve(app: Application, address: Address, tls: SSLContext | None, not
     try:
         with listen_errors(f"--listen {address}"):
             await TCPSite(runner, address.host, address.port, ssl_context=tls).start()
-        host = socket.gethostname() if address.host in {"0.0.0.0", "::"} else address.host  # noqa: S104 - only compared
+        host = socket.gethostname() if address.host in {"0.0.0.0", "::", "*"} else address.host  # noqa: S104 - only compared
         url = f"http{'s' if tls else ''}://{replace(address, host=host, port=runner.addresses[0][1])}/"
         typer.echo("\n".join([f"Open {url} in a browser. Press Ctrl-C to stop.", *notices]))
         await stop.wait()

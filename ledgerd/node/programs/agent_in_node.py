@@ -63,7 +63,7 @@ def _agent_settings(
         raise ConfigError("the embedded agent requires this option to sign records", where=missing)
     if node.member_id is None:
         raise ConfigError("this node's member is not registered on the chain yet", where="--agent-spool")
-    host = "127.0.0.1" if api.host in {"0.0.0.0", "::", ""} else api.host  # noqa: S104 - compared, not bound
+    host = "127.0.0.1" if api.host in {"0.0.0.0", "::", "*", ""} else api.host  # noqa: S104 - compared, not bound
     scheme = "https" if config.api_tls_certificate else "http"
     return AgentSettings(
         spool=config.agent_spool,

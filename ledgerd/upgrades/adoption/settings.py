@@ -21,9 +21,9 @@ from ledgerd.intake.config.options import NO_ENDPOINT, AgentConfig
 from ledgerd.intake.kafka.clients import consumer_group
 from ledgerd.node.programs.agent_sources import cdr_source_settings, default_consumer_group
 from ledgerd.upgrades.adoption.old_installation import SETTLE_PREFIX, OldInstallation
+from p2p.addresses import LOOPBACK_OF_WILDCARD
 
 LOG_OPTIONS: Final = ("log_level", "log_format")
-_WILDCARDS: Final = frozenset({"0.0.0.0", "::"})  # noqa: S104 - compared, not bound
 _TRANSLATED_AGENT_OPTIONS: Final = frozenset({
     "from_", "source", "radius", "radius_clients", "hep", "hep_senders", "hep_key_file", "watch", "sources", "partners",
 })  # fmt: skip
@@ -51,7 +51,9 @@ class SettingsTranslator:
         if node.endpoint:
             endpoint = "" if node.endpoint == NO_ENDPOINT else f"wss://{node.endpoint.partition('://')[2]}"
         else:
-            endpoint = "" if node.listen.host in _WILDCARDS or not node.listen.port else f"wss://{node.listen}"
+            endpoint = (
+                "" if node.listen.host in LOOPBACK_OF_WILDCARD or not node.listen.port else f"wss://{node.listen}"
+            )
         # The service has one certificate for both addresses.
         secured = node if node.api_tls_certificate else self._old.agent
         certificate = secured.api_tls_certificate

@@ -14,6 +14,7 @@ from collections.abc import Callable
 from typing import Final
 
 from ledger.errors import EncodingError
+from ledgerd.base.runtime.listeners import start_listening
 from ledgerd.base.runtime.logs import format_traceback, get_log
 from ledgerd.node.calls.service.framing import FrameConnection
 from p2p import limits
@@ -90,7 +91,7 @@ class DirectConnections:
 
     async def listen(self, host: str, port: int) -> int:
         """Accept connections; return the port. Raises OSError."""
-        self._server = await asyncio.get_running_loop().create_server(lambda: DirectConnection(self), host, port)
+        self._server = await start_listening(lambda: DirectConnection(self), host, port)
         return int(self._server.sockets[0].getsockname()[1])
 
     async def connect(self, peer_id: PeerId, port: int) -> None:
