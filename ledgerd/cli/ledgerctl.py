@@ -82,6 +82,7 @@ class LedgerctlCommands(Program):
             "submit-transaction": ("ctl.govern:submit_transaction", "Submit a transaction that was signed elsewhere."),
         },
         "Node files": {
+            "node": ("ctl.node:node_app", "Create a standalone node, and join it to a chain."),
             "keygen": ("ctl.keys:keygen", "Generate a key pair or a member secret."),
             "passphrase": ("ctl.passphrase:passphrase", "Encrypt keys and secrets, or change their passphrase."),
             "key": ("ctl.keys:key_app", "Show, add, rotate or revoke member keys."),

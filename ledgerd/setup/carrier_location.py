@@ -1,4 +1,4 @@
-"""Finds the carrier's directory. Every command imports this module, so it imports nothing heavy."""
+"""Finds the directory of the carrier or node. Every command imports this module, so it imports nothing heavy."""
 
 from __future__ import annotations
 
@@ -13,6 +13,9 @@ SETTINGS_FILE: Final = "carrier.toml"
 PRIMARY_LINK_FILE: Final = "primary.json"
 SERVICE_LINK_FILE: Final = "service.json"
 STANDBY_COPY: Final = "standby-copy"
+DEFAULT_NODE_HOME: Final = Path("/etc/ledgerd")
+NODE_CONFIG_FILE: Final = "node.toml"
+NODE_TOKEN_FILE: Final = "token"  # noqa: S105 - a file's name
 
 
 def home_path(option: Path | None = None) -> Path:
@@ -44,3 +47,19 @@ def is_standby(home: Path) -> bool:
 def is_worker(home: Path) -> bool:
     """Return whether a directory is that of a worker."""
     return os.path.isfile(home / SERVICE_LINK_FILE)  # noqa: PTH113 - Path.is_file raises without permission
+
+
+def node_home_path(option: Path | None = None) -> Path:
+    """Return a standalone node's directory, which need not exist: ``--home``, ``LEDGERD_HOME``, or the default."""
+    return home_path(option) if option or os.environ.get(HOME_VARIABLE) else DEFAULT_NODE_HOME
+
+
+def find_node_home(option: Path | None = None) -> Path | None:
+    """Return the node's directory that commands work from; None if there is none, or a carrier's comes first.
+
+    It must have a token that this user can read, so the Debian package's own ``node.toml`` does not count.
+    """
+    if any(is_kind(home_path(option)) for is_kind in (is_initialised, is_standby, is_worker)):
+        return None
+    home = node_home_path(option)
+    return home if all(os.access(home / name, os.R_OK) for name in (NODE_CONFIG_FILE, NODE_TOKEN_FILE)) else None

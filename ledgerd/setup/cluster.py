@@ -12,16 +12,23 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Final
 
-import msgspec
 import tomlkit
 
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError
 from ledger.genesis import Genesis, Parameters, genesis_to_json
-from ledgerd.base.runtime.keyfile import new_secret, new_token, read_key, write_key, write_private, write_secret
+from ledgerd.base.runtime.keyfile import (
+    new_secret,
+    read_key,
+    read_token,
+    write_private,
+)
 from ledgerd.intake.config.options import Address
+from ledgerd.setup.carrier_location import NODE_TOKEN_FILE
+from ledgerd.setup.credentials import key_files, secret_files
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
 from ledgerd.setup.free_ports import HOST, free_ports
+from ledgerd.setup.node_creation import operator_token_files
 from p2p.addresses import is_loopback
 
 GRID_ZONES: Final = ("GB", "DE", "FR", "PL", "NO", "US", "ES", "SE")
@@ -148,13 +155,12 @@ def write_node_directory(
     except OSError as error:
         hint = "Choose a different directory" if isinstance(error, FileExistsError) else ""
         raise ConfigError(f"cannot create the directory: {error.strerror}", where=str(home), hint=hint) from None
+    files = secret_files(home / "secret", new_secret(), None) | operator_token_files(home)
     for name, key in zip(("node.pem", "submit.pem", "govern.pem"), keys, strict=True):
-        write_key(home / name, key)
-    write_secret(home / "secret", new_secret())
-    text, token = new_token("operator", ["submit", "private"])
-    write_private(home / "tokens.json", msgspec.json.encode([token]) + b"\n")
-    write_private(home / "token", text.encode() + b"\n")
-    return ClusterNode(home.name, home, api, listen, text, grid_zone)
+        files |= key_files(home / name, key, None)
+    for path, data in files.items():
+        write_private(path, data)
+    return ClusterNode(home.name, home, api, listen, read_token(home / NODE_TOKEN_FILE), grid_zone)
 
 
 def node_toml(node: ClusterNode, genesis: Path, peers: list[str], *, is_joining: bool = False) -> str:

@@ -13,6 +13,7 @@ from ledgerd.carrier.installation.invitations.guest import check_offer
 from ledgerd.carrier.installation.invitations.messages import Identity, Offer, Reply, Request
 from ledgerd.carrier.standby.changes import Block, Commit, Remove, Write, encode_frame, read_changes
 from ledgerd.setup.founding import make_genesis
+from ledgerd.setup.member_file import MemberFile, parse_member_file
 from tests.fuzzing.target import Target
 
 CODE = Code("wss://alpha.example:9090", bytes(16), bytes(range(16)))
@@ -64,7 +65,18 @@ def check_standby_changes(data: bytes) -> None:
     assert not any(name.startswith("/") or ".." in name.split("/") for name in names)
 
 
+def member_files() -> list[bytes]:
+    key = "036b17d1f2e12c4247f8bce6e563a440f277037d812deb33a0f4a13945d898c296"  # the generator of P-256
+    return [MemberFile("alpha", key, key, key, "wss://alpha.example:9090", "GB").to_json()]
+
+
+def check_member_file(data: bytes) -> None:
+    member = parse_member_file(data, where="file")
+    assert parse_member_file(member.to_json(), where="file").fingerprint == member.fingerprint
+
+
 TARGETS = (
+    Target("member-file", member_files, check_member_file, (ConfigError,)),
     Target("standby-changes", standby_changes, check_standby_changes, (PeerError,)),
     Target("invitation-code", lambda: [CODE.to_text().encode()], check_code, (ConfigError,)),
     Target(

@@ -14,6 +14,7 @@ import tomlkit
 
 from ledger.crypto import PrivateKey
 from ledgerd.base.runtime.keyfile import write_key
+from ledgerd.setup.member_file import MemberFile
 from tests.integration.cluster_kit import Feeder, metric
 from tests.integration.documented_commands import ROOT
 from tests.integration.typing_desk import CALLER, Desk, cdr_of
@@ -168,8 +169,8 @@ def as_beta(desk: Desk) -> None:
 
 def with_proposal(desk: Desk) -> None:
     """Approve what was proposed as the other member."""
-    for name in ("node", "submit", "govern"):
-        (desk.terminal.folder / f"{name}.pub").write_text(PrivateKey.generate().public_key.hex())
+    keys = [PrivateKey.generate().public_key.hex() for _ in range(3)]
+    (desk.terminal.folder / "epsilon.member.json").write_bytes(MemberFile("epsilon", *keys, "", "").to_json())
     shown = "ledgerctl proposals | sed -n 's/^proposal //p'"
     approval = f"approve $({shown}) --governance-key {desk.beta.home}/govern.pem"
     desk.terminal.places["approve 3f21c0 --governance-key govern.pem"] = approval
@@ -190,13 +191,6 @@ def with_unmeasured_calls(desk: Desk) -> None:
         desk.terminal.places[ending] = f"{command} && exit 9 || test $? = 1{newline}{following}"
 
 
-def without_keys(desk: Desk) -> None:
-    """Have no keys yet."""
-    for name in ("node", "submit", "govern"):
-        (desk.terminal.folder / f"{name}.pem").unlink()
-        (desk.terminal.folder / f"{name}.pub").unlink()
-
-
 def with_admitted_node(desk: Desk) -> None:
     """Configure a node with an empty data directory and a registered key. Other sections revoke beta's first key."""
     folder, key = desk.terminal.folder, PrivateKey.generate()
@@ -206,20 +200,6 @@ def with_admitted_node(desk: Desk) -> None:
     config = tomlkit.parse((folder / "node.toml").read_text())
     config.update(key=str(folder / "new.pem"), data=str(folder / "data"))
     (folder / "node.toml").write_text(tomlkit.dumps(config))
-
-
-def with_members(desk: Desk) -> None:
-    """Have the public keys that the founding members sent, in the place of ours."""
-    for name in ("alpha", "beta", "gamma", "delta"):
-        (desk.terminal.folder / name).mkdir()
-        for role in ("node", "submit", "govern"):
-            public_key = PrivateKey.generate().public_key.hex()
-            (desk.terminal.folder / name / f"{role}.pub").write_text(public_key)
-    for path in desk.terminal.folder.glob("*.*"):
-        path.unlink()
-    (desk.terminal.folder / "secret").unlink(missing_ok=True)
-    # Of the chain that runs: the new one begins tomorrow.
-    desk.terminal.places[" --genesis genesis.json"] = f" --genesis {desk.cluster.genesis_file}"
 
 
 def with_new_node(desk: Desk) -> None:
@@ -308,9 +288,6 @@ PREPARE: dict[tuple[str, str], Callable[[Desk], None]] = {
     ("docs/operate/members.md", "Change the rules"): with_decision,
     ("docs/operate/members.md", "Write a rule"): with_unmeasured_calls,
     ("docs/audit/audit.md", "Check a commitment"): with_unmeasured_calls,
-    ("docs/start/join.md", "Found a chain"): with_members,
-    ("docs/start/join.md", "Join a chain"): without_keys,
-    ("docs/start/join.md", "Join by a snapshot"): with_admitted_node,
     ("docs/operate/numbers.md", "Telephone numbers on the chain"): with_ranges,
     ("docs/start/install.md", "Start and stop"): with_new_node,
     ("docs/start/install.md", "Try it"): with_new_node,

@@ -6,16 +6,10 @@ Source: docs/start/two-carriers.md, "The carrier's directory".
 from __future__ import annotations
 
 from collections.abc import Mapping
-from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, Final
 
-import msgspec
 import tomlkit
-from cryptography import x509
-from cryptography.hazmat.primitives import hashes
-from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError
@@ -24,16 +18,13 @@ from ledgerd.base.runtime.keyfile import (
     ROLES,
     make_private_directory,
     new_secret,
-    new_token,
-    stored_keys,
-    stored_secret,
 )
 from ledgerd.base.runtime.keys.envelope import Lock
 from ledgerd.base.runtime.keys.protected_files import MARKER, marker_contents
 from ledgerd.carrier.installation.directory import Carrier, CarrierSettings
 from ledgerd.setup.carrier_location import is_initialised
+from ledgerd.setup.credentials import certificate_files, key_files, secret_files, token_files
 
-CERTIFICATE_DAYS: Final = 3650
 INCOMPLETE_MARK: Final = ".incomplete"
 """Present while the directory is being created, so that another attempt may overwrite what an interrupted one left."""
 _OPTIONAL: Final = (
@@ -96,33 +87,16 @@ def create_carrier(
 def _initial_files(carrier: Carrier, lock: Lock | None, governance_lock: Lock | None) -> dict[Path, bytes]:
     """Return the contents of each file. The settings come last, because they mark the directory as complete."""
     govern = PrivateKey.generate()
-    certificate, tls_key = _self_signed_certificate()
-    admin_text, admin = new_token("admin", list(ROLES))
-    platform_text, platform = new_token("platform", ["cdr"])
+    tokens = {"admin": (carrier.admin_token, list(ROLES)), "platform": (carrier.platform_token, ["cdr"])}
     document = tomlkit.document()
     for name, comment in _COMMENTS.items():
         document[name] = tomlkit.item(getattr(carrier.settings, name)).comment(comment)
     document.update({name: value for name in _OPTIONAL if (value := getattr(carrier.settings, name))})
     return {
         **({} if lock is None else {carrier.path / MARKER: marker_contents(lock)}),
-        carrier.govern_key: stored_keys(carrier.govern_key, govern.to_pem(), governance_lock),
-        carrier.govern_public_key: govern.public_key.hex().encode() + b"\n",
-        carrier.tls_certificate: certificate,
-        carrier.tls_key: stored_keys(carrier.tls_key, tls_key, lock),
-        carrier.secret: stored_secret(carrier.secret, new_secret().hex().encode() + b"\n", lock),
-        carrier.tokens: msgspec.json.format(msgspec.json.encode([admin, platform]), indent=2) + b"\n",
-        carrier.admin_token: admin_text.encode() + b"\n",
-        carrier.platform_token: platform_text.encode() + b"\n",
+        **key_files(carrier.govern_key, govern, governance_lock),
+        **certificate_files(carrier.tls_certificate, carrier.tls_key, lock),
+        **secret_files(carrier.secret, new_secret(), lock),
+        **token_files(carrier.tokens, tokens),
         carrier.settings_file: tomlkit.dumps(document).encode(),
     }
-
-
-def _self_signed_certificate() -> tuple[bytes, bytes]:
-    """Return a certificate and its key as PEM. Partners trust it by an invitation's pin and by the node keys."""
-    key = ec.generate_private_key(ec.SECP256R1())
-    name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "ledgerd")])
-    start = datetime.now(UTC) - timedelta(days=1)
-    end = start + timedelta(days=CERTIFICATE_DAYS)
-    builder = x509.CertificateBuilder(name, name, key.public_key(), x509.random_serial_number(), start, end)
-    certificate = builder.sign(key, hashes.SHA256()).public_bytes(Encoding.PEM)
-    return certificate, key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())

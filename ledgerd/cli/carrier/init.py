@@ -4,22 +4,24 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Mapping
-from pathlib import Path
 from typing import Annotated, Any
-from urllib.parse import urlsplit
 
 import typer
 
-from ledgerd.base.runtime.keys.envelope import Lock
-from ledgerd.base.runtime.keys.passphrases import GOVERNANCE, KEYS, choose_passphrase
+from ledgerd.base.runtime.keys.passphrases import GOVERNANCE, KEYS
 from ledgerd.base.runtime.keys.protected_files import choose_lock
 from ledgerd.carrier.installation.creation import create_carrier
 from ledgerd.carrier.installation.directory import Carrier, CarrierSettings
-from ledgerd.carrier.installation.endpoint import DEFAULT_PORT, parse_endpoint
+from ledgerd.carrier.installation.endpoint import DEFAULT_PORT, default_listen, parse_endpoint
 from ledgerd.cli.carrier.pairing import check_member_name
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.energy_assumptions import print_assumptions
-from ledgerd.cli.common.passphrase_options import GovernancePassphraseFile, PassphraseFile, check_locks
+from ledgerd.cli.common.passphrase_options import (
+    GovernancePassphraseFile,
+    PassphraseFile,
+    check_locks,
+    choose_directory_lock,
+)
 from ledgerd.intake.config.energy_options import energy_in_country
 from ledgerd.intake.config.options import SITE_COUNTRY_HELP, parse_address
 from ledgerd.setup.carrier_location import HOME_VARIABLE, home_path
@@ -61,7 +63,7 @@ def init(
     """
     check_member_name(name, where="NAME")
     endpoint = parse_endpoint(endpoint, where="--endpoint") if endpoint else ""
-    listen = listen or _default_listen(endpoint)
+    listen = listen or default_listen(endpoint)
     for option, address in {"--listen": listen, "--api": api, "--agent-listen": agent_listen}.items():
         parse_address(address, where=option)
     settings = CarrierSettings(name=name, endpoint=endpoint, listen=listen, api=api, agent_listen=agent_listen)
@@ -69,10 +71,12 @@ def init(
     KEYS.use_file(passphrase_file)
     GOVERNANCE.use_file(governance_passphrase_file)
     is_protected = encrypt or passphrase_file is not None
-    locks = _choose_locks(
-        home_path(home), is_protected=is_protected, has_governance_file=bool(governance_passphrase_file)
-    )
-    carrier = create_carrier(home_path(home), settings, energy=energy, lock=locks[0], governance_lock=locks[1])
+    lock = choose_directory_lock(home_path(home)) if is_protected else None
+    needs_governance_lock = is_protected or governance_passphrase_file is not None
+    governance_lock = choose_lock(home_path(home) / "govern.pem") if needs_governance_lock else None
+    if lock is not None:
+        check_locks(home_path(home), lock, governance_lock, KEYS.file)
+    carrier = create_carrier(home_path(home), settings, energy=energy, lock=lock, governance_lock=governance_lock)
     _print_next_steps(carrier, energy)
 
 
@@ -100,20 +104,3 @@ def _print_next_steps(carrier: Carrier, energy: Mapping[str, Any]) -> None:
     if carrier.path != home_path():
         typer.echo(f"  export {HOME_VARIABLE}={shlex.quote(str(carrier.path))}")
     typer.echo("  ledgerd serve")
-
-
-def _choose_locks(home: Path, *, is_protected: bool, has_governance_file: bool) -> tuple[Lock | None, Lock | None]:
-    """Return the locks of the directory and of the governance key. Raises ConfigError."""
-    hint = "Use --passphrase-file FILE, or run the command in a terminal"
-    lock = Lock.with_new_salt(choose_passphrase(KEYS, str(home), hint)) if is_protected else None
-    governance = choose_lock(home / "govern.pem") if is_protected or has_governance_file else None
-    if lock is not None:
-        check_locks(home, lock, governance, KEYS.file)
-    return lock, governance
-
-
-def _default_listen(endpoint: str) -> str:
-    if not endpoint:
-        return f"127.0.0.1:{DEFAULT_PORT}"
-    parts = urlsplit(endpoint)
-    return f"[::]:{parts.port}" if ":" in (parts.hostname or "") else f"0.0.0.0:{parts.port}"

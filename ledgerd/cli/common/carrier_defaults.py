@@ -1,4 +1,4 @@
-"""Lets commands work from the carrier's directory, so that no URL, token or key file has to be typed.
+"""Lets commands work from a carrier's or node's directory, so that no URL, token or key file has to be typed.
 
 The directory is used unless the command line or the environment names a node or settlement files, as scripts written
 for a node of its own do. Its token is only ever sent to its own service.
@@ -22,7 +22,9 @@ from ledgerd.cli.common.options import TokenFile, read_token, set_parameters, ty
 from ledgerd.setup.carrier_location import (
     CHAIN_VARIABLE,
     DEFAULT_HOME,
+    DEFAULT_NODE_HOME,
     HOME_VARIABLE,
+    find_node_home,
     home_path,
     is_in_use,
     is_initialised,
@@ -30,6 +32,7 @@ from ledgerd.setup.carrier_location import (
 
 if TYPE_CHECKING:
     from ledgerd.carrier.installation.directory import Carrier, Chain
+    from ledgerd.setup.node_directory import NodeDirectory
 
 Home = Annotated[
     Path | None,
@@ -38,7 +41,7 @@ Home = Annotated[
         metavar="DIR",
         envvar=HOME_VARIABLE,
         readable=False,
-        help=f"The carrier's directory. [default: {DEFAULT_HOME}]",
+        help=f"The directory of the carrier or node. [default: {DEFAULT_HOME}; for a node, {DEFAULT_NODE_HOME}]",
     ),
 ]
 ChainName = Annotated[
@@ -74,6 +77,19 @@ def add_carrier_defaults(app: typer.Typer) -> None:
             add_carrier_defaults(group.typer_instance)
 
 
+def open_node_directory(home: Path | None, chain: str = "") -> NodeDirectory | None:
+    """Return the directory of a standalone node, if commands work from one. Raises ConfigError.
+
+    chain: the option ``--chain``, which only a carrier's directory can satisfy.
+    """
+    path = None if chain else find_node_home(home)
+    if path is None:
+        return None
+    from ledgerd.setup.node_directory import NodeDirectory
+
+    return NodeDirectory(path)
+
+
 def governance_key_of(carrier: Carrier) -> Path:
     """Return the governance key in the carrier's directory. Raises ConfigError if it was taken offline."""
     if not carrier.govern_key.exists():
@@ -96,19 +112,25 @@ class _Command:
         supplied = [*self.files, *([self.address] if self.address else []), *(["key"] if self.has_key else [])]
         self.required = [name for name in supplied if self.parameters[name].default is inspect.Parameter.empty]
 
+    def node_defaults(self, node: Chain | NodeDirectory, given: Collection[str]) -> dict[str, Any]:
+        """Return the node's address and genesis file, unless they were given."""
+        values: dict[str, Any] = {}
+        if self.address and not any(name in given for name in self.addresses):
+            is_list = self.parameters[self.address].default is None
+            values[self.address] = [node.api_url] if is_list else node.api_url
+        # A command that signs as a member takes --genesis to mean that there is no node to ask.
+        if "genesis" in self.parameters and "as_member" not in self.parameters and "genesis" not in given:
+            values["genesis"] = node.genesis_file
+        return values
+
     def defaults(self, chain: Chain, given: Collection[str]) -> dict[str, Any]:
         """Return the values of the parameters that were not given."""
         values: dict[str, Any] = {name: getattr(chain, attribute) for name, attribute in self.files.items()}
-        if self.address and not any(name in given for name in self.addresses):
-            is_list = self.parameters[self.address].default is None
-            values[self.address] = [chain.api_url] if is_list else chain.api_url
+        values |= self.node_defaults(chain, given)
         if chain.partner and self.files and "partner" in self.parameters:
             values["partner"] = chain.partner
         if "agent_token_file" in self.parameters:
             values["agent"] = [f"{chain.api_url}/agent"]
-        # A command that signs as a member takes --genesis to mean that there is no node to ask.
-        if "genesis" in self.parameters and "as_member" not in self.parameters:
-            values["genesis"] = chain.genesis_file
         if self.has_key and SUBMIT_KEY in self.parameters["key"].annotation.__metadata__:
             values["key"] = chain.submit_key
         elif self.has_key and "key" not in given and ("key" in self.required or chain.carrier.govern_key.exists()):
@@ -128,7 +150,13 @@ def _with_defaults(callback: Callable[..., None]) -> Callable[..., None]:
         is_asked = "COMMANDLINE" in {sources["home"], sources["chain"]}
         # A command that opens a vault runs while the service is stopped.
         names_its_own = bool(given & {*command.addresses, *command.files, "vault"}) or given >= {"genesis", "out"}
-        if is_asked or (not names_its_own and is_in_use(home)):
+        node_tokens = {}
+        # The files of settlement say nothing about which node to ask.
+        names_a_node = bool(given & set(command.addresses)) or given >= {"genesis", "out"}
+        if (is_asked or not names_a_node) and (node := open_node_directory(home, chain)) is not None:
+            options |= command.node_defaults(node, given)
+            node_tokens = {node.api_url: node.read_token()}
+        elif is_asked or (not names_its_own and is_in_use(home)):
             partner = (options.get("partner") or options.get("member") or "") if command.files else ""
             options |= command.defaults(choose_chain(home, chain, partner), given)
         for parameter in context.command.params:
@@ -143,7 +171,7 @@ def _with_defaults(callback: Callable[..., None]) -> Callable[..., None]:
         # Some commands use their token only for private data. With --agent, it is the agent's.
         typed = options["token"] if sources.get("token") == "COMMANDLINE" else ""
         token = "" if "agent" in given else read_token(typed, token_file)
-        with use_default_tokens(_tokens_for(_urls_in(options, command.addresses), home, token)):
+        with use_default_tokens(node_tokens | _tokens_for(_urls_in(options, command.addresses), home, token)):
             callback(**options)
 
     parameters = [

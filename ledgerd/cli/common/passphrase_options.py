@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from ledger.errors import ConfigError
-from ledgerd.base.runtime.keys.passphrases import GOVERNANCE
+from ledgerd.base.runtime.keys.passphrases import GOVERNANCE, KEYS, choose_passphrase
 
 if TYPE_CHECKING:
     from ledgerd.base.runtime.keys.envelope import Lock
@@ -29,6 +29,14 @@ GovernancePassphraseFile = Annotated[
         help="File containing the governance key's passphrase. [default: LEDGERD_GOVERNANCE_PASSPHRASE_FILE, else ask]",
     ),
 ]
+
+
+def choose_directory_lock(directory: Path) -> Lock:
+    """Return a lock with a new passphrase for the keys and secrets of a directory. Raises ConfigError."""
+    from ledgerd.base.runtime.keys.envelope import Lock
+
+    hint = "Use --passphrase-file FILE, or run the command in a terminal"
+    return Lock.with_new_salt(choose_passphrase(KEYS, str(directory), hint))
 
 
 def check_locks(directory: Path, lock: Lock, governance: Lock | None, passphrase_file: Path | None) -> None:

@@ -15,7 +15,7 @@ import typer
 
 from ledger.errors import ConfigError, LedgerError
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.cli.common.carrier_defaults import Home
+from ledgerd.cli.common.carrier_defaults import Home, open_node_directory
 from ledgerd.cli.common.options import Json, Urls, choose_urls, read_token
 from ledgerd.cli.common.output import escape_unprintable, print_json, print_line
 from ledgerd.cli.verify.auditor_files import read_genesis
@@ -36,7 +36,7 @@ def doctor(
         typer.Argument(
             help=(
                 "Addresses of the nodes and agents to check and compare. [default: LEDGERCTL_URL, else the "
-                "service in the carrier's directory, else http://127.0.0.1:8080]"
+                "carrier's or node's directory, else http://127.0.0.1:8080]"
             )
         ),
     ] = None,
@@ -59,13 +59,21 @@ def doctor(
 
     Example: ledgerctl doctor http://node1:8080 http://node2:8080 http://agent:8090
 
-    Without an address, it examines the service in the carrier's directory and all its chains. It changes nothing. The
-    exit status is 0 if all checks pass, 1 if any is BAD, and 3 if there are only warnings.
+    Without an address, it examines the service in the carrier's directory and all its chains, or else the node that
+    ledgerctl node init created. It changes nothing. The exit status is 0 if all checks pass, 1 if any is BAD, and 3
+    if there are only warnings.
     """
-    names_nodes = bool(urls or url or genesis or os.environ.get("LEDGERCTL_URL"))
     if chain and (urls or url or genesis):
         raise ConfigError("this option cannot be combined with addresses or --genesis", where="--chain")
-    is_service = bool(chain) or (not names_nodes and is_in_use(home))
+    names_addresses = bool(urls or url or os.environ.get("LEDGERCTL_URL"))
+    node = None if names_addresses else open_node_directory(home, chain)
+    if node is not None:
+        if genesis is None and not node.genesis_file.exists():
+            hint = "Run ledgerctl node join with the chain's genesis file"
+            raise ConfigError("the node has not joined a chain yet", where=str(node.home), hint=hint)
+        urls = [node.api_url]
+        genesis = genesis or node.genesis_file
+    is_service = bool(chain) or (not names_addresses and genesis is None and is_in_use(home))
     if is_service:
         findings = _examine_carrier(home, chain, timeout)
     else:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
@@ -29,6 +30,7 @@ from ledgerd.cli.common.options import Json
 from ledgerd.cli.common.output import print_facts, print_json, print_line, print_rows, read_file, write_new_file
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis, parse_public_key
+from ledgerd.setup.member_file import MemberFile, names_member_file, read_member_file
 
 genesis_app = command_group("Create or inspect a genesis file.")
 network_app = command_group("Create a test network on this machine.")
@@ -41,8 +43,9 @@ def new(
         list[str],
         typer.Option(
             help=(
-                "ID:WEIGHT:NODE[:SUBMIT[:GOVERN]]; repeat for each member. Each key is a .pub or PEM file, "
-                "or hex. Omitted keys default to the node key."
+                "FILE:WEIGHT, with the member file from ledgerctl node init; repeat for each member. Alternatively "
+                "ID:WEIGHT:NODE[:SUBMIT[:GOVERN]], where each key is a .pub or PEM file, or hex, and omitted keys "
+                "default to the node key."
             )
         ),
     ],
@@ -79,9 +82,9 @@ def new(
     ] = "lifecycle",
     force: Annotated[bool, typer.Option(help="Replace an existing file.")] = False,
 ) -> None:
-    """Create the genesis file for a new chain from the public keys of its founding members.
+    """Create the genesis file for a new chain from the public files of its founding members.
 
-    Example: ledgerctl genesis new --name settlement-1 --member alpha:100:alpha.pub --member beta:100:beta.pub
+    Example: ledgerctl genesis new --name trial --member alpha.member.json:100 --member beta.member.json:100
     """
     parameters = Parameters(
         slot_ms=slot_ms,
@@ -95,10 +98,13 @@ def new(
         member_share_milli=member_share,
         carbon_basis=carbon_basis,
     )
-    founders = parse_founders(member, endpoint or [], zone or [], observer or [])
+    founders, files = parse_founders(member, endpoint or [], zone or [], observer or [])
     genesis = make_genesis(name, founders, genesis_time_ms=parse_start_time(start), parameters=parameters)
     write_new_file(out, genesis_to_json(genesis), force=force)
     print_genesis(genesis, out)
+    if files:
+        print_line("\nBefore you hand out the genesis file, compare each fingerprint with its member by phone:")
+        print_rows([{"member": file.member, "fingerprint": file.fingerprint} for file in files])
 
 
 @genesis_app.command("show")
@@ -157,38 +163,44 @@ def new_network(
         print_line(f"  ledgerd --config {node.config}    # API {node.url}, token in {node.home / 'token'}")
 
 
-def parse_founders(members: list[str], endpoints: list[str], zones: list[str], observers: list[str]) -> list[Founder]:
-    """Return the founders given by the options. Raises ConfigError."""
+def parse_founders(
+    members: list[str], endpoints: list[str], zones: list[str], observers: list[str]
+) -> tuple[list[Founder], list[MemberFile]]:
+    """Return the founders given by the options, and the member files that were read. Raises ConfigError."""
     endpoint_of = _parse_pairs(endpoints, "--endpoint")
     zone_of = _parse_pairs(zones, "--zone")
     founders = []
+    files = []
     for text in members:
-        member_id, *rest = text.split(":")
-        if not 2 <= len(rest) <= 4 or not rest[0].isascii() or not rest[0].isdigit():
-            raise ConfigError(
-                "invalid member", where="--member", expected="ID:WEIGHT:NODE[:SUBMIT[:GOVERN]]", actual=text
-            )
-        where = f"--member {member_id}"
-        keys = [parse_public_key(key, where=where) if key else None for key in (*rest[1:], "", "")]
-        if keys[0] is None:
-            raise ConfigError("a node key is required for each member", where=where)
-        founders.append(
-            Founder(
-                member_id,
-                int(rest[0]),
-                node=keys[0],
-                submit=keys[1],
-                govern=keys[2],
-                endpoint=endpoint_of.pop(member_id, ""),
-                grid_zone=zone_of.pop(member_id, ""),
-                stands=member_id not in observers,
-            )
-        )
+        founder, file = _parse_founder(text)
+        name = founder.member_id
+        endpoint = endpoint_of.pop(name, founder.endpoint)
+        zone = zone_of.pop(name, founder.grid_zone)
+        founders.append(replace(founder, endpoint=endpoint, grid_zone=zone, stands=name not in observers))
+        if file is not None:
+            files.append(file)
     known = {founder.member_id for founder in founders}
     for name in (*endpoint_of, *zone_of, *observers):
         if name not in known:
             raise ConfigError("no such member", where="--endpoint, --zone or --observer", actual=name)
-    return founders
+    return founders, files
+
+
+def _parse_founder(text: str) -> tuple[Founder, MemberFile | None]:
+    name, *rest = text.split(":")
+    is_file = len(rest) == 1 and names_member_file(name)
+    if not (is_file or 2 <= len(rest) <= 4) or not rest[0].isascii() or not rest[0].isdigit():
+        expected = "FILE:WEIGHT, e.g. alpha.member.json:100, or ID:WEIGHT:NODE[:SUBMIT[:GOVERN]]"
+        raise ConfigError("invalid member", where="--member", expected=expected, actual=text)
+    weight = int(rest[0])
+    if is_file:
+        file = read_member_file(name)
+        return Founder(file.member, weight, *file.keys, endpoint=file.endpoint, grid_zone=file.zone), file
+    where = f"--member {name}"
+    keys = [parse_public_key(key, where=where) if key else None for key in (*rest[1:], "", "")]
+    if keys[0] is None:
+        raise ConfigError("a node key is required for each member", where=where)
+    return Founder(name, weight, node=keys[0], submit=keys[1], govern=keys[2]), None
 
 
 def _parse_pairs(texts: list[str], option: str) -> dict[str, str]:

@@ -26,7 +26,15 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.formatting import format_time
-from ledgerd.cli.common.options import Json, Nodes, Token, TokenFile, expand_option_classes, make_clients
+from ledgerd.cli.common.options import (
+    Json,
+    Nodes,
+    Token,
+    TokenFile,
+    expand_option_classes,
+    make_clients,
+    refuse_unused_options,
+)
 from ledgerd.cli.common.output import print_json, print_line, read_file
 from ledgerd.cli.ctl.halt_check import Force, check_transaction
 from ledgerd.cli.ctl.signing import (
@@ -44,6 +52,7 @@ from ledgerd.remote.decision_text import describe_keys, describe_proposal
 from ledgerd.remote.governance import TransactionSubmitter, get_from_any, not_final_error, submit_to_any
 from ledgerd.remote.quorum import member_weights, missing_approval_lines
 from ledgerd.setup.founding import member_keys, parse_public_key
+from ledgerd.setup.member_file import SUFFIX, names_member_file, read_member_file
 
 candidate_app = command_group("Stand for election as a block producer, or withdraw.")
 propose_app = command_group("Propose a new member, a weight, or another change.")
@@ -114,11 +123,14 @@ def _describe_effect_at_election(action: str) -> Any:
 @propose_app.command()
 @signing_command
 def admit(
-    member: MemberArgument,
+    member: Annotated[
+        str,
+        typer.Argument(help="The member file from ledgerctl node init; or, with --new-node-key, the member's name."),
+    ],
     weight: Annotated[int, typer.Option(min=1, max=10**9, help="Voting weight.")],
     node_key: Annotated[
         str, typer.Option("--new-node-key", "--node-key", help="The new member's node key: a .pub or PEM file, or hex.")
-    ],
+    ] = "",
     submit_key: Annotated[
         str,
         typer.Option("--new-submit-key", "--submit-key", help="The new member's submit key. [default: the node key]"),
@@ -131,7 +143,18 @@ def admit(
     ] = "",
     days: Days = 7,
 ) -> Change:
-    """Propose a new member."""
+    """Propose a new member.
+
+    Example: ledgerctl propose admit epsilon.member.json --weight 80 --governance-key govern.pem
+    """
+    if names_member_file(member):
+        key_options = {"--new-node-key": node_key, "--new-submit-key": submit_key, "--new-governance-key": govern_key}
+        refuse_unused_options("the member file has the keys", key_options)
+        file = read_member_file(member)
+        typer.echo(f"Fingerprint of {file.member}, to compare with it by phone: {file.fingerprint}", err=True)
+        return _propose(ProposalAction.ADMIT, days, member=file.member, weight=weight, keys=member_keys(*file.keys))
+    if not node_key:
+        raise typer.BadParameter(f"specify a member file, e.g. {member}{SUFFIX}, or add --new-node-key")
     keys = member_keys(
         parse_public_key(node_key, where="--new-node-key"),
         parse_public_key(submit_key, where="--new-submit-key") if submit_key else None,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated, Final
 
+import msgspec
 import typer
 
 from ledger.crypto import PrivateKey, key_id_of
@@ -29,6 +30,7 @@ from ledgerd.cli.ctl.signing import Change, signing_command
 from ledgerd.cli.verify.auditor_files import read_genesis
 from ledgerd.remote.governance import TransactionSubmitter
 from ledgerd.setup.founding import parse_public_key
+from ledgerd.setup.member_file import SUFFIX, read_member_file
 
 key_app = command_group("Show, add, rotate or revoke member keys.")
 ROLE_NAMES: Final = ("node", "submit", "govern")
@@ -110,10 +112,14 @@ def _create_transparency_log_key(file: Path, genesis: Path | None, lock: Lock | 
 
 @key_app.command("show")
 def show_key(
-    file: Annotated[str, typer.Argument(help="Key file (PEM, or hex as in a .pub file), or a pkcs11: URI.")],
+    file: Annotated[str, typer.Argument(help="Key file (PEM, or hex as in a .pub file), pkcs11: URI, or member file.")],
     as_json: Json = False,
 ) -> None:
-    """Show a key file's public key and key ID."""
+    """Show a key file's public key and key ID, or a member file's keys and fingerprint."""
+    if file.endswith(SUFFIX):
+        member = read_member_file(file)
+        print_facts(msgspec.structs.asdict(member) | {"fingerprint": member.fingerprint}, as_json=as_json)
+        return
     public_key = parse_public_key(file, where=file)
     facts = {"key_id": key_id_of(public_key).hex(), "public_key": public_key.hex()}
     print_facts(facts, as_json=as_json)

@@ -17,7 +17,7 @@ from ledger.errors import ConfigError
 from ledgerd.base.runtime.clock import now_ms, parse_time_ms
 from ledgerd.base.runtime.keyfile import EDITED_BYTES_MAX, ROLES, Token, edit_tokens, new_token, read_tokens
 from ledgerd.base.runtime.spelling import suggest_name
-from ledgerd.cli.common.carrier_defaults import Home
+from ledgerd.cli.common.carrier_defaults import Home, open_node_directory
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.common.options import Json
@@ -127,9 +127,11 @@ def revoke(name: Name, file: File = None, home: Home = None) -> None:
 
 
 def _tokens_file(file: Path | None, home: Path | None) -> Path:
-    """Return the named file, or else that of the carrier's directory."""
+    """Return the named file, or else that of the carrier's or node's directory."""
     if file is not None:
         return file
+    if (node := open_node_directory(home)) is not None and node.config.tokens is not None:
+        return node.home / node.config.tokens
     if not is_in_use(home):
         raise typer.BadParameter("this option is required unless you use a carrier's directory", param_hint="'--file'")
     from ledgerd.carrier.installation.directory import Carrier

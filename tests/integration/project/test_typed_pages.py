@@ -27,6 +27,7 @@ pytestmark = pytest.mark.xdist_group("documents")
 
 VERIFY = "tests/ledgerd/cli/verify"
 NODE_PAGE = "tests/integration/operations/test_node_page.py"
+JOIN_PAGE = "tests/integration/cluster/test_join_page.py"
 ELSEWHERE = {
     ("docs/operate/carrier-chain.md", "Checkpoints"): (1, "tests/integration/legs/test_checkpoints.py"),
     ("docs/settle/traffic.md", "Traffic"): (1, "tests/integration/service/test_traffic.py"),
@@ -53,6 +54,10 @@ ELSEWHERE = {
     ),
     ("docs/settle/own-statements.md", "The statement"): (1, "tests/integration/service/test_own_records.py"),
     ("docs/start/join.md", "Share a chain"): (2, "tests/integration/carrier/test_invite_and_join.py"),
+    ("docs/start/join.md", "Create your node"): (1, JOIN_PAGE),
+    ("docs/start/join.md", "Found a chain"): (1, JOIN_PAGE),
+    ("docs/start/join.md", "Join a chain"): (1, JOIN_PAGE),
+    ("docs/start/join.md", "Admit a member"): (2, JOIN_PAGE),
     ("docs/operate/trunks.md", "Assign a trunk"): (1, "tests/integration/service/test_trunks.py"),
     ("docs/operate/trunks.md", "Transfer a trunk"): (1, "tests/integration/carrier/trunks/service/test_transfers.py"),
     ("docs/operate/trunks.md", "Calls with only one side"): (

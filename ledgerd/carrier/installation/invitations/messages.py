@@ -14,6 +14,7 @@ from ledger.genesis import MEMBERS_MAX, Endpoint, Genesis
 from ledgerd.carrier.installation.directory import Carrier, ChainKeys
 from ledgerd.carrier.installation.endpoint import parse_endpoint
 from ledgerd.setup.founding import Founder
+from ledgerd.setup.member_file import fingerprint_digits
 
 PATH: Final = "/invitations/1"
 CONTENT_TYPE: Final = "application/msgpack"
@@ -22,8 +23,6 @@ REPLY_BYTES_MAX: Final = 2 * 1024 * 1024
 """Room for the largest genesis."""
 PEERS_MAX: Final = 32
 FOUNDER_WEIGHT: Final = 100
-FINGERPRINT_DIGITS: Final = 24
-"""Almost 80 bits: a man in the middle would have to try that many offers to make two fingerprints equal."""
 
 Kind = Literal["private", "found", "admit"]
 """A private chain of two; a new shared chain; or admission to an existing shared chain."""
@@ -69,8 +68,7 @@ class Offer(Wire, frozen=True):
     @property
     def fingerprint(self) -> str:
         """The digits that both sides compare by telephone, in groups of four."""
-        digits = f"{int.from_bytes(_hash('offer', self)) % 10**FINGERPRINT_DIGITS:0{FINGERPRINT_DIGITS}}"
-        return " ".join(digits[start : start + 4] for start in range(0, FINGERPRINT_DIGITS, 4))
+        return fingerprint_digits(_hash("offer", self))
 
     def others(self, name: str) -> list[str]:
         """Return the members of the chain except for one, in alphabetical order."""

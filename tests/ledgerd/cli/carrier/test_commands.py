@@ -22,8 +22,8 @@ def run(command, home):
 @pytest.mark.parametrize(
     ("options", "endpoint", "listen"),
     [
-        ("--endpoint ledger.alpha.example", "wss://ledger.alpha.example:9090", "0.0.0.0:9090"),
-        ("--endpoint [2001:db8::1]:443", "wss://[2001:db8::1]:443", "[::]:443"),
+        ("--endpoint ledger.alpha.example", "wss://ledger.alpha.example:9090", "*:9090"),
+        ("--endpoint [2001:db8::1]:443", "wss://[2001:db8::1]:443", "*:443"),
         ("--endpoint 192.0.2.1:443 --listen 10.0.0.1:9090", "wss://192.0.2.1:443", "10.0.0.1:9090"),
         ("", "", "127.0.0.1:9090"),
     ],

@@ -104,7 +104,7 @@ async def test_vote_has_its_whole_deadline_after_waiting_for_a_transaction(fault
         return result_within(future, deadline_s, uri)
 
     def release_once_queued():
-        wait_until("the vote waits", lambda: key._module._jobs.qsize())
+        wait_until("the vote waits", key._module._jobs.qsize)
         hold.unlink()
 
     hold = faulty_token.folder / "hold-sign"

@@ -1,0 +1,250 @@
+"""``ledgerctl node``: creates a standalone node, and joins it to a chain. Source: docs/start/join.md."""
+
+from __future__ import annotations
+
+import os
+import shlex
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from ledger.errors import ConfigError
+from ledger.genesis import GENESIS_BYTES_MAX, chain_id_of, genesis_from_json
+from ledgerd.base.runtime.keys.passphrases import GOVERNANCE, KEYS
+from ledgerd.base.runtime.keys.protected_files import choose_lock, find_marker, is_encrypted_file, lock_for
+from ledgerd.base.runtime.keys.token_uri import is_token_uri
+from ledgerd.carrier.installation.endpoint import DEFAULT_PORT, default_listen, parse_endpoint
+from ledgerd.cli.carrier.pairing import check_member_name
+from ledgerd.cli.common.command_groups import command_group
+from ledgerd.cli.common.energy_assumptions import print_assumptions
+from ledgerd.cli.common.output import print_line, read_file
+from ledgerd.cli.common.passphrase_options import (
+    GovernancePassphraseFile,
+    PassphraseFile,
+    check_locks,
+    choose_directory_lock,
+)
+from ledgerd.cli.ctl.genesis import print_genesis
+from ledgerd.intake.config.energy_options import energy_in_country
+from ledgerd.intake.config.options import NO_ENDPOINT, SITE_COUNTRY_HELP, parse_address
+from ledgerd.setup.carrier_location import DEFAULT_NODE_HOME, HOME_VARIABLE, NODE_CONFIG_FILE, node_home_path
+from ledgerd.setup.member_file import SUFFIX, MemberFile
+from ledgerd.setup.node_creation import NodeSettings, check_new_node, create_node
+from ledgerd.setup.node_directory import JoinPlan, NodeDirectory
+
+node_app = command_group("Create a standalone node, and join it to a chain.")
+PACKAGE_DATA: Final = Path("/var/lib/ledgerd")
+"""The only directory that the systemd unit lets a node write to."""
+NodeHome = Annotated[
+    Path | None,
+    typer.Option(
+        "--home",
+        metavar="DIR",
+        envvar=HOME_VARIABLE,
+        readable=False,
+        help=f"The node's directory. [default: {DEFAULT_NODE_HOME}]",
+    ),
+]
+_KEY_HELP: Final = "a file or a hardware token's pkcs11: URI. It is created unless it exists."
+
+
+@node_app.command()
+def init(
+    name: Annotated[str, typer.Argument(help="Your name as a member, such as alpha.")],
+    *,
+    endpoint: Annotated[
+        str,
+        typer.Option(
+            metavar="HOST[:PORT]",
+            help=f"Address that peers connect to; port {DEFAULT_PORT} by default. [default: outbound connections only]",
+        ),
+    ] = "",
+    country: Annotated[str, typer.Option("--country", "--site-country", metavar="CODE", help=SITE_COUNTRY_HELP)] = "",
+    home: NodeHome = None,
+    listen: Annotated[
+        str,
+        typer.Option(
+            metavar="HOST:PORT",
+            help="Listen address for peers. [default: the endpoint's port on all interfaces, or 127.0.0.1:9090]",
+        ),
+    ] = "",
+    api: Annotated[str, typer.Option(metavar="HOST:PORT", help="Address of the API and explorer.")] = "127.0.0.1:8080",
+    data: Annotated[
+        Path | None,
+        typer.Option(metavar="DIR", help=f"The data directory. [default: {PACKAGE_DATA}; with --home, data in it]"),
+    ] = None,
+    node_key: Annotated[str, typer.Option(metavar="KEY", help=f"The node key: {_KEY_HELP}")] = "",
+    submit_key: Annotated[str, typer.Option(metavar="KEY", help=f"The submit key: {_KEY_HELP}")] = "",
+    governance_key: Annotated[
+        str, typer.Option(metavar="KEY", help=f"The governance key: {_KEY_HELP} [default: govern-NAME.pem]")
+    ] = "",
+    encrypt: Annotated[bool, typer.Option("--encrypt", help="Encrypt all keys and secrets with a passphrase.")] = False,
+    passphrase_file: PassphraseFile = None,
+    governance_passphrase_file: GovernancePassphraseFile = None,
+) -> None:
+    """Create a node's keys, secret, TLS certificate, token and configuration.
+
+    The governance key, and the public file for the other members, are written to the current directory. Existing keys
+    are used, and never replaced.
+
+    Example: ledgerctl node init alpha --endpoint ledger.alpha.example --country GB
+    """
+    check_member_name(name, where="NAME")
+    endpoint = parse_endpoint(endpoint, where="--endpoint") if endpoint else ""
+    energy = energy_in_country({}, country, where="--country") if country else {}
+    directory = node_home_path(home)
+    settings = NodeSettings(
+        name=name,
+        home=directory,
+        data=(data or (PACKAGE_DATA if directory == DEFAULT_NODE_HOME else directory / "data")).absolute(),
+        endpoint=endpoint,
+        listen=parse_address(listen or default_listen(endpoint), where="--listen"),
+        api=parse_address(api, where="--api"),
+        country=energy.get("grid_zone", ""),
+        node_key=_key_place(node_key, directory / "node.pem"),
+        submit_key=_key_place(submit_key, directory / "submit.pem"),
+        governance_key=_key_place(governance_key, Path(f"govern-{name}.pem")),
+        public_file=Path(name + SUFFIX).absolute(),
+        passphrase_file=_if_node_can_read(passphrase_file, directory),
+    )
+    check_new_node(settings)
+
+    KEYS.use_file(passphrase_file)
+    GOVERNANCE.use_file(governance_passphrase_file)
+    lock = lock_for(directory / "secret")
+    if lock is None and (encrypt or passphrase_file is not None):
+        lock = choose_directory_lock(directory)
+    is_new_file = not is_token_uri(settings.governance_key) and not settings.governance_key.exists()
+    needs_governance_lock = is_new_file and (lock is not None or governance_passphrase_file is not None)
+    # The name selects where the passphrase comes from, whatever the key's file is called.
+    governance_lock = choose_lock(Path(f"govern-{name}.pem")) if needs_governance_lock else None
+    if lock is not None:
+        check_locks(directory, lock, governance_lock, KEYS.file)
+
+    member, kept = create_node(settings, lock=lock, governance_lock=governance_lock)
+    _print_created(settings, kept)
+    if energy:
+        print_assumptions(energy)
+    else:
+        print_line(f"Calls have no energy or CO2e until you set site_country in {NODE_CONFIG_FILE}.")
+    _print_what_to_share(settings, member)
+
+
+def _key_place(text: str, default: Path) -> Path:
+    return Path(text) if is_token_uri(text) else Path(text or default).absolute()
+
+
+def _if_node_can_read(file: Path | None, home: Path) -> Path | None:
+    """Return a file if it belongs to the user that runs the node. A pipe cannot be read again."""
+    if file is None or not os.path.isfile(file):  # noqa: PTH113 - Path.is_file raises without permission
+        return None
+    user = home.stat().st_uid if os.path.isdir(home) else os.geteuid()  # noqa: PTH112 - the same
+    return file.absolute() if file.stat().st_uid == user else None
+
+
+def _print_created(settings: NodeSettings, kept: list[Path]) -> None:
+    print_line(f"Created the node of {settings.name} in {settings.home}.")
+    if kept:
+        print_line(f"It uses what already existed: {', '.join(map(str, kept))}.")
+    if settings.endpoint:
+        print_line(f"Peers connect to {settings.endpoint}: open that port in your firewall.")
+    else:
+        print_line("Without --endpoint, the node only makes outbound connections.")
+    if find_marker(settings.home) is not None:
+        if settings.passphrase_file is None:
+            print_line(
+                "As a service, the node needs its passphrase in the systemd credential ledgerd.passphrase, or in the "
+                "file that passphrase_file names. See docs/operate/key-protection.md."
+            )
+        if any(path.parent == settings.home and not is_encrypted_file(path) for path in kept):
+            print_line(f"To encrypt the existing keys too, run: ledgerctl passphrase {shlex.quote(str(settings.home))}")
+    if is_token_uri(settings.node_key) or is_token_uri(settings.submit_key):
+        print_line("The node's user needs access to the token and its PIN. See docs/operate/key-protection.md.")
+    print_line("")
+
+
+def _print_what_to_share(settings: NodeSettings, member: MemberFile) -> None:
+    if not is_token_uri(settings.governance_key):
+        print_line(f"\nKeep this file offline: {settings.governance_key}")
+        print_line("It is your governance key, which signs your votes on members and rules, and cannot be recovered.")
+    print_line(f"\nSend this public file to the founder, or to a member of the chain: {settings.public_file}")
+    print_line(f"They will ask you by phone for its fingerprint: {member.fingerprint}")
+    print_line("\nWhen you have the chain's genesis file, run:")
+    print_line(f"  ledgerctl node join genesis.json{_home_option(settings.home)}")
+
+
+def _home_option(home: Path) -> str:
+    return "" if home == node_home_path() else f" --home {shlex.quote(str(home))}"
+
+
+@node_app.command()
+def join(
+    file: Annotated[Path, typer.Argument(help="The chain's genesis file.")],
+    *,
+    peer: Annotated[
+        list[str] | None,
+        typer.Option(metavar="HOST[:PORT]", help="A node to connect to besides those in the genesis; may be repeated."),
+    ] = None,
+    chain_id: Annotated[
+        str, typer.Option(metavar="ID", help="The chain's ID, as a member has confirmed it. [default: ask]")
+    ] = "",
+    home: NodeHome = None,
+) -> None:
+    """Configure the node for a chain: store its genesis file, and set the peers to connect to.
+
+    Example: ledgerctl node join genesis.json
+    """
+    directory = node_home_path(home)
+    if not os.path.isfile(directory / NODE_CONFIG_FILE):  # noqa: PTH113 - Path.is_file raises without permission
+        hint = "Create one with ledgerctl node init, or run this command as root or as the directory's owner"
+        raise ConfigError("no node was found", where=str(directory), hint=hint)
+    node = NodeDirectory(directory)
+    genesis = genesis_from_json(read_file(str(file), bytes_max=GENESIS_BYTES_MAX), where=str(file))
+    peers = [url if url.startswith("ws://") else parse_endpoint(url, where="--peer") for url in peer or []]
+    KEYS.use_file(node.config.passphrase_file and directory / node.config.passphrase_file)
+    plan = node.plan_join(genesis, peers)
+
+    print_genesis(genesis, str(file))
+    if plan.member_id is None:
+        print_line("\nYour node key is not in this genesis file, so the node will wait until the members admit it.")
+        print_line("If you are meant to be a founder, ask for a genesis file that was made from your member file.")
+    _confirm_chain(chain_id_of(genesis).hex(), chain_id)
+    node.join(plan)
+    _print_joined(node, plan)
+
+
+def _confirm_chain(actual: str, confirmed: str) -> None:
+    """Raise ConfigError unless the user confirms the chain's ID."""
+    if confirmed:
+        if confirmed.strip().lower() != actual:
+            hint = "Get the genesis file again, and do not use this one"
+            raise ConfigError(
+                "the chain's ID differs", where="--chain-id", expected=confirmed, actual=actual, hint=hint
+            )
+        return
+    print_line(f"\nChain ID: {actual}")
+    print_line("Call a member that did not send you this file, on a number that you already know.")
+    try:
+        is_confirmed = typer.confirm("Did they read out the same ID?", default=None)
+    except typer.Abort:
+        is_confirmed = False
+    if not is_confirmed:
+        hint = "Nothing was changed. In a script, pass the confirmed ID with --chain-id"
+        raise ConfigError("the chain's ID was not confirmed", hint=hint)
+
+
+def _print_joined(node: NodeDirectory, plan: JoinPlan) -> None:
+    role = f"as the founding member {plan.member_id}" if plan.member_id else "with await_admission = true"
+    print_line(f"\nConfigured {node.config_file} for {plan.genesis.name}, {role}.")
+    print_line(f"Peers: {', '.join(plan.peers) or 'none'}")
+    if plan.skipped:
+        print_line(f"Left out, because they lack TLS and allow_plaintext is not set: {', '.join(plan.skipped)}")
+    if not plan.peers and node.config.endpoint == NO_ENDPOINT and len(plan.genesis.members) > 1:
+        print_line("This node has neither peers nor an endpoint. Repeat this command with --peer HOST:PORT.")
+    is_packaged = node.home == DEFAULT_NODE_HOME
+    start = (
+        "systemctl enable --now ledgerd" if is_packaged else f"ledgerd --config {shlex.quote(str(node.config_file))}"
+    )
+    print_line(f"\nNext, start the node, or restart it if it is running, and check it:\n  {start}")
+    print_line(f"  ledgerctl doctor{_home_option(node.home)}")
