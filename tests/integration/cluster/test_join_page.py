@@ -96,7 +96,7 @@ def test_four_members_found_a_chain_and_admit_a_fifth(tmp_path):
 
         printed = alpha.type("Admit a member")
         assert set(FINGERPRINT.findall(printed)) == {fingerprints[4]}
-        proposal = re.search(r"ledgerctl approve (\w+)", printed)[1]
+        proposal = re.search(r"ledgerctl approve (\w{16})", printed)[1]
         for member in (beta, gamma):
             wait_until("the proposal is open", lambda member=member: proposal in member.run("ledgerctl proposals"))
             printed = member.type("Admit a member", 1, proposal)
