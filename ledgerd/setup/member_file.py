@@ -5,6 +5,7 @@ Source: docs/start/join.md, "Create your node".
 
 from __future__ import annotations
 
+import re
 from hashlib import sha256
 from pathlib import Path
 from typing import Final
@@ -53,6 +54,13 @@ def fingerprint_digits(digest: bytes) -> str:
     """Return a hash as digits that people can read to each other, in groups of four."""
     digits = f"{int.from_bytes(digest) % 10**FINGERPRINT_DIGITS:0{FINGERPRINT_DIGITS}}"
     return " ".join(digits[start : start + 4] for start in range(0, FINGERPRINT_DIGITS, 4))
+
+
+def check_member_name(name: str, *, where: str) -> None:
+    """Raise ConfigError unless a name can be a member's."""
+    if not re.fullmatch(r"[a-z0-9][a-z0-9-]{0,31}", name):
+        expected = "up to 32 lower-case letters, digits and hyphens, e.g. alpha-telecom"
+        raise ConfigError("invalid carrier name", where=where, expected=expected, actual=name)
 
 
 def names_member_file(text: str) -> bool:

@@ -13,7 +13,6 @@ from ledgerd.base.runtime.keys.protected_files import choose_lock
 from ledgerd.carrier.installation.creation import create_carrier
 from ledgerd.carrier.installation.directory import Carrier, CarrierSettings
 from ledgerd.carrier.installation.endpoint import DEFAULT_PORT, default_listen, parse_endpoint
-from ledgerd.cli.carrier.pairing import check_member_name
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.energy_assumptions import print_assumptions
 from ledgerd.cli.common.passphrase_options import (
@@ -25,6 +24,7 @@ from ledgerd.cli.common.passphrase_options import (
 from ledgerd.intake.config.energy_options import energy_in_country
 from ledgerd.intake.config.options import SITE_COUNTRY_HELP, parse_address
 from ledgerd.setup.carrier_location import HOME_VARIABLE, home_path
+from ledgerd.setup.member_file import check_member_name
 
 
 def init(

@@ -29,6 +29,7 @@ from ledgerd.cli.ctl.govern import proposal_status_lines
 from ledgerd.cli.ctl.signing import Change, SigningOptions, open_signer, sign_and_submit
 from ledgerd.remote import ApiFault, Client
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, member_keys
+from ledgerd.setup.member_file import check_member_name
 
 PROPOSAL_DAYS: Final = 7
 PROBE_TIMEOUT_S: Final = 5.0
@@ -103,7 +104,7 @@ def invite(
 
 def _check_partners(carrier: Carrier, partners: list[str], shared: str) -> None:
     for name in partners:
-        pairing.check_member_name(name, where="PARTNERS")
+        check_member_name(name, where="PARTNERS")
     if len({carrier.name, *partners}) != len(partners) + 1:
         raise ConfigError("partner names must be unique and must differ from your own", where="PARTNERS")
     if shared and not re.fullmatch(r"[a-z0-9][a-z0-9._-]{0,63}", shared):

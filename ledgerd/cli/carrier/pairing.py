@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -61,13 +60,6 @@ GovernanceKey = Annotated[
         help="Governance key file (PEM), if it is not in the carrier's directory.",
     ),
 ]
-
-
-def check_member_name(name: str, *, where: str) -> None:
-    """Raise ConfigError unless a name can be a member's."""
-    if not re.fullmatch(r"[a-z0-9][a-z0-9-]{0,31}", name):
-        expected = "up to 32 lower-case letters, digits and hyphens, e.g. alpha-telecom"
-        raise ConfigError("invalid carrier name", where=where, expected=expected, actual=name)
 
 
 def open_as_owner(home: Path | None) -> Carrier:

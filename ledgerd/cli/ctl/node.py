@@ -15,7 +15,6 @@ from ledgerd.base.runtime.keys.passphrases import GOVERNANCE, KEYS
 from ledgerd.base.runtime.keys.protected_files import choose_lock, find_marker, is_encrypted_file, lock_for
 from ledgerd.base.runtime.keys.token_uri import is_token_uri
 from ledgerd.carrier.installation.endpoint import DEFAULT_PORT, default_listen, parse_endpoint
-from ledgerd.cli.carrier.pairing import check_member_name
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.energy_assumptions import print_assumptions
 from ledgerd.cli.common.output import print_line, read_file
@@ -29,7 +28,7 @@ from ledgerd.cli.ctl.genesis import print_genesis
 from ledgerd.intake.config.energy_options import energy_in_country
 from ledgerd.intake.config.options import NO_ENDPOINT, SITE_COUNTRY_HELP, parse_address
 from ledgerd.setup.carrier_location import DEFAULT_NODE_HOME, HOME_VARIABLE, NODE_CONFIG_FILE, node_home_path
-from ledgerd.setup.member_file import SUFFIX, MemberFile
+from ledgerd.setup.member_file import SUFFIX, MemberFile, check_member_name
 from ledgerd.setup.node_creation import NodeSettings, check_new_node, create_node
 from ledgerd.setup.node_directory import JoinPlan, NodeDirectory
 
