@@ -48,6 +48,8 @@ SLOW_S: Final = 60.0
 SLOW_BYTES: Final = 6_000
 """An audit ends with an error if a node sends fewer bytes than this within SLOW_S seconds of waiting."""
 _PASSING_STATUSES: Final = frozenset({429, 502, 503, 504})
+_LASTING_CODES: Final = frozenset({ArchiveUnavailable.code, StoreDamaged.code, StoreError.code})
+"""Faults that have such a status too, but that waiting does not cure."""
 EXPORT_PATH: Final = "/v1/export"
 
 AddArchivedBlocks = Callable[[Store, bytes, Path], Store]
@@ -341,7 +343,7 @@ class NodeSource(ExportSource):
             elif error.status == http.HTTPStatus.NOT_FOUND:
                 hint = "Use the node's API address, not its peer address"
             text = f"{error.status} {error.problem.get('detail', error.what)}"
-            is_passing = error.status in _PASSING_STATUSES and error.code != ArchiveUnavailable.code
+            is_passing = error.status in _PASSING_STATUSES and error.code not in _LASTING_CODES
             kind = _NodeAway if is_passing else StoreError
             raise kind("the node did not return its chain", where=self._url, actual=text, hint=hint) from None
 
