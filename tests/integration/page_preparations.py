@@ -300,6 +300,7 @@ PREPARE: dict[tuple[str, str], Callable[[Desk], None]] = {
     ("docs/connect/streaming.md", "Troubleshooting"): with_streams,
     ("docs/connect/streaming.md", "Try it"): with_viewer,
     ("docs/connect/voice-metrics.md", "Five minutes"): files("vq-reports/rfc6035-session.txt as report.txt"),
+    ("docs/operate/history.md", "Three ways to join"): with_admitted_node,
     ("docs/start/install.md", "Development"): on_its_own,
 }
 """By document and heading; where nothing is named, what the desk has is enough."""

@@ -51,6 +51,8 @@ CI_TESTS = (
     "tests/integration/cluster/test_cluster.py::test_finality_stops_without_a_quorum_and_resumes_with_one",
     "tests/integration/cluster/test_governance.py",
     "tests/integration/cluster/test_backfill.py",
+    "tests/integration/cluster/test_join_page.py",
+    "tests/integration/node/test_listeners.py",
     "tests/integration/carrier/leaving/test_lost_quorum.py",
     "tests/integration/legs/test_true_health.py",
     "tests/integration/node/api/governance/test_halt_check.py",

@@ -1,6 +1,6 @@
 """Fetches a snapshot into an empty store, before the node itself starts.
 
-Source: docs/start/join.md, "Join by a snapshot".
+Source: docs/operate/history.md, "Three ways to join".
 """
 
 from __future__ import annotations

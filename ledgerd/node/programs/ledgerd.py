@@ -302,7 +302,8 @@ async def running_node(
         archive = open_archive(config)
         store = stack.enter_context(closing(LevelStore(config.data)))
         if needs_snapshot(config, store):
-            api = await join_by_snapshot(config, genesis, store, key, serve, stop or asyncio.Event())
+            keys = [key] if next_key is None else [key, next_key]
+            api = await join_by_snapshot(config, genesis, store, keys, serve, stop or asyncio.Event())
             config = replace(config, api=api)
         await asyncio.to_thread(plan_backfill, config, genesis, store, archive)
         node = Node(

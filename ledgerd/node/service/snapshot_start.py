@@ -1,13 +1,13 @@
 """Starts a node by fetching a snapshot first; meanwhile its API reports the progress.
 
-Source: docs/start/join.md, "Join by a snapshot".
+Source: docs/operate/history.md, "Three ways to join".
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack
 
 from aiohttp import web
@@ -45,7 +45,7 @@ class Stopped(Exception):
 
 
 async def join_by_snapshot(
-    config: NodeConfig, genesis: Genesis, store: Store, key: PrivateKey, listen: Listen, stop: asyncio.Event
+    config: NodeConfig, genesis: Genesis, store: Store, keys: Sequence[PrivateKey], listen: Listen, stop: asyncio.Event
 ) -> Address:
     """Fetch a snapshot into ``store``, while an API reports the progress; return the address of this API.
 
@@ -69,16 +69,19 @@ async def join_by_snapshot(
     async with AsyncExitStack() as stack:
         api = await listen(stack, make_progress_api(joining, config.allowed_hosts), config.api, "--api")
         get_log("ledgerd").info("joining by a snapshot", api=f"http://{api}", chain=genesis.name)
-        await fetch_snapshot(config, genesis, key, joining, stop)
+        await fetch_snapshot(config, genesis, keys, joining, stop)
     return api
 
 
 async def fetch_snapshot(
-    config: NodeConfig, genesis: Genesis, key: PrivateKey, joining: SnapshotJoin, stop: asyncio.Event
+    config: NodeConfig, genesis: Genesis, keys: Sequence[PrivateKey], joining: SnapshotJoin, stop: asyncio.Event
 ) -> None:
-    """Connect to the peers, and run a transfer. Raises StoreError, ProgramTooOld, and Stopped once ``stop`` is set."""
+    """Connect to the peers, and run a transfer. Raises StoreError, ProgramTooOld, and Stopped once ``stop`` is set.
+
+    keys: the node key, and the next one during or after a rotation.
+    """
     # Only for checking the keys of peers, which needs just the genesis.
-    node = Node(genesis, MemoryStore(), key=key, is_joining=True)
+    node = Node(genesis, MemoryStore(), key=keys[0], next_key=next(iter(keys[1:]), None), is_joining=True)
     log = get_log("peering")
 
     def on_peer_up(peer: AuthenticatedPeer) -> None:
@@ -89,15 +92,20 @@ async def fetch_snapshot(
         log.info("peer down", peer=peer_id.hex(), reason=reason)
         joining.peer_down(peer_id)
 
+    def on_refused(address: str, reason: str) -> None:
+        log.warning("peer connection failed", address=address, reason=reason)
+        if not transport.peers:
+            node.identity.offer_other_key(reason)
+
     transport = Transport(
         TransportConfig(config.peers, "", config.allow_plaintext),
-        key=key,
+        key=lambda: node.identity.connection_key,
         chain_id=node.chain_id,
         node_key=node.identity.node_key,
         on_message=joining.receive,
         on_peer_up=on_peer_up,
         on_peer_down=on_peer_down,
-        on_refused=lambda address, reason: log.warning("peer connection failed", address=address, reason=reason),
+        on_refused=on_refused,
         is_producer_or_candidate=node.identity.is_producer_or_candidate,
         may_have_joined=node.identity.may_have_joined,
     )

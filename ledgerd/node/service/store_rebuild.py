@@ -158,7 +158,7 @@ async def _rebuild_index(
     get_log("store").error("repairing damaged rows", error=describe_damage(damage), height=kept.final_height)
     progress = _Progress(kept.final_height)
     async with _serve_progress(config, progress, listen):
-        path = await _begin_new_store(config, genesis, keys[0], progress, stop, can_replay=can_replay)
+        path = await _begin_new_store(config, genesis, keys, progress, stop, can_replay=can_replay)
         with closing(LevelStore(path)) as store:
             next_key = keys[1] if keys[1:] else None
             node = Node(genesis, store, key=keys[0], next_key=next_key, is_joining=True, is_observer=True)
@@ -212,7 +212,13 @@ async def _serve_progress(config: NodeConfig, progress: _Progress, listen: Liste
 
 
 async def _begin_new_store(
-    config: NodeConfig, genesis: Genesis, key: PrivateKey, progress: _Progress, stop: asyncio.Event, *, can_replay: bool
+    config: NodeConfig,
+    genesis: Genesis,
+    keys: Sequence[PrivateKey],
+    progress: _Progress,
+    stop: asyncio.Event,
+    *,
+    can_replay: bool,
 ) -> Path:
     """Make a new store with a snapshot, or else with the old transactions; return its path.
 
@@ -223,7 +229,7 @@ async def _begin_new_store(
         try:
             with closing(_TimedStore(path)) as store:
                 progress.snapshot = SnapshotJoin(genesis, store)
-                await _fetch_snapshot(config, genesis, key, progress.snapshot, store, stop)
+                await _fetch_snapshot(config, genesis, keys, progress.snapshot, store, stop)
         except _NoSnapshot as error:
             if not can_replay:
                 raise
@@ -242,14 +248,14 @@ async def _begin_new_store(
 async def _fetch_snapshot(
     config: NodeConfig,
     genesis: Genesis,
-    key: PrivateKey,
+    keys: Sequence[PrivateKey],
     joining: SnapshotJoin,
     store: _TimedStore,
     stop: asyncio.Event,
 ) -> None:
     """Run the transfer of a snapshot into ``store``. Raises StoreError if no peer sends one, and Stopped."""
     over = asyncio.Event()
-    task = asyncio.create_task(fetch_snapshot(config, genesis, key, joining, over))
+    task = asyncio.create_task(fetch_snapshot(config, genesis, keys, joining, over))
     try:
         await _watch_transfer(task, joining, store, stop)
     finally:

@@ -24,7 +24,7 @@ def test_impossible_snapshot_join_fails_at_once(peers: tuple[str, ...], where: s
     """Without peers, or by a chain that may have counted what its state will never name."""
     config = NodeConfig(initial_sync="snapshot", peers=peers)
     with pytest.raises(ConfigError) as caught:
-        asyncio.run(join_by_snapshot(config, GENESIS, MemoryStore(), NODE_KEYS["alba"], listen, asyncio.Event()))  # type: ignore[arg-type]
+        asyncio.run(join_by_snapshot(config, GENESIS, MemoryStore(), [NODE_KEYS["alba"]], listen, asyncio.Event()))  # type: ignore[arg-type]
     assert caught.value.where == where
 
 
