@@ -28,7 +28,13 @@ def guess_platforms(begin: bytes, adapters: Mapping[str, Adapter]) -> list[str]:
     """Return the platforms that may have written a file, the most likely first. ``begin``: the first bytes."""
     if is_capture(begin):
         return [CAPTURES]
-    begin = begin[: begin.rfind(b"\n") + 1] or begin
+    whole_lines = begin[: begin.rfind(b"\n") + 1] or begin
+    platforms = _rank_platforms(whole_lines, adapters)
+    # The last line is usually cut off, but it may also end a short file, such as indented JSON.
+    return platforms if platforms or whole_lines == begin else _rank_platforms(begin, adapters)
+
+
+def _rank_platforms(begin: bytes, adapters: Mapping[str, Adapter]) -> list[str]:
     names = find_column_names(begin)
     scores: dict[str, tuple[int, int]] = {}
     for name, adapter in adapters.items():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
@@ -32,3 +33,11 @@ def test_a_plain_table_is_not_taken_for_a_pbx(text: str) -> None:
 def test_a_log_of_3cx_is_recognised() -> None:
     log = Path(__file__).parents[2] / "fixtures" / "mapped" / "3cx-cdr.log"
     assert choose_adapter("", OPTIONS, log.read_bytes())[0] == "3cx"
+
+
+@pytest.mark.parametrize("ending", ["", "\n", "\r\n"])
+def test_indented_json_is_recognised_with_or_without_a_last_line_break(ending: str) -> None:
+    times = {"start_uepoch": "1795231127000000", "end_uepoch": "1795231189000000"}
+    variables = {"uuid": "1", "sip_call_id": "one@example.com", "hangup_cause": "USER_BUSY", **times}
+    text = json.dumps({"core-uuid": "0", "variables": variables}, indent=2) + ending
+    assert choose_adapter("", OPTIONS, text.encode())[0] == "freeswitch"
