@@ -24,6 +24,7 @@ from ledgerd.node.api.calls import routing, user_endpoints
 from ledgerd.node.api.chain import streamed_responses, transparency_log
 from ledgerd.node.api.context import CONTEXT, ApiParts, Context
 from ledgerd.node.api.explorer import endpoints as explorer
+from ledgerd.node.api.ingest.agent_hint import refer_to_agent
 from ledgerd.node.api.metrics import Metrics
 from ledgerd.node.api.openapi import ROUTES
 from ledgerd.node.api.ordinary_cdrs import OrdinaryCdrBuilder
@@ -49,6 +50,7 @@ def make_app(node: Backend, parts: ApiParts) -> web.Application:
             request_count_middleware(node.counters),
             problem_middleware,
             host_check_middleware(parts.hosts),
+            refer_to_agent,
             reject_unknown_parameters,
             load_archived_blocks(node),
         ]
