@@ -17,6 +17,7 @@ PTIME_S = 0.020
 SAMPLES_PER_PACKET = 160
 CLOCK_HZ = 8000
 PCMA = 8
+TELEPHONE_EVENT = 101
 RTCP_INTERVAL_S = 1.1
 """Shorter than RFC 3550 has it, so that a call of seconds yields several reports; rtpengine keeps one a second."""
 NTP_EPOCH_S = 2_208_988_800
@@ -60,6 +61,9 @@ class Reception:
         if self.drop_every and seq % self.drop_every == 0:
             return
         self.received += 1
+        if packet[1] & 0x7F == TELEPHONE_EVENT:
+            # The packets of one key press share a timestamp, which would look like jitter.
+            return
         transit = now_s * self.clock_hz - stamp
         self.jitter += (abs(transit - self.last_transit) - self.jitter) / 16
         self.last_transit = transit

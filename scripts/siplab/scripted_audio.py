@@ -17,16 +17,20 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from siplab.media import PTIME_S, Reception, ntp_now
+from siplab.media import PTIME_S, TELEPHONE_EVENT, Reception, ntp_now
 from siplab.places import Place
 
 SO_TIMESTAMP = 29
 TICKS_PER_READ = 10
 COMFORT_NOISE = 13
+RTCP_TYPES = range(200, 208)
 OPUS_SILENT_TICKS = 20
 """During silence, Opus sends a packet every 400 ms."""
 TALK_SPURT_S = 3
 """With silence suppression, a phone talks for so long, and then pauses for as long."""
+KEY_TICKS = 5
+KEY_INTERVAL_TICKS = 12
+"""A key is held for 100 ms, and the next one follows 140 ms later."""
 
 _ports = itertools.cycle(range(10_000, 32_000, 2))
 """Below those that the kernel hands out by itself."""
@@ -89,6 +93,11 @@ class AudioScript:
     suppresses_silence: bool = False
     new_source_s: float = math.inf
     """When it changes its SSRC."""
+    keys: Span = NEVER
+    """When it sends key presses (RFC 4733), and no report is due."""
+    has_audio_during_keys: bool = False
+    is_behind_nat: bool = False
+    """Its session description names an address at which it receives nothing."""
 
 
 class _EvenLoss:
@@ -149,10 +158,12 @@ class ScriptedAudio:
                 new_source_s = math.inf
                 self._begin_source()
             stamp = (self._first_stamp + round(at_s * self._codec.clock_hz)) & 0xFFFFFFFF
-            self._send_rtp(at_s, stamp)
+            is_pressing = self._script.keys.covers(at_s) and self._press_key(tick, at_s, stamp)
+            if not is_pressing or self._script.has_audio_during_keys:
+                self._send_rtp(at_s, stamp)
             if tick % TICKS_PER_READ == 0:
                 self.read(at_s)
-            if at_s >= report_at_s:
+            if at_s >= report_at_s and not self._script.keys.covers(at_s):
                 report_at_s += self._report_s
                 self._send_report(at_s, stamp)
             await asyncio.sleep(started_s + at_s + PTIME_S - time.monotonic())
@@ -165,17 +176,37 @@ class ScriptedAudio:
             if packet[1] == 200:
                 if source := self._heard.get(packet[4:8]):
                     source.take_rtcp(packet, arrived_s)
+            elif packet[1] in RTCP_TYPES:
+                continue
             elif not (self._script.lossy.covers(at_s) and self._loss_after.takes_packet()):
                 self.received += 1
                 self._heard.setdefault(packet[8:12], Reception(clock_hz=self._codec.clock_hz)).take_rtp(
                     packet, arrived_s
                 )
 
+    def skipped_percent(self) -> float:
+        """Return the share of sequence numbers that it has not heard, for a sender that does not count its packets."""
+        expected = sum(source.last_seq - source.first_seq + 1 for source in self._heard.values())
+        return 100 - 100 * self.received / expected if expected else 100
+
     def _begin_source(self) -> None:
         self._ssrc = secrets.randbits(32)
         self._seq = secrets.randbits(15)
         self._first_stamp = secrets.randbits(24)
         self._source_packets = 0
+
+    def _press_key(self, tick: int, at_s: float, stamp: int) -> bool:
+        """Send the next packet of a key press, or its last one three times; return whether a key is down."""
+        held_ticks = tick % KEY_INTERVAL_TICKS
+        if held_ticks >= KEY_TICKS:
+            return False
+        samples = round(self._codec.clock_hz * PTIME_S)
+        is_end = held_ticks == KEY_TICKS - 1
+        event = struct.pack("!BBH", tick // KEY_INTERVAL_TICKS % 10, 0x8A if is_end else 10, samples * (held_ticks + 1))
+        marked_type = TELEPHONE_EVENT | (0 if held_ticks else 0x80)
+        for _ in range(3 if is_end else 1):
+            self._send_packet(at_s, marked_type, (stamp - samples * held_ticks) & 0xFFFFFFFF, event)
+        return True
 
     def _send_rtp(self, at_s: float, stamp: int) -> None:
         script = self._script
@@ -194,6 +225,10 @@ class ScriptedAudio:
             payload = b"\x78"
         else:
             return
+        self._send_packet(at_s, marked_type, stamp, payload)
+
+    def _send_packet(self, at_s: float, marked_type: int, stamp: int, payload: bytes) -> None:
+        script = self._script
         self._seq = (self._seq + 1) & 0xFFFF
         self._source_packets += 1
         self.sent += 1

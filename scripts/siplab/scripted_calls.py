@@ -5,11 +5,15 @@ from __future__ import annotations
 import asyncio
 import re
 import secrets
-from contextlib import ExitStack, closing
+from contextlib import AsyncExitStack, ExitStack, closing
 from dataclasses import dataclass
+from pathlib import Path
 from typing import NamedTuple
 
+from siplab.media import TELEPHONE_EVENT
+from siplab.phone import press_keys, start_baresip
 from siplab.places import Place
+from siplab.programs import free_udp_port
 from siplab.scripted_audio import CODECS, COMFORT_NOISE, VIDEO, AudioScript, Codec, ScriptedAudio, Span
 from siplab.sip import Dialog, Endpoint, Message, new_branch, reply, sdp_address, uri_of
 
@@ -18,6 +22,7 @@ CALLEE = "+12125550199"
 RINGING_S = 0.5
 RINGBACK_S = 2
 NO_ADDRESS = "0.0.0.0"  # noqa: S104 - only in session descriptions
+_SRTP_KEY = "a=crypto:1 AES_CM_128_HMAC_SHA1_80 inline:" + "A" * 40
 _ANSWERING_MODES = {"sendonly": "recvonly", "inactive": "inactive"}
 
 
@@ -39,6 +44,8 @@ class CallScript:
     """Another phone, which does not answer, first sends ringback."""
     video: str = ""
     """The position of a video line: ``first``, ``second``, or ``declined`` for a first one that is refused."""
+    offers_srtp: bool = False
+    """The offer has an audio line with SRTP before the plain one, and the answer refuses it."""
     hold: Span | None = None
     """When the caller holds the call."""
     hold_mode: str = "sendonly"
@@ -46,6 +53,8 @@ class CallScript:
     fax_s: float | None = None
     """When the call changes to T.38."""
     is_ended_by_callee: bool = False
+    is_from_baresip: bool = False
+    """The caller is baresip, which keys in a number just before the callee hangs up."""
 
 
 class HeardCall(NamedTuple):
@@ -65,6 +74,7 @@ class _Phone(Endpoint):
         options = {"report_s": script.report_s, "is_muxed": script.is_muxed}
         self.audio = stack.enter_context(closing(ScriptedAudio(place, script.codec, own, **options)))
         self.video = stack.enter_context(closing(ScriptedAudio(place, VIDEO, AudioScript(), **options)))
+        self._media_host = private_host(place) if own.is_behind_nat else place.host
         self.tag = f"{secrets.token_hex(16)}.lab"
         self._requests: asyncio.Queue[Message] = asyncio.Queue()
         self._seen: set[str] = set()
@@ -85,11 +95,18 @@ class _Phone(Endpoint):
     def describe(self, *, is_offer: bool, mode: str = "sendrecv") -> str:
         """Return its session description."""
         script = self.script
-        preferred = [CODECS[CODECS.index(script.codec) - 1]] if is_offer else []
-        codecs = [*preferred, script.codec]
+        preferred = CODECS[CODECS.index(script.codec) - 1]
+        codecs = [preferred, script.codec] if is_offer else [script.codec]
         types = " ".join(str(codec.payload_type) for codec in codecs)
         shared = ["a=sendrecv" if mode == NO_ADDRESS else f"a={mode}", *(["a=rtcp-mux"] if script.is_muxed else [])]
-        audio = [f"m=audio {self.audio.port} RTP/AVP {types} {COMFORT_NOISE}", *(codec.rtpmap for codec in codecs)]
+        types += f" {COMFORT_NOISE} {TELEPHONE_EVENT}"
+        events = f"a=rtpmap:{TELEPHONE_EVENT} telephone-event/{script.codec.clock_hz}"
+        names = [*(codec.rtpmap for codec in codecs), events]
+        audio = [f"m=audio {self.audio.port} RTP/AVP {types}", *names]
+        if script.offers_srtp:
+            # Such a call has no video, so that port is free.
+            offered = [f"m=audio {self.video.port} RTP/SAVP {types}", *names, _SRTP_KEY, *shared]
+            audio = [*(offered if is_offer else [f"m=audio 0 RTP/SAVP {preferred.payload_type}"]), *audio]
         video_port = 0 if script.video == "declined" and not is_offer else self.video.port
         video = [f"m=video {video_port} RTP/AVP {VIDEO.payload_type}", VIDEO.rtpmap, *shared]
         if mode == "fax":
@@ -99,7 +116,7 @@ class _Phone(Endpoint):
         else:
             media = [*(video if script.video else []), *audio, *shared]
         self._version += 1
-        address = mode if mode == NO_ADDRESS else self.host
+        address = mode if mode == NO_ADDRESS else self._media_host
         session = ["v=0", f"o=- 1 {self._version} IN IP4 {self.host}", "s=-", f"c=IN IP4 {address}", "t=0 0"]
         return "\r\n".join([*session, *media, ""])
 
@@ -107,13 +124,47 @@ class _Phone(Endpoint):
         """Send media to where the other side's session description wants it."""
         session, *media = re.split(r"(?m)^(?=m=)", description)
         # An address in the audio's own section takes precedence.
-        self.audio.peer = sdp_address(next(section for section in media if section.startswith("m=audio")) + session)
+        self.audio.peer = sdp_address([section for section in media if section.startswith("m=audio")][-1] + session)
         if video := re.search(r"^m=video (\d+)", description, re.MULTILINE):
             self.video.peer = (self.audio.peer[0], int(video[1]))
 
     async def play(self) -> None:
         streams = [self.audio, self.video] if self.script.video in {"first", "second"} else [self.audio]
         await asyncio.gather(*(stream.play(self.script.talk_s) for stream in streams))
+
+
+def private_host(place: Place) -> str:
+    """Return the address that a phone behind NAT names: the next but one, which no phone has."""
+    network, _, number = place.host.rpartition(".")
+    return f"{network}.{int(number) + 2}"
+
+
+async def place_baresip_call(
+    proxy: tuple[str, int], places: tuple[Place, Place], script: CallScript, folder: Path
+) -> HeardCall:
+    """Like ``place_call``, with baresip as the caller. Only the callee counts what it hears."""
+    async with AsyncExitStack() as stack:
+        callee = _Phone(proxy, places[1], script, script.callee, stack.enter_context(ExitStack()))
+        await callee.open()
+        stack.callback(callee.close)
+        console_port = free_udp_port()
+        target = f"{callee.host}:{callee.port}"
+        baresip = await start_baresip(
+            folder, proxy, CALLEE, domain=target, host=places[0].host, console_port=console_port
+        )
+        stack.push_async_callback(baresip.stop)
+        invite = await callee.next_request()
+        callee.respond(invite, 180)
+        await asyncio.sleep(RINGING_S)
+        callee.respond(invite, 200, callee.describe(is_offer=False))
+        ack = await callee.next_request()
+        callee.aim_at(invite.body)
+        await asyncio.gather(callee.play(), press_keys(console_port, script.talk_s - 4, script.talk_s - 0.3))
+        call_id = invite.one("Call-ID")
+        contact = uri_of(invite.one("Contact"))
+        await callee.bye(Dialog(call_id, ack.one("To"), ack.one("From"), contact, invite.all("Record-Route")))
+        callee.audio.read(script.talk_s)
+        return HeardCall(call_id, 0, callee.audio.skipped_percent())
 
 
 async def place_call(proxy: tuple[str, int], places: tuple[Place, Place], script: CallScript) -> HeardCall:

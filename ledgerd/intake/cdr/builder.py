@@ -43,8 +43,13 @@ from ledgerd.intake.cdr.emergency import is_emergency_call
 from ledgerd.intake.cdr.energy_profile import EnergyProfile
 from ledgerd.intake.cdr.numbers import find_callee, normalize_party
 from ledgerd.intake.cdr.partner_references import PartnerReferences
-from ledgerd.intake.cdr.platforms.codec_names import find_codecs
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.intake.cdr.platforms.quality.key_presses import (
+    KEY_OCTETS,
+    count_key_packets,
+    find_call_codec,
+    find_side_codec,
+)
 from ledgerd.intake.cdr.record_quality import add_quality, add_signal_levels, has_valid_quality
 from ledgerd.intake.cdr.sensitive_calls import NO_LIST, SensitiveCallDetector, round_times
 from ledgerd.intake.cdr.streaming_session_records import make_streaming_session_record
@@ -134,7 +139,8 @@ def make_record(
     warnings = list(call.notes)
     call = _drop_impossible_counters(_order_times(call, warnings), warnings)
     leg = profile.leg if call.leg is None else call.leg
-    sent, received = _sent_and_received(call, leg)
+    audio = _without_key_presses(call, warnings)
+    sent, received = _sent_and_received(audio, leg)
     record = CallRecord(
         version=1,
         service=_service_of(call, profile),
@@ -147,14 +153,14 @@ def make_record(
         sip_code=call.sip_code,
         q850_cause=call.q850_cause,
         released_by=call.released_by,
-        codec=choose_codec(call, leg, warnings),
+        codec=choose_codec(audio, leg, warnings),
         packets_sent=sent[0],
         packets_received=received[0],
         octets_sent=sent[1],
         octets_received=received[1],
         quality=None,
         levels=None,
-        energy=compute_energy(call, profile.energy, warnings),
+        energy=compute_energy(audio, profile.energy, warnings),
     )
     return _add_conference(
         add_signal_levels(add_quality(record, call, warnings), call, warnings), call, warnings
@@ -255,6 +261,35 @@ def _possible_counters(
     return packets, octets
 
 
+def _without_key_presses(call: SourceCall, warnings: list[str]) -> SourceCall:
+    """Return ``call`` without the packets of key presses, for each side that has too many packets for its codec."""
+    codec = find_call_codec(call)
+    if codec is None or not codec.packet_us or call.topology is not None:
+        return call
+    most = packets_possible(codec, call.end_ms - call.setup_ms)
+
+    def audio_counters(side: str, packets: int | None, octets: int | None) -> tuple[int | None, int | None]:
+        # A far larger surplus has another cause, such as shorter packets or a wrong duration.
+        if not packets or not most < packets <= most + most // 2:
+            return packets, octets
+        keys = count_key_packets(call, packets, octets)
+        if packets - keys > most:
+            # The octets do not show key presses among packets of varying size, but a relay names the codec reliably.
+            if call.relayed is None or find_side_codec(call, packets, octets) is not codec:
+                return packets, octets
+            keys = packets - most
+            warnings.append(f"{keys} {side} packets left out as key presses: {codec.name} cannot send so many")
+        return packets - keys, octets and max(octets - KEY_OCTETS * keys, 0)
+
+    caller = audio_counters("caller", call.caller_packets, call.caller_octets)
+    callee = audio_counters("callee", call.callee_packets, call.callee_octets)
+    if (caller[0], callee[0]) == (call.caller_packets, call.callee_packets):
+        return call
+    return replace(
+        call, caller_packets=caller[0], caller_octets=caller[1], callee_packets=callee[0], callee_octets=callee[1]
+    )
+
+
 def private_fields(call: SourceCall, region: str = "", parties: tuple[str, str] = ("", "")) -> dict[str, str]:
     """Return the private fields of ``call`` by name. Numbers without a country code belong to ``region``.
 
@@ -300,23 +335,12 @@ def choose_codec(call: SourceCall, leg: Leg, warnings: list[str]) -> int:
     """
     if not call.codec:
         return 0
-    rows = find_codecs(call.codec)
-    if not rows:
+    chosen = find_call_codec(call)
+    if chosen is None:
         # If the columns of a file are shifted, there may be a phone number, and other people may see warnings.
         name = call.codec if _CODEC_NAME.fullmatch(call.codec) else mask_text(call.codec)
         warnings.append(f"codec {name} is not in the registry: recorded as unknown")
         return 0
-    caller_packets = call.caller_packets or 0
-    callee_packets = call.callee_packets or 0
-    # The mean payload octets of a packet from each side, rounded; -1, which no codec has, if there were no packets.
-    from_caller = ((call.caller_octets or 0) + caller_packets // 2) // caller_packets if caller_packets else -1
-    from_callee = ((call.callee_octets or 0) + callee_packets // 2) // callee_packets if callee_packets else -1
-    chosen = rows[0]
-    for codec in rows:
-        payload_octets = codec.payload_octets
-        if payload_octets and payload_octets in (from_caller, from_callee):
-            chosen = codec
-            break
     streams = (1, 1) if call.topology is None else count_streams_in(Conference(call.topology, call.participants))
     excess = _excess_media(chosen, call.end_ms - call.setup_ms, _sent_and_received(call, leg), streams)
     if excess:

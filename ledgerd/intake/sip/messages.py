@@ -280,10 +280,12 @@ def last_number_uri(uris: Sequence[str]) -> str:
 
 
 def read_audio(body: bytes) -> Audio | None:
-    """Return the audio stream of an SDP body; None if it has none."""
+    """Return the first audio stream of an SDP body that is not refused, or else the first; None if it has none."""
     media = _MEDIA.search(body)
     if media is None:
         return None
+    if media[1] == b"0":
+        media = next((other for other in _MEDIA.finditer(body, media.end()) if other[1] != b"0"), media)
     host, end = _host_and_end(body, media.end())
     name = dict(_RTPMAP.findall(body, media.end(), end)).get(media[2])
     codec = name.decode("ascii", "replace") if name else _CODECS.get(media[2], "")

@@ -9,6 +9,7 @@ import secrets
 import subprocess
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
+from pathlib import Path
 
 from ledger.cdr import CallRecord, QualityMethod
 from ledger.models.tables import CODECS as CODEC_ROWS
@@ -18,7 +19,7 @@ from tests.integration.proxy_kit import Place
 # isort: split
 from siplab.programs import program
 from siplab.scripted_audio import CODECS, AudioScript, Span
-from siplab.scripted_calls import CallScript, HeardCall, place_call
+from siplab.scripted_calls import CallScript, HeardCall, place_baresip_call, place_call
 
 FAIR_MILLI = 3_600
 GOOD_PERCENT_MAX = 1
@@ -58,6 +59,10 @@ def generate_calls(seed: int) -> dict[str, CallScript]:
     reported_s = 2.6 * report_s
     late_s = 0.8 * talk_s
     slight = loss(0.5, 1)
+    no_audio = AudioScript(loss_before_percent=100)
+    keys = AudioScript(keys=Span(talk_s - 4))
+    # A phone behind NAT that begins to talk a little later, so that the relay's first 8 packets miss it.
+    behind_nat = AudioScript(is_behind_nat=True, silent=Span(0, 0.16))
     return {
         "clean": call(),
         "slight loss": call(slight, slight),
@@ -66,7 +71,7 @@ def generate_calls(seed: int) -> dict[str, CallScript]:
         "heavy loss": call(loss(30, 40, 60)),
         "outage": call(AudioScript(outage=Span(early_s, early_s + talk_s / 3))),
         "audio stops": call(AudioScript(outage=Span(early_s))),
-        "one-way audio": call(AudioScript(loss_before_percent=100), is_muxed=False),
+        "one-way audio": call(no_audio, is_muxed=False),
         "new source": call(AudioScript(new_source_s=late_s)),
         "loss, then a new listener": call(
             AudioScript(loss_after_percent=25, lossy=Span(0, late_s), new_source_s=late_s)
@@ -92,6 +97,20 @@ def generate_calls(seed: int) -> dict[str, CallScript]:
         "late offer": call(any_loss(), is_late_offer=True),
         STOPS_WITH_RTCP: call(AudioScript(loss_before_percent=100, lossy=Span(early_s))),
         ONE_WAY_BEYOND_RELAY: call(AudioScript(loss_after_percent=100)),
+        "key presses": call(keys),
+        "key presses beside the audio": call(replace(keys, has_audio_during_keys=True)),
+        "key presses to a silent menu": call(keys, AudioScript(silent=Span(reported_s))),
+        "key presses with slight loss": call(replace(keys, loss_after_percent=1)),
+        "key presses with loss": call(replace(keys, loss_after_percent=20)),
+        "key presses into dead air": call(
+            AudioScript(keys=Span(early_s, early_s + 3)), AudioScript(outage=Span(early_s))
+        ),
+        "NAT": call(behind_nat),
+        "NAT with loss": call(behind_nat, loss(14, 20)),
+        "first audio line refused": call(offers_srtp=True),
+        "first audio line refused, with loss": call(loss(14, 20), offers_srtp=True),
+        "first audio line refused, one-way": call(no_audio, offers_srtp=True, is_muxed=False),
+        "baresip": call(is_from_baresip=True, codec=CODECS[0], is_muxed=False),
     }
 
 
@@ -102,12 +121,14 @@ def own_places() -> tuple[Place, Place]:
 
 
 async def place_calls(
-    proxy: tuple[str, int], places: tuple[Place, Place], scripts: Mapping[str, CallScript]
+    proxy: tuple[str, int], places: tuple[Place, Place], scripts: Mapping[str, CallScript], folder: Path
 ) -> dict[str, HeardCall]:
-    """Make all calls at about the same time."""
+    """Make all calls at about the same time. folder: for the files of baresip."""
 
     async def place_later(index: int, script: CallScript) -> HeardCall:
         await asyncio.sleep(index * CALL_GAP_S)
+        if script.is_from_baresip:
+            return await place_baresip_call(proxy, places, script, folder)
         return await place_call(proxy, places, script)
 
     heard = await asyncio.gather(*(place_later(index, script) for index, script in enumerate(scripts.values())))

@@ -48,7 +48,7 @@ from siplab.programs import Program, free_udp_port, start_kamailio, start_rtpeng
 from siplab.sink import Sink
 from siplab.sip import Caller
 
-pytestmark = [pytest.mark.system("kamailio", "rtpengine", "dumpcap"), *NEEDS_PROGRAMS[1:]]
+pytestmark = [pytest.mark.system("kamailio", "rtpengine", "dumpcap", "baresip"), *NEEDS_PROGRAMS[1:]]
 
 HEP_PAGE = Path(__file__).parents[3] / "docs/connect/hep.md"
 PROXY = Path(__file__).with_name("plain_proxy.cfg")
@@ -85,7 +85,7 @@ async def network(
         await prober.open()
         stack.callback(prober.close)
         await ping_proxy(SimpleNamespace(caller=prober), kamailio)
-        phones = f"udp and (host {places[0].host} or host {places[1].host})"
+        phones = f"udp and net {places[0].host.rpartition('.')[0]}.0/24"
         capture = ["-q", "-i", "lo", "-B", "32", "-f", phones, "-a", "duration:120", "-w", str(folder / "calls.pcapng")]
         dumpcap = await Program.start("dumpcap", capture, folder / "dumpcap.log")
         stack.push_async_callback(dumpcap.stop)
@@ -102,7 +102,7 @@ async def test_each_way_records_what_the_phones_heard(seed: int, tmp_path: Path)
     hep = parse_hep_settings("hep", {"hep": f"127.0.0.1:{hep_port}", "senders": ["127.0.0.1"]})
     mirroring = asyncio.create_task(sample_calls(hep, ADAPTERS["hep"], wait_s=120, calls_max=len(scripts)))
     async with network(tmp_path, places, hep_port, relay_options) as (proxy, sink):
-        heard = await place_calls(proxy, places, scripts)
+        heard = await place_calls(proxy, places, scripts, tmp_path)
         await waiting.until(lambda: len(sink.cdrs) >= len(scripts))
         mirrored = await mirroring
 
@@ -119,7 +119,7 @@ async def test_each_way_records_what_the_phones_heard(seed: int, tmp_path: Path)
     faults["ledger.cfg"] = without_relay_limits(faults["ledger.cfg"])
     # docs/connect/captures.md, "Limits": a listener that receives nothing reports no loss.
     faults["capture"].pop(ONE_WAY_BEYOND_RELAY, None)
-    assert faults == {"ledger.cfg": {}, "HEP": {}, "capture": {}}, faults
+    assert faults == {"ledger.cfg": {}, "HEP": {}, "capture": {}}, json.dumps(faults)
     assert {record.quality.method for record in ways["ledger.cfg"].values() if record.quality} == {method}
     assert re.findall(r".*ERROR.*", (tmp_path / "kamailio.log").read_text()) == []
 
@@ -130,7 +130,7 @@ async def test_opensips_records_what_the_phones_heard(tmp_path: Path) -> None:
     proxy = OpenSips(tmp_path, (), PROXY.with_name("plain_opensips.cfg").read_text(), is_own=True)
     try:
         await proxy.open()
-        heard = await place_calls(proxy.exchange.caller.proxy, own_places(), scripts)
+        heard = await place_calls(proxy.exchange.caller.proxy, own_places(), scripts, tmp_path)
         await waiting.until(lambda: len(proxy.documents()) >= len(scripts))
     finally:
         await proxy.close()

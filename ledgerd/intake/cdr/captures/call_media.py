@@ -17,7 +17,7 @@ from ledger.cdr import Observer
 from ledger.models.mos_scales import R_PERCENT
 from ledger.models.quality_rating import PPM
 from ledgerd.intake.cdr.captures.fax_flows import FaxFlows
-from ledgerd.intake.cdr.captures.rtp_streams import COMFORT_NOISE, EVENT_BYTES_MAX, GAP_US, RtpStreams, Slice
+from ledgerd.intake.cdr.captures.rtp_streams import COMFORT_NOISE, GAP_US, RtpStreams, Slice
 from ledgerd.intake.cdr.captures.sender_reports import SentReport, confirms_silence
 from ledgerd.intake.cdr.captures.stream_matching import StreamMatcher, Track, packed_addresses
 from ledgerd.intake.cdr.platforms.audio_bands import PAYLOAD_TYPES
@@ -26,6 +26,7 @@ from ledgerd.intake.cdr.platforms.fields import RTP_HEADER_OCTETS, Fields
 from ledgerd.intake.cdr.platforms.hep_cdrs import format_figures, make_cdr, with_dead_air
 from ledgerd.intake.cdr.platforms.quality.codec_values import find_values
 from ledgerd.intake.cdr.platforms.quality.heard_audio import Heard
+from ledgerd.intake.cdr.platforms.quality.key_presses import KEY_OCTETS
 from ledgerd.intake.cdr.platforms.quality.rtcp_reports import RtcpQuality, read_reports
 from ledgerd.intake.sip.calls import Call, Doubt, Side
 from ledgerd.intake.sip.hangups import LONG_SILENCE_MS, SILENT_MEDIA_MS
@@ -89,7 +90,7 @@ def make_captured_cdr(call: Call, streams: RtpStreams, faxes: FaxFlows) -> bytes
         # Telephone events may be sent alongside the audio, and would then exceed what the codec can send.
         key_packets = sum(part.key_packets for track in tracks for part in track.slices)
         if received := sum(track.received for track in tracks) - key_packets:
-            octets = sum(part.octets for track in tracks for part in track.slices) - EVENT_BYTES_MAX * key_packets
+            octets = sum(part.octets for track in tracks for part in track.slices) - KEY_OCTETS * key_packets
             fields[f"packets_{speaker}"] = str(received)
             fields[f"octets_{speaker}"] = str(octets + RTP_HEADER_OCTETS * received)
     matcher.claim(both)

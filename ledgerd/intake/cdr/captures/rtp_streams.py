@@ -14,6 +14,7 @@ import msgspec
 from ledgerd.intake.cdr.captures.packets import Address
 from ledgerd.intake.cdr.captures.sender_reports import SentReport, add_report
 from ledgerd.intake.cdr.platforms.audio_bands import PAYLOAD_TYPES
+from ledgerd.intake.cdr.platforms.quality.key_presses import KEY_OCTETS
 
 STREAMS_MAX: Final = 100_000
 """The most streams that wait for the end of their call. Beyond it, the oldest is forgotten."""
@@ -23,6 +24,9 @@ PACKETS_MIN: Final = 5
 """Fewer packets are taken for another protocol that happens to look like RTP."""
 MISORDER_MAX: Final = 100
 """A packet that is further behind belongs to another stream."""
+KEY_STEP_MAX: Final = 8
+"""The largest step of the sequence numbers between two consecutive audio packets. rtpengine holds back the packets of
+key presses that were sent between them, and forwards these later."""
 SLICE_US: Final = 1_000_000
 GAP_US: Final = 500_000
 """A longer time without packets ends a slice. Opus sends a packet every 400 ms during silence."""
@@ -43,8 +47,6 @@ ADAPTATION: Final = 0.02
 """The share of the elapsed time by which a jitter buffer follows a growing delay."""
 CLOCKS_HZ: Final = (8_000, 16_000, 32_000, 44_100, 48_000, 90_000)
 REPORTS_KEPT: Final = 8
-EVENT_BYTES_MAX: Final = 4
-"""The payload of a telephone event (RFC 4733), whose timestamp stands still."""
 COMFORT_NOISE: Final = 13
 DYNAMIC_TYPE_MIN: Final = 96
 MARKER: Final = 0x80
@@ -141,7 +143,7 @@ class RtpStream:
         if not 0 < step < 0x1_0000 - MISORDER_MAX:
             return False
         ticks = (timestamp - self._timestamp) & 0xFFFF_FFFF
-        if step > 2 and elapsed_us < 2 * packet_us and ticks <= self._ticks != _NO_TICKS:
+        if step > KEY_STEP_MAX and elapsed_us < 2 * packet_us and ticks <= self._ticks != _NO_TICKS:
             return False
         # A full queue delays some packets before it drops others.
         recent = self.slices[-3:] or [self._slice]
@@ -178,12 +180,12 @@ class RtpStream:
         part.octets += octets
         self.last_us = part.last_us = time_us
         payload_type = kind & 0x7F
-        if octets == EVENT_BYTES_MAX and payload_type >= DYNAMIC_TYPE_MIN:
+        if octets == KEY_OCTETS and payload_type >= DYNAMIC_TYPE_MIN:
             part.key_packets += 1
             return
         part.last_octets = octets
         part.last_type = payload_type
-        if octets > EVENT_BYTES_MAX and payload_type != COMFORT_NOISE:
+        if octets > KEY_OCTETS and payload_type != COMFORT_NOISE:
             if octets > part.octets_max:  # noqa: PLR1730 - max() costs four times as much
                 part.octets_max = octets
             part.audio_type = payload_type

@@ -141,13 +141,23 @@ class StreamMatcher:
                 candidates = [
                     track
                     for track in candidates
-                    if track.stream is not earlier.stream and not _overlap(seconds[track.stream], covered)
+                    if track.stream is not earlier.stream
+                    and (_are_consecutive(track, earlier) or not _overlap(seconds[track.stream], covered))
                 ]
             if not candidates:
                 return
             longest = max(len(seconds[track.stream]) for track in candidates)
             rivals = [track for track in candidates if len(seconds[track.stream]) >= longest - 2]
             chosen.append(min(rivals, key=self._distance_us))
+
+
+def _are_consecutive(one: Track, other: Track) -> bool:
+    """Return whether one stream took over from the other, as when a relay learns the address of a phone behind NAT.
+
+    Whole seconds cannot show this if the first stream lasted only a moment.
+    """
+    earlier, later = sorted((one.slices, other.slices), key=lambda slices: slices[0].first_us)
+    return earlier[-1].last_us <= later[0].first_us
 
 
 def _overlap(one: set[int], other: set[int]) -> bool:

@@ -4,6 +4,9 @@ rtpengine's MOS is a mean over the RTCP reports that arrived, so it misses the t
 
 - A direction is rated by its cumulative loss, where that is worse than the relay's MOS. Loss that fits into the time
   before a re-INVITE does not count, because sequence numbers may advance during a hold.
+- That loss, less the listener's key presses, counts only up to the loss in its worst report, or the share by which the
+  sender's packets fall short of the talk time. rtpengine adds the gaps in the listener's own audio, which include its
+  key presses, until its next report. From mr26.1 on, the count has only those gaps, and so is of the other direction.
 - Outside hold and forks, a direction is dead if its sender sent no RTP at all, or stopped both RTP and RTCP 15 s before
   the end, while the other side went on. The time for which it was dead counts as loss.
 - Above 15 % loss, where the formula of rtpengine 13 rises again, the MOS falls in a straight line instead.
@@ -26,7 +29,7 @@ from ledger.models.quality_rating import PPM
 from ledger.models.rtpengine13_mos import FALLING_LOSS_PPM_MAX, FULLBAND_CLOCK_HZ, MOS_MILLI_MIN, STEP_MILLI
 from ledger.rules.record_flags import RATABLE_MS
 from ledgerd.intake.cdr.platforms.base import U32_MAX
-from ledgerd.intake.cdr.platforms.codec_names import find_codecs
+from ledgerd.intake.cdr.platforms.codec_names import PACKET_US_DEFAULT, find_codecs
 from ledgerd.intake.cdr.platforms.parsed_calls import (
     RelayedAudio,
     RelayedSide,
@@ -35,6 +38,7 @@ from ledgerd.intake.cdr.platforms.parsed_calls import (
     SourceQualityReading,
 )
 from ledgerd.intake.cdr.platforms.quality.implausible_figures import remove_implausible
+from ledgerd.intake.cdr.platforms.quality.key_presses import count_key_packets, find_side_codec
 from ledgerd.intake.cdr.platforms.quality.rtpengine_formulas import METHODS, Formula, likely_formulas
 
 DEAD_S: Final = 15
@@ -46,6 +50,8 @@ PACKET_MS_MIN: Final = 10
 WORST_LOSS_PPM: Final = 400_000
 """The loss at which the falling MOS reaches 1.0. The formula of rtpengine 10 does so at about 35 %."""
 PERCENT_PPM: Final = 10_000
+LATE_START_US: Final = 1_000_000
+"""By how much audio without loss may be shorter than the talk time."""
 REINVITE_MS_MIN: Final = 2_000
 """The relay's times are whole seconds, so an offer or answer sooner after the answer may belong to the first INVITE."""
 
@@ -83,7 +89,9 @@ class _Direction(NamedTuple):
     listener: RelayedSide
     sender: RelayedSide
     listener_packets: int | None
+    listener_octets: int | None
     sender_packets: int | None
+    sender_octets: int | None
 
 
 class _Missed(NamedTuple):
@@ -133,13 +141,15 @@ def _find_missed_audio(call: SourceCall) -> list[_Missed]:
     if relayed is None or not call.answer_ms or talk_ms < RATABLE_MS:
         return []
     must_flow = not (relayed.is_forked or relayed.caller.is_held or relayed.callee.is_held)
+    from_caller = call.caller_packets, call.caller_octets
+    from_callee = call.callee_packets, call.callee_octets
     missed = []
     for direction in (
-        _Direction(Observer.CALLER, relayed.caller, relayed.callee, call.caller_packets, call.callee_packets),
-        _Direction(Observer.CALLEE, relayed.callee, relayed.caller, call.callee_packets, call.caller_packets),
+        _Direction(Observer.CALLER, relayed.caller, relayed.callee, *from_caller, *from_callee),
+        _Direction(Observer.CALLEE, relayed.callee, relayed.caller, *from_callee, *from_caller),
     ):
         may_be_hold = (direction.listener.lost or 0) * PACKET_MS_MIN <= _before_reinvite_ms(call)
-        lost_ppm = 0 if may_be_hold else _cumulative_loss_ppm(direction, call.end_ms - call.setup_ms)
+        lost_ppm = 0 if may_be_hold else _cumulative_loss_ppm(direction, call)
         dead_ms = _dead_ms(direction, talk_ms) if must_flow else 0
         if lost_ppm or dead_ms:
             missed.append(_Missed(direction.observer, lost_ppm, dead_ms))
@@ -153,16 +163,41 @@ def _before_reinvite_ms(call: SourceCall) -> int:
     return before_ms if before_ms >= REINVITE_MS_MIN else 0
 
 
-def _cumulative_loss_ppm(direction: _Direction, duration_ms: int) -> int:
+def _cumulative_loss_ppm(direction: _Direction, call: SourceCall) -> int:
     """Return the share of packets that the listener missed, rounded down to whole percents as rtpengine does.
 
     Packets that were lost beyond the relay are counted twice in the total, which errs in the call's favour.
     """
     lost = direction.listener.lost or 0
-    total = lost + (direction.sender_packets or 0)
-    if not direction.sender_packets or total < PACKETS_MIN or lost > duration_ms // PACKET_MS_MIN:
+    if not lost or not direction.sender_packets or lost > (call.end_ms - call.setup_ms) // PACKET_MS_MIN:
         return 0
-    return 100 * lost // total * PERCENT_PPM
+    lost -= count_key_packets(call, direction.listener_packets, direction.listener_octets)
+    total = lost + direction.sender_packets
+    if lost <= 0 or total < PACKETS_MIN:
+        return 0
+    confirmed_ppm = max(_worst_report_ppm(direction, call), _shortfall_ppm(direction, call, lost))
+    return min(PPM * lost // total, confirmed_ppm) // PERCENT_PPM * PERCENT_PPM
+
+
+def _worst_report_ppm(direction: _Direction, call: SourceCall) -> int:
+    """Return the highest loss in the listener's readings. With rtpengine 13, that may be the one with the best MOS."""
+    own = (quality for quality in call.qualities if quality.observer is direction.observer)
+    readings = (reading for quality in own for reading in (quality.average, quality.lowest, quality.highest))
+    return max((reading.loss_ppm or 0 for reading in readings if reading is not None), default=0)
+
+
+def _shortfall_ppm(direction: _Direction, call: SourceCall, lost: int) -> int:
+    """Return the share of the talk time for which the relay has no packets from the sender, if that may be loss."""
+    codec = find_side_codec(call, direction.sender_packets, direction.sender_octets)
+    packet_us = (codec and codec.packet_us) or PACKET_US_DEFAULT
+    talk_us = 1000 * (call.end_ms - call.answer_ms)
+    missing_us = talk_us - (direction.sender_packets or 0) * packet_us
+    # If key presses cannot be subtracted, only two counts that agree tell an outage from keys sent to a silent phone.
+    may_include_keys = codec is not None and not codec.payload_octets
+    counts_agree = 10 * abs(lost * packet_us - missing_us) <= missing_us
+    if missing_us <= LATE_START_US or (may_include_keys and not counts_agree):
+        return 0
+    return PPM * missing_us // talk_us
 
 
 def _dead_ms(direction: _Direction, talk_ms: int) -> int:

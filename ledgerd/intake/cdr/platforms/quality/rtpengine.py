@@ -202,6 +202,8 @@ def _read_side(
     packets = 0
     octets: int | None = 0
     audio = [media for media in fields.members("medias") if media.text("type") in {"", "audio"}]
+    # The relay has no port for a line that the answer refused, such as one that offered SRTP.
+    audio.sort(key=lambda media: not any(stream.value("local port") for stream in media.members("streams")))
     for media in audio:
         codec = codec or media.text("codec").partition("/")[0]
         entries = media.members("ingress SSRCs")
@@ -235,7 +237,7 @@ def _read_side(
 
 
 def _read_relayed_side(audio: Fields, sources: Sequence[Fields], *, has_reports: bool) -> RelayedSide:
-    """Return the state of a side's first audio line, as docs/kamailio/ledger.cfg reads it. sources: its SSRCs."""
+    """Return the state of a side's audio line, as docs/kamailio/ledger.cfg reads it. sources: its SSRCs."""
     losses = [source.value("cumulative loss") for source in sources]
     lost = max((loss for loss in losses if isinstance(loss, int) and 0 <= loss < NEGATIVE_LOSS_MIN), default=0)
     streams = audio.members("streams")

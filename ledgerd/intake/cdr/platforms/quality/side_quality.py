@@ -17,15 +17,13 @@ from ledger.models.rtpengine13_mos import FALLING_LOSS_PPM_MAX, FULLBAND_CLOCK_H
 from ledger.models.tables import Codec
 from ledgerd.intake.cdr.platforms.codec_names import PACKET_US_DEFAULT, find_codecs
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall, SourceQuality, SourceQualityReading
-from ledgerd.intake.cdr.platforms.quality.relayed_audio import PERCENT_PPM, correct_relay_qualities
+from ledgerd.intake.cdr.platforms.quality.relayed_audio import LATE_START_US, PERCENT_PPM, correct_relay_qualities
 from ledgerd.intake.cdr.platforms.quality.rtpengine_formulas import METHODS, likely_formulas
 
 GOOD_MILLI: Final = 4_000
 """From this MOS on, delay and jitter do not need to be located."""
 EDGE_PACKETS: Final = 5
 """By how much a stream without loss may differ from the talk time."""
-LATE_START_US: Final = 1_000_000
-"""By how much the audio of both directions may be shorter than the talk time."""
 
 _CALLER = Observer.CALLER
 _CALLEE = Observer.CALLEE

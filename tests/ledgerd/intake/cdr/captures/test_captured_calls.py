@@ -23,7 +23,7 @@ from tests.ledgerd.intake.cdr.captures.capture_kit import (
     read_capture,
     write_capture,
 )
-from tests.ledgerd.intake.sip.flows import CUSTOMER, GATEWAYS, SCENARIOS, START_MS, STRANGER, generate
+from tests.ledgerd.intake.sip.flows import CUSTOMER, GATEWAYS, SCENARIOS, START_MS, STRANGER, Packet, generate
 
 FLOWS = [generate(scenario, 1, START_MS + 7000 * number) for number, scenario in enumerate(SCENARIOS)]
 PACKETS = sorted((packet for flow in FLOWS for packet in flow.packets), key=lambda packet: packet.time_ms)
@@ -161,6 +161,35 @@ def test_audio_is_found_behind_nat_and_counts_once_on_two_hops() -> None:
     for captured in (behind_nat, behind_nat + to_caller):
         (call,), _ = read_capture(capture_of(sip, captured, to_callee))
         assert (call.caller_packets, call.callee_packets) == (500, 500)
+
+
+@pytest.mark.parametrize("unlatched", [1, 5, 6, 25, 26, 60, 120])
+def test_audio_goes_on_when_the_relay_learns_the_address_behind_nat(unlatched: int) -> None:
+    sip, to_caller, to_callee = call_with_audio()
+    latched = [packet._replace(destination=STRANGER) for packet in to_caller[unlatched:]]
+    from_nat = [packet._replace(source=STRANGER) for packet in to_callee]
+    (call,), _ = read_capture(capture_of(sip, to_caller[:unlatched], latched, from_nat))
+    assert call.callee_packets >= 499
+    assert min(quality.average.mos_milli for quality in call.qualities) > 4_300
+
+
+def test_key_presses_that_the_relay_forwards_late_are_not_loss() -> None:
+    sip, to_caller, to_callee = call_with_audio()
+
+    def numbered(packet: Packet, place: int) -> Packet:
+        return packet._replace(payload=packet.payload[:2] + (1_000 + place).to_bytes(2) + packet.payload[4:])
+
+    # Three packets end a key press between two of audio, and arrive 100 ms later.
+    speech = [numbered(packet, place + 3 * min(place // 50, 9)) for place, packet in enumerate(to_callee)]
+    keys = [
+        numbered(late._replace(payload=b"\x80\x65" + late.payload[2:12] + bytes(4)), 53 * press - 3 + repeat)
+        for press in range(1, 10)
+        for late in [to_callee[50 * press + 5]]
+        for repeat in range(3)
+    ]
+    (call,), _ = read_capture(capture_of(sip, to_caller, speech, keys))
+    assert call.caller_packets == 500
+    assert [quality.packets_lost for quality in call.qualities] == [0] * len(call.qualities) != []
 
 
 def test_audio_is_found_if_one_side_is_behind_nat_and_the_other_sends_from_another_port() -> None:
