@@ -163,6 +163,9 @@ class RecordSums(Struct, kw_only=True):
     network_mj: Count
     server_mj: Count
     co2_ug: Count
+    records_without_energy: Count
+    talk_ms_without_energy: Count
+    """The duration of the records without energy. Subtract it from `talk_ms` to compute the energy per minute."""
     mos: list[ScaleFigures]
 
 

@@ -66,10 +66,12 @@ GROUPINGS: Final = {
 }
 """The groupings that a request can name. ``route`` groups by carrier and leg, such as calls that end at a carrier."""
 
-_SUMS: Final = (
-    *("records", "answered", "talk_ms", "billed_s", "octets"),
-    *("device_mj", "network_mj", "server_mj", "co2_ug"),
-)
+_SUMS: Final = {
+    **{name: AGGREGATES[name] for name in ("records", "answered", "talk_ms", "billed_s", "octets")},
+    **{name: AGGREGATES[name] for name in ("device_mj", "network_mj", "server_mj", "co2_ug")},
+    # A record has a grid zone if and only if it has energy, and the stored sums are kept apart by zone.
+    **{f"{name}_without_energy": f"sum({name}) FILTER (grid_zone IS NULL)" for name in ("records", "talk_ms")},
+}
 _SCALE: Final = ("mos_method", "mos_kind", "mos_band")
 _MEANS: Final = ("loss_ppm", "jitter_us", "rtt_us")
 _MOS: Final = {
@@ -78,7 +80,7 @@ _MOS: Final = {
     "poor": f"sum(CASE WHEN mos_bin < {(POOR_MOS_MILLI - MOS_MILLI_MIN) // BIN_MILLI} THEN records ELSE 0 END)",
     **{name: AGGREGATES[name] for name in _MEANS},
 }
-_FIGURES_SQL: Final = ", ".join([*(f"coalesce({AGGREGATES[name]}, 0)" for name in _SUMS), *_SCALE, *_MOS.values()])
+_FIGURES_SQL: Final = ", ".join([*(f"coalesce({sql}, 0)" for sql in _SUMS.values()), *_SCALE, *_MOS.values()])
 
 
 @dataclass(slots=True)

@@ -150,6 +150,8 @@ def expected_sums(rows):
         "billed_s": sum(-(-talk_ms(record) // 1000) for record in records),
         "octets": sum(record.octets_sent + record.octets_received for record in records),
         "co2_ug": sum(record.energy.co2_ug for record in records if record.energy),
+        "records_without_energy": sum(record.energy is None for record in records),
+        "talk_ms_without_energy": sum(talk_ms(record) for record in records if record.energy is None),
         "mos": (len(mos), sum(mos), min(mos, default=None), sum(value < 3600 for value in mos)),
     }
 
