@@ -24,7 +24,6 @@ sys.path[:0] = [str(ROOT), str(ROOT / "scripts")]
 import msgspec  # noqa: E402
 from harness.local_processes import LocalNode, stop_all  # noqa: E402
 from harness.stage import STEP_SECONDS, NotHeld, Screen, final_height, held, play, start, until  # noqa: E402
-from harness.synthetic_records import Traffic, generate_records  # noqa: E402
 from siplab.programs import NEEDED_MODULES, PHONE_MODULES, missing_packages  # noqa: E402
 
 from demos.demo.commitment import adopt_rule, check_shares, page_shares  # noqa: E402
@@ -33,9 +32,9 @@ from demos.demo.phone import Phones  # noqa: E402
 from demos.demo.settle import CALLS, CALLS_MAX, CALLS_MIN, Settlement  # noqa: E402
 from demos.demo.totals import sum_totals, summarize_totals  # noqa: E402
 from demos.demo.verified_calls import Arranged  # noqa: E402
+from demos.demo.week import generate_week  # noqa: E402
 from ledger.errors import LedgerError  # noqa: E402
 from ledger.readable_json import to_readable  # noqa: E402
-from ledger.util.time_units import HOUR_MS  # noqa: E402
 from ledgerd.base.runtime.keyfile import read_secret  # noqa: E402
 from ledgerd.cli.common.formatting import energy_wh, method_name  # noqa: E402
 from ledgerd.remote import RECORDS_PER_REQUEST, ApiFault, Client, SubmitResult  # noqa: E402
@@ -171,11 +170,10 @@ class Demo:
             time.sleep(max(0.0, due - time.monotonic()))
 
     def records_of(self, node: LocalNode, seed: int) -> Iterator[dict[str, Any]]:
-        """Return calls that ended in the last minutes, as the node's member would record them."""
+        """Return calls of the last week, as the node's member would record them."""
         secret = read_secret(node.place.home / "secret")
-        start_ms = time.time_ns() // 1_000_000 - HOUR_MS
-        traffic = Traffic(seed, start_ms, calls_per_hour=200_000, member_secret=secret)
-        return ({"record": to_readable(record)} for record in generate_records(traffic))
+        records = generate_week(seed, secret, count=self.options.records // FED, now_ms=time.time_ns() // 1_000_000)
+        return ({"record": to_readable(record)} for record in records)
 
     def revive(self, node: LocalNode) -> None:
         target = final_height(self.nodes[0])
