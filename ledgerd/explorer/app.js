@@ -45,6 +45,7 @@ const ROUTES = [
   [/^calls$/, lazyView("./calls/call_list.js", "showCalls"), "calls"],
   [/^own$/, lazyView("./calls/own_calls.js", "showOwn"), "calls"],
   [/^quality$/, lazyView("./calls/quality.js", "showQuality"), "quality"],
+  [/^energy$/, lazyView("./calls/energy.js", "showEnergy"), "energy"],
   [/^compare\/(?<tx>[0-9a-f]{64})\/(?<index>\d+)(?:\/(?<otherTx>[0-9a-f]{64})\/(?<otherIndex>\d+))?$/, lazyView("./calls/compare.js", "showComparison"), "calls"],
   [/^settlement$/, showSettlement, "settlement"],
   [/^settlement\/statements$/, lazyView("./settlement/statements.js", "showStatements"), "settlement"],

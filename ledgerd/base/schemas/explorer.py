@@ -193,6 +193,8 @@ class ProducerTurns(Struct):
     """Whether the producer may seal blocks in this epoch."""
     votes: bool
     """Whether the producer is in the voting set."""
+    is_connected: bool
+    """Whether the producer's member runs this node, or a node that is connected to it."""
     last_vote_height: Count | None
     """The highest block for which this node has seen a vote from the producer."""
     sealed: Count

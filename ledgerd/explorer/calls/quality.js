@@ -27,6 +27,7 @@ const span = (row, width) => ({ from: isoTime(row.start_ms), until: isoTime(row.
 const keyOf = (mos) => `${mos.method},${mos.kind},${mos.band}`;
 const scaleName = (mos) => `${f.kindName(mos.kind)} (${f.methodName(mos.method)}), ${f.words(mos.band)}`;
 const mean = (mos) => mos.sum_milli / mos.count;
+const hasNetworkFigures = (mos) => Boolean(mos.loss_ppm || mos.jitter_us || mos.rtt_us);
 
 /** Show quality by groups. */
 export async function showQuality(main, { query }, signal) {
@@ -92,8 +93,11 @@ function groups(by, rows, scale, filters, address) {
       sorted.map(({ row, mos }) => [
         h("a", { href: address(next(row)) }, name(row)), f.count(row.records), f.percent(row.answered, row.records, 0),
         ...(mos ? [f.count(mos.count), meanMosLink(row, mos, by, filters), f.percent(mos.poor, mos.count),
-          shareBar(mos.poor / mos.count / most), f.ppm(mos.loss_ppm), f.usAsMs(mos.jitter_us), f.usAsMs(mos.rtt_us)] : ["–", "–", "–", "", "–", "–", "–"]),
+          shareBar(mos.poor / mos.count / most),
+          ...(hasNetworkFigures(mos) ? [f.ppm(mos.loss_ppm), f.usAsMs(mos.jitter_us), f.usAsMs(mos.rtt_us)] : ["–", "–", "–"])] : ["–", "–", "–", "", "–", "–", "–"]),
       ]), { hidden: true }),
+    h("p", { class: "note" }, "Loss, jitter and round trip are dashes if no call in the group reported any. In a mixed group, calls that " +
+      "reported none count as 0."),
     downloadButtons(`quality-by-${by}`, () => rows.flatMap((row) => downloadRow(by, row))));
 }
 
@@ -132,7 +136,7 @@ function downloadRow(by, { mos, ...row }) {
   return (mos.length ? mos : [none]).map((one) => ({
     ...sums, mos_method: one.method, mos_kind: one.kind, mos_band: one.band, rated: one.count,
     mos_mean: one.count ? Math.round(mean(one)) / 1000 : null, mos_least: one.count ? one.minimum_milli / 1000 : null, below_3_6: one.poor ?? null,
-    loss_percent: one.count ? one.loss_ppm / 10_000 : null, jitter_ms: one.count ? one.jitter_us / 1000 : null,
-    round_trip_ms: one.count ? one.rtt_us / 1000 : null,
+    loss_percent: hasNetworkFigures(one) ? one.loss_ppm / 10_000 : null, jitter_ms: hasNetworkFigures(one) ? one.jitter_us / 1000 : null,
+    round_trip_ms: hasNetworkFigures(one) ? one.rtt_us / 1000 : null,
   }));
 }

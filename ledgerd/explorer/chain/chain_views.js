@@ -180,8 +180,10 @@ function votesBy({ voting, at }) {
 }
 
 /** Show one member with its keys. */
-export async function showMember(main, { member }, signal) {
-  const [m, producers] = await Promise.all([fetchJson(`v1/members/${encodeURIComponent(member)}`, { signal }), fetchJson("v1/producers", { signal })]);
+export async function showMember(main, { member, query }, signal) {
+  const [m, producers, { activityPanel, missedSlots }] = await Promise.all([fetchJson(`v1/members/${encodeURIComponent(member)}`, { signal }),
+    fetchJson("v1/producers", { signal }), import("./member_activity.js")]);
+  const [activity, missed] = await Promise.all([activityPanel(m.member_id, query, signal), missedSlots(m.member_id, signal)]);
   const weights = (of) => Object.entries(of).map(([name, weight], place) =>
     [place ? ", " : "", link(`member/${name}`, name), ` ${f.count(weight)}`]);
   setContent(main, pageHeading(m.member_id, " ", m.struck ? h("span", { class: "tag bad" }, "ejected") : null),
@@ -189,11 +191,13 @@ export async function showMember(main, { member }, signal) {
       ["Weight", f.count(m.weight)],
       ["Seat", m.seat === null ? "none in this epoch" : `rank ${m.seat + 1}`],
       ["Votes", votesBy(producers)(m.member_id) ?? "no"],
+      ["Missed slots", missed],
       ["Calls", h("a", { href: viewUrl("calls", { carrier: m.member_id }) }, "recorded calls")],
       ["Delegates to", Object.keys(m.delegates).length ? weights(m.delegates) : "nobody"],
       ["Delegated by", Object.keys(m.delegated_by).length ? weights(m.delegated_by) : "nobody"],
       ["Location", m.candidate ? `${m.candidate.endpoint || "no address"} · ${m.candidate.grid_zone || "no zone"}` : null],
     )),
+    activity,
     panel("Keys", table("Member keys", [["Key"], ["Roles"], ["Status"]],
       m.keys.map((key) => [link(`key/${key.key_id}`, fullId(key.key_id)), key.roles.join(", "), key.standing]), { hidden: true })));
   return m.member_id;

@@ -3,6 +3,7 @@
 import { ApiError, fetchJson } from "../lib/api.js";
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { describeAbsentProducers } from "./absent_producers.js";
 
 const CHECK_INTERVAL_MS = 5_000;
 /** Time limit for an answer: a frozen node accepts requests, but never answers. */
@@ -49,11 +50,13 @@ function describeBans({ bans = [], banned_by: bannedBy = [] }) {
 }
 
 /** Return the problem of a node whose chain advances; null if it has none. */
-function describeLesserFault(status) {
+async function describeLesserFault(status) {
   const lateCalls = describeLateCalls(status);
   if (lateCalls) return lateCalls;
   const bans = describeBans(status);
   if (bans) return ["warn", "A connection is banned.", bans];
+  const absent = await describeAbsentProducers(status.member_id, AbortSignal.timeout(ANSWER_TIMEOUT_MS));
+  if (absent) return absent;
   if (status.full_links?.length) {
     return ["warn", "A network link is full.", `Data to or from ${status.full_links.join(", ")} is queued, so some records become final later. The full link is this node's own, or theirs.`];
   }

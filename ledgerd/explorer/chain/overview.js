@@ -45,7 +45,7 @@ export function showOverview(main, { announce }) {
     }, title)));
   const [quality, qualityBody] = part("quality", "Voice quality", link("quality", "By route, codec and hour"));
   const [sums, callsBody] = part("calls", "Calls", link("calls", "Show calls"));
-  const [energy, energyBody] = part("energy", "Energy and CO\u2082 by grid zone");
+  const [energy, energyBody] = part("energy", "Energy and CO\u2082 by grid zone", link("energy", "By day, member and codec"));
   const [latest, latestBody] = part("latest", "Latest blocks", link("blocks", "All blocks"));
   const whole = [
     h("h1", { class: "unseen", tabindex: "-1" }, "Overview"),
@@ -184,7 +184,7 @@ function turnsView(data) {
       data.turns.producers.map((producer) => [
         [names.length > COLOURS_MAX || !producer.is_seated ? null : h("i", { class: `key ${colour(producer.member_id)}`, "aria-hidden": "true" }),
           link(`member/${producer.member_id}`, producer.member_id), producer.is_seated ? null : muted(" no longer a producer")],
-        voteStatus(producer, data.final.height),
+        producer.votes && !producer.is_connected ? h("span", { class: "warn" }, "not connected to this node") : voteStatus(producer, data.final.height),
         f.count(producer.sealed),
         producer.missed ? h("span", { class: "warn" }, f.count(producer.missed)) : "0",
       ]), { hidden: true }),

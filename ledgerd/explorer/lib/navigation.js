@@ -49,6 +49,7 @@ const LEDGER_PAGES = [
   ["Overview", "", "overview"],
   ["Records", "calls", "calls"],
   ["Quality", "quality", "quality"],
+  ["Energy", "energy", "energy"],
   ["Blocks", "blocks", "blocks"],
   ["Governance", "governance", "governance"],
   ["Verify", "verify", "verify"],

@@ -202,6 +202,7 @@ def _slot_counts_by_producer(node: Backend, history: SlotHistory) -> schemas.Rec
     state = node.engine.head.chain.state
     seats = [seat.key_id for seat in state.epoch.seats]
     voters = {producer.key_id for producer in state.voting.producers}
+    connected = {node.member_id, *(peer.member_id for peer in node.peers())}
     return schemas.RecentTurns(
         since_ms=since_ms,
         producers=[
@@ -210,6 +211,7 @@ def _slot_counts_by_producer(node: Backend, history: SlotHistory) -> schemas.Rec
                 key_id=key_id.hex(),
                 is_seated=key_id in seats,
                 votes=key_id in voters,
+                is_connected=_key_owner(node, key_id) in connected,
                 last_vote_height=node.last_vote_height(key_id),
                 **counts[key_id]._asdict(),
             )
