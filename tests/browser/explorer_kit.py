@@ -63,6 +63,6 @@ async def show(page: Page, node: DevNode, path: str = "") -> None:
 def views(tx_ids: list[str]) -> list[str]:
     """Return the address of each kind of view."""
     client_views = ["", "blocks", "block/1", f"tx/{tx_ids[0]}", f"record/{tx_ids[0]}/0", "governance", "member/dev"]
-    calls = ["calls", "calls?order=worst&talk_above=0", "quality", "quality?by=hour"]
+    calls = ["calls", "calls?order=worst&talk_above=0", "quality", "quality?by=hour", "energy", "energy?by=zone"]
     sides = [f"compare/{tx_ids[0]}/0", f"compare/{tx_ids[0]}/0/{tx_ids[1]}/1"]
     return [*client_views, *calls, *sides, "search/e", "search/nothing-like-this"]

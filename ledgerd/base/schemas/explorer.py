@@ -162,6 +162,17 @@ class ChainSummary(Struct):
     slot_ms: Count
 
 
+class BackfillSummary(Struct):
+    """The progress of fetching the blocks from before the node joined, as in `/v1/status`."""
+
+    missing_from_height: Count
+    missing_to_height: Count
+    remaining_blocks: Count
+    done_percent: Count
+    problem: str
+    """Why it cannot continue at present, or empty."""
+
+
 class NodeSummary(Struct):
     """The state of this node."""
 
@@ -172,6 +183,7 @@ class NodeSummary(Struct):
     reason: str
     peers: Count
     pool_records: Count
+    backfill: BackfillSummary | None
 
 
 class EpochTurns(Struct):

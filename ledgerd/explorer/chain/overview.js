@@ -6,6 +6,7 @@ import { muted, syncNotices, tile, utcTimeCell, voteStatus } from "../lib/compon
 import { isoTime } from "../lib/dates.js";
 import { h, link, setContent, table, update as change } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { backfillNotice } from "./backfill_notice.js";
 
 const MINUTE_MS = 60_000;
 /**
@@ -36,6 +37,7 @@ export function showOverview(main, { announce }) {
     const head = h("div", { class: "panel-head" }, h("h2", { id }, title), note ?? null);
     return [h("section", { class: "panel", "aria-labelledby": id }, head, body), body];
   };
+  const backfill = h("div");
   const now = h("section", { class: "now", "aria-label": "Now" });
   const [rate, rateBody] = part("rate", "Records per minute");
   const [turns, turnsBody] = part("turns", "Producers");
@@ -49,7 +51,7 @@ export function showOverview(main, { announce }) {
   const [latest, latestBody] = part("latest", "Latest blocks", link("blocks", "All blocks"));
   const whole = [
     h("h1", { class: "unseen", tabindex: "-1" }, "Overview"),
-    now,
+    backfill, now,
     h("div", { class: "grid two" }, rate, turns),
     h("div", { class: "period" }, h("h2", { class: "eyebrow" }, "Call statistics"), choice),
     sums, quality, energy, latest,
@@ -93,12 +95,14 @@ export function showOverview(main, { announce }) {
       for (const body of [qualityBody, energyBody]) change(body, h("p", { class: "empty-note" }, "Not available."));
       return;
     }
-    change(callsBody, callsView(calls, period));
+    // The notice of a backfill already says that the first blocks are missing.
+    change(callsBody, callsView(data.node.backfill ? { ...calls, from_height: 1 } : calls, period));
     change(qualityBody, qualityView(calls));
     change(energyBody, energyView(calls));
   }
 
   function draw() {
+    change(backfill, backfillNotice(data.node.backfill));
     change(now, nowView(data));
     change(rateBody, rateView(data));
     change(turnsBody, turnsView(data));
@@ -184,7 +188,7 @@ function turnsView(data) {
       data.turns.producers.map((producer) => [
         [names.length > COLOURS_MAX || !producer.is_seated ? null : h("i", { class: `key ${colour(producer.member_id)}`, "aria-hidden": "true" }),
           link(`member/${producer.member_id}`, producer.member_id), producer.is_seated ? null : muted(" no longer a producer")],
-        producer.votes && !producer.is_connected ? h("span", { class: "warn" }, "not connected to this node") : voteStatus(producer, data.final.height),
+        producer.votes && !producer.is_connected ? h("span", { class: "warn" }, "not connected") : voteStatus(producer, data.final.height),
         f.count(producer.sealed),
         producer.missed ? h("span", { class: "warn" }, f.count(producer.missed)) : "0",
       ]), { hidden: true }),

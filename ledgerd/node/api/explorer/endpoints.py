@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import Final
 
 from aiohttp import web
+from msgspec import convert
 from msgspec.structs import asdict
 
 from consensus.tree import BlockNode
@@ -168,6 +169,7 @@ def _overview(context: Context, history: SlotHistory, totals: schemas.ChainTotal
             reason=views.health_of(status)[1],
             peers=status.peers,
             pool_records=status.pool_records,
+            backfill=convert(status.backfill, schemas.BackfillSummary | None, from_attributes=True),
         ),
         head=views.block_position_view(node, engine.head),
         final=views.block_position_view(node, engine.final),
