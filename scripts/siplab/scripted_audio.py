@@ -185,7 +185,7 @@ class ScriptedAudio:
                 )
 
     def skipped_percent(self) -> float:
-        """Return the share of sequence numbers that it has not heard, for a sender that does not count its packets."""
+        """Return the share of sequence numbers that it has not heard, from the first that it did."""
         expected = sum(source.last_seq - source.first_seq + 1 for source in self._heard.values())
         return 100 - 100 * self.received / expected if expected else 100
 

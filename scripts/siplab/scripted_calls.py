@@ -74,7 +74,7 @@ class _Phone(Endpoint):
         options = {"report_s": script.report_s, "is_muxed": script.is_muxed}
         self.audio = stack.enter_context(closing(ScriptedAudio(place, script.codec, own, **options)))
         self.video = stack.enter_context(closing(ScriptedAudio(place, VIDEO, AudioScript(), **options)))
-        self._media_host = private_host(place) if own.is_behind_nat else place.host
+        self.is_behind_nat = own.is_behind_nat
         self.tag = f"{secrets.token_hex(16)}.lab"
         self._requests: asyncio.Queue[Message] = asyncio.Queue()
         self._seen: set[str] = set()
@@ -116,7 +116,8 @@ class _Phone(Endpoint):
         else:
             media = [*(video if script.video else []), *audio, *shared]
         self._version += 1
-        address = mode if mode == NO_ADDRESS else self._media_host
+        host = private_host(self.place) if self.is_behind_nat else self.host
+        address = mode if mode == NO_ADDRESS else host
         session = ["v=0", f"o=- 1 {self._version} IN IP4 {self.host}", "s=-", f"c=IN IP4 {address}", "t=0 0"]
         return "\r\n".join([*session, *media, ""])
 
@@ -186,6 +187,9 @@ async def place_call(proxy: tuple[str, int], places: tuple[Place, Place], script
 
 def _missed_percent(listener: _Phone, speaker: _Phone) -> float:
     listener.audio.read(listener.script.talk_s)
+    if listener.is_behind_nat:
+        # Nothing can reach it before the relay has learnt its address.
+        return max(0, listener.audio.skipped_percent())
     return max(0, 100 - 100 * listener.audio.received / speaker.audio.sent)
 
 

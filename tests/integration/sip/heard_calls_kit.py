@@ -61,8 +61,8 @@ def generate_calls(seed: int) -> dict[str, CallScript]:
     slight = loss(0.5, 1)
     no_audio = AudioScript(loss_before_percent=100)
     keys = AudioScript(keys=Span(talk_s - 4))
-    # A phone behind NAT that begins to talk a little later, so that the relay's first 8 packets miss it.
-    behind_nat = AudioScript(is_behind_nat=True, silent=Span(0, 0.16))
+    # A phone behind NAT that begins to talk a little later, so that the relay's first 15 packets miss it.
+    behind_nat = AudioScript(is_behind_nat=True, silent=Span(0, 0.3))
     return {
         "clean": call(),
         "slight loss": call(slight, slight),
@@ -149,17 +149,9 @@ def find_faults(
     records: Mapping[str, CallRecord],
     scripts: Mapping[str, CallScript],
     heard: Mapping[str, HeardCall],
-    *,
-    may_lack_codec: bool = False,
 ) -> dict[str, str]:
-    """Return what is wrong with each call's record, by the name of the call.
-
-    may_lack_codec: allows the limit of ``rtcp-mux`` in docs/reference/quality.md, if the ringing is rounded to 0 s.
-    """
-    faults = {
-        name: _find_fault(records.get(heard[name].call_id), scripts[name], heard[name], may_lack_codec=may_lack_codec)
-        for name in scripts
-    }
+    """Return what is wrong with each call's record, by the name of the call."""
+    faults = {name: _find_fault(records.get(heard[name].call_id), scripts[name], heard[name]) for name in scripts}
     return {name: fault for name, fault in faults.items() if fault}
 
 
@@ -175,13 +167,12 @@ def relay_method() -> QualityMethod:
     return QualityMethod.RTPENGINE_13 if rtpengine_release() >= (13, 1) else QualityMethod.RTPENGINE_10
 
 
-def _find_fault(record: CallRecord | None, script: CallScript, heard: HeardCall, *, may_lack_codec: bool) -> str:
+def _find_fault(record: CallRecord | None, script: CallScript, heard: HeardCall) -> str:
     """Return what is wrong with a call's record; empty if nothing is."""
     if record is None:
         return "no record"
     codec = CODEC_ROWS[record.codec].name
-    is_right_codec = codec.upper().startswith(script.codec.name.upper())
-    if not (is_right_codec or (may_lack_codec and script.is_muxed and codec == "unknown")):
+    if not codec.upper().startswith(script.codec.name.upper()):
         return f"codec {codec} instead of {script.codec.name}"
     missed_percent = max(heard.caller_missed_percent, heard.callee_missed_percent)
     assert not GOOD_PERCENT_MAX < round(missed_percent, 1) < BAD_PERCENT_MIN, (script, heard)

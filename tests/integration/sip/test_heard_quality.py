@@ -137,6 +137,6 @@ async def test_opensips_records_what_the_phones_heard(tmp_path: Path) -> None:
     adapter = make_opensips({"mos_method": method_name(relay_method())})
     trial = trial_settings(load_agent_config({}, {}, None))
     records = records_by_call_id(convert_documents(adapter, [FoundDocument(line) for line in proxy.documents()], trial))
-    assert without_relay_limits(find_faults(records, scripts, heard, may_lack_codec=True)) == {}
+    assert without_relay_limits(find_faults(records, scripts, heard)) == {}
     assert {record.quality.method for record in records.values() if record.quality} == {relay_method()}
     assert re.findall(r".*(?:ERROR|WARNING).*(?:ledger|json|do_assign|eval).*", proxy.program.output()) == []
