@@ -183,7 +183,7 @@ function votesBy({ voting, at }) {
 export async function showMember(main, { member, query }, signal) {
   const [m, producers, { activityPanel, missedSlots }] = await Promise.all([fetchJson(`v1/members/${encodeURIComponent(member)}`, { signal }),
     fetchJson("v1/producers", { signal }), import("./member_activity.js")]);
-  const [activity, missed] = await Promise.all([activityPanel(m.member_id, query, signal), missedSlots(m.member_id, signal)]);
+  const [activity, missed] = await Promise.all([activityPanel(member, query, signal), missedSlots(m.member_id, signal)]);
   const weights = (of) => Object.entries(of).map(([name, weight], place) =>
     [place ? ", " : "", link(`member/${name}`, name), ` ${f.count(weight)}`]);
   setContent(main, pageHeading(m.member_id, " ", m.struck ? h("span", { class: "tag bad" }, "ejected") : null),
