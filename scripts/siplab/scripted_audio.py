@@ -140,6 +140,7 @@ class ScriptedAudio:
         self._loss_after = _EvenLoss(script.loss_after_percent)
         self._heard: dict[bytes, Reception] = {}
         self._is_talking = False
+        self._sent_s = 0.0
         self._begin_source()
 
     def close(self) -> None:
@@ -220,7 +221,7 @@ class ScriptedAudio:
         elif was_talking and self._codec.clock_hz == 8_000:
             marked_type = COMFORT_NOISE
             payload = b"\x40"
-        elif self._codec.name == "opus" and round(at_s / PTIME_S) % OPUS_SILENT_TICKS == 0:
+        elif self._codec.name == "opus" and round((at_s - self._sent_s) / PTIME_S) >= OPUS_SILENT_TICKS:
             marked_type = self._codec.payload_type
             payload = b"\x78"
         else:
@@ -232,6 +233,7 @@ class ScriptedAudio:
         self._seq = (self._seq + 1) & 0xFFFF
         self._source_packets += 1
         self.sent += 1
+        self._sent_s = at_s
         if not script.outage.covers(at_s) and not (script.lossy.covers(at_s) and self._loss_before.takes_packet()):
             self._rtp.sendto(
                 struct.pack("!BBHII", 0x80, marked_type, self._seq, stamp, self._ssrc) + payload, self.peer
