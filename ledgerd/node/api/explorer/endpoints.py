@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import Final
 
 from aiohttp import web
+from msgspec import convert
 from msgspec.structs import asdict
 
 from consensus.tree import BlockNode
@@ -168,6 +169,7 @@ def _overview(context: Context, history: SlotHistory, totals: schemas.ChainTotal
             reason=views.health_of(status)[1],
             peers=status.peers,
             pool_records=status.pool_records,
+            backfill=convert(status.backfill, schemas.BackfillSummary | None, from_attributes=True),
         ),
         head=views.block_position_view(node, engine.head),
         final=views.block_position_view(node, engine.final),
@@ -202,6 +204,7 @@ def _slot_counts_by_producer(node: Backend, history: SlotHistory) -> schemas.Rec
     state = node.engine.head.chain.state
     seats = [seat.key_id for seat in state.epoch.seats]
     voters = {producer.key_id for producer in state.voting.producers}
+    connected = {node.member_id, *(peer.member_id for peer in node.peers())}
     return schemas.RecentTurns(
         since_ms=since_ms,
         producers=[
@@ -210,6 +213,7 @@ def _slot_counts_by_producer(node: Backend, history: SlotHistory) -> schemas.Rec
                 key_id=key_id.hex(),
                 is_seated=key_id in seats,
                 votes=key_id in voters,
+                is_connected=_key_owner(node, key_id) in connected,
                 last_vote_height=node.last_vote_height(key_id),
                 **counts[key_id]._asdict(),
             )
