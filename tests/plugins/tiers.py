@@ -79,6 +79,7 @@ CI_TESTS = (
     "tests/integration/carrier/audit/test_audited_balances.py",
     # The main pages.
     "tests/browser/test_explorer.py",
+    "tests/browser/chain/test_energy.py",
     "tests/browser/test_governance.py",
     "tests/browser/test_month.py",
     "tests/browser/service/test_closing.py",
