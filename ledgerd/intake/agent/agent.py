@@ -24,6 +24,7 @@ from ledgerd.intake.agent.building.emergency_documents import EmergencyDocuments
 from ledgerd.intake.agent.chain_agent import IDLE_S, PACING_MS_MAX, RESUME_POLL_S, AgentSettings, ChainAgent
 from ledgerd.intake.agent.delivery.node_selection import BACKOFF_MS_MAX
 from ledgerd.intake.agent.delivery.record_window import WaitingCallScanner
+from ledgerd.intake.agent.signing_pace import SigningPace
 from ledgerd.intake.agent.spool.frames import PREPARED
 from ledgerd.intake.agent.spool_processor import IntakePriority, SpoolProcessor
 from ledgerd.intake.agent.spool_service import SpoolService
@@ -31,8 +32,8 @@ from ledgerd.intake.cdr.platforms.registry import Adapters
 from ledgerd.intake.cdr.sensitive_calls import SensitiveCallDetector
 from ledgerd.intake.vault.vault import Vault
 
-BATCH_DELAY_S: Final = 0.05
-"""How long documents are collected, so that their records share a transaction, its signature and its disk syncs."""
+CROWDED_POLL_S: Final = 0.05
+"""How often a sender that is ahead of the builder checks whether it may continue."""
 PACK_DOCUMENTS: Final = 1_000
 """The number of documents for a full transaction. If there are as many, building begins at once."""
 OFFLINE_BATCH_DELAY_S: Final = 5.0
@@ -54,6 +55,7 @@ class Agent(SpoolService, ChainAgent):
         """
         self._urgent = EmergencyDocuments(settings.profile.region, now_ms)
         self._collected_until = 0
+        self._pace = SigningPace(settings.genesis)
         super().__init__(
             settings.spool,
             vault or VaultLocation(settings.vault, settings.profile.record_key),
@@ -84,7 +86,7 @@ class Agent(SpoolService, ChainAgent):
         # The records that workers have built are only in the spool's cache, so a busy builder sets the pace.
         until_ms = steady_ms() + PACING_MS_MAX
         while self._spool.is_cache_crowded and steady_ms() < min(until_ms, self._busy_ms + PACING_MS_MAX):  # noqa: ASYNC110 - the builder's thread changes it
-            await asyncio.sleep(BATCH_DELAY_S)
+            await asyncio.sleep(CROWDED_POLL_S)
         if self._is_stopping:
             raise StoreError("the agent is stopping", where=str(self.directory))
         await self._writer.append(documents, readings)
@@ -131,11 +133,26 @@ class Agent(SpoolService, ChainAgent):
         """Wait for further documents, so that their records share a transaction."""
         collect = self._settings.collect
         if collect is None:
-            if 0 < self._unbuilt_count < PACK_DOCUMENTS:
-                await asyncio.sleep(BATCH_DELAY_S)
+            await self._wait_for_slot()
         elif self._unbuilt_count and self._builder.position.sequence >= self._collected_until:
             await collect()
             self._collected_until = self._spool.end.sequence
+
+    async def _wait_for_slot(self) -> None:
+        """Wait until shortly before a slot, unless there are enough documents for a full transaction earlier."""
+        if not self._unbuilt_count or not self._clock.is_confirmed:
+            return
+        began_ms = self._clock.now_ms()
+        due_ms = self._pace.due_ms(began_ms)
+        # A node may correct the clock meanwhile, which must not lengthen the wait.
+        until_ms = steady_ms() + due_ms - began_ms
+        grown = self._writer.grown
+        while self._unbuilt_count < PACK_DOCUMENTS:
+            if (left_ms := until_ms - steady_ms()) <= 0:
+                self._pace.note_signed(due_ms)
+                return
+            grown.clear()
+            await wait_for_event(grown, left_ms / 1000)
 
     async def _build_emergency_calls(self) -> None:
         """Build transactions with the records of emergency calls at once, before the rest of the spool."""

@@ -71,7 +71,7 @@ class AgentSettings:
     why_not_trusted: Callable[[str, str], str] = lambda _url, reason: reason
     """Returns what to log about a node whose certificate was refused, from its address and the reason; may block."""
     collect: Callable[[], Awaitable[None]] | None = None
-    """Returns when the documents that have arrived are to be built; None: after ``BATCH_DELAY_S``."""
+    """Returns when the documents that have arrived are to be built; None: shortly before a slot."""
     is_admitted: Callable[[], bool] = lambda: True
     """Returns False while the member is known to await admission, so that the chain cannot have its key yet."""
     connection: NodeConnection | None = None

@@ -56,7 +56,7 @@ def no_long_waits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ledgerd.node.programs.ledger_agent.STOP_S", 0.3)
     monkeypatch.setattr("ledgerd.intake.agent.delivery.delivery.FIRST_POLL_DELAY_MS", 10)
     monkeypatch.setattr("ledgerd.intake.agent.delivery.delivery.IDLE_S", 0.02)
-    monkeypatch.setattr("ledgerd.intake.agent.agent.BATCH_DELAY_S", 0.01)
+    monkeypatch.setattr("ledgerd.intake.agent.agent.SigningPace.due_ms", lambda _pace, now_ms: now_ms + 10)
     monkeypatch.setattr(node_selection, "BACKOFF_MS_MIN", 4)
     monkeypatch.setattr(node_selection, "BACKOFF_MS_MAX", 30)
 
@@ -529,3 +529,23 @@ def test_invalid_arguments_give_an_error_message_without_a_traceback(tmp_path: P
         assert (done.returncode, "Traceback" in done.stderr) == (1, False)
         assert said in done.stderr
     assert not (tmp_path / "none").exists()
+
+
+async def test_only_full_transactions_and_emergency_calls_are_signed_before_the_next_slot(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ledgerd.intake.agent.agent.SigningPace.due_ms", lambda _pace, now_ms: now_ms + 3_600_000)
+    monkeypatch.setattr("ledgerd.intake.agent.agent.PACK_DOCUMENTS", 20)
+    world = World(tmp_path)
+    async with serving(FakeNode(world)) as url, agent_on(configure(tmp_path, url)) as (agent, proxy):
+        await proxy.post([cdr(number) for number in range(20)])
+        await until(lambda: agent.backlog == 0)
+        for number in range(20, 30):
+            await proxy.post(cdr(number))
+        await proxy.post(cdr(30, to="sip:112@example.net"))
+        await until(lambda: record_key("call-30") in world.counted)
+        assert len(world.counted) == 21
+        for number in range(31, 40):
+            await proxy.post(cdr(number))
+        await until(lambda: agent.backlog == 0)
+    assert (len(world.counted), len(world.final)) == (40, 3)

@@ -25,7 +25,7 @@ def no_long_waits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ledgerd.node.programs.ledger_agent.STOP_S", 0.3)
     monkeypatch.setattr("ledgerd.intake.agent.delivery.delivery.FIRST_POLL_DELAY_MS", 10)
     monkeypatch.setattr("ledgerd.intake.agent.delivery.delivery.IDLE_S", 0.02)
-    monkeypatch.setattr("ledgerd.intake.agent.agent.BATCH_DELAY_S", 0.01)
+    monkeypatch.setattr("ledgerd.intake.agent.agent.SigningPace.due_ms", lambda _pace, now_ms: now_ms + 10)
     monkeypatch.setattr("ledgerd.intake.agent.inputs.watches.POLL_INTERVAL_S", 0.02)
 
 
