@@ -22,9 +22,10 @@ from ledger.genesis import Genesis
 from ledger.state.transition import block_time_ms
 from ledger.storage.store import Store
 from ledger.transaction import Kind
+from ledger.util.time_units import HOUR_MS
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.ticks import poll_until
-from ledgerd.node.core.monitoring.block_statistics import BlockStatistics, RecordFigures, block_figures_of
+from ledgerd.node.core.monitoring.block_statistics import HOURS_KEPT, BlockStatistics, RecordFigures, block_figures_of
 from ledgerd.node.core.monitoring.lean_records import decode_transaction
 
 T = TypeVar("T")
@@ -33,8 +34,10 @@ BLOCK_RECORDS_READ_MAX: Final = 5_000
 """Maximum of records read of one block, which takes less than 10 ms."""
 BLOCK_TRANSACTIONS_READ_MAX: Final = 1_000
 """Maximum of transactions read of one block; each takes as long as four records."""
+LOOK_BACK_MS: Final = HOURS_KEPT * HOUR_MS
+"""After the start, older blocks are counted for this long before the final block. No chart shows more."""
 LOOK_BACK_BLOCKS: Final = 20_000
-"""Number of older blocks whose headers are counted after the start, which takes about a second."""
+"""Maximum number of these older blocks. Counting their headers takes about a second."""
 LOOK_BACK_RECORDS: Final = 200_000
 """Maximum number of records that are read from these older blocks, the latest first."""
 STEP_BLOCKS: Final = 250
@@ -78,6 +81,7 @@ class ChainStatistics:
         self._to_height = final_height
         self._back_height = final_height
         self._back_end = max(0, final_height - LOOK_BACK_BLOCKS)
+        self._back_end_ms: int | None = None
         self._back_records = LOOK_BACK_RECORDS
         self._is_closed = False
 
@@ -134,13 +138,19 @@ class ChainStatistics:
         height = self._back_height
         # Archived blocks are not loaded for this.
         block = self._block_at(height) if height >= read_dropped_blocks(self._store).floor else None
-        if block is None:
+        if block is None or self._is_too_old(block):
             self._back_height = self._back_end
             return None
         found = self._add_block(height, block, min(BLOCK_RECORDS_READ_MAX, self._back_records))
         self._back_height = height - 1
         self._back_records -= found
         return found
+
+    def _is_too_old(self, block: Block) -> bool:
+        time_ms = block_time_ms(self._genesis, block.sealed.header.slot)
+        if self._back_end_ms is None:
+            self._back_end_ms = time_ms - LOOK_BACK_MS
+        return time_ms < self._back_end_ms
 
     def _block_at(self, height: int) -> Block | None:
         block_id = read_final_id(self._store, height)

@@ -66,6 +66,22 @@ async def test_look_back_counts_a_limited_number_of_blocks(monkeypatch):
     assert counted(chain_statistics)[2] == final - 3
 
 
+async def test_look_back_ends_a_day_before_the_final_block():
+    node = await chain_of(2)
+    for _ in range(2):
+        last_old = node.engine.head.height
+        node.now_ms += 13 * 3_600_000
+        await node.tick(3)
+    older = node.engine.head.height
+    node.now_ms += 13 * 3_600_000
+    await node.tick(30)
+    assert node.engine.final.height > older
+    chain_statistics = ChainStatistics(node.store, node.genesis, node.engine.final.height)
+    while chain_statistics.count_next_blocks():
+        pass
+    assert counted(chain_statistics)[2] == last_old + 1
+
+
 async def test_new_blocks_are_counted_before_old_ones(monkeypatch):
     node = await chain_of(4)
     monkeypatch.setattr(module, "STEP_BLOCKS", 1)
