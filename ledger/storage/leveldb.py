@@ -22,7 +22,8 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, Final
 
-from ledger.errors import StoreDamaged, StoreError
+from ledger.errors import StoreDamaged, StoreError, StoreFull
+from ledger.storage.compaction_space import CompactionSpace
 from ledger.storage.data_directory import check_free_space, lock, read_format_version, write_format
 from ledger.storage.durable_files import disk_errors, sync_directory
 from ledger.storage.leveldb_handle import (
@@ -59,7 +60,7 @@ from ledger.storage.store import (
 )
 
 RESERVE_BYTES: Final = 64 << 20
-"""Writes are refused when the disk has less free space than this: LevelDB needs some to compact and to recover."""
+"""Free space that writes leave for LevelDB's log and its recovery, in addition to ``Store.compaction_bytes``."""
 DROP_ROWS: Final = 10_000
 """Rows that ``drop_range`` deletes in one batch."""
 
@@ -92,7 +93,7 @@ class LevelStore(Store):
         """Open the store in ``path``, or make one there.
 
         create: if False, a directory without a store raises StoreError.
-        reserve_bytes: writes leave at least this much free space on the disk.
+        reserve_bytes: writes leave this much free space on the disk, and in addition room for a compaction.
         bodies_from: the data directory of which ``path`` is a copy by ``copy_for_audit``. The bodies are read there,
             nothing there changes, and every write raises StoreError.
 
@@ -100,6 +101,7 @@ class LevelStore(Store):
         """
         self._path = Path(path)
         self._reserve_bytes = reserve_bytes
+        self._compaction = CompactionSpace(self._path / "db")
         self._writing = threading.Lock()
         # Guards the database handle, not the data: held for single reads, and while the handle is closed.
         self._handle_lock = threading.RLock()
@@ -131,6 +133,7 @@ class LevelStore(Store):
         (self._path / "db").mkdir(exist_ok=True)
         self._segments.make_directory()
         self._db = open_database(self._path / "db", create=fresh)
+        self._compaction.measure()
         rows = self._own_rows()
         if fresh:
             # A crash while the store was made leaves a database without rows; more was never acknowledged.
@@ -164,7 +167,7 @@ class LevelStore(Store):
             position = self.get(UNINDEXED_KEY)
             if position is None:
                 return False
-            self._check_writable(self._reserve_bytes)
+            self._check_reserve(0)
             segment, offset = TAIL.unpack(position)
             pointers = self._segments.scan_portion(segment, offset)
             if not pointers:
@@ -183,7 +186,10 @@ class LevelStore(Store):
         """Write rows and transactions together, as a whole or not at all; they are on disk when this returns."""
         size = checked_bodies_size(batch)
         with self._writing:
-            self._check_writable(size if batch.makes_room else size + self._reserve_bytes)
+            if batch.makes_room:
+                self._check_writable(size)
+            else:
+                self._check_reserve(size)
             rows: list[Row] = []
             tail = self._segments.tail
             if batch.bodies:
@@ -217,6 +223,7 @@ class LevelStore(Store):
                     delete(row_key)
                     if row_key[:1] == _TRANSACTION:
                         dropped.append(row_key[1:])
+                self._compaction.note_written(batch.approximate_size())
         except DatabaseError as error:
             # The batch may be in LevelDB's log or not, which shows when that is read again. Until then this handle
             # shows the rows as they were before. The bodies stay on disk, in case the log points at them.
@@ -232,6 +239,20 @@ class LevelStore(Store):
             raise failure from error
         self._recent.add(bodies)
         self._recent.remove(dropped)
+
+    @property
+    def compaction_bytes(self) -> int:
+        """Return the free disk space that LevelDB may need for a compaction."""
+        return self._compaction.size
+
+    def _check_reserve(self, size: int) -> None:
+        """Like ``_check_writable``, but the reserve must remain after writing ``size`` bytes."""
+        try:
+            self._check_writable(size + self._reserve_bytes + self._compaction.size)
+        except StoreFull:
+            # The last measurement may have included the output of a compaction, or rows that were deleted since.
+            self._compaction.measure()
+            self._check_writable(size + self._reserve_bytes + self._compaction.size)
 
     def _check_writable(self, size: int) -> None:
         """Raise StoreError if the store cannot be written to, StoreFull unless the disk has ``size`` bytes free."""

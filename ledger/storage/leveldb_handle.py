@@ -32,9 +32,13 @@ DatabaseError: Final = plyvel.Error
 WRITE_BUFFER_BYTES: Final = 8 << 20
 """LevelDB sorts this much in memory before it writes a table; a crash replays at most about twice as much."""
 
-FILES_OPEN: Final = 110
-"""LevelDB keeps tables open after reading them, each mapped into memory with its index and filter: 2 MB. By default it
-would keep a thousand. Opening a table again for a row costs 20 us."""
+TABLE_BYTES: Final = 32 << 20
+"""Size of the tables that compactions write; smaller ones of earlier releases stay valid. LevelDB lists all its files
+after each compaction while reads wait, which takes 0.4 s for a year of tables of its default size, 2 MB."""
+
+FILES_OPEN: Final = 510
+"""LevelDB keeps 500 tables open, mapped into memory, so that the system can reclaim their pages. Opening another costs
+up to 1 ms, for the checksums of its index and filter. A process maps at most 1,000, and a repair opens two indexes."""
 
 # Rows of the store itself; all keys of callers are above.
 TAIL_KEY: Final = b"\x00tail"
@@ -206,6 +210,7 @@ def _open(path: Path, *, create: bool) -> Any:
             # Without this LevelDB opens a log with a flipped byte and drops synced batches from its middle.
             paranoid_checks=True,
             write_buffer_size=WRITE_BUFFER_BYTES,
+            max_file_size=TABLE_BYTES,
             max_open_files=FILES_OPEN,
             # Ten bits a key: about one read in a hundred of a key that is not there touches the disk.
             bloom_filter_bits=10,

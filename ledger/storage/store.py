@@ -159,6 +159,11 @@ class Store(ABC):
 
     damage: StoreDamaged | None = None
 
+    @property
+    def compaction_bytes(self) -> int:
+        """Return the free disk space that the store needs to rewrite its files; other writers must leave it free."""
+        return 0
+
     @abstractmethod
     def write(self, batch: WriteBatch) -> None:
         """Write ``batch`` as a whole, after all earlier ones; it is on disk and readable when this returns.

@@ -19,7 +19,7 @@ DAYS_BAD: Final = 3
 """With fewer days left a finding is urgent, as in the alerts in docs/monitoring/alerts.yml."""
 FREE_WARN_BYTES: Final = 2 << 30
 FREE_BAD_BYTES: Final = 256 << 20
-"""With less free space the finding is urgent: the node accepts nothing more when 64 MiB are left."""
+"""With less free space the finding is urgent: the node accepts nothing more at its reserve, 64 MiB or more."""
 MOVE_ADVICE: Final = "Free up disk space, or stop the service and move its directory to a larger disk"
 EXPIRY_ADVICE: Final = "docs/operate/runbook.md, Calls are about to expire"
 

@@ -449,8 +449,9 @@ class RecordIntake:
         """
         directory = self._writer.vault.directory
         free = free_bytes(directory)
-        if free < RESERVE_BYTES:
-            expected = f"at least {RESERVE_BYTES} bytes free"
+        reserve = RESERVE_BYTES + self._node.store.compaction_bytes
+        if free < reserve:
+            expected = f"at least {reserve} bytes free"
             raise StoreFull(
                 "not enough disk space", where=str(directory), expected=expected, actual=free, hint=DISK_FULL_HINT
             )

@@ -82,6 +82,11 @@ class StoreWithArchive(Store):
         """Return the first damage that was found in the store; None if none was found."""
         return self._store.damage
 
+    @property
+    def compaction_bytes(self) -> int:
+        """Return the free disk space that the store needs to rewrite its files."""
+        return self._store.compaction_bytes
+
     def write(self, batch: WriteBatch) -> None:
         """Write a batch of rows and transactions to the store, as ``Store.write`` does."""
         self._store.write(batch)

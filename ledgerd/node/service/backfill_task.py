@@ -83,7 +83,7 @@ class _RunningNode:
         return self._node.sync.status().state == "syncing" or self._node.driver.is_busy
 
     def require_room(self) -> None:
-        check_free_space(self._data, FREE_BYTES_MIN)
+        check_free_space(self._data, FREE_BYTES_MIN + self._node.store.compaction_bytes)
 
     def transactions_added(self, tx_ids: Sequence[bytes]) -> None:
         self._node.engine.note_final_before_snapshot(tx_ids)

@@ -10,14 +10,16 @@ import sys
 import threading
 import tracemalloc
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from ledger.errors import StoreDamaged, StoreError, StoreFull, StoreLocked, StoreVersion
 from ledger.storage.data_directory import copy_for_audit
-from ledger.storage.leveldb import LevelStore
+from ledger.storage.leveldb import RESERVE_BYTES, LevelStore
 from ledger.storage.segments import POINTER
 from ledger.storage.store import KeySpace, WriteBatch, height_key, space_range
 from tests.ledger.storage.failing_database import FailingDatabase
@@ -556,6 +558,31 @@ def test_write_into_the_disk_reserve_is_refused(path: Path) -> None:
     store.drop_range(*HEIGHTS)
     assert list(store.scan(*HEIGHTS)) == []
     store.close()
+
+
+def test_reserve_grows_with_the_tables_that_a_compaction_may_rewrite(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The disk always has 3 MB free beyond the fixed reserve."""
+    disk = SimpleNamespace(f_bavail=RESERVE_BYTES + 3_000_000, f_frsize=1, f_files=0)
+    monkeypatch.setattr("os.statvfs", lambda _path: disk)
+    with closing(LevelStore(tmp_path)) as store, pytest.raises(StoreFull):
+        for number in range(25):
+            store.write(WriteBatch([(height_key(number), filler_of(number))]))
+    assert number >= 14
+    with closing(LevelStore(tmp_path)) as store:
+        with pytest.raises(StoreFull):
+            store.write(step(0))
+        store.drop_range(*HEIGHTS)
+        store.write(step(0))
+
+
+def test_compaction_writes_large_tables(tmp_path: Path) -> None:
+    with closing(LevelStore(tmp_path)) as store:
+        for first in (0, 1):
+            store.write(WriteBatch([(height_key(number), filler_of(0)) for number in range(first, 100, 2)]))
+        store.drop_range(height_key(50), height_key(51))
+    assert [table.stat().st_size // 1_000_000 for table in (tmp_path / "db").glob("*.ldb")] == [19]
 
 
 def filler_of(number: int) -> bytes:

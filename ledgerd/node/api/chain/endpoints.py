@@ -168,7 +168,8 @@ def _intake_problem(context: Context) -> str:
     if context.writer is None or context.parts.profile is None:
         return "the node has no submit key or no member secret"
     status = context.node.status()
-    if status.is_disk_full or free_bytes(context.writer.vault.directory) < RESERVE_BYTES:
+    reserve = RESERVE_BYTES + context.node.store.compaction_bytes
+    if status.is_disk_full or free_bytes(context.writer.vault.directory) < reserve:
         return "the disk is full"
     if status.member_id is None:
         return "the node is waiting to be admitted"

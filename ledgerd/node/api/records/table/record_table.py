@@ -197,16 +197,17 @@ class RecordTable:
 
     def has_free_space(self) -> bool:
         """Return whether the table may write files."""
-        return free_bytes(self.catalogue().directory) >= FREE_BYTES_MIN
+        return free_bytes(self.catalogue().directory) >= FREE_BYTES_MIN + self.blocks.store.compaction_bytes
 
     def require_free_space(self) -> None:
         """Raise StoreError if the table must leave the remaining disk space to the ledger."""
         free = free_bytes(self.catalogue().directory)
-        if free < FREE_BYTES_MIN:
+        needed = FREE_BYTES_MIN + self.blocks.store.compaction_bytes
+        if free < needed:
             raise StoreError(
                 "not enough disk space to update the records table",
                 where=str(self._directory),
-                expected=f"at least {FREE_BYTES_MIN >> 20} MiB free",
+                expected=f"at least {needed >> 20} MiB free",
                 actual=f"{free >> 20} MiB",
             )
 
