@@ -1,15 +1,21 @@
 """The file from which an interrupted audit continues.
 
-It contains the progress of the audit and the keys of all records so far, and is trusted like the program itself. Data
-is only appended; after a crash, the last complete state is used. The chain id and the id of the last block prevent its
-use for another chain.
+It contains the progress of the audit and the keys of the records so far, and is trusted like the program itself. During
+an audit, data is only appended; after a crash, the last complete state is used. The chain id and the id of the last
+block prevent its use for another chain.
+
+After a successful audit, the file is replaced by a copy without what no later block can repeat: expired transactions,
+and keys behind the chain's retention cutoff. Not earlier, because a failed audit returns to an earlier state.
 """
 
 from __future__ import annotations
 
 import fcntl
 import os
+import stat
 import time
+from contextlib import suppress
+from itertools import chain
 from pathlib import Path
 from typing import BinaryIO, Final, cast
 
@@ -18,12 +24,14 @@ from ledger.block import Header, Totals
 from ledger.codec import Bytes32, Count, Wire, decode, encode
 from ledger.errors import ConfigError, EncodingError, StoreDamaged, StoreError
 from ledger.genesis import Genesis, chain_id_of
+from ledger.state.daily_record_digests import DAY_MINUTES
 from ledger.state.state import EMPTY_STATE, changed_entry_rows, state_changes, state_from_rows
 from ledger.state.transition import block_time_ms
+from ledger.storage.durable_files import replace_file
 from ledger.util.closable import Closable
 from ledgerd.audit.chain.auditor import ChainAuditor
 from ledgerd.audit.chain.index_rows import ExpectedRowCounts
-from ledgerd.audit.chain.seen_records import SeenRecords, SpillFile, SpillFrameType
+from ledgerd.audit.chain.seen_records import SeenRecords, SpillFile, SpillFrameType, copy_frames, needed_frames
 
 MAGIC: Final = b"ledger-verify resume\n"
 VERSION: Final = 1
@@ -31,6 +39,8 @@ SAVE_INTERVAL_S: Final = 10.0
 """Interval at which the progress is saved. An interruption loses at most the work since the last time."""
 SAVE_TIME_DIVISOR: Final = 20
 """Saving may take at most this fraction (1/20) of the time. After a slow save, the next one is postponed."""
+OBSOLETE_SHARE_MAX: Final = 0.2
+"""The file is rewritten once more of it is obsolete. A daily audit then copies it about every two weeks."""
 
 _BEGIN_BYTES: Final = len(MAGIC) + 2 + 32
 
@@ -147,6 +157,25 @@ class ResumeFile(Closable):
         """
         self.spill.truncate(max(end for saved_at, end in self._save_points if saved_at <= height))
 
+    def drop_obsolete(self, auditor: ChainAuditor) -> None:
+        """Rewrite the file if much of it is obsolete. Only ``close`` may follow. Raises StoreError.
+
+        auditor: has verified a whole chain, and its progress is saved.
+        """
+        states = [(offset, kind, end) for offset, kind, end in self.spill.scan() if kind is SpillFrameType.STATE]
+        if not states:
+            return
+        horizon = auditor.chain.state.horizon
+        first_minute = 0 if horizon is None else horizon.oldest_day * DAY_MINUTES
+        time_ms = block_time_ms(self._genesis, auditor.chain.slot)
+        frames = [*needed_frames(self.spill, first_minute, time_ms), states[-1]]
+        if sum(end - offset for offset, _, end in frames) >= (1 - OBSOLETE_SHARE_MAX) * states[-1][2]:
+            return
+        contents = chain([self._header()], copy_frames(self.spill, frames, _BEGIN_BYTES))
+        # The old file is still valid, so a lack of space for the copy must not cost the verdict.
+        with suppress(OSError):
+            replace_file(self._path.resolve(), contents, mode=stat.S_IMODE(self._path.stat().st_mode))
+
     def close(self) -> None:
         """Close the file. May be called twice."""
         self._file.close()
@@ -154,13 +183,20 @@ class ResumeFile(Closable):
     def _lock(self) -> None:
         try:
             fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            # Another audit may have replaced the file since it was opened.
+            is_locked = os.path.samestat(os.fstat(self._file.fileno()), self._path.stat())
         except BlockingIOError:
-            raise ConfigError("the resume file is in use by another audit", where=str(self._path)) from None
+            is_locked = False
+        if not is_locked:
+            raise ConfigError("the resume file is in use by another audit", where=str(self._path))
+
+    def _header(self) -> bytes:
+        return MAGIC + VERSION.to_bytes(2) + chain_id_of(self._genesis)
 
     def _check_or_write_header(self) -> None:
         """Write the first bytes of a new file, or check that an existing file has this format and is for this chain."""
         chain_id = chain_id_of(self._genesis)
-        expected = MAGIC + VERSION.to_bytes(2) + chain_id
+        expected = self._header()
         actual = self._file.read(_BEGIN_BYTES)
         if expected.startswith(actual) and len(actual) < _BEGIN_BYTES:
             self._file.seek(0)

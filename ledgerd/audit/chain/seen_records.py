@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import struct
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from collections.abc import Set as AbstractSet
 from contextlib import ExitStack
 from enum import IntEnum
@@ -81,11 +81,13 @@ class SeenRecords:
     def save(self, spill: SpillFile) -> None:
         """Append all record keys and transactions that the file lacks. Raises OSError."""
         self._write_keys()
-        if self._unwritten_ids:
-            latest_ms = max(expires_ms for _, expires_ms, _ in self._unwritten_ids)
-            ids = b"".join(_ID.pack(*row) for row in self._unwritten_ids)
+        if not self._unwritten_ids:
+            return
+        if unexpired := [row for row in self._unwritten_ids if row[0] in self._heights]:
+            latest_ms = max(expires_ms for _, expires_ms, _ in unexpired)
+            ids = b"".join(_ID.pack(*row) for row in unexpired)
             spill.append(SpillFrameType.IDS, _LATEST.pack(latest_ms) + ids)
-            self._unwritten_ids.clear()
+        self._unwritten_ids.clear()
 
     def restore(self, spill: SpillFile, end: int, time_ms: int) -> None:
         """Load what an earlier audit has saved in the file, up to the offset ``end``.
@@ -154,6 +156,36 @@ def _is_minute_over(minute: int, time_ms: int) -> bool:
     return (minute + 1) * MINUTE_MS <= time_ms
 
 
+def needed_frames(spill: SpillFile, first_minute: int, time_ms: int) -> Iterator[tuple[int, SpillFrameType, int]]:
+    """Yield the offset, type and end of each frame of keys or ids that a later block could repeat.
+
+    first_minute: the earliest setup minute whose keys can be looked up. time_ms: time of the last verified block.
+    """
+    for offset, kind, end in spill.scan():
+        if kind is SpillFrameType.KEYS:
+            is_needed = _MINUTE.unpack(spill.peek(offset, _MINUTE.size))[0] >= first_minute
+        elif kind is SpillFrameType.IDS:
+            is_needed = not _is_minute_over(_LATEST.unpack(spill.peek(offset, _LATEST.size))[0] // MINUTE_MS, time_ms)
+        else:
+            is_needed = False
+        if is_needed:
+            yield offset, kind, end
+
+
+def copy_frames(spill: SpillFile, frames: Iterable[tuple[int, SpillFrameType, int]], begin: int) -> Iterator[bytes]:
+    """Yield ``frames`` for another file, in which the first gets the offset ``begin``. Raises StoreError."""
+    last_frames: dict[int, int] = {}
+    position = begin
+    for offset, kind, _ in frames:
+        payload = spill.read(offset, kind)
+        if kind is SpillFrameType.KEYS:
+            minute = _MINUTE.unpack_from(payload)[0]
+            payload = _MINUTE.pack(minute, last_frames.get(minute, 0)) + payload[_MINUTE.size :]
+            last_frames[minute] = position
+        position += HEADER_BYTES + len(payload)
+        yield make_frame(kind, payload)
+
+
 class SpillFrameType(IntEnum):
     """The types of the frames, the sections of a SpillFile. Values may be added, but never changed."""
 
@@ -202,6 +234,11 @@ class SpillFile:
             where=f"{self._name} at {offset}",
             hint="Delete the file and restart the audit",
         )
+
+    def peek(self, offset: int, size: int) -> bytes:
+        """Return the first bytes of the payload of the frame at ``offset``. Its checksum is not verified."""
+        self._file.seek(offset + HEADER_BYTES)
+        return self._file.read(size)
 
     def scan(self) -> Iterator[tuple[int, SpillFrameType, int]]:
         """Yield each frame's offset, type and end, up to the first incomplete one. Checksums are not verified."""

@@ -105,6 +105,8 @@ def verify_chain(
                 run.report.head_time_ms = block_time_ms(genesis, auditor.chain.slot)
             if resume is not None and not run.report.ok:
                 resume.discard_above(run.report.final_height)
+            elif resume is not None:
+                resume.drop_obsolete(auditor)
     finally:
         auditor.close()
         sys.setswitchinterval(switch_s)

@@ -118,7 +118,7 @@ def chain(
 
     if dask is not None:
         refuse_unused_options("the number of workers is set by the Dask cluster", {"--jobs": jobs})
-    with closing(open_source(path_or_url, archive)) as source:
+    with closing(open_source(path_or_url, archive, may_skip_blocks=resume is not None)) as source:
         trusted = load_genesis(source, path_or_url, genesis)
         known = [
             KnownBlock(one.height, one.block_id, one.history_root) for one in read_earlier_states(since or [], trusted)

@@ -83,12 +83,14 @@ def _read_first_bytes(target: str) -> bytes:
         return file.read(64)
 
 
-def open_source(target: str, archive: str = "") -> ChainSource:
+def open_source(target: str, archive: str = "", *, may_skip_blocks: bool = False) -> ChainSource:
     """Open a data directory, an export or a node as the source of a chain to audit. Raises ConfigError or StoreError.
 
     archive: the folder with the blocks that a data directory no longer has; by default its own folder ``archive``.
+    may_skip_blocks: the caller may begin after the first block.
     """
     from ledgerd.audit.archive.archive_file import ARCHIVE_SUFFIX
+    from ledgerd.audit.chain.deferred_node_source import DeferredNodeSource
     from ledgerd.audit.chain.export import MAGIC
     from ledgerd.audit.chain.source import DirectorySource, ExportSource, NodeSource
 
@@ -108,7 +110,7 @@ def open_source(target: str, archive: str = "") -> ChainSource:
             hint="Run the command again without it",
         )
     if is_url(target):
-        return NodeSource(target)
+        return DeferredNodeSource(target) if may_skip_blocks else NodeSource(target)
     try:
         file = path.open("rb")
         begin = file.peek(len(MAGIC))

@@ -9,7 +9,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import chain, cycle
 from pathlib import Path
@@ -24,7 +24,9 @@ from ledger.errors import StoreError
 from ledger.genesis import Genesis, genesis_to_json
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import WriteBatch
+from ledgerd.audit.chain.deferred_node_source import DeferredNodeSource
 from ledgerd.audit.chain.export import export_chain
+from ledgerd.audit.chain.resume import ResumeFile
 from ledgerd.audit.chain.source import SLOW_BYTES, NodeSource, yield_unless_slow
 from ledgerd.audit.chain.verify import verify_chain
 from ledgerd.cli.verify.verify_reference import verify_chain_by_reference
@@ -207,3 +209,13 @@ def test_reference_verifier_reads_a_node_despite_a_lost_connection(
     verdict = verify_chain_by_reference(node.url, path)
     assert (verdict.ok, verdict.height, verdict.counts.get("records")) == (True, 14, 110), verdict
     assert len(node.asked) == 2
+
+
+def test_resumed_audit_requests_no_block_twice(node: Node, genesis: Genesis, tmp_path: Path) -> None:
+    reports = []
+    for _ in range(2):
+        node.asked.clear()
+        with closing(DeferredNodeSource(node.url)) as source, ResumeFile(tmp_path / "state", genesis) as resume:
+            reports.append(verify_chain(source, genesis, rules=rules_of(genesis), resume=resume))
+    assert (reports[0].ok, reports[0].blocks, reports[0].to_json()) == (True, 14, reports[1].to_json())
+    assert min(int(path.partition("from=")[2]) for path in node.asked) == 15

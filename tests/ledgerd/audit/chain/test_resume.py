@@ -14,8 +14,9 @@ from hypothesis import strategies as st
 from ledger.block import block_id_of
 from ledger.codec import encode
 from ledger.errors import ConfigError, StoreError
-from ledger.genesis import Genesis
+from ledger.genesis import Genesis, chain_id_of
 from ledger.state.record_index import Overlay
+from ledger.transaction import make_transaction
 from ledgerd.audit.chain import resume as resume_module
 from ledgerd.audit.chain.raw_blocks import FinalBlockRange, RawBlock, RawFinality
 from ledgerd.audit.chain.report import AuditReport
@@ -25,7 +26,7 @@ from ledgerd.audit.chain.source import ChainSource, DirectorySource, ExportSourc
 from ledgerd.audit.chain.verify import KnownBlock, verify_chain
 from tests.ledger.state.index_kit import shrink_limits
 from tests.ledgerd.audit.chain.test_verify import CONTENTS, END, H
-from tests.ledgerd.audit.chains import FIVE, Cluster, govern, make_genesis, rules_of
+from tests.ledgerd.audit.chains import FIVE, SUBMIT_KEYS, Cluster, govern, make_genesis, make_record, rules_of
 from tests.ledgerd.audit.tamper import Parts, take_apart
 
 CHANGES = CONTENTS | END
@@ -247,6 +248,48 @@ def test_key_frame_with_a_changed_minute_is_reported_as_corrupt(parts: Parts, tm
         file.write_bytes(data[: offset + 10] + bytes([data[offset + 10] ^ 1]) + data[offset + 11 :])
         with pytest.raises(StoreError, match="the file is corrupt"):
             audit(parts.to_source(), parts.genesis, file)
+
+
+@pytest.mark.parametrize("version", [1, 3])
+def test_daily_audits_keep_the_file_small_and_still_recognise_duplicates(
+    version: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each round repeats the oldest call that the chain accepts. A chain at version 1 has no retention cutoff."""
+    monkeypatch.setattr(resume_module, "SAVE_INTERVAL_S", 3_600.0)
+    cluster = Cluster(make_genesis(members=["alfa"], version=version))
+    genesis, file = cluster.genesis, tmp_path / "audit.state"
+    rounds: list[list[bytes]] = []
+    sizes = []
+    for number in range(16):
+        cluster.slot = number * 17 * 86_400
+        rounds.append([encode(make_record(number * 100 + call, end_ms=cluster.now_ms)) for call in range(100)])
+        repeated = rounds[-3][:1] if number >= 2 else []
+        times = {"created_ms": cluster.now_ms, "expires_ms": cluster.now_ms + 60_000}
+        signer = {"key": SUBMIT_KEYS["alfa"], "member_id": "alfa", "chain_id": chain_id_of(genesis)}
+        cluster.submit(encode(make_transaction([*rounds[-1], *repeated], **signer, **times)))
+        for _ in range(3):
+            cluster.step()
+        parts = take_apart(cluster.peers[0].store, genesis)
+        with monkeypatch.context() as patch:
+            if number < 8:
+                # Releases up to 1.6 only appended.
+                patch.setattr(ResumeFile, "drop_obsolete", lambda *_: None)
+            report = audit(parts.to_source(), genesis, file)
+        assert (report.ok, report.void) == (True, max(0, number - 1))
+        sizes.append(file.stat().st_size)
+    assert report.to_json() == audit(parts.to_source(), genesis, None).to_json()
+    assert [path.name for path in tmp_path.iterdir()] == [file.name]
+    if version == 1:
+        assert sizes[-1] > 16 * 100 * 16
+    else:
+        assert max(sizes[8:]) < sizes[3]
+
+
+def test_audit_keeps_its_verdict_and_its_file_if_a_smaller_copy_cannot_be_written(parts: Parts, tmp_path: Path) -> None:
+    file = tmp_path / "audit.state"
+    (tmp_path / "audit.state.new").mkdir()
+    assert audit(parts.to_source(), parts.genesis, file).ok
+    assert saved_height(file, parts.genesis) == 14
 
 
 # -- the index ---------------------------------------------------------------------------------------------------------
