@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from datetime import UTC, datetime
 from pathlib import Path
@@ -44,20 +45,35 @@ async def test_page_and_audit_give_the_shares_of_an_adopted_rule(page: Page, tmp
         sign(node, node.home / "govern.pem", "rule", "propose", "poor", RULE, "--flag", "--after-days", "0")
         wait_until("the rule applies", lambda: node.client.get("/v1/governance")["written"])
         expected = expected_rows(node, node.submit_records(150, per_transaction=50))
+        first_month = f"{datetime.now(UTC):%Y-%m}"
+        may_finish = asyncio.Event()
+        may_finish.set()
 
         async def in_small_parts(route) -> None:
             """Answer as a node does whose chain is too long for one request."""
             part = await (await route.fetch()).json()
             if "from=" not in route.request.url:
                 part |= {"to_height": 0, "shares": [share | {"answered": 0, "matched": 0} for share in part["shares"]]}
+            else:
+                await may_finish.wait()
             await route.fulfill(json=part)
 
         await page.route("**/v1/governance/shares*", in_small_parts)
         await show(page, node, "governance")
         await expect(page.get_by_text("its MOS is missing or its MOS is below 3.6")).to_be_visible()
+        month = page.get_by_label("Month (empty for all)")
+        assert await month.input_value() in {first_month, f"{datetime.now(UTC):%Y-%m}"}
+        await month.fill("2001-02")
         await page.get_by_role("button", name="Show shares for poor").click()
+        await expect(page.get_by_text("There are no final records for 2001-02.")).to_be_visible()
+        await month.fill("")
+        may_finish.clear()
+        await page.get_by_role("button", name="Count", exact=True).click()
         rows = page.get_by_role("region", name="Shares by member and month").locator("tbody tr")
+        await expect(page.get_by_text("The figures are not complete yet.")).to_be_visible()
         await expect(rows).to_have_count(len(expected))
+        may_finish.set()
+        await expect(page.get_by_text("Counted up to block")).to_be_visible()
         assert [text.split()[:4] for text in await rows.all_inner_texts()] == expected
         assert (await page.evaluate(CONTRAST))["faults"] == []
         await page.get_by_role("link", name="call 1").first.click()

@@ -64,8 +64,12 @@ def make_preamble() -> bytes:
     return MAGIC + _VERSION.pack(EXPORT_VERSION)
 
 
-def export_chain(store: Store, genesis: Genesis, *, first_height: int = 1) -> Iterator[bytes]:
+def export_chain(
+    store: Store, genesis: Genesis, *, first_height: int = 1, last_height: int | None = None
+) -> Iterator[bytes]:
     """Yield the export of a store's final chain from ``first_height`` on, one block at a time.
+
+    last_height: ends the export early. HEAD still names the final block, but there is no proof of finality.
 
     Blocks that become final meanwhile are not included. Raises StoreDamaged; the export is then incomplete, which a
     reader recognises because its last section, END, is missing.
@@ -75,7 +79,11 @@ def export_chain(store: Store, genesis: Genesis, *, first_height: int = 1) -> It
     yield make_preamble()
     yield make_frame(FrameType.GENESIS, encode(genesis))
     yield make_frame(FrameType.HEAD, encode(head))
-    for height in range(first_height, head.final_height + 1):
+    if last_height is None or last_height >= head.final_height:
+        last_height = head.final_height
+    else:
+        finality = RawFinality(None, None)
+    for height in range(first_height, last_height + 1):
         block = read_raw_block(store, height)
         if block is None:
             raise StoreDamaged("a final block is missing", where=f"height {height}")

@@ -343,11 +343,15 @@ class RuleShares(Struct):
     """The condition in the chain's grammar."""
     words: str
     from_height: Count
-    """The first block counted. By default, the first that this node has."""
+    """The first block counted. By default, the first that this node has and that can contain a call of the month."""
     to_height: Count
-    """The last block counted. If it is below `final_height`, continue with the next, and add up the counts."""
+    """The last block counted. If it is below `last_height`, continue with the next, and add up the counts."""
     final_height: Count
     shares: list[MonthlyShare]
+    last_height: Count
+    """The last final block that can contain a call of the month. Without a month, it equals `final_height`."""
+    lacks_earlier_blocks: bool
+    """Whether calls may be missing, because this node does not have the blocks before its first one."""
 
 
 class DecisionsTaken(Struct):

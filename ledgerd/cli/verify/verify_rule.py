@@ -11,22 +11,23 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from decimal import ROUND_HALF_UP, Decimal
 from fractions import Fraction
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 import msgspec
 import typer
 
-from ledger.errors import ConfigError, FieldError, LedgerError
+from ledger.errors import ConfigError, FieldError, InvalidProof, LedgerError
 from ledgerd.base.runtime.clock import format_time
 from ledgerd.cli.common.output import print_line, print_rows
 from ledgerd.cli.verify.subcommands import ArchivePlace, GenesisFile, JsonFile, Since, print_verdict
-from ledgerd.cli.verify.target_detection import NOT_OK, OK, UNREADABLE, load_genesis, open_source
+from ledgerd.cli.verify.target_detection import NOT_OK, OK, UNREADABLE, is_url, load_genesis, open_source
 from ledgerd.cli.verify.verify_audit import run_audit
 
 if TYPE_CHECKING:
     from ledger.genesis import Genesis
     from ledgerd.audit.chain.raw_blocks import RawBlock
     from ledgerd.audit.chain.report import AuditReport
+    from ledgerd.audit.chain.source import ChainSource
     from ledgerd.base.schemas.governance import MonthlyShare
     from ledgerd.remote.rule_trial import ShareCounter
 
@@ -50,6 +51,20 @@ class _BlockCounter:
             self.read_error = self.read_error or error
 
 
+class _CheckedChain(NamedTuple):
+    """The result of checking the blocks that were counted.
+
+    Attributes:
+        report: for the JSON file.
+        failure: the first difference; empty if there is none.
+        note: what was not checked.
+    """
+
+    report: dict[str, Any]
+    failure: str = ""
+    note: str = ""
+
+
 def rule(
     path_or_url: Annotated[str, typer.Argument(metavar="CHAIN", help="Any target that the chain subcommand accepts.")],
     condition: Annotated[
@@ -61,6 +76,14 @@ def rule(
     ] = "",
     member: Annotated[str, typer.Option(metavar="NAME", help="Count only this member's calls.")] = "",
     month: Annotated[str, typer.Option(metavar="YYYY-MM", help="Count only calls set up in this month (UTC).")] = "",
+    month_only: Annotated[
+        bool,
+        typer.Option(
+            "--month-only",
+            help="Read only the blocks that can contain the calls of --month, from a node. Checks hashes and "
+            "signatures, and relies on the quorum for the rest.",
+        ),
+    ] = False,
     to_height: Annotated[
         int | None, typer.Option(metavar="N", min=1, help="Count only up to this block. [default: the last]")
     ] = None,
@@ -71,33 +94,35 @@ def rule(
 ) -> None:
     """Count the answered calls that match a rule, by member and month.
 
-    Every block of the chain is checked too. The members need not have adopted the rule.
+    Without --month-only, every block of the chain is checked too. The members need not have adopted the rule.
 
     Example: ledger-verify rule http://127.0.0.1:8080 'not has(mos) or mos<3.6' --max-share 2% --genesis genesis.json
     """
-    from ledgerd.audit.chain.verify import KnownBlock
-    from ledgerd.cli.verify.auditor_files import read_earlier_states
+    from ledgerd.audit.chain.month_blocks import is_month
     from ledgerd.remote.rule_trial import ShareCounter
 
     text = _translate(condition)
     limit = _parse_share(max_share) if max_share else None
-    if month and not re.fullmatch(r"[0-9]{4}-(0[1-9]|1[0-2])", month):
+    if month and not is_month(month):
         raise ConfigError("invalid month", where="--month", expected="YYYY-MM", actual=month)
+    if month_only:
+        _check_month_only(path_or_url, month, since)
     counter = _BlockCounter(ShareCounter(text), to_height)
-    with closing(open_source(path_or_url, archive)) as source:
+    with closing(open_source(path_or_url, archive, may_skip_blocks=month_only)) as source:
         trusted = load_genesis(source, path_or_url, genesis)
-        earlier = read_earlier_states(since or [], trusted)
-        known = [KnownBlock(one.height, one.block_id, one.history_root) for one in earlier]
-        report = run_audit(source, trusted, known, on_block=counter.add)
-    if not report.ok:
-        line = f"NOT OK: the chain, {report.sentence().removeprefix('NOT OK: ')}"
-        raise typer.Exit(print_verdict(NOT_OK, line, report.to_json(), json_file))
+        if month_only:
+            chain = _read_month(path_or_url, trusted, month, counter)
+        else:
+            chain = _audit_chain(source, trusted, since or [], counter)
+    if chain.failure:
+        raise typer.Exit(print_verdict(NOT_OK, f"NOT OK: the chain, {chain.failure}", chain.report, json_file))
     if counter.read_error is not None:
         raise counter.read_error
-    _check_complete(report, to_height)
     shares = [one for one in counter.totals.shares() if member in {"", one.member_id} and month in {"", one.month}]
     _print_shares(text, shares)
-    height = to_height or report.height
+    if chain.note:
+        print_line(chain.note)
+    height = counter.last_block.height if counter.last_block else 0
     time_ms = _time_of(counter.last_block, trusted) if counter.last_block else trusted.genesis_time_ms
     incomplete = _incomplete_months({month} if month else {one.month for one in shares}, time_ms)
     status, line = _verdict(shares, limit, f"block {height:,}, dated {format_time(time_ms)}")
@@ -113,9 +138,47 @@ def rule(
         "shares": [
             msgspec.to_builtins(one) | {"percent": _percent(one), "is_above": _is_above(one, limit)} for one in shares
         ],
-        "chain": report.to_json(),
+        "chain": chain.report,
     }
     raise typer.Exit(print_verdict(status, line, document, json_file))
+
+
+def _audit_chain(source: ChainSource, genesis: Genesis, since: list[str], counter: _BlockCounter) -> _CheckedChain:
+    from ledgerd.audit.chain.verify import KnownBlock
+    from ledgerd.cli.verify.auditor_files import read_earlier_states
+
+    known = [KnownBlock(one.height, one.block_id, one.history_root) for one in read_earlier_states(since, genesis)]
+    report = run_audit(source, genesis, known, on_block=counter.add)
+    if report.first_difference is not None:
+        return _CheckedChain(report.to_json(), failure=report.first_difference.sentence())
+    _check_complete(report, counter.to_height)
+    return _CheckedChain(report.to_json())
+
+
+def _check_month_only(target: str, month: str, since: list[str] | None) -> None:
+    """Raise ConfigError if the other arguments do not allow ``--month-only``."""
+    if not month:
+        raise ConfigError("--month-only requires --month", where="--month")
+    if since:
+        raise ConfigError("--month-only and --since are mutually exclusive", where="--since")
+    if not is_url(target):
+        hint = "Omit --month-only to audit a file or a data directory"
+        raise ConfigError("--month-only requires a node URL", where="CHAIN", actual=target, hint=hint)
+
+
+def _read_month(url: str, genesis: Genesis, month: str, counter: _BlockCounter) -> _CheckedChain:
+    from ledgerd.cli.verify.month_reader import MonthReader
+
+    try:
+        proven = MonthReader(url, genesis).read(month, counter.to_height, counter.add)
+    except InvalidProof as error:
+        return _CheckedChain({"ok": False, "error": error.sentence()}, failure=error.sentence())
+    later = "No later block can contain" if proven.is_closed else "Later blocks may still add"
+    note = (
+        f"Checked the hashes and signatures of blocks {proven.first_height:,} to {proven.last.height:,}. "
+        f"{later} calls of {month}.\nTaken from the quorum: {'; '.join(proven.assumptions())}."
+    )
+    return _CheckedChain(proven.to_json(), note=note)
 
 
 def _translate(condition: str) -> str:

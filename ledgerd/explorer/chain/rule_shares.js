@@ -17,6 +17,14 @@ export function shareCounter(pageSignal) {
     autocomplete: "off",
     spellcheck: "false",
   });
+  const month = h("input", {
+    name: "month",
+    type: "month",
+    value: new Date().toISOString().slice(0, 7),
+    max: "9999-12",
+    placeholder: "YYYY-MM",
+    pattern: "\\d{4}-\\d{2}",
+  });
   const progress = h("p", { class: "note", role: "status" });
   const result = h("div");
   let requests = new AbortController();
@@ -31,9 +39,11 @@ export function shareCounter(pageSignal) {
     setContent(result);
     setContent(progress, "Counting…");
     try {
-      const counted = await countChain(rule, signal, (part) =>
-        setContent(progress, `Counting: block ${f.count(part.to_height)} of ${f.count(part.final_height)}`),
-      );
+      const counted = await countChain({ rule, month: month.value || null }, signal, (totals) => {
+        const place = `block ${f.count(totals.to_height)} of ${f.count(totals.last_height)}`;
+        setContent(progress, `Counting: ${place}. The figures are not complete yet.`);
+        setContent(result, totals.shares.length > 0 && sharesView(totals));
+      });
       setContent(progress, `Counted up to block ${f.count(counted.to_height)}, without duplicates. Months are in UTC.`);
       setContent(result, sharesView(counted));
     } catch (error) {
@@ -49,27 +59,33 @@ export function shareCounter(pageSignal) {
   };
   const view = panel(
     "Shares of answered calls",
-    h("form", { onsubmit }, field("Condition", input), h("button", { type: "submit" }, "Count")),
+    h(
+      "form",
+      { onsubmit },
+      field("Condition", input),
+      field("Month (empty for all)", month),
+      h("button", { type: "submit" }, "Count"),
+    ),
     progress,
     result,
   );
   return { view, count };
 }
 
-/** Return the sums over all final blocks. The node counts a part of them for each request. */
-async function countChain(rule, signal, onProgress) {
+/** Return the sums for a rule and a month. The node counts some blocks for each request; `onProgress` gets the sums so far. */
+async function countChain(question, signal, onProgress) {
   const sums = new Map();
-  const fetchPart = (from) => fetchJson(`v1/governance/shares${queryString({ rule, from })}`, { signal });
+  const fetchPart = (from) => fetchJson(`v1/governance/shares${queryString({ ...question, from })}`, { signal });
   const first = await fetchPart(null);
   let part = first;
   for (;;) {
     for (const share of part.shares) addShare(sums, share);
-    if (part.to_height >= first.final_height) break;
-    onProgress(part);
+    const shares = [...sums.keys()].sort().map((key) => sums.get(key));
+    const totals = { ...first, month: question.month, to_height: part.to_height, shares };
+    if (part.to_height >= first.last_height) return totals;
+    onProgress(totals);
     part = await fetchPart(part.to_height + 1);
   }
-  const shares = [...sums.keys()].sort().map((key) => sums.get(key));
-  return { ...first, to_height: part.to_height, shares };
 }
 
 function addShare(sums, share) {
@@ -85,7 +101,14 @@ function addShare(sums, share) {
   sum.examples = [...sum.examples, ...share.examples].slice(0, EXAMPLES_MAX);
 }
 
-function sharesView({ words, rule, from_height: fromHeight, shares }) {
+function sharesView({
+  words,
+  rule,
+  month: selectedMonth,
+  from_height: fromHeight,
+  lacks_earlier_blocks: lacksEarlierBlocks,
+  shares,
+}) {
   const unanswered = shares.reduce((sum, share) => sum + share.matched_unanswered, 0);
   const columns = [["Member"], ["Month"], ["Answered", "n"], ["Matched", "n"], ["Share", "share-cell"], ["Examples"]];
   const rows = shares.map(({ member_id: member, month, answered, matched, examples }) => [
@@ -97,17 +120,21 @@ function sharesView({ words, rule, from_height: fromHeight, shares }) {
     examples.map((record, place) => [place ? ", " : "", link(`record/${record}`, `call ${place + 1}`)]),
   ]);
   return [
-    fromHeight > 1 &&
+    lacksEarlierBlocks &&
       h(
         "p",
         { class: "banner" },
-        `This node joined from a snapshot, so calls before block ${f.count(fromHeight)} are not counted.`,
+        `This node does not have the blocks before ${f.count(fromHeight)}, so their calls are not counted.`,
       ),
     h("p", null, `A call is counted if ${words}.`),
     h("p", null, h("code", null, rule)),
     rows.length
       ? table("Shares by member and month", columns, rows, { hidden: true })
-      : h("p", { class: "empty-note" }, "There are no final records yet."),
+      : h(
+          "p",
+          { class: "empty-note" },
+          selectedMonth ? `There are no final records for ${selectedMonth}.` : "There are no final records yet.",
+        ),
     unanswered > 0 &&
       h("p", { class: "note" }, `Unanswered calls that match, which are not part of any share: ${f.count(unanswered)}`),
     h(

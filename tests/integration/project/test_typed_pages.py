@@ -30,6 +30,7 @@ NODE_PAGE = "tests/integration/operations/test_node_page.py"
 ELSEWHERE = {
     ("docs/operate/carrier-chain.md", "Checkpoints"): (1, "tests/integration/legs/test_checkpoints.py"),
     ("docs/settle/traffic.md", "Traffic"): (1, "tests/integration/service/test_traffic.py"),
+    ("docs/audit/audit.md", "Check a single month"): (1, "tests/integration/audit/test_month_only.py"),
     ("docs/audit/audit.md", "Receipts"): (1, "tests/integration/operations/test_ledgerctl_node.py"),
     ("docs/audit/audit.md", "Showing who called whom"): (1, "tests/integration/operations/test_ledgerctl_node.py"),
     ("docs/connect/connect.md", "Five minutes"): (1, "tests/integration/carrier/test_two_carriers.py"),

@@ -292,7 +292,12 @@ ROUTES: Final = (
         "getExport",
         "Export the chain for an audit",
         "At most two exports can run concurrently. Clients that stop reading for ten minutes are disconnected.",
-        parameters=[Parameter("from", Number, "Height of the first block to export; 0 is treated as 1.", default=1)],
+        parameters=[
+            Parameter("from", Number, "Height of the first block to export; 0 is treated as 1.", default=1),
+            Parameter(
+                "to", Number, "Height of the last block, if not 0. Below the final block, there is no finality proof."
+            ),
+        ],
         responses=file_response(_OCTETS, "Blocks and their transactions, up to the latest final block."),
         errors=[503],
         allows_head=False,

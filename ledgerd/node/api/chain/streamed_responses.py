@@ -113,7 +113,10 @@ async def get_export(request: web.Request) -> web.StreamResponse:
     """Stream all blocks and transactions from a height up to the last final block, as an audit needs them."""
     node = request.app[CONTEXT].node
     height = max(number_in(request, "from", 1), 1)
-    return await _stream_file(request, lambda: export_chain(node.store, node.genesis, first_height=height))
+    last_height = number_in(request, "to", 0) or None
+    return await _stream_file(
+        request, lambda: export_chain(node.store, node.genesis, first_height=height, last_height=last_height)
+    )
 
 
 async def get_archive(request: web.Request) -> web.StreamResponse:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from ledgerd.audit.chain.month_blocks import MONTH_PATTERN
 from ledgerd.base.http.routes import Binary, Content, Parameter, Route, between, text
 from ledgerd.base.schemas.types import Hex, MemberName, choices, matching
 from ledgerd.node.api.governance import double_signing, endpoints, forecast, rule_shares, rules_and_votes
@@ -88,6 +89,11 @@ ROUTES: Final = (
         parameters=[
             Parameter("rule", str, "A condition, as in a written rule.", is_required=True, example="mos < 3.6"),
             Parameter("from", Number, "Height of the first block to count."),
+            Parameter(
+                "month",
+                text(matching(f"^{MONTH_PATTERN}$", "2026-11")),
+                "Count only calls set up in this month (UTC), and read only the blocks that can contain them.",
+            ),
         ],
         errors=[404, 503],
     ),
