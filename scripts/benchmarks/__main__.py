@@ -49,6 +49,7 @@ PARTS = {
     "outage": {"outage": 2_400},
     "memory": {"memory": 600},
     "age": {"aged": 3_000},
+    "years": {"years": 1_200, "live_chain": 600},
     "scale": {"dense": 3_600, "table": 900, "agent_aged": 1_800, "settle_scale": 2_400},
     "catch_up": {"catch_up": 900},
     "wan": {
@@ -78,7 +79,7 @@ PARTS = {
 PUBLISHED = (
     *("ceilings", "four_nodes", "single_records", "finality", "audit_chain", "reference", "receipts"),
     *("wan_good", "wan_outages", "wan_loss", "wan_ten_nodes", "way", "steady_posts"),
-    *("wholesale", "closing", "wholesale_cgrates", "peers"),
+    *("wholesale", "closing", "wholesale_cgrates", "peers", "years", "live_chain"),
 )
 """The modules whose figures are in the manual. The others are probes for developers."""
 OTHERS_SHARE_MAX = 0.1

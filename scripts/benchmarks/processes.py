@@ -6,6 +6,7 @@ import json
 import os
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -14,6 +15,8 @@ from typing import Any, Final, NamedTuple
 from harness.local_processes import LEDGERD, LocalNode, stop_all
 
 import ledger
+from benchmarks.scale import scaled
+from ledger.errors import LedgerError
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.setup.cluster import Cluster, make_cluster
 
@@ -153,3 +156,20 @@ def pid_of(node: LocalNode) -> int:
     if node.process is None:
         raise RuntimeError(f"{node.name} was not started")
     return node.process.pid
+
+
+def final_height_of(node: LocalNode) -> int:
+    """Return the height of a node's last final block. Raises LedgerError."""
+    return int(node.client.get("/v1/status")["final"]["height"])
+
+
+def wait_for_node(node: LocalNode, is_done: Callable[[], bool]) -> None:
+    """Wait for a condition; errors of the API count as not yet. Raises RuntimeError if the node ends, or on timeout."""
+    deadline = time.monotonic() + scaled(300.0, 60.0)
+    while True:
+        with suppress(LedgerError):
+            if is_done():
+                return
+        if time.monotonic() > deadline or not node.is_running:
+            raise RuntimeError(f"{node.name} made no progress; its log ends:\n{node.log_tail()}")
+        time.sleep(0.2)
