@@ -1,8 +1,8 @@
 """Four jobs on a young and an old chain with the same daily traffic. None may read much more on the old one.
 
 The chains are sparse, with a few blocks a day, so that years take a minute to seal. Each has two producers, and needs
-the votes of both. A job's cost includes that of the node which answers it. The nodes keep no records table, whose file for
-each day would take longer to build than all the rest.
+the votes of both. A job's cost includes that of the node which answers it. The nodes keep no records table, whose
+file for each day would take longer to build than all the rest.
 """
 
 from __future__ import annotations

@@ -122,6 +122,6 @@ async def test_vote_is_a_task_that_leads_to_the_page(
         await expect(page.get_by_text("A call is flagged if its PUE is above 1.5.")).to_be_visible()
         await page.get_by_label("Condition").fill("mos < 3.6")
         await page.get_by_role("button", name="Count").click()
-        await expect(page.get_by_text("There are no final records yet.")).to_be_visible()
+        await expect(page.get_by_text("There are no final records for 2")).to_be_visible()
         await page.goto("about:blank")
     faults[:] = [fault for fault in faults if "401" not in fault]

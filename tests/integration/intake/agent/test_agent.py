@@ -542,8 +542,8 @@ async def test_only_full_transactions_and_emergency_calls_are_signed_before_the_
         await until(lambda: agent.backlog == 0)
         for number in range(20, 30):
             await proxy.post(cdr(number))
-        await proxy.post(cdr(30, to="sip:112@example.net"))
-        await until(lambda: record_key("call-30") in world.counted)
+        await proxy.post(cdr(30, to="urn:service:sos"))
+        await until(lambda: len(world.counted) > 20)
         assert len(world.counted) == 21
         for number in range(31, 40):
             await proxy.post(cdr(number))
