@@ -61,7 +61,7 @@ async def test_page_and_audit_give_the_shares_of_an_adopted_rule(page: Page, tmp
         await page.route("**/v1/governance/shares*", in_small_parts)
         await show(page, node, "governance")
         await expect(page.get_by_text("its MOS is missing or its MOS is below 3.6")).to_be_visible()
-        month = page.get_by_label("Month (empty for all)")
+        month = page.get_by_label("Month (UTC; empty for all)")
         assert await month.input_value() in {first_month, f"{datetime.now(UTC):%Y-%m}"}
         await month.fill("2001-02")
         await page.get_by_role("button", name="Show shares for poor").click()

@@ -3,6 +3,7 @@
 import { fetchJson, queryString } from "../lib/api.js";
 import { shareBar } from "../lib/charts.js";
 import { errorBanner, field, panel } from "../lib/components.js";
+import { dateInput } from "../lib/controls.js";
 import { h, link, setContent, table } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 
@@ -17,14 +18,7 @@ export function shareCounter(pageSignal) {
     autocomplete: "off",
     spellcheck: "false",
   });
-  const month = h("input", {
-    name: "month",
-    type: "month",
-    value: new Date().toISOString().slice(0, 7),
-    max: "9999-12",
-    placeholder: "YYYY-MM",
-    pattern: "\\d{4}-\\d{2}",
-  });
+  const month = dateInput("month", { unit: "month", value: new Date().toISOString().slice(0, 7) });
   const progress = h("p", { class: "note", role: "status" });
   const result = h("div");
   let requests = new AbortController();
@@ -63,7 +57,7 @@ export function shareCounter(pageSignal) {
       "form",
       { onsubmit },
       field("Condition", input),
-      field("Month (empty for all)", month),
+      field("Month (UTC; empty for all)", month),
       h("button", { type: "submit" }, "Count"),
     ),
     progress,
