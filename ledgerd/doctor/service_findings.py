@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -20,7 +21,7 @@ from ledgerd.base.runtime.count_format import format_count
 from ledgerd.carrier.installation.directory import Carrier, Chain
 from ledgerd.carrier.installation.service_status import ChainStatus, ServiceStatus, WaitingStatus
 from ledgerd.carrier.service.sole_copy import RESTORE_EVERYTHING, is_sole_copy
-from ledgerd.carrier.standby.link import WAITING_ADVICE
+from ledgerd.carrier.standby.link import WAITING_ADVICE, read_standby_link
 from ledgerd.client.default_tokens import use_default_tokens
 from ledgerd.doctor.certificate_findings import examine_certificates
 from ledgerd.doctor.chain_findings import NO_TOLERANCE
@@ -36,7 +37,6 @@ from ledgerd.doctor.reconciliation_findings import examine_reconciliation
 from ledgerd.doctor.standby_findings import examine_standby
 from ledgerd.doctor.time_left import EXPIRY_ADVICE, check_disk, expiry_level, expiry_text
 from ledgerd.doctor.worker_findings import findings_of_workers
-from ledgerd.node.backup.installation import STANDBY_LINK_FILE
 from ledgerd.remote import ApiFault, Client
 
 CONCURRENT_CHAINS_MAX: Final = 8
@@ -76,8 +76,7 @@ def _examine_running(carrier: Carrier, token: str, *, timeout_s: float, chain_na
         status = msgspec.convert(client.get("/v1/chains"), ServiceStatus)
     except (LedgerError, msgspec.ValidationError) as error:
         if isinstance(error, ApiFault) and not error.status:
-            has_standby = (carrier.path / STANDBY_LINK_FILE).exists()
-            todo = "Start it with ledgerd serve" + (f". {WAITING_ADVICE}" if has_standby else "")
+            todo = _advice_to_start(carrier)
             return [bad("answer", carrier.api_url, "the service is not responding", todo)]
         todo = f"Check that the program at this address is ledgerd serve, running with the directory {carrier.path}"
         return [bad("answer", carrier.api_url, f"unexpected response: {error}", todo)]
@@ -97,6 +96,16 @@ def _examine_running(carrier: Carrier, token: str, *, timeout_s: float, chain_na
             *_without_repeated_disks([*of_disk, *of_parts]),
         ]
     )
+
+
+def _advice_to_start(carrier: Carrier) -> str:
+    # A damaged link has a finding of its own.
+    with suppress(LedgerError):
+        if (link := read_standby_link(carrier.path)) is not None:
+            if link.is_retired:
+                return "It does not start here after a take-over has begun. See docs/operate/availability.md, Take over"
+            return f"Start it with ledgerd serve. {WAITING_ADVICE}"
+    return "Start it with ledgerd serve"
 
 
 def findings_of_routes(status: ServiceStatus) -> Iterator[DoctorFinding]:

@@ -11,7 +11,18 @@ from ledger.errors import BadSignature, ConfigError, EncodingError, PeerError
 from ledgerd.carrier.installation.invitations.code import Code, parse_code
 from ledgerd.carrier.installation.invitations.guest import check_offer
 from ledgerd.carrier.installation.invitations.messages import Identity, Offer, Reply, Request
-from ledgerd.carrier.standby.changes import Block, Commit, Remove, Write, encode_frame, read_changes
+from ledgerd.carrier.standby.changes import (
+    Block,
+    Commit,
+    Include,
+    KeptBlock,
+    Part,
+    Receiver,
+    Remove,
+    Write,
+    encode_frame,
+    read_changes,
+)
 from ledgerd.setup.founding import make_genesis
 from tests.fuzzing.target import Target
 
@@ -54,7 +65,12 @@ def check_reply(data: bytes) -> None:
 
 
 def standby_changes() -> list[bytes]:
-    return [b"".join(map(encode_frame, (Remove("a/b/"), Write("a/c", 3), Block(0, b"abc"), Commit(1, 2))))]
+    compressed = Receiver(reads_compressed=True).encode_block(0, bytes(500), b"")
+    later = KeptBlock(0, bytes(16)), Part(bytes(16), 0, b"abc"), Include(bytes(16)), Commit(1, 2, 2)
+    return [
+        b"".join(map(encode_frame, (Remove("a/b/"), Write("a/c", 3), Block(0, b"abc"), Commit(1, 2)))),
+        compressed + b"".join(map(encode_frame, later)),
+    ]
 
 
 def check_standby_changes(data: bytes) -> None:

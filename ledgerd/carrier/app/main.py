@@ -11,7 +11,7 @@ import signal
 import sys
 from collections.abc import AsyncIterator, Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
+from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, closing, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -45,7 +45,7 @@ from ledgerd.carrier.service.chain_settings import node_options, settlement_opti
 from ledgerd.carrier.service.service_tls import open_peer_tls
 from ledgerd.carrier.sources.service.intake import running_intake
 from ledgerd.carrier.standby.follower import follow
-from ledgerd.carrier.standby.link import WAITING_ADVICE
+from ledgerd.carrier.standby.link import TAKE_OVER_ADVICE, WAITING_ADVICE
 from ledgerd.carrier.standby.primary import Primary
 from ledgerd.carrier.trunks.service.moves.completion import completing_moves
 from ledgerd.carrier.workers.messages import PATH as WORKER_PATH
@@ -169,7 +169,7 @@ async def _report_waiting(primary: Primary) -> None:
     log.warning("waiting for the standby, which may have taken over", see="ledgerctl doctor")
     while True:
         await asyncio.sleep(STANDBY_OVERDUE_S)
-        hint = "The standby has taken over. Send your CDRs to it" if primary.is_retired else WAITING_ADVICE
+        hint = f"Send your CDRs to the standby. {TAKE_OVER_ADVICE}" if primary.is_retired else WAITING_ADVICE
         log.error("CDRs are refused because of the standby", see="ledgerctl doctor", hint=hint)
 
 
@@ -180,6 +180,12 @@ async def _answer_worker(service: CarrierService, request: web.Request) -> web.R
 def _open_vaults(service: CarrierService) -> list[Vault]:
     agents = (runner.running.agent for runner in service.chains.values() if runner.running is not None)
     return [service.router.vault, *(agent.vault for agent in agents if agent is not None)]
+
+
+def _defer_checkpoints(service: CarrierService, folder: Path) -> AbstractContextManager[None]:
+    runner = service.chains.get(folder.parent.name)
+    follower = None if runner is None else runner.settlement.follower
+    return nullcontext() if follower is None else follower.tables.deferring_checkpoints()
 
 
 @asynccontextmanager
@@ -200,6 +206,7 @@ async def running_service(carrier: Carrier, primary: Primary | None = None) -> A
     peers.router.add_post(WORKER_PATH, partial(_answer_worker, service))
     if primary is not None:
         primary.open_vaults = partial(_open_vaults, service)
+        primary.large_databases.defer_checkpoints = partial(_defer_checkpoints, service)
         peers.router.add_routes([primary.route])
     async with AsyncExitStack() as ports, AsyncExitStack() as stack:
         stack.push_async_callback(service.close)

@@ -13,7 +13,7 @@ import msgspec
 
 from ledger.errors import PeerError
 from ledgerd.carrier.installation.link_key import connect_pinned
-from ledgerd.carrier.standby.changes import Inventory
+from ledgerd.carrier.standby.changes import Inventory, Receiver
 from ledgerd.carrier.standby.link import PATH, PrimaryLink, StandbyRequest, Step
 
 TIMEOUT_S: Final = 20.0
@@ -21,6 +21,14 @@ TIMEOUT_S: Final = 20.0
 
 class PrimaryUnreachable(PeerError):
     """The primary did not answer. It may still be running."""
+
+
+class NotConnected(PrimaryUnreachable):
+    """The request was certainly not delivered."""
+
+
+class NotAccepted(PeerError):
+    """The primary has ignored the request, because it does not know this standby."""
 
 
 class PrimaryBusy(PeerError):
@@ -44,7 +52,7 @@ _REFUSALS: Final[dict[int, tuple[type[PeerError], str, str]]] = {
         "To recover the books, run ledgerctl standby promote",
     ),
     HTTPStatus.FORBIDDEN: (
-        PeerError,
+        NotAccepted,
         "the primary is running, but does not accept this standby",
         (
             "The code has expired or was already used, the standby was removed, or the primary was restored. "
@@ -56,23 +64,33 @@ _REFUSALS: Final[dict[int, tuple[type[PeerError], str, str]]] = {
 
 @contextmanager
 def ask_primary(
-    link: PrimaryLink, step: Step, inventory: Inventory | None = None
+    link: PrimaryLink, step: Step, inventory: Inventory | None = None, receiver: Receiver | None = None
 ) -> Iterator[http.client.HTTPResponse]:
     """Yield the response to a request. Raises PeerError."""
-    body = msgspec.msgpack.encode(StandbyRequest(step, link.sequence, link.copied_ms, inventory))
+    request = StandbyRequest(
+        step=step,
+        sequence=link.sequence,
+        copied_ms=link.copied_ms,
+        inventory=inventory,
+        database_ms=link.database_ms,
+        receiver=receiver or Receiver(),
+    )
+    body = msgspec.msgpack.encode(request)
+    connection = None
     with ExitStack() as stack:
         try:
             connection = connect_pinned(link.endpoint, link.pins, TIMEOUT_S)
             if connection is None:
                 hint = "If the primary has lost its link.key, run ledgerctl standby remove there, and join again"
-                raise PrimaryUnreachable("the server's TLS key is not the primary's", where=link.endpoint, hint=hint)
+                raise NotConnected("the server's TLS key is not the primary's", where=link.endpoint, hint=hint)
             stack.enter_context(closing(connection))
             headers = {"Authorization": f"Bearer {link.credential.hex()}", "Content-Length": str(len(body))}
             # As a file, so that the timeout applies to each part of a large inventory.
             connection.request("POST", PATH, io.BytesIO(body), headers)
             response = connection.getresponse()
         except (OSError, UnicodeError, http.client.HTTPException) as error:
-            raise PrimaryUnreachable(f"cannot reach the primary: {error}", where=link.endpoint) from None
+            failure = NotConnected if connection is None else PrimaryUnreachable
+            raise failure(f"cannot reach the primary: {error}", where=link.endpoint) from None
         with response:
             if response.status != HTTPStatus.OK:
                 unexpected = PeerError, f"the primary responded with status {response.status}", "Check its log"

@@ -10,9 +10,11 @@ from typing import Final, NamedTuple
 
 from ledger.errors import StoreError
 from ledgerd.base.runtime.written_pages import PageMark
-from ledgerd.carrier.standby.changes import BLOCK_BYTES, DIGEST_BYTES, Block, Write, digest_of, encode_frame
-from ledgerd.carrier.standby.listing import Version, compile_patterns
+from ledgerd.carrier.standby.changes import BLOCK_BYTES, DIGEST_BYTES, Receiver, Write, digest_of, encode_frame
+from ledgerd.carrier.standby.listing import Listing, Version, compile_patterns
 
+TIMESTAMP_STEP_S: Final = 0.012
+"""Two writes within this time may leave a file with the same version, so it is read only after this time."""
 _APPEND_ONLY: Final = compile_patterns("*.seg", "*/db/*.log", "*/vault/keys-*")
 
 
@@ -31,6 +33,21 @@ class CopiedFile(NamedTuple):
     folder_changed_ns: int = 0
     """While this stays the same, the file was not replaced. Its inode does not show that, as inodes are reused."""
     mark: PageMark | None = None
+    copied_ms: int = 0
+    """For a settlement folder, the time of its database."""
+
+
+Copy = dict[str, CopiedFile]
+
+
+def check_unchanged(before: Listing, after: Listing) -> None:
+    """Raise FileChanged unless two listings differ only in logs that have grown."""
+    for name, _ in before.items() ^ after.items():
+        old = before.get(name)
+        new = after.get(name)
+        has_grown = old is not None and new is not None and old.inode == new.inode and old.size < new.size
+        if not has_grown or name.endswith((".sqlite", ".sqlite-wal", ".duckdb")) or "/MANIFEST-" in name:
+            raise FileChanged(name)
 
 
 class OpenFile(NamedTuple):
@@ -43,7 +60,7 @@ class OpenFile(NamedTuple):
     mark: PageMark | None = None
     """Set for the database of a frozen vault."""
 
-    def changes_since(self, copied: CopiedFile) -> Generator[bytes, None, CopiedFile]:
+    def changes_since(self, copied: CopiedFile, receiver: Receiver) -> Generator[bytes, None, CopiedFile]:
         """Yield the frames that update the standby's copy, and return that. Raises FileChanged, OSError."""
         count = -(-self.version.size // BLOCK_BYTES)
         digests = bytearray(copied.digests[: count * DIGEST_BYTES].ljust(count * DIGEST_BYTES, b"\0"))
@@ -54,7 +71,7 @@ class OpenFile(NamedTuple):
                 yield b""  # Lets the caller stop during a long file.
             else:
                 digests[_place_of(number)] = digest
-                yield encode_frame(Block(number * BLOCK_BYTES, data))
+                yield receiver.encode_block(number * BLOCK_BYTES, data, digest)
         return CopiedFile(bytes(digests), self.version, self.folder_changed_ns, self.mark)
 
     def _blocks_to_compare(self, copied: CopiedFile, count: int) -> Iterable[int]:

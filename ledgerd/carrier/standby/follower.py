@@ -2,9 +2,10 @@
 
 ::
 
-    primary.json     PrimaryLink
-    standby-copy/    the primary's directory
-    standby-changes  complete changes that may not all be in the copy yet
+    primary.json       PrimaryLink
+    standby-copy/      the primary's directory
+    standby-changes    complete changes that may not all be in the copy yet
+    standby-received/  their contents, and those of interrupted updates
 
 Source: docs/operate/availability.md.
 """
@@ -14,7 +15,7 @@ from __future__ import annotations
 import secrets
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import IO, Final
 
@@ -22,18 +23,28 @@ from cryptography import x509
 from msgspec.structs import replace
 
 from ledger.errors import ConfigError, LedgerError, StoreDamaged
-from ledger.storage.durable_files import disk_errors, locked, replace_file, sync_directory
+from ledger.storage.durable_files import FULL, disk_errors, locked, replace_file, sync_directory
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.installation.invitations.code import SECRET_BYTES, Code, pin_of
 from ledgerd.carrier.installation.machine_links import check_owner
-from ledgerd.carrier.standby.changes import Commit, Inventory, apply_changes, encode_frame, read_changes, take_inventory
+from ledgerd.carrier.standby.changes import (
+    Commit,
+    Inventory,
+    Receiver,
+    apply_changes,
+    encode_frame,
+    read_changes,
+    take_inventory,
+)
 from ledgerd.carrier.standby.connection import InventoryRequired, ask_primary
-from ledgerd.carrier.standby.link import PrimaryLink, read_primary_link, write_link
+from ledgerd.carrier.standby.link import PART_BYTES_MIN, PrimaryLink, read_primary_link, write_link
+from ledgerd.carrier.standby.received import Received
 from ledgerd.node.backup.backup_file import WHOLE_FORMAT, BackupInfo, BackupWriter, Root
 from ledgerd.node.backup.installation import service_user
 from ledgerd.setup.carrier_location import STANDBY_COPY, is_standby
 
 INTERVAL_S: Final = 5.0
+PART_BYTES_MAX: Final = 1 << 30
 CHANGES_FILE: Final = "standby-changes"
 
 
@@ -89,24 +100,54 @@ def check_is_complete(link: PrimaryLink) -> None:
 
 
 def _fetch(home: Path, link: PrimaryLink, inventory: Inventory | None) -> PrimaryLink:
-    with ask_primary(link, "copy", inventory) as response:
-        if not link.sequence:
-            # There is no earlier copy to protect.
+    if not link.sequence:
+        # There is no earlier copy to protect, and the inventory says what an interrupted attempt has left.
+        with ask_primary(link, "copy", inventory, Receiver(reads_compressed=True)) as response:
             return _record_commit(home, link, apply_changes(read_changes(response), home / STANDBY_COPY))
-        # A crash before this returns leaves the earlier copy. After it, the changes are applied again.
-        replace_file(home / CHANGES_FILE, map(encode_frame, read_changes(response)))
-    return _apply_stored_changes(home, link)
+    with closing(Received(home)) as received:
+        receiver = Receiver(
+            reads_compressed=True,
+            kept_blocks=frozenset(received.block_digests()),
+            part_bytes=link.part_bytes,
+            part_sizes=received.part_sizes(),
+        )
+        began_s = time.monotonic()
+        try:
+            with ask_primary(link, "copy", inventory, receiver) as response:
+                # A crash before this returns leaves the earlier copy. After it, the changes are applied again.
+                replace_file(home / CHANGES_FILE, map(encode_frame, received.keep(read_changes(response))))
+        except OSError as error:
+            if error.errno in FULL:
+                received.discard()
+            raise
+        if received.part_sizes() != receiver.part_sizes:
+            link = replace(link, part_bytes=_next_part_bytes(link.part_bytes, time.monotonic() - began_s))
+        return _apply_changes_file(home, link, received)
+
+
+def _next_part_bytes(part_bytes: int, duration_s: float) -> int:
+    """Return a size of parts with which an update takes about as long as the pause after it."""
+    return max(PART_BYTES_MIN, min(PART_BYTES_MAX, int(part_bytes * INTERVAL_S / max(duration_s, INTERVAL_S / 4))))
 
 
 def _apply_stored_changes(home: Path, link: PrimaryLink) -> PrimaryLink:
     path = home / CHANGES_FILE
     path.with_suffix(".new").unlink(missing_ok=True)
-    if path.exists():
-        check_owner(home)
-        with path.open("rb") as file:
-            link = _record_commit(home, link, apply_changes(read_changes(file), home / STANDBY_COPY))
-        path.unlink()
-        sync_directory(home)
+    if not path.exists():
+        return link
+    check_owner(home)
+    with closing(Received(home)) as received:
+        return _apply_changes_file(home, link, received)
+
+
+def _apply_changes_file(home: Path, link: PrimaryLink, received: Received) -> PrimaryLink:
+    path = home / CHANGES_FILE
+    with path.open("rb") as file:
+        commit = apply_changes(received.resolve(read_changes(file)), home / STANDBY_COPY)
+    link = _record_commit(home, link, commit)
+    path.unlink()
+    sync_directory(home)
+    received.discard(except_parts=commit.unfinished)
     return link
 
 
@@ -117,6 +158,10 @@ def _record_commit(home: Path, link: PrimaryLink, commit: Commit) -> PrimaryLink
         pin = pin_of(x509.load_pem_x509_certificate((home / STANDBY_COPY / "tls.pem").read_bytes()))
         pins = pins if pin in pins else [*pins, pin]
     link = replace(link, pins=pins, sequence=commit.sequence, copied_ms=commit.copied_ms, error="")
+    if commit.database_ms != 0:
+        link = replace(link, database_ms=commit.database_ms or 0)
+    if commit.is_retired is not None:
+        link = replace(link, stop="confirmed" if commit.is_retired else "")
     write_link(home, link)
     return link
 
@@ -132,8 +177,15 @@ def follow(home: Path) -> None:
                 log.warning("standby was not updated", reason=error)
             else:
                 log.info("standby is up to date")
+                _warn_of_take_over(home)
         last_error = error
         time.sleep(INTERVAL_S)
+
+
+def _warn_of_take_over(home: Path) -> None:
+    with suppress(LedgerError):
+        if (link := read_primary_link(home)) is not None and link.stop:
+            get_log("standby").error("take-over is not finished", hint="Run ledgerctl standby promote again")
 
 
 def try_update(home: Path) -> str:

@@ -17,7 +17,7 @@ from ledgerd.carrier.installation.activity import record_activity
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.invitations.code import Code, parse_code
 from ledgerd.carrier.installation.machine_links import CODE_LIFETIME_MS, new_code, read_link_file
-from ledgerd.carrier.standby.changes import Inventory
+from ledgerd.carrier.standby.changes import Inventory, Receiver
 from ledgerd.node.backup.installation import STANDBY_LINK_FILE
 from ledgerd.setup.carrier_location import PRIMARY_LINK_FILE
 
@@ -25,6 +25,8 @@ WAITING_ADVICE: Final = (
     "After a restart, the primary waits for its standby. If that is lost and has not taken over, run ledgerctl "
     "standby remove"
 )
+TAKE_OVER_ADVICE: Final = "If the take-over was interrupted, run ledgerctl standby promote on the standby again"
+PART_BYTES_MIN: Final = 256 << 10
 PATH: Final = "/standby/1"
 CODE_PREFIX: Final = "standby-"
 Step = Literal["copy", "stop", "exit"]
@@ -44,7 +46,11 @@ class StandbyLink(msgspec.Struct, frozen=True, kw_only=True):
     is_outdated: bool = False
     """Whether the standby has a later copy than this directory, which was therefore restored."""
     is_retired: bool = False
-    """Whether the standby has taken over."""
+    """Whether the standby has asked this machine to stop for a take-over. It never serves again."""
+    is_released: bool = False
+    """Whether the standby has reported that the take-over is finished."""
+    database_ms: int = 0
+    """The time of the oldest settlement database in the standby's copy; 0 if it is unknown."""
 
 
 class PrimaryLink(msgspec.Struct, frozen=True, kw_only=True):
@@ -61,6 +67,12 @@ class PrimaryLink(msgspec.Struct, frozen=True, kw_only=True):
     """Why the last attempt to update the copy failed."""
     promotion: Literal["", "marking", "moving"] = ""
     """The step at which an interrupted promotion continues."""
+    stop: Literal["", "requested", "confirmed"] = ""
+    """Whether the primary may have been asked to stop for a take-over, or is known to have stopped."""
+    database_ms: int = 0
+    """The time of the oldest settlement database in the copy; 0 if it is unknown."""
+    part_bytes: int = PART_BYTES_MIN
+    """How much of a large database's changes the link can carry with each update."""
 
 
 class StandbyRequest(msgspec.Struct, frozen=True):
@@ -70,6 +82,8 @@ class StandbyRequest(msgspec.Struct, frozen=True):
     sequence: int
     copied_ms: int
     inventory: Inventory | None = None
+    database_ms: int = 0
+    receiver: Receiver = Receiver()
 
 
 def read_standby_link(home: Path) -> StandbyLink | None:

@@ -25,9 +25,10 @@ from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.installation.invitations.code import SECRET_BYTES
 from ledgerd.carrier.standby.changes import KEEP_ALIVE, Abort, Commit, encode_frame
-from ledgerd.carrier.standby.file_changes import CopiedFile, FileOpener
+from ledgerd.carrier.standby.file_changes import CopiedFile, Copy, FileOpener
+from ledgerd.carrier.standby.large_databases import LargeDatabases
 from ledgerd.carrier.standby.link import PATH, StandbyLink, StandbyRequest, read_standby_link, write_link
-from ledgerd.carrier.standby.snapshot import Copy, stream_snapshot
+from ledgerd.carrier.standby.snapshot import Update, oldest_database_ms, stream_snapshot
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.backup.books_gap import open_books_gap, read_books_gap
 
@@ -45,6 +46,7 @@ class Primary:
 
     Attributes:
         open_vaults: returns the vaults of the service; None while that is not running.
+        large_databases: compares the settlement databases that would delay an update.
         on_retired: is called to stop the service.
         is_confirmed: whether the standby has shown, since this process started, that it has not taken over.
         is_retired: whether the standby has asked this process to stop its service.
@@ -56,6 +58,7 @@ class Primary:
         self.on_retired = on_retired
         self.is_confirmed = self.is_retired = self.is_released = False
         self.route = web.post(PATH, self._handle)
+        self.large_databases = LargeDatabases(home)
         self._home = home
         self._opener = FileOpener(home)
         self._copies: dict[int, Copy] = {}
@@ -67,6 +70,7 @@ class Primary:
     def close(self) -> None:
         """Release the thread and the files, after the service has stopped."""
         self._thread.shutdown()
+        self.large_databases.close()
         self._opener.close()
 
     def may_serve(self) -> bool:
@@ -112,7 +116,9 @@ class Primary:
         if self.open_vaults is None and not link.is_retired:
             raise web.HTTPServiceUnavailable
         async with self._turn:
-            return await self._send(http, self._frames(credential, self._copy_of(request), self._vaults()))
+            is_complete = not request.sequence or link.is_retired
+            update = Update(self._copy_of(request), request.receiver, is_complete)
+            return await self._send(http, self._frames(credential, update, self._vaults()))
 
     def _vaults(self) -> Sequence[Vault]:
         return () if self.open_vaults is None else self.open_vaults()
@@ -125,8 +131,14 @@ class Primary:
             if is_outdated and not link.is_outdated and read_books_gap(self._home) is None:
                 # The directory was put back by other means than a restore, such as a disk snapshot.
                 open_books_gap(self._home, link.copied_ms, now_ms())
-            is_retired = link.is_retired or request.step != "copy"
-            link = replace(link, copied_ms=request.copied_ms, is_outdated=is_outdated, is_retired=is_retired)
+            link = replace(
+                link,
+                copied_ms=request.copied_ms,
+                database_ms=request.database_ms,
+                is_outdated=is_outdated,
+                is_retired=link.is_retired or request.step != "copy",
+                is_released=link.is_released or request.step == "exit",
+            )
             write_link(self._home, link)
         return link
 
@@ -141,10 +153,10 @@ class Primary:
         self._copies = {request.sequence: copy}
         return copy
 
-    def _frames(self, credential: bytes, before: Copy, vaults: Sequence[Vault]) -> Generator[bytes]:
+    def _frames(self, credential: bytes, update: Update, vaults: Sequence[Vault]) -> Generator[bytes]:
         copied_ms = now_ms()
         try:
-            after = yield from stream_snapshot(self._opener, vaults, before)
+            after = yield from stream_snapshot(self._opener, self.large_databases, vaults, update)
             with locked(self._home):
                 link = self._authenticate(credential)
                 write_link(self._home, link := replace(link, sequence=link.sequence + 1))
@@ -154,7 +166,14 @@ class Primary:
             yield encode_frame(Abort(reason))
         else:
             self._copies[link.sequence] = after
-            yield encode_frame(Commit(link.sequence, copied_ms))
+            commit = Commit(
+                sequence=link.sequence,
+                copied_ms=copied_ms,
+                database_ms=oldest_database_ms(after, copied_ms),
+                is_retired=link.is_retired,
+                unfinished=self.large_databases.unfinished(),
+            )
+            yield encode_frame(commit)
 
     async def _send(self, http: web.Request, frames: Generator[bytes]) -> web.StreamResponse:
         response = web.StreamResponse()

@@ -5,6 +5,7 @@ Source: docs/operate/availability.md, "Take over".
 
 from __future__ import annotations
 
+import shutil
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -16,15 +17,31 @@ from ledger.errors import PeerError
 from ledger.storage.durable_files import sync_directory
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.installation.machine_links import check_owner
-from ledgerd.carrier.standby.connection import PrimaryBusy, PrimaryOutdated, PrimaryUnreachable, ask_primary
+from ledgerd.carrier.standby.connection import (
+    NotAccepted,
+    NotConnected,
+    PrimaryBusy,
+    PrimaryOutdated,
+    PrimaryUnreachable,
+    ask_primary,
+)
 from ledgerd.carrier.standby.follower import check_is_complete, locked_standby, update_copy
-from ledgerd.carrier.standby.link import PrimaryLink, write_link
+from ledgerd.carrier.standby.link import PrimaryLink, read_primary_link, write_link
+from ledgerd.carrier.standby.received import RECEIVED_FOLDER
 from ledgerd.node.backup.backup import finish_store
 from ledgerd.node.backup.whole_backup import mark_as_restored
 from ledgerd.setup.carrier_location import PRIMARY_LINK_FILE, SETTINGS_FILE, STANDBY_COPY
 
 STOP_TIMEOUT_S: Final = 120.0
 POLL_S: Final = 0.2
+_FINISH_HINT: Final = (
+    "The primary has stopped, so neither machine accepts CDRs. To finish the take-over, run this command again once "
+    "the primary is reachable. If it stays unreachable, add --primary-is-off, which loses its last changes"
+)
+_UNKNOWN_HINT: Final = (
+    "The primary may have stopped, or may still be signing. Run this command again once it is reachable, or make sure "
+    "that it is off and add --primary-is-off"
+)
 
 
 def promote(home: Path, *, is_primary_off: bool) -> None:
@@ -36,7 +53,11 @@ def promote(home: Path, *, is_primary_off: bool) -> None:
     with locked_standby(home) as stored:
         check_owner(home)
         check_is_complete(stored)
-        link = stored if stored.promotion else _end_primary(home, stored, is_primary_off=is_primary_off)
+        link = stored
+        is_reachable = not is_primary_off
+        if not link.promotion:
+            link, is_reachable = _end_primary(home, link, is_primary_off=is_primary_off)
+        shutil.rmtree(home / RECEIVED_FOLDER, ignore_errors=True)
         if link.promotion == "marking":
             for store in copy.glob("chains/*/data/FORMAT"):
                 finish_store(store.parent)
@@ -47,41 +68,60 @@ def promote(home: Path, *, is_primary_off: bool) -> None:
                 entry.rename(home / entry.name)
             copy.rmdir()
         sync_directory(home)
+        if is_reachable:
+            # As late as possible, because the primary's doctor then says that the take-over is finished.
+            with suppress(PeerError), ask_primary(link, "exit"):
+                pass
         (home / PRIMARY_LINK_FILE).unlink()
         sync_directory(home)
 
 
-def _end_primary(home: Path, link: PrimaryLink, *, is_primary_off: bool) -> PrimaryLink:
-    """Stop the primary and fetch its last changes, if it answers. Afterwards, nothing lets it start again."""
-    is_reachable = _stop_primary(link, is_primary_off=is_primary_off)
+def _end_primary(home: Path, link: PrimaryLink, *, is_primary_off: bool) -> tuple[PrimaryLink, bool]:
+    """Stop the primary and fetch its last changes, if it answers; also return whether it did. Raises PeerError."""
     is_copy_final = False
-    if is_reachable:
-        with suppress(PrimaryOutdated):
-            link = update_copy(home, link)
-            is_copy_final = True
+    try:
+        is_reachable = _stop_primary(home, link, is_primary_off=is_primary_off)
+        if is_reachable:
+            link = replace(link, stop="confirmed")
+            with suppress(PrimaryOutdated):
+                link = update_copy(home, link)
+                is_copy_final = True
+    except PeerError as error:
+        stop = (read_primary_link(home) or link).stop
+        if not stop or isinstance(error, NotAccepted):
+            raise
+        hint = _FINISH_HINT if stop == "confirmed" else _UNKNOWN_HINT
+        raise PeerError(error.what, where=link.endpoint, hint=hint) from None
     write_link(home, link := replace(link, promotion="moving" if is_copy_final else "marking"))
-    if is_reachable:
-        with suppress(PeerError), ask_primary(link, "exit"):
-            pass
-    return link
+    return link, is_reachable
 
 
-def _stop_primary(link: PrimaryLink, *, is_primary_off: bool) -> bool:
+def _stop_primary(home: Path, link: PrimaryLink, *, is_primary_off: bool) -> bool:
     """Return True once the primary reports that its service has stopped, or False if it is off. Raises PeerError."""
+    # Before the request, because the primary stops for good even if its answer is lost.
+    write_link(home, replace(link, stop=link.stop or "requested"))
     deadline_s = time.monotonic() + STOP_TIMEOUT_S
     has_answered = False
     while time.monotonic() < deadline_s:
         try:
             with ask_primary(link, "stop"):
+                write_link(home, replace(link, stop="confirmed"))
                 return True
         except PrimaryBusy:
+            if not has_answered:
+                write_link(home, replace(link, stop="confirmed"))
             has_answered = True
+        except NotAccepted:
+            write_link(home, replace(link, stop=""))
+            raise
         except PrimaryUnreachable as error:
             # A primary that has answered reopens its port after its service has stopped.
             if not has_answered:
                 if is_primary_off:
                     return False
+                if isinstance(error, NotConnected):
+                    write_link(home, link)
                 hint = "It may still be signing. Make sure that it is off, and then add --primary-is-off"
                 raise PeerError(error.what, where=link.endpoint, hint=hint) from None
         time.sleep(POLL_S)
-    raise PeerError("the primary has not stopped", where=link.endpoint, hint="Check its log, and retry")
+    raise PeerError("the primary has not reported that it has stopped", where=link.endpoint)

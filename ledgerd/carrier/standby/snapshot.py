@@ -1,6 +1,7 @@
 """Copies a running carrier's directory in a state that a crash could have left, from which every part recovers.
 
 1. Files that may lag behind the rest, but must not be ahead: settlement databases and the positions of sources.
+   A large database that has been rewritten is left to ``large_databases``.
 2. Books, accounts, keys, settings and any other files.
 3. The spools, vaults and chains, while the router cannot commit. Their files are only opened, and read afterwards.
 4. If a file of step 2 has changed meanwhile, steps 2 and 3 are repeated. So the books and the chains are of one moment.
@@ -14,23 +15,32 @@ import time
 from collections import defaultdict
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import ExitStack, suppress
+from fnmatch import fnmatch
 from functools import partial
 from tempfile import TemporaryFile
 from typing import IO, Final, NamedTuple, TypeVar
 
+from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log
-from ledgerd.carrier.standby.changes import Remove, Write, encode_frame
-from ledgerd.carrier.standby.file_changes import CopiedFile, FileChanged, FileOpener, OpenFile
+from ledgerd.carrier.standby import large_databases
+from ledgerd.carrier.standby.changes import Receiver, Remove, Write, encode_frame
+from ledgerd.carrier.standby.file_changes import (
+    TIMESTAMP_STEP_S,
+    CopiedFile,
+    Copy,
+    FileChanged,
+    FileOpener,
+    OpenFile,
+    check_unchanged,
+)
 from ledgerd.carrier.standby.listing import Listing, Version, is_service_folder, list_folders, version_of
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.backup.installation import SETTLEMENT_DATABASE
 
 ATTEMPTS_MAX: Final = 8
-TIMESTAMP_STEP_S: Final = 0.012
-"""Two writes within this time may leave a file with the same version, so it is read only after this time."""
 _POSITIONS: Final = "agent/watch/"
+_SETTLEMENTS: Final = "chains/*/settlement"
 
-Copy = dict[str, CopiedFile]
 T = TypeVar("T")
 
 
@@ -42,7 +52,18 @@ class _Staged(NamedTuple):
     sizes: list[int]
 
 
-def stream_snapshot(opener: FileOpener, vaults: Sequence[Vault], before: Copy) -> Generator[bytes, None, Copy]:
+class Update(NamedTuple):
+    """What a standby has asked for."""
+
+    before: Copy
+    receiver: Receiver
+    is_complete: bool = False
+    """Wait even for large databases, as the first and the last copy must."""
+
+
+def stream_snapshot(
+    opener: FileOpener, large: large_databases.LargeDatabases, vaults: Sequence[Vault], update: Update
+) -> Generator[bytes, None, Copy]:
     """Yield the frames that bring a copy up to date, and return the new copy.
 
     Raises:
@@ -50,9 +71,20 @@ def stream_snapshot(opener: FileOpener, vaults: Sequence[Vault], before: Copy) -
     """
     opener.close_deleted()
     with TemporaryFile(dir=opener.home) as staging, ExitStack() as stack:
-        snapshot = _Snapshot(opener, vaults, before, staging)
+        snapshot = _Snapshot(opener=opener, large=large, vaults=vaults, update=update, staging=staging)
         snapshot.take(stack)
-        return (yield from snapshot.frames())
+        after = yield from snapshot.frames()
+    # The vaults are no longer frozen.
+    for folder in snapshot.ready_folders:
+        if folder in after and (files := (yield from large.send(folder, update.receiver))) is not None:
+            after = {name: file for name, file in after.items() if _lagging_folder(name) != folder} | files
+    return after
+
+
+def oldest_database_ms(copy: Copy, default_ms: int) -> int:
+    """Return the time of a copy's oldest settlement database; 0 if that is unknown."""
+    folders = (file for name, file in copy.items() if fnmatch(name, f"{_SETTLEMENTS}/") and name.count("/") == 3)
+    return min([default_ms, *(folder.copied_ms for folder in folders)])
 
 
 def _retry(attempt: Callable[[], T]) -> T:
@@ -70,21 +102,24 @@ def _lagging_folder(name: str) -> str:
     return f"{folder}/" if file.startswith(SETTLEMENT_DATABASE) else ""
 
 
-def _check_unchanged(before: Listing, after: Listing) -> None:
-    """Raise FileChanged unless two listings differ only in logs that have grown."""
-    for name, _ in before.items() ^ after.items():
-        old = before.get(name)
-        new = after.get(name)
-        has_grown = old is not None and new is not None and old.inode == new.inode and old.size < new.size
-        if not has_grown or name.endswith((".sqlite", ".sqlite-wal", ".duckdb")) or "/MANIFEST-" in name:
-            raise FileChanged(name)
-
-
 class _Snapshot:
-    def __init__(self, opener: FileOpener, vaults: Sequence[Vault], before: Copy, staging: IO[bytes]) -> None:
+    def __init__(
+        self,
+        *,
+        opener: FileOpener,
+        large: large_databases.LargeDatabases,
+        vaults: Sequence[Vault],
+        update: Update,
+        staging: IO[bytes],
+    ) -> None:
+        self.ready_folders: list[str] = []
+        """The settlement folders whose changes were prepared in the background, before anything else was listed."""
         self._opener = opener
+        self._large = large
         self._home = opener.home
-        self._before = before
+        self._before = update.before
+        self._receiver = update.receiver
+        self._is_complete = update.is_complete
         self._staging = staging
         self._vaults = {f"{vault.directory.parent.relative_to(self._home)}/": vault for vault in vaults}
         self._staged: dict[tuple[str, Version], _Staged] = {}
@@ -92,18 +127,30 @@ class _Snapshot:
 
     def take(self, stack: ExitStack) -> None:
         """Fix the contents of all files, until ``stack`` is closed."""
-        folders = [f"{path.relative_to(self._home)}/" for path in self._home.glob("chains/*/settlement")]
+        folders = [f"{path.relative_to(self._home)}/" for path in self._home.glob(_SETTLEMENTS)]
         lagging: dict[str, CopiedFile | _Staged] = {}
+        in_background = set[str]()
         for folder in [*folders, _POSITIONS]:
+            kept = {name: file for name, file in self._before.items() if _lagging_folder(name) == folder}
+            copied_ms = now_ms()
+            files = None
             try:
-                lagging |= _retry(partial(self._stage_lagging, folder))
+                files = _retry(partial(self._stage_lagging, folder))
             except FileChanged as error:
                 get_log("standby").warning("busy file was not copied to the standby", where=error.where)
-                lagging |= {name: file for name, file in self._before.items() if _lagging_folder(name) == folder}
+            else:
+                if files is None:
+                    in_background.add(folder)
+                    self.ready_folders += [folder] if self._large.is_ready(folder, kept, self._receiver) else []
+            if files is None:
+                lagging |= {**kept, folder: self._before.get(folder, CopiedFile())}
+            else:
+                lagging |= {**files, folder: CopiedFile(copied_ms=copied_ms)}
+        self._large.keep_only(in_background)
         for vault in self._vaults.values():
             stack.enter_context(vault.reserve_for_standby())
         stack.enter_context(_retry(self._take_books_and_chains))
-        self._files |= {name: file for name, file in lagging.items() if _lagging_folder(name) in self._files}
+        self._files |= {name: file for name, file in lagging.items() if (_lagging_folder(name) or name) in self._files}
 
     def _list(self, folders: Sequence[str]) -> Listing:
         listing = list_folders(self._home, folders)
@@ -114,9 +161,18 @@ class _Snapshot:
             return {}
         return list_folders(self._home, [folder], prefix="" if folder == _POSITIONS else SETTLEMENT_DATABASE)
 
-    def _stage_lagging(self, folder: str) -> dict[str, CopiedFile | _Staged]:
-        files = self._stage(listing := self._list_lagging(folder))
-        _check_unchanged(listing, self._list_lagging(folder))
+    def _stage_lagging(self, folder: str) -> dict[str, CopiedFile | _Staged] | None:
+        """Return the files of a folder; None if comparing them would delay the update."""
+        listing = self._list_lagging(folder)
+        database = folder + SETTLEMENT_DATABASE
+        version = listing.get(database, Version())
+        with ExitStack() as stack:
+            if version.size >= large_databases.LARGE_BYTES and self._unchanged(database, version) is None:
+                if not self._is_complete:
+                    return None
+                stack.enter_context(self._large.defer_checkpoints(self._home / folder))
+            files = self._stage(listing)
+            check_unchanged(listing, self._list_lagging(folder))
         return files
 
     def _take_books_and_chains(self) -> ExitStack:
@@ -130,7 +186,7 @@ class _Snapshot:
                 resume_chain = self._open_service(folders, stack)
                 resume_chain()
             resume_router()
-            _check_unchanged(listing, self._list([""]))
+            check_unchanged(listing, self._list([""]))
             return stack.pop_all()
 
     def _open_service(self, folders: list[str], stack: ExitStack) -> Callable[[], None]:
@@ -154,7 +210,7 @@ class _Snapshot:
                 name: self._unchanged(name, version) or self._opener.open(name, version, opened)
                 for name, version in listing.items()
             }
-            _check_unchanged(listing, self._list(folders))
+            check_unchanged(listing, self._list(folders))
             stack.enter_context(opened.pop_all())
         return files
 
@@ -177,7 +233,8 @@ class _Snapshot:
         offset = self._staging.tell()
         sizes = []
         with ExitStack() as stack:
-            frames = self._opener.open(name, version, stack).changes_since(self._before.get(name, CopiedFile()))
+            file = self._opener.open(name, version, stack)
+            frames = file.changes_since(self._before.get(name, CopiedFile()), self._receiver)
             try:
                 while True:
                     sizes.append(self._staging.write(next(frames)))
@@ -192,7 +249,7 @@ class _Snapshot:
         yield from (encode_frame(Remove(name)) for name in sorted(self._before.keys() - self._files.keys()))
         for name, file in sorted(self._files.items()):
             if isinstance(file, OpenFile):
-                after[name] = yield from file.changes_since(self._before.get(name, CopiedFile()))
+                after[name] = yield from file.changes_since(self._before.get(name, CopiedFile()), self._receiver)
                 # The vault of a stopped chain is not frozen, and the chain may have started.
                 if ".sqlite" in name and version_of((self._home / name).stat()) != file.version:
                     raise FileChanged(name)

@@ -42,7 +42,7 @@ import time
 from abc import ABC, abstractmethod
 from collections import Counter, defaultdict
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from threading import Event, Lock, get_ident
@@ -94,6 +94,10 @@ KEYS_SUFFIX: Final = ".index"
 _DEFINITIONS_SQL: Final = "SELECT sql FROM duckdb_tables() WHERE database_name = 'book'"
 _VIEW_DEFINITIONS_SQL: Final = "SELECT sql FROM duckdb_views() WHERE database_name = 'book'"
 _LEG_COLUMNS_SQL: Final = "SELECT column_name FROM duckdb_columns() WHERE database_name = 'book' AND table_name = 'leg'"
+LOG_SIZE: Final = "16MiB"
+"""DuckDB's default for the size of the write-ahead log at which it makes a checkpoint."""
+DEFERRED_LOG_SIZE: Final = "4GiB"
+"""The size of the write-ahead log at which even a deferred checkpoint is made."""
 BLOCK_BYTES: Final = 65_536
 """The block size of a new file. With DuckDB's default, each table takes 256 kB; in smaller blocks than these, DuckDB
 does not pack integers."""
@@ -621,6 +625,19 @@ class CallDatabase(LocalReader):
             with self._cursors_lock:
                 self._cursors.remove(cursor)
 
+    @contextmanager
+    def deferring_checkpoints(self) -> Iterator[None]:
+        """Keep commits in the write-ahead log, so that the file can be copied. Does nothing if it is closed."""
+        import duckdb
+
+        with ExitStack() as stack:
+            with suppress(duckdb.Error):
+                # While a cursor is open, ``release_memory`` makes no checkpoint either.
+                cursor = stack.enter_context(self.cursor())
+                stack.callback(_set_checkpoint_threshold, cursor, LOG_SIZE)
+                _set_checkpoint_threshold(cursor, DEFERRED_LOG_SIZE)
+            yield
+
     def release_memory(self) -> None:
         """Give back the memory in which DuckDB caches the file, unless a query is running. Only the writer may."""
         import duckdb
@@ -831,6 +848,14 @@ def _connect(spill_directory: str) -> DuckDBPyConnection:
     db = duckdb.connect(config={**limits, "autoinstall_known_extensions": False})
     db.execute("SET GLOBAL TimeZone = 'UTC'; SET enable_progress_bar = false")
     return db
+
+
+def _set_checkpoint_threshold(cursor: DuckDBPyConnection, size: str) -> None:
+    import duckdb
+
+    # The service may have closed the database.
+    with suppress(duckdb.Error):
+        cursor.execute(f"SET GLOBAL checkpoint_threshold = '{size}'")
 
 
 def _compact(path: Path) -> None:

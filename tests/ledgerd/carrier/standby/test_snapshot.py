@@ -16,6 +16,7 @@ from ledger.storage.durable_files import replace_file
 from ledgerd.carrier.standby.changes import (
     BLOCK_BYTES,
     Commit,
+    Receiver,
     Write,
     apply_changes,
     encode_frame,
@@ -23,7 +24,8 @@ from ledgerd.carrier.standby.changes import (
     take_inventory,
 )
 from ledgerd.carrier.standby.file_changes import FileOpener
-from ledgerd.carrier.standby.snapshot import stream_snapshot
+from ledgerd.carrier.standby.large_databases import LargeDatabases
+from ledgerd.carrier.standby.snapshot import Update, stream_snapshot
 from ledgerd.intake.vault.vault import Vault
 from tests.ledgerd.intake.vault.segments.kit import PARTIES, proven_fields, store
 from tests.ledgerd.intake.vault.vault_kit import SECRET, entry, forget, key, private_part
@@ -36,10 +38,10 @@ class Pair:
         self.home, self.copy, self.vaults, self._state = folder / "home", folder / "copy", [], {}
         (self.home / DATA).mkdir(parents=True)
         self.copy.mkdir()
-        self.opener = FileOpener(self.home)
+        self.opener, self.large = FileOpener(self.home), LargeDatabases(self.home)
 
     def frames(self):
-        self._state = yield from stream_snapshot(self.opener, self.vaults, self._state)
+        self._state = yield from stream_snapshot(self.opener, self.large, self.vaults, Update(self._state, Receiver()))
         yield encode_frame(Commit(1, 1))
 
     def apply(self, stream):
@@ -52,7 +54,7 @@ class Pair:
 @pytest.fixture
 def pair(tmp_path):
     pair = Pair(tmp_path)
-    with closing(pair.opener):
+    with closing(pair.opener), closing(pair.large):
         yield pair
 
 
