@@ -76,7 +76,7 @@ from ledgerd.intake.vault.private_parts import (
     leaf_hashes_of,
 )
 from ledgerd.intake.vault.record_lookup import RecordLookup
-from ledgerd.intake.vault.segments.reader import SegmentReader
+from ledgerd.intake.vault.segments.reader import CheckedPiece, SegmentReader
 from ledgerd.intake.vault.segments.writer import RowPosition, SegmentWriter
 from ledgerd.intake.vault.vault_files import ALL_MONTHS, PAGE_BYTES, MonthRange, VaultFiles, freeze
 
@@ -318,6 +318,11 @@ class Vault:
         with self._lock, self._converted_errors():
             values = self._lookup.values_of(self._lookup.locate(records))
         return {record_key for record_key, fields in values.items() if len(fields) == len(PRIVATE_FIELDS)}
+
+    def check_piece(self, segment: int, number: int) -> CheckedPiece | None:
+        """Authenticate the piece of a segment that has a record; return None if there is none."""
+        with self._lock, self._converted_errors():
+            return self._segments.check_piece(segment, number)
 
     def routed_records(self, record_keys: Sequence[bytes]) -> RoutedRecords:
         """Return what settlement needs of the records that the vault has."""

@@ -1,6 +1,7 @@
 """Checks that every private part in a vault can be decrypted, except for erased ones.
 
-SQLite has no checksums, but the encryption authenticates each piece of a segment, and each field of a row.
+SQLite has no checksums, but the encryption authenticates each piece of a segment, and each field of a row. So a piece
+is decrypted once for all its records, and only old rows and the records that it does not vouch for are read one by one.
 
 Source: docs/operate/troubleshooting.md, "The store is damaged".
 """
@@ -10,23 +11,32 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 from ledger.errors import StoreDamaged
 from ledger.storage.store import VerifiedPortion
 from ledgerd.intake.vault.encoding.record_blocks import rows_after
 from ledgerd.intake.vault.key_lines import RESTORE_HINT
+from ledgerd.intake.vault.segments.reader import CheckedPiece
 from ledgerd.intake.vault.vault import Vault
 
 PORTION_RECORDS: Final = 64
-"""Number of records that are decrypted at once. It takes about a millisecond, so other threads need not wait long."""
+"""Number of records that are checked at once. It takes about a millisecond, so other threads need not wait long."""
+CHECKED_SEGMENTS_MAX: Final = 64
+"""For how many segments the last piece is remembered. Late calls alternate between the segments of several months."""
 _NEXT: Final = """
 SELECT number, record_key,
-    coalesce(length(caller_body), 0) + coalesce(length(callee_body), 0) + coalesce(length(rest_body), 0), 0
+    coalesce(length(caller_body), 0) + coalesce(length(callee_body), 0) + coalesce(length(rest_body), 0), NULL
 FROM record WHERE number > ? ORDER BY number LIMIT ?
 """
-_PIECE: Final = """SELECT s.bytes / s.records, p.number FROM segment AS s JOIN piece AS p ON p.segment = s.number
-WHERE s.number = ? AND ? BETWEEN p.first AND p.last"""
+
+
+class _Record(NamedTuple):
+    number: int
+    record_key: bytes
+    row_bytes: int
+    """The size of an old row; 0 for a record in a segment."""
+    segment: int | None
 
 
 def check_vault(vault: Vault, start: bytes = b"") -> Iterator[VerifiedPortion]:
@@ -41,10 +51,12 @@ def check_vault(vault: Vault, start: bytes = b"") -> Iterator[VerifiedPortion]:
     """
     number = int.from_bytes(start)
     damaged_pieces = set[int]()
+    pieces = dict[int, CheckedPiece]()
     while True:
         try:
             with vault.read_connection() as db:
                 rows = _records_after(db, number)
+            checked = [_piece_of(vault, row, pieces) for row in rows]
         except StoreDamaged as error:
             yield VerifiedPortion(0, start, error)
             return
@@ -52,12 +64,14 @@ def check_vault(vault: Vault, start: bytes = b"") -> Iterator[VerifiedPortion]:
             return
         size = 0
         complete = set[bytes]()
-        # Only the other records are read one by one, which takes several times as long.
         with suppress(StoreDamaged):
-            complete = vault.find_complete([(number, record_key) for number, record_key, _, _ in rows])
-        for number, record_key, length, piece in rows:
-            size += length
-            if record_key in complete or piece in damaged_pieces:
+            if old_rows := [(row.number, row.record_key) for row in rows if row.segment is None]:
+                complete = vault.find_complete(old_rows)
+        for (number, record_key, row_bytes, _), own in zip(rows, checked, strict=True):
+            size += row_bytes if own is None else own.record_bytes
+            piece = 0 if own is None else own.piece.number
+            is_complete = record_key in complete if own is None else number in own.complete
+            if is_complete or piece in damaged_pieces:
                 continue
             try:
                 _check_record(vault, record_key, number)
@@ -68,13 +82,27 @@ def check_vault(vault: Vault, start: bytes = b"") -> Iterator[VerifiedPortion]:
         yield VerifiedPortion(size, number.to_bytes(8))
 
 
-def _records_after(db: sqlite3.Connection, number: int) -> list[tuple[int, bytes, int, int]]:
-    """Return the next records: number, key, approximate size, and the number of the piece or 0."""
-    records = db.execute(_NEXT, (number, PORTION_RECORDS)).fetchall()
-    for row in rows_after(db, number, PORTION_RECORDS):
-        size, piece = db.execute(_PIECE, (row.segment, row.number)).fetchone() or (0, 0)
-        records.append((row.number, row.record_key, size, piece))
+def _records_after(db: sqlite3.Connection, number: int) -> list[_Record]:
+    records = list(map(_Record._make, db.execute(_NEXT, (number, PORTION_RECORDS))))
+    records += [_Record(row.number, row.record_key, 0, row.segment) for row in rows_after(db, number, PORTION_RECORDS)]
     return sorted(records)[:PORTION_RECORDS]
+
+
+def _piece_of(vault: Vault, record: _Record, pieces: dict[int, CheckedPiece]) -> CheckedPiece | None:
+    """Return a record's piece. pieces: the last one that was checked of some segments, which is updated."""
+    if record.segment is None:
+        return None
+    checked = pieces.get(record.segment)
+    if checked is None or record.number > checked.piece.last:
+        if len(pieces) >= CHECKED_SEGMENTS_MAX:
+            pieces.clear()
+        checked = None
+        # The damage is reported when the record is read.
+        with suppress(StoreDamaged):
+            checked = vault.check_piece(record.segment, record.number)
+        if checked is not None:
+            pieces[record.segment] = checked
+    return checked
 
 
 def _check_record(vault: Vault, record_key: bytes, number: int) -> None:

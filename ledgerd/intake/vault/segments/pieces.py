@@ -115,9 +115,20 @@ class _Body(msgspec.Struct, Generic[_Fields], array_like=True):
     former_parties: list[bytes]
 
 
+class _ErasedGroups(msgspec.Struct, array_like=True, gc=False):
+    """``StoredFields`` up to ``erased``, with the values left undecoded."""
+
+    values: msgspec.Raw
+    content: msgspec.Raw
+    is_label: bool = False
+    salts: bytes = b""
+    erased: int = 0
+
+
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(_Body[StoredFields]).decode
 _decode_lazily: Final = msgspec.msgpack.Decoder(_Body[msgspec.Raw]).decode
+_decode_erased: Final = msgspec.msgpack.Decoder(_Body[_ErasedGroups]).decode
 _decode_fields: Final = msgspec.msgpack.Decoder(StoredFields).decode
 
 
@@ -159,6 +170,14 @@ def open_piece(sealed: bytes, key: bytes, *, segment: int, first: int) -> Conten
     fields = [body.fields[count - 1] for count in accumulate(body.are_new)]
     leaves = [None if own.salts else below[at] for own, at in zip(fields, accumulate(body.leaf_steps), strict=True)]
     return Contents(list(map(SegmentRecord, accumulate(body.number_steps), fields, leaves)), body.former_parties)
+
+
+def complete_numbers(sealed: bytes, key: bytes, *, segment: int, first: int) -> set[int]:
+    """Return the records of a piece that have all their fields, without building them. Raises UnreadableBody."""
+    body = _decode_erased(_decrypt_body(sealed, key, segment, first))
+    counts = accumulate(body.are_new)
+    numbers = zip(accumulate(body.number_steps), counts, strict=True)
+    return {number for number, count in numbers if not body.fields[count - 1].erased}
 
 
 def search_piece(sealed: bytes, key: bytes, text: bytes, *, segment: int, first: int) -> Contents:

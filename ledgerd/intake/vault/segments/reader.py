@@ -23,6 +23,7 @@ from ledgerd.intake.vault.segments.pieces import (
     Contents,
     SegmentRecord,
     associated_data,
+    complete_numbers,
     has_mark,
     open_piece,
     search_piece,
@@ -61,6 +62,16 @@ class Piece(NamedTuple):
     first: int
     last: int
     records: int
+
+
+class CheckedPiece(NamedTuple):
+    """A piece whose body was authenticated, if that was possible."""
+
+    piece: Piece
+    record_bytes: int
+    """The approximate size of each record."""
+    complete: set[int]
+    """The records that have all their private fields; none if the piece cannot be decrypted."""
 
 
 class SegmentReader:
@@ -109,6 +120,17 @@ class SegmentReader:
     def decrypt(self, piece: Piece, key: bytes) -> Contents:
         """Read a piece from the database, not from the cache. Raises UnreadableBody."""
         return open_piece(self._body_of(piece), key, segment=piece.segment, first=piece.first)
+
+    def check_piece(self, segment: int, number: int) -> CheckedPiece | None:
+        """Authenticate the piece in whose range a record number is, as it is on the disk."""
+        if (piece := self.piece_with(segment, number)) is None:
+            return None
+        stored = self.segment(segment)
+        complete = set[int]()
+        with suppress(StoreDamaged, UnreadableBody):
+            if (key := self.key_of(stored)) is not None:
+                complete = complete_numbers(self._body_of(piece), key, segment=segment, first=piece.first)
+        return CheckedPiece(piece, stored.size // max(1, stored.records), complete)
 
     def _body_of(self, piece: Piece) -> bytes:
         body: bytes = self._files.db.execute("SELECT body FROM piece WHERE number = ?", (piece.number,)).fetchone()[0]
