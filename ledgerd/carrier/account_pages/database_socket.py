@@ -1,18 +1,17 @@
 """Gives commands and the node access to the database of a running service, through a socket.
 
 This is needed because DuckDB does not let other processes open a file while one writes it. Requests and responses are a
-line of JSON each.
+line of JSON each. While the service writes a copy, it sends spaces before the response, to show that it is working.
 
 Source: docs/operate/settlement-service.md, "The tables".
 """
 
 from __future__ import annotations
 
-import secrets
 import socket
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -21,9 +20,19 @@ from typing import Any, Final
 import msgspec
 
 from ledger.errors import LedgerError, StoreError, StoreLocked
+from ledger.storage.durable_files import disk_errors
 from ledger.texts import Command, Setting, Text
 from ledgerd.base.runtime.control_socket import listening, socket_address
 from ledgerd.base.runtime.logs import get_log
+from ledgerd.base.runtime.scratch_files import (
+    OWN_PREFIX,
+    is_stem,
+    new_stem,
+    remove_abandoned,
+    remove_copy,
+    scratch_stem,
+)
+from ledgerd.carrier.account_pages.database_copy import copied_bytes, repeating, write_copy
 from ledgerd.carrier.account_pages.page_requests import REQUEST_BYTES_MAX, WebPageRequest, WebPageResponse
 from ledgerd.carrier.account_pages.page_service import PageService
 from ledgerd.carrier.accounts.remote_database import RemoteReader, serve_queries
@@ -42,7 +51,7 @@ START_TIMEOUT_S: Final = 10.0
 """Time in which a service that has opened the database must answer requests."""
 RETRY_S: Final = 0.1
 RESPONSE_TIMEOUT_S: Final = 600.0
-"""Time to wait for a response; copying a large database takes minutes."""
+"""Time to wait for a response, or for the next sign that a copy is being written."""
 CLIENT_TIMEOUT_S: Final = 10.0
 """Clients that send or read nothing for this long are disconnected."""
 _RETRY_AFTER_MOVE: Final = f"{MOVING}. Retry in a minute"
@@ -67,6 +76,8 @@ class DatabaseRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     """From the command's first response. Its queries fail once a further move has begun."""
     allows_open_moves: bool = False
     """Answer even while calls are between two accounts. A backup has the move too, and completes it."""
+    stem: str = ""
+    """For the name of a copy; the client has locked it (see ``scratch_files``)."""
 
 
 class DatabaseResponse(msgspec.Struct, frozen=True):
@@ -108,6 +119,7 @@ def serve_socket(
 
     gate: makes commands see the accounts as they are before a move or after it.
     """
+    remove_abandoned(folder)
     with listening(folder, backlog=8) as listener:
         arguments = listener, folder, tables, pages, gate
         threading.Thread(target=_accept_connections, args=arguments, name="accept", daemon=True).start()
@@ -124,6 +136,28 @@ def request_database(folder: Path, request: DatabaseRequest) -> DatabaseResponse
 
 
 @contextmanager
+def temporary_copy(
+    folder: Path, *, allows_open_moves: bool = False, show_size: Callable[[int], None] = lambda _: None
+) -> Iterator[Path]:
+    """Yield a copy of the database, which is deleted at the end unless it was moved. Raises StoreError.
+
+    show_size: is called from another thread with the bytes that have been copied so far.
+    """
+    with ExitStack() as stack:
+        # Without the folder, the request fails with a better message.
+        stem = folder / new_stem(OWN_PREFIX)
+        if folder.is_dir():
+            with disk_errors(folder):
+                stem = stack.enter_context(scratch_stem(folder, OWN_PREFIX))
+        request = DatabaseRequest(copy=True, allows_open_moves=allows_open_moves, stem=stem.name)
+        with repeating(lambda: show_size(copied_bytes(stem))):
+            path = folder / request_database(folder, request).copy
+        # A service of release 1.6 chooses the name itself.
+        stack.callback(path.unlink, missing_ok=True)
+        yield path
+
+
+@contextmanager
 def open_database(folder: Path, height: int = 0) -> Iterator[DatabaseReader]:
     """Yield a reader of the database, whether or not its service is running. Raises StoreError.
 
@@ -137,9 +171,7 @@ def open_database(folder: Path, height: int = 0) -> Iterator[DatabaseReader]:
             source.close()
             tables = RemoteReader(partial(_connect_for_queries, folder, first.moves))
         else:
-            path = folder / request_database(folder, DatabaseRequest(copy=True)).copy
-            stack.callback(path.unlink, missing_ok=True)
-            tables = stack.enter_context(open_read_only(path))
+            tables = stack.enter_context(open_read_only(stack.enter_context(temporary_copy(folder))))
         tables.as_of_height = height or None
         yield tables
 
@@ -209,14 +241,15 @@ def _no_response(folder: Path, error: Exception) -> StoreError:
     return StoreError(f"the settlement service is not responding: {error}", where=str(folder))
 
 
-def answer_request(request: DatabaseRequest, folder: Path, tables: LocalReader) -> DatabaseResponse:
-    """Return the response to a request. Raises StoreError."""
+def answer_request(
+    request: DatabaseRequest, folder: Path, tables: LocalReader, report: Callable[[], object] = lambda: None
+) -> DatabaseResponse:
+    """Return the response to a request. report: is called while a copy is written. Raises StoreError."""
     if request.queries:
         return DatabaseResponse(0, [], has_queries=True)
     if request.copy:
-        path = folder / f"copy-{secrets.token_hex(8)}.duckdb"
-        tables.copy_to(path)
-        return DatabaseResponse(0, [], path.name)
+        stem = request.stem if is_stem(request.stem, OWN_PREFIX) else new_stem(OWN_PREFIX)
+        return DatabaseResponse(0, [], write_copy(tables, folder / stem, report).name)
     time_ms = tables.read_position().time_ms
     if request.days is not None:
         lines = read_destination_lines(tables, request.partner, *request.days)
@@ -229,11 +262,11 @@ def answer_request(request: DatabaseRequest, folder: Path, tables: LocalReader) 
 
 
 def _answer_between_moves(
-    request: DatabaseRequest, folder: Path, tables: LocalReader, gate: MoveGate
+    request: DatabaseRequest, folder: Path, tables: LocalReader, *, gate: MoveGate, report: Callable[[], object]
 ) -> DatabaseResponse:
     """Return a response that no move has affected in part. Raises StoreError."""
     while (moves := gate.wait_in_thread()) is not None and request.moves in {None, moves}:
-        response = answer_request(request, folder, tables)
+        response = answer_request(request, folder, tables, report)
         if moves == gate.closings:
             return msgspec.structs.replace(response, moves=moves)
         if response.copy:
@@ -251,12 +284,24 @@ def _accept_connections(
     slots = threading.BoundedSemaphore(CONNECTIONS_MAX)
 
     def serve(connection: socket.socket) -> None:
+        response = None
         with connection, connection.makefile("rb") as lines, suppress(OSError):
             try:
                 connection.settimeout(CLIENT_TIMEOUT_S)
-                response = _answer_line(lines.readline(REQUEST_BYTES_MAX), folder, tables, pages, gate)
+                response = _answer_line(
+                    lines.readline(REQUEST_BYTES_MAX),
+                    folder=folder,
+                    tables=tables,
+                    pages=pages,
+                    gate=gate,
+                    report=partial(connection.sendall, b" "),
+                )
                 has_queries = isinstance(response, DatabaseResponse) and response.has_queries
                 connection.sendall(msgspec.json.encode(response) + (b"\n" if has_queries else b""))
+            except OSError:
+                if isinstance(response, DatabaseResponse) and response.copy:
+                    remove_copy((folder / response.copy).with_suffix(""))
+                raise
             finally:
                 slots.release()
             if has_queries and isinstance(response, DatabaseResponse):
@@ -274,7 +319,13 @@ def _accept_connections(
 
 
 def _answer_line(
-    data: bytes, folder: Path, tables: LocalReader, pages: PageService | None, gate: MoveGate | None
+    data: bytes,
+    *,
+    folder: Path,
+    tables: LocalReader,
+    pages: PageService | None,
+    gate: MoveGate | None,
+    report: Callable[[], object],
 ) -> DatabaseResponse | WebPageResponse:
     """Return the response to a line of JSON, or an error."""
     try:
@@ -284,8 +335,8 @@ def _answer_line(
         if request.height:
             tables.wait_until_synced(request.height, SYNC_WAIT_S)
         if gate is None or request.allows_open_moves:
-            return answer_request(request, folder, tables)
-        return _answer_between_moves(request, folder, tables, gate)
+            return answer_request(request, folder, tables, report)
+        return _answer_between_moves(request, folder, tables, gate=gate, report=report)
     except (LedgerError, msgspec.DecodeError) as error:
         reason = error.sentence() if isinstance(error, LedgerError) else f"invalid request: {error}"
         return DatabaseResponse(0, [], error=reason)

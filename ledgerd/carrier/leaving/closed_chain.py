@@ -28,7 +28,7 @@ from ledger.transaction import Transaction, tx_id_of
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.keyfile import read_key, read_secret
 from ledgerd.base.runtime.spool_files import spool_id
-from ledgerd.carrier.account_pages.database_socket import DatabaseRequest, request_database
+from ledgerd.carrier.account_pages.database_socket import temporary_copy
 from ledgerd.carrier.billing.legs.call_database import FILE_NAME
 from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts
 from ledgerd.intake.agent.building.pending_documents import PendingDocuments
@@ -227,7 +227,8 @@ def _copy_settlement(source: Path, target: Path) -> None:
     if (source / "letters").is_dir():
         shutil.copytree(source / "letters", target / "letters")
     if (source / FILE_NAME).exists():
-        shutil.move(source / request_database(source, DatabaseRequest(copy=True)).copy, target / FILE_NAME)
+        with temporary_copy(source) as copy:
+            shutil.move(copy, target / FILE_NAME)
 
 
 @contextmanager

@@ -186,16 +186,15 @@ def copy_database(
     import shutil
 
     from ledger.errors import ConfigError
-    from ledgerd.carrier.account_pages.database_socket import DatabaseRequest, request_database
+    from ledgerd.carrier.account_pages.database_socket import temporary_copy
 
     if file.exists():
         raise ConfigError("already exists", where=str(file), hint="Choose another name")
-    found = request_database(folder, DatabaseRequest(copy=True))
-    try:
-        shutil.move(folder / found.copy, file)
-    except OSError as error:
-        (folder / found.copy).unlink(missing_ok=True)
-        raise ConfigError(f"cannot be written: {error.strerror}", where=str(file)) from None
+    with temporary_copy(folder) as copy:
+        try:
+            shutil.move(copy, file)
+        except OSError as error:
+            raise ConfigError(f"cannot be written: {error.strerror}", where=str(file)) from None
     typer.echo(f"Wrote {file}. Open it with the duckdb command, or with duckdb.connect in Python")
 
 

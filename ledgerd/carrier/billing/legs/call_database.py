@@ -319,6 +319,9 @@ class LocalReader(DatabaseReader):
         super().__init__()
         self.db = db
         self._copying = Lock()
+        self._copy_cursors: dict[Path, DuckDBPyConnection] = {}
+        self._interrupting = Lock()
+        """Keeps an interrupt from hitting the DETACH, without which no later copy could be made."""
 
     def cursor(self) -> AbstractContextManager[DuckDBPyConnection]:
         """Return a connection for one query."""
@@ -330,6 +333,7 @@ class LocalReader(DatabaseReader):
 
         with self._copying, self.cursor() as cursor:
             try:
+                self._copy_cursors[path] = cursor
                 self._create_empty_copy(path)
                 cursor.execute(f"ATTACH '{_quote(str(path))}' AS copied")
                 # DETACH leaves the rows in the write-ahead log while any transaction has listed the copy's tables.
@@ -337,8 +341,18 @@ class LocalReader(DatabaseReader):
             except duckdb.Error as error:
                 raise StoreError(f"cannot write the database copy: {first_line(error)}", where=str(path)) from None
             finally:
+                with self._interrupting:
+                    del self._copy_cursors[path]
                 with suppress(duckdb.Error):
                     cursor.execute("DETACH copied")
+
+    def interrupt_copy(self, path: Path) -> None:
+        """Make ``copy_to`` fail in another thread, if it is executing a statement for this path."""
+        import duckdb
+
+        with self._interrupting, suppress(duckdb.Error):
+            if (cursor := self._copy_cursors.get(path)) is not None:
+                cursor.interrupt()
 
     def _create_empty_copy(self, path: Path) -> None:
         """Create the tables in a separate instance, because readers prevent a checkpoint after a schema change."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -10,11 +11,12 @@ from msgspec.structs import replace
 
 from ledger.errors import StoreError
 from ledgerd.base.runtime.control_socket import SOCKET_NAME
-from ledgerd.carrier.account_pages import database_socket
+from ledgerd.carrier.account_pages import database_copy, database_socket
 from ledgerd.carrier.account_pages.database_socket import DatabaseRequest, open_database, request_database, serve_socket
 from ledgerd.carrier.billing.legs import call_database
 from tests.ledgerd.carrier.settlement.live_days import follow
 from tests.ledgerd.rating.days import make_day
+from tests.waiting import wait_until
 
 
 def test_silent_client_does_not_block_others(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -67,3 +69,41 @@ def test_client_falls_back_to_a_copy_if_the_service_lacks_queries(tmp_path, monk
     with serve_socket(tmp_path, local), open_database(tmp_path) as copy:
         assert copy.read_position() == local.read_position()
     assert not list(tmp_path.glob("*.duckdb"))
+
+
+class EndlessReader(call_database.LocalReader):
+    """Its copy creates a file, and then runs until it is interrupted."""
+
+    def _create_empty_copy(self, path):
+        path.touch()
+        self._copy_cursors[path].execute("SELECT sum(hash(range)) FROM range(1e15::BIGINT)")
+
+
+@pytest.fixture
+def tables(tmp_path, monkeypatch):
+    monkeypatch.setattr(database_copy, "REPORT_INTERVAL_S", 0.01)
+    with closing(call_database.CallDatabase(tmp_path / "calls.duckdb", bytes(32), "alpha", 7)) as tables:
+        yield tables
+
+
+def test_service_shows_that_it_is_copying_and_stops_when_the_client_is_killed(tmp_path, tables):
+    (tmp_path / "copy-0123456789abcdef.duckdb").touch()
+    with serve_socket(tmp_path, EndlessReader(tables.db)):
+        assert not list(tmp_path.glob("copy-*"))
+        with socket.socket(socket.AF_UNIX) as client:
+            client.connect(str(tmp_path / SOCKET_NAME))
+            client.sendall(b'{"copy": true}\n')
+            assert [client.recv(1) for _ in range(3)] == [b" "] * 3
+            wait_until(lambda: "there is no copy", lambda: list(tmp_path.glob("copy-*")))
+        wait_until(lambda: "the copy remains", lambda: not list(tmp_path.glob("copy-*")))
+
+
+def test_copy_without_progress_is_given_up(tmp_path, tables, monkeypatch):
+    monkeypatch.setattr(database_copy, "STALL_TIMEOUT_S", 0.05)
+    with (
+        serve_socket(tmp_path, EndlessReader(tables.db)),
+        pytest.raises(StoreError, match="has made no progress"),
+        database_socket.temporary_copy(tmp_path),
+    ):
+        pass
+    assert not list(tmp_path.glob("copy-*"))
