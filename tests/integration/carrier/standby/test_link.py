@@ -1,16 +1,21 @@
 """Only the invited machine gets a copy, and an older primary neither overwrites it nor starts."""
 
+import re
 import shutil
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
 
+from ledger.errors import PeerError
 from ledger.util.time_units import HOUR_MS, MINUTE_MS
 from ledgerd.base.runtime.clock import now_ms
+from ledgerd.carrier.billing.legs.call_database import open_read_only
+from ledgerd.carrier.standby.connection import PrimaryUnreachable, ask_primary
 from ledgerd.carrier.standby.follower import try_update
-from ledgerd.carrier.standby.link import CODE_PREFIX, invite_standby, parse_standby_code
+from ledgerd.carrier.standby.link import CODE_PREFIX, invite_standby, parse_standby_code, read_primary_link
 from ledgerd.doctor.standby_findings import examine_standby
 from ledgerd.node.backup.books_gap import read_books_gap
 from tests.integration.carrier.standby.kit import ServiceWithStandby, ledgerctl_output
@@ -112,3 +117,51 @@ def test_interrupted_promotion_is_completed_without_the_primary(alpha, monkeypat
     assert "interrupted" in try_update(alpha.standby)
     alpha.promote()
     assert ((alpha.carrier.path / "later").exists(), read_books_gap(alpha.carrier.path)) == (True, None)
+
+
+@pytest.mark.parametrize("lost_step", ["stop", "copy"])
+def test_both_doctors_report_a_take_over_that_has_lost_its_link(alpha, monkeypatch, lost_step):
+    def first_finding(home):
+        finding = next(examine_standby(home, now_ms()))
+        return f"{finding.level.value}: {finding.what}. {finding.todo}"
+
+    def lose_the_answer(link, step, *more):
+        if step != lost_step:
+            return ask_primary(link, step, *more)
+        with suppress(PeerError), ask_primary(link, step, *more):
+            pass
+        raise PrimaryUnreachable("the connection was lost")
+
+    alpha.update_standby()
+    with monkeypatch.context() as patch:
+        for module in ("promotion", "follower"):
+            patch.setattr(f"ledgerd.carrier.standby.{module}.ask_primary", lose_the_answer)
+        with pytest.raises(RefusedError, match=r"(?i)run this command again"):
+            alpha.on_standby("standby", "promote")
+    assert re.match(r"bad: the take-over is not finished.*standby promote again", first_finding(alpha.standby))
+    alpha.update_standby()
+    assert "the primary has stopped, and neither machine" in first_finding(alpha.standby)
+    assert re.match(r"bad: .*has not reported that it has taken over.*promote", first_finding(alpha.carrier.path))
+    assert "Nothing was lost" in alpha.on_standby("standby", "promote")
+    assert "the standby has taken over" in first_finding(alpha.carrier.path)
+    assert not (alpha.standby / "standby-received").exists()
+
+
+def test_refused_take_over_leaves_a_healthy_standby(alpha):
+    alpha.update_standby()
+    alpha.stop()
+    with pytest.raises(RefusedError, match="may still be signing"):
+        alpha.on_standby("standby", "promote")
+    assert {finding.level.value for finding in examine_standby(alpha.standby, now_ms())} == {"ok"}
+
+
+def test_large_database_of_a_running_service_reaches_the_standby(alpha, monkeypatch, tmp_path):
+    monkeypatch.setattr("ledgerd.carrier.standby.large_databases.LARGE_BYTES", 1)
+    alpha.update_standby()
+    (deck := tmp_path / "rates.csv").write_text("prefix,destination,rate,currency\n44,United Kingdom,0.01,EUR\n")
+    alpha.command("partner", "add", "beta", "--trunk", "203.0.113.0/24", "--their-prices", deck)
+    until(lambda: list(alpha.carrier.path.rglob("settlement/backup.sock")))
+    created_ms = now_ms()
+    until(lambda: not try_update(alpha.standby) and read_primary_link(alpha.standby).database_ms > created_ms)
+    with open_read_only(alpha.standby / "standby-copy/chains/alpha-own/settlement/calls.duckdb") as tables:
+        assert tables.fetch_rows("SELECT member FROM book.about") == [("alpha",)]
