@@ -8,26 +8,25 @@ Source: docs/operate/upkeep.md, "Backup and restore".
 from __future__ import annotations
 
 import json
-import os
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import closing
 from functools import partial
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 from ledger.errors import ConfigError, LedgerError, StoreDamaged, StoreFull
-from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import VerifiedPortion
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keyfile import read_secret, read_token
+from ledgerd.base.runtime.scratch_files import scratch_directory
 from ledgerd.base.runtime.spool_files import RESTORING
 from ledgerd.carrier.billing.legs.call_database import open_read_only
+from ledgerd.carrier.billing.legs.damaged_database import reading_errors
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.trunks.trunks_file import check_trunks_not_lost
 from ledgerd.carrier.workers.enrolment import WORKERS_FILE
 from ledgerd.doctor.file_findings import examine_restored_files
-from ledgerd.doctor.node_files import StandaloneFiles, check_config
+from ledgerd.doctor.node_files import StandaloneFiles, check_config, open_for_reading
 from ledgerd.intake.config.options import read_toml
 from ledgerd.intake.vault.key_files import check_key_file_lines
 from ledgerd.intake.vault.vault import Vault
@@ -37,32 +36,38 @@ from ledgerd.node.backup.backup_file import BackupReader
 from ledgerd.node.backup.books_gap import read_books_gap
 from ledgerd.node.backup.files_to_copy import DAMAGED_STORE
 from ledgerd.node.backup.installation import SETTLEMENT_DATABASE, kind_of
+from ledgerd.node.backup.progress import ByteCounter, ShowProgress
 from ledgerd.node.backup.whole_backup import restore_whole_backup
 from ledgerd.setup.carrier_location import SETTINGS_FILE, is_initialised
 
 _Checks = dict[Path, Callable[[], object]]
 
 
-def find_damage(backup: Path, source: Path, warn: Callable[[str], None] = lambda _: None) -> list[str]:
-    """Return a line for each store or file that fails, with its original path. Raises OSError.
+def find_damage(
+    backup: Path, source: Path, *, scratch: Path, warn: Callable[[str], None], show: ShowProgress
+) -> list[str]:
+    """Return a line for each store or file that fails, with its original path. Raises StoreFull, OSError.
 
-    source: the directory that was backed up, if the backup is that of a single node or agent.
-    warn: gets a sentence for each needed file that is outside the directories of the backup.
+    Args:
+        backup: the file.
+        source: the directory that was backed up, if the backup is that of a single node or agent.
+        scratch: the directory in which to restore it.
+        warn: gets a sentence for each needed file that is outside the directories of the backup.
+        show: is called with the progress.
     """
-    # The default directory for temporary files is often small, or in memory.
-    parent = os.environ.get("TMPDIR") or backup.parent
-    with TemporaryDirectory(prefix=f"{backup.name}.", dir=parent) as folder, backup.open("rb") as file:
-        reader = BackupReader(file, name=str(backup))
+    with scratch_directory(scratch) as folder, backup.open("rb") as file:
+        counter = ByteCounter(show, "restoring a temporary copy", backup.stat().st_size)
+        reader = BackupReader(counter.watch(file), name=str(backup))
         originals = [root.path for root in reader.about.roots] or [str(source)]
-        copies = [Path(folder, f"{number}.restored").absolute() for number in range(len(originals))]
+        copies = [folder / f"{number}.restored" for number in range(len(originals))]
         try:
             if reader.about.roots:
                 restore_whole_backup(reader, copies, now_ms=now_ms())
             else:
                 restore_single_backup(reader, copies[0])
-            lines = list(_examine(dict(zip(map(Path, originals), copies, strict=True)), warn))
+            lines = list(examine_copies(dict(zip(map(Path, originals), copies, strict=True)), warn, show))
         except StoreFull:
-            return [f"{parent}: not enough space to restore the backup; set TMPDIR to a larger directory"]
+            raise
         except LedgerError as error:
             lines = [f"{error.where}: {error.summary()}"]
     for copy, original in zip(copies, originals, strict=True):
@@ -70,33 +75,43 @@ def find_damage(backup: Path, source: Path, warn: Callable[[str], None] = lambda
     return lines
 
 
-def _examine(copies: Mapping[Path, Path], warn: Callable[[str], None]) -> Iterator[str]:
-    """Yield a line for each problem. copies: the restored directories by their original paths."""
+def examine_copies(
+    copies: Mapping[Path, Path], warn: Callable[[str], None], show: ShowProgress, *, is_snapshot: bool = False
+) -> Iterator[str]:
+    """Yield a line for each problem. copies: the restored directories by their original paths. Raises StoreFull."""
     checks: _Checks = {}
-    standalone = StandaloneFiles(copies)
+    standalone = StandaloneFiles(copies, is_snapshot)
     # The directories that must have a vault, each with its secret if that is known.
     vaults: dict[Path, Path | None] = {}
     for original, root in copies.items():
-        checks |= _checks_of_stores(root)
+        checks |= _checks_of_stores(root, show)
         vaults |= {path.parent: None for path in root.rglob("keys-*.jsonl")}
-        if any(root.glob("chains/*/chain.toml")) and not is_initialised(root):
-            yield f"{root / SETTINGS_FILE}: the file is missing"
-        if not is_initialised(root):
-            standalone.search(original)
-            continue
-        carrier = Carrier.open(root)
-        vaults |= _vaults_of(carrier)
-        checks[carrier.trunks] = partial(check_trunks_not_lost, carrier, read_books_gap(original))
-        checks |= _checks_of_settings(carrier)
-        yield from (f"{finding.about}: {finding.what}" for finding in examine_restored_files(carrier))
+        homes = (
+            _find_homes(root) if is_snapshot or is_initialised(root) or any(root.glob("chains/*/chain.toml")) else []
+        )
+        standalone.search(original, homes)
+        for home in homes:
+            original_home = original / home.relative_to(root)
+            try:
+                carrier = _open_carrier(home)
+            except LedgerError as error:
+                yield f"{error.where}: {error.summary()}"
+                continue
+            show("checking books and statements", 0, 0)
+            standalone.add_carrier(carrier, original_home)
+            vaults |= _vaults_of(carrier)
+            checks[carrier.trunks] = partial(check_trunks_not_lost, carrier, read_books_gap(original_home))
+            checks |= _checks_of_settings(carrier)
+            yield from (f"{finding.about}: {finding.what}" for finding in examine_restored_files(carrier))
     checks |= standalone.checks
     for vault, secret in (vaults | standalone.vaults).items():
-        checks[vault / "vault.sqlite"] = partial(_check_vault, vault / "vault.sqlite", secret)
+        checks[vault / "vault.sqlite"] = partial(_check_vault, vault / "vault.sqlite", secret, show)
     for path in dict.fromkeys(standalone.omitted):
         warn(f"{path} is not in the backup, so keep a copy of it, or add its directory with --include")
     for original in standalone.unconfigured_nodes():
         warn(f"no configuration in the backup names {original}, so its keys and vault may be missing")
-    for path, check in sorted(checks.items()):
+    for done, (path, check) in enumerate(sorted(checks.items())):
+        show("checking files", done, len(checks))
         try:
             check()
         except StoreFull:
@@ -105,15 +120,29 @@ def _examine(copies: Mapping[Path, Path], warn: Callable[[str], None]) -> Iterat
             yield f"{path}: {error.summary()}"
 
 
-def _checks_of_stores(root: Path) -> _Checks:
+def _find_homes(root: Path) -> list[Path]:
+    """Return the carriers' directories in a copy, even one that has lost its settings."""
+    homes = {file.parent for file in root.rglob(SETTINGS_FILE)}
+    homes |= {file.parents[2] for file in root.rglob("chains/*/chain.toml")}
+    return sorted(home for home in homes if homes.isdisjoint(home.parents))
+
+
+def _open_carrier(home: Path) -> Carrier:
+    if not is_initialised(home):
+        raise StoreDamaged("the file is missing", where=str(home / SETTINGS_FILE))
+    return Carrier.open(home)
+
+
+def _checks_of_stores(root: Path, show: ShowProgress) -> _Checks:
     checks: _Checks = {path: partial(_check_sqlite, path) for path in root.rglob("*.sqlite")}
-    checks |= {path: partial(_check_settlement, path) for path in root.rglob(SETTLEMENT_DATABASE)}
+    checks |= {path: partial(_check_settlement, path, show) for path in root.rglob(SETTLEMENT_DATABASE)}
     checks |= {path: partial(check_key_file_lines, path) for path in root.rglob("keys-*.jsonl")}
     # A store or spool whose FORMAT file is damaged was copied as plain files.
     checks |= {path.with_name("FORMAT"): partial(_check_spool_format, path.parent) for path in root.rglob("cursor")}
     for database in filter(Path.is_dir, root.rglob("db")):
-        if (database / "CURRENT").exists() and not database.is_relative_to(database.parents[2] / DAMAGED_STORE):
-            checks[database.parent] = partial(_check_store, database.parent)
+        is_store = (database / "CURRENT").exists() or (database.parent / "segments").is_dir()
+        if is_store and not database.is_relative_to(database.parents[2] / DAMAGED_STORE):
+            checks[database.parent] = partial(_check_store, database.parent, show)
     return checks
 
 
@@ -157,7 +186,7 @@ def _check_sqlite(path: Path) -> None:
         raise StoreDamaged(f"the database is damaged: {result.splitlines()[-1]}")
 
 
-def _check_vault(database: Path, secret_file: Path | None) -> None:
+def _check_vault(database: Path, secret_file: Path | None, show: ShowProgress) -> None:
     # A program would take either for a new vault, and start without the private fields.
     if not any(path.stat().st_size for path in database.parent.glob(f"{database.name}*")) or not database.exists():
         raise StoreDamaged("the vault is missing or empty")
@@ -170,20 +199,27 @@ def _check_vault(database: Path, secret_file: Path | None) -> None:
         # This has a line of its own.
         return
     with closing(Vault(database.parent, secret)) as vault:
-        _raise_first_damage(check_vault(vault))
+        _raise_first_damage(check_vault(vault), ByteCounter(show, "decrypting a vault"))
 
 
-def _check_store(directory: Path) -> None:
-    with closing(LevelStore(directory, create=False, reserve_bytes=0)) as store:
-        _raise_first_damage(store.verify_checksums(b""))
+def _check_store(directory: Path, show: ShowProgress) -> None:
+    with closing(open_for_reading(directory)) as store:
+        _raise_first_damage(store.verify_checksums(b""), ByteCounter(show, "reading a chain"))
 
 
-def _check_settlement(path: Path) -> None:
-    with open_read_only(path):
-        pass
+def _check_settlement(path: Path, show: ShowProgress) -> None:
+    """Read every value, because DuckDB verifies the checksum of a block only when a query needs it."""
+    with open_read_only(path) as tables, reading_errors():
+        names = tables.db.execute("SELECT table_name FROM duckdb_tables() WHERE database_name = 'book'").fetchall()
+        for done, (name,) in enumerate(names):
+            show(f"reading {SETTLEMENT_DATABASE}, tables", done, len(names))
+            quoted = name.replace('"', '""')
+            # A count, a minimum or a maximum could be answered from statistics.
+            tables.db.execute(f'SELECT bit_xor(hash(COLUMNS(*))) FROM book."{quoted}"').fetchall()  # noqa: S608 - quoted
 
 
-def _raise_first_damage(portions: Iterable[VerifiedPortion]) -> None:
+def _raise_first_damage(portions: Iterable[VerifiedPortion], counter: ByteCounter) -> None:
     for portion in portions:
         if portion.damage is not None:
             raise portion.damage
+        counter.add(portion.size)

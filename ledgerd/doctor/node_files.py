@@ -1,4 +1,4 @@
-"""Checks the keys and configuration of standalone nodes and agents in a restored backup.
+"""Checks the keys and configuration of standalone nodes and agents in a restored backup or a snapshot.
 
 Source: docs/operate/node.md, "Back up and restore".
 """
@@ -7,25 +7,27 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Callable, Mapping
-from contextlib import closing
-from dataclasses import dataclass, field
+from collections.abc import Callable, Collection, Mapping
+from contextlib import closing, suppress
+from dataclasses import dataclass, field, fields
 from functools import partial
 from pathlib import Path
 from typing import Final
 
 from consensus.snapshot_reader import read_final_block
-from ledger.errors import ConfigError, LedgerError, StoreDamaged
+from ledger.errors import LedgerError, StoreDamaged
 from ledger.genesis import GENESIS_BYTES_MAX, Genesis, Role, chain_id_of, genesis_from_json
 from ledger.state.state import genesis_state
 from ledger.storage.leveldb import LevelStore
 from ledgerd.base.http.certificates import read_certificate
 from ledgerd.base.runtime.keyfile import read_key, read_secret, read_small_file, read_token, read_tokens
 from ledgerd.base.runtime.keys.token_uri import is_token_uri
+from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.intake.config.options import AgentConfig, NodeConfig, load_agent_config, load_config, read_toml
 from ledgerd.node.backup.installation import kind_of
+from ledgerd.node.backup.volume_snapshot import find_original
 from ledgerd.node.core.node_keys import read_transparency_log_key
-from ledgerd.node.service.node import bind_store
+from ledgerd.node.service.node import CHAIN_ROW
 
 Check = Callable[[Path], object]
 """Reads a file as its program does. Raises LedgerError."""
@@ -42,6 +44,11 @@ _PACKAGED_AGENT_OPTIONS: Final = {
 """What the packaged unit adds to that file."""
 
 
+def open_for_reading(data: Path) -> LevelStore:
+    """Open the copy of a store without writing to its segments, which may be links into a snapshot."""
+    return LevelStore(data, create=False, reserve_bytes=0, bodies_from=data)
+
+
 def _read_genesis(path: Path) -> Genesis:
     return genesis_from_json(read_small_file(path, "genesis file", bytes_max=GENESIS_BYTES_MAX), where=str(path))
 
@@ -54,6 +61,12 @@ def _check_pem(path: Path) -> None:
 def _check_text(path: Path) -> None:
     if b"\0" in path.read_bytes():
         raise StoreDamaged("the file contains zero bytes in place of text")
+
+
+def _check_any(path: Path) -> None:
+    """Check a file of which nothing more is known, or a directory."""
+    if path.is_file() and not path.read_bytes().strip(b"\0"):
+        raise StoreDamaged("the file is empty, or contains only zero bytes")
 
 
 def check_config(path: Path) -> None:
@@ -88,16 +101,29 @@ _BY_OPTION: Final[Mapping[str, Check]] = {
     "checkpoint_key": read_transparency_log_key,
     "tls_certificate": _check_pem,
     "tls_key": _check_pem,
+    "api_tls_certificate": _check_pem,
+    "api_tls_key": _check_pem,
     "stir_key": _check_pem,
     "stir_roots": _check_pem,
     "ca_file": _check_pem,
     "stir_cps_list": _check_text,
     "revoked_certificates": _check_text,
-    "phone_secret": _check_text,
     "kafka_config": _check_text,
     "radius_clients": _check_text,
-    "hep_key_file": _check_text,
+    "links": _check_text,
 }
+"""How to read the file of an option. Any other option with a path gets ``_check_any``, so none can be forgotten."""
+_DIRECTORY_OPTIONS: Final = frozenset({"data", "spool", "agent_spool", "vault", "settle_folder"})
+"""Their stores have checks of their own."""
+_CREATED_LATER: Final = frozenset({"links"})
+_KEPT_APART: Final = "passphrase_file"
+"""It does not belong in a backup, and may be deleted once the program has started."""
+
+
+def _paths_in(config: NodeConfig | AgentConfig) -> dict[str, Path]:
+    """Return the value of each declared option that names a file or directory of the program."""
+    values = {option.name: getattr(config, option.name) for option in fields(config) if option.name != _KEPT_APART}
+    return {name: value for name, value in values.items() if isinstance(value, Path) and not is_token_uri(value)}
 
 
 @dataclass
@@ -106,35 +132,56 @@ class StandaloneFiles:
 
     Attributes:
         copies: the restored copy of each directory that was backed up, by its original path.
+        is_snapshot: the directories are mounted elsewhere than the configurations say, and nothing else may be read.
         checks: by the path of the copy.
         vaults: the directories that must have a vault, each with its member secret if the backup has that.
         omitted: the original paths of the files that a program needs, but that are outside the directories.
     """
 
     copies: Mapping[Path, Path]
+    is_snapshot: bool = False
     checks: dict[Path, Callable[[], object]] = field(default_factory=dict)
     vaults: dict[Path, Path | None] = field(default_factory=dict)
     omitted: list[Path] = field(default_factory=list)
     _nodes: dict[Path, Path] = field(default_factory=dict)
     _configured: set[Path | None] = field(default_factory=set)
+    _located: dict[Path, Path] = field(default_factory=dict)
+    """For the present configuration of a snapshot, the copies of directories by their paths in the live system."""
 
-    def search(self, original: Path) -> None:
-        """Add the files of one of the directories."""
+    def search(self, original: Path, homes: Collection[Path]) -> None:
+        """Add the files of one of the directories. homes: the copies of carriers' directories, which are left out."""
         copy = self.copies[original]
+
+        def find(pattern: str) -> list[Path]:
+            return [path for path in copy.rglob(pattern) if path.is_file() and not any(map(path.is_relative_to, homes))]
+
         # A data directory that is backed up alone is known to lack its keys.
-        for marker in copy.rglob("FORMAT") if len(self.copies) > 1 or not kind_of(copy) else ():
+        for marker in find("FORMAT") if len(self.copies) > 1 or not kind_of(copy) else ():
             if kind_of(marker.parent) == "node":
                 self._nodes[marker.parent] = original / marker.parent.relative_to(copy)
         for name, check in _BY_NAME.items():
-            for path in filter(Path.is_file, copy.rglob(name)):
+            for path in find(name):
                 self.checks.setdefault(path, partial(check, path))
-        for path in filter(Path.is_file, copy.rglob("*.toml")):
+        for path in find("*.toml"):
             source = original / path.relative_to(copy)
             try:
                 self._add_program(path, source)
             except LedgerError as error:
                 if path.name in {"node.toml", "agent.toml"}:
                     self.checks[path] = partial(_raise, error)
+
+    def add_carrier(self, carrier: Carrier, original: Path) -> None:
+        """Add the files that the settings in the copy of a carrier's directory name, wherever they are."""
+        certificate, key = (Path(name) if name else None for name in _api_tls_names(carrier))
+        configs: list[NodeConfig | AgentConfig] = [NodeConfig(api_tls_certificate=certificate, api_tls_key=key)]
+        # Settings that cannot be read have lines of their own.
+        with suppress(LedgerError):
+            configs.append(load_config(carrier.settings.node, {}))
+            configs.append(load_agent_config({}, {}, carrier.agent_config if carrier.agent_config.exists() else None))
+            configs += [load_config(chain.read_settings().node, {}) for chain in carrier.chains()]
+        for config in configs:
+            self._locate(config, carrier.settings_file)
+            self._add_options(config, original / carrier.settings_file.name, is_relative_to_config=config is configs[0])
 
     def unconfigured_nodes(self) -> list[Path]:
         """Return the original data directories that no configuration names, such as those of a command line."""
@@ -145,10 +192,15 @@ class StandaloneFiles:
         table = read_toml(path)
         config: NodeConfig | AgentConfig
         if path.name == "agent.toml" or "spool" in table:
-            config = load_agent_config(_PACKAGED_AGENT_OPTIONS if source == _PACKAGED_AGENT_CONFIG else {}, {}, path)
+            is_packaged = source.parts[-3:] == _PACKAGED_AGENT_CONFIG.parts[-3:] and (
+                self.is_snapshot or source == _PACKAGED_AGENT_CONFIG
+            )
+            config = load_agent_config(_PACKAGED_AGENT_OPTIONS if is_packaged else {}, {}, path)
+            self._locate(config, path)
             directory = self._copy_of(config.spool, source)
         elif path.name == "node.toml" or "data" in table:
             config = load_config({}, {}, path)
+            self._locate(config, path)
             directory = self._copy_of(config.data, source)
         else:
             return
@@ -167,56 +219,88 @@ class StandaloneFiles:
         if vault is not None and not is_unused:
             self.vaults[vault] = files.get("member_secret")
 
-    def _add_options(self, config: NodeConfig | AgentConfig, source: Path) -> dict[str, Path]:
+    def _locate(self, config: NodeConfig | AgentConfig, config_copy: Path) -> None:
+        """In a snapshot, find out where the directories that a configuration names are now."""
+        if not self.is_snapshot:
+            return
+        self._located = {}
+        paths = [Path(os.path.normpath(path)) for path in _paths_in(config).values() if path.is_absolute()]
+        # Usually the volume is mounted at one place. Otherwise, its folders are mounted or linked one by one.
+        for folder in (*self.copies.values(), config_copy.parent):
+            if (original := find_original(folder, paths)) is not None:
+                self._located[original] = folder
+                paths = [path for path in paths if not path.is_relative_to(original)]
+        if isinstance(config, NodeConfig) and config.data in paths and len(self._nodes) == 1:
+            (self._located[config.data],) = self._nodes
+
+    def _add_options(
+        self, config: NodeConfig | AgentConfig, source: Path, *, is_relative_to_config: bool = False
+    ) -> dict[str, Path]:
         """Add a check for each file in a configuration; return the copies of the files by option."""
         files = {}
-        for option, check in _BY_OPTION.items():
-            named = getattr(config, option, None)
-            if named is None or is_token_uri(named):
+        for option, named in _paths_in(config).items():
+            if option in _DIRECTORY_OPTIONS:
                 continue
-            copy = self._copy_of(named, source)
+            copy = self._copy_of(named, source, is_relative_to_config=is_relative_to_config)
             if copy is None:
                 self.omitted.append(named)
-            else:
+            elif option not in _CREATED_LATER or copy.exists():
                 files[option] = copy
-                self.checks[copy] = partial(_check_present, check, copy)
+                self.checks[copy] = partial(_check_present, _BY_OPTION.get(option, _check_any), copy)
+        for option, certificate in files.items():
+            key = files.get(option.removesuffix("certificate") + "key")
+            if option.endswith("tls_certificate") and key is not None:
+                self.checks[certificate] = partial(_check_certificate, certificate, key)
         return files
 
     def _add_node(self, files: Mapping[str, Path], data: Path | None) -> None:
-        if "tls_certificate" in files and "tls_key" in files:
-            certificate = files["tls_certificate"]
-            self.checks[certificate] = partial(read_certificate, certificate, files["tls_key"])
         if "genesis" in files and data is not None and kind_of(data) == "node":
             self.checks[files["genesis"]] = partial(_check_same_chain, files["genesis"], data)
             if "submit_key" in files and "key" in files:
                 self.checks[files["submit_key"]] = partial(_check_submit_key, files, data)
 
-    def _copy_of(self, named: Path, config_file: Path) -> Path | None:
+    def _copy_of(self, named: Path, config_file: Path, *, is_relative_to_config: bool = False) -> Path | None:
         """Return the copy of a path in a configuration; None if it is outside the backup."""
         path = Path(os.path.normpath(config_file.parent / named))
-        # A relative path starts in the program's working directory, which need not be that of its configuration.
-        if not named.is_absolute() and not path.exists():
-            return None
-        for original, copy in self.copies.items():
-            for inner, outer in ((path, Path(os.path.normpath(original))), (path.resolve(), original.resolve())):
+        places = self._located if self.is_snapshot and named.is_absolute() else self.copies
+        for original, copy in places.items():
+            spellings = [(path, Path(os.path.normpath(original)))]
+            if not self.is_snapshot:
+                spellings.append((path.resolve(), original.resolve()))
+            for inner, outer in spellings:
                 if inner.is_relative_to(outer):
-                    return copy / inner.relative_to(outer)
+                    found = copy / inner.relative_to(outer)
+                    # A relative path starts in the working directory, which need not be that of the configuration.
+                    return found if named.is_absolute() or is_relative_to_config or found.exists() else None
         return None
 
 
+def _api_tls_names(carrier: Carrier) -> list[str]:
+    names = carrier.settings.api_tls_certificate, carrier.settings.api_tls_key
+    return [os.path.expanduser(name) for name in names]  # noqa: PTH111 - as the service does
+
+
 def _check_present(check: Check, path: Path) -> None:
-    if not path.is_file():
+    if not (path.exists() if check is _check_any else path.is_file()):
         raise StoreDamaged("the file is missing")
     check(path)
 
 
+def _check_certificate(certificate: Path, key: Path) -> None:
+    _check_present(_check_pem, certificate)
+    try:
+        _check_present(_check_pem, key)
+    except StoreDamaged:
+        # The key has a line of its own.
+        return
+    read_certificate(certificate, key)
+
+
 def _check_same_chain(genesis: Path, data: Path) -> None:
     _check_present(_read_genesis, genesis)
-    with closing(LevelStore(data, create=False, reserve_bytes=0)) as store:
-        try:
-            bind_store(store, chain_id_of(_read_genesis(genesis)))
-        except ConfigError:
-            raise StoreDamaged("this is not the genesis file of the node's data directory") from None
+    with closing(open_for_reading(data)) as store:
+        if store.get(CHAIN_ROW) not in {None, chain_id_of(_read_genesis(genesis))}:
+            raise StoreDamaged("this is not the genesis file of the node's data directory")
 
 
 def _check_submit_key(files: Mapping[str, Path], data: Path) -> None:
@@ -225,7 +309,7 @@ def _check_submit_key(files: Mapping[str, Path], data: Path) -> None:
     try:
         submit_key = read_key(files["submit_key"], is_dev=True)
         node_key = read_key(files["key"], is_dev=True)
-        with closing(LevelStore(data, create=False, reserve_bytes=0)) as store, closing(store.view()) as view:
+        with closing(open_for_reading(data)) as store, closing(store.view()) as view:
             final = read_final_block(view)
         state = final.state if final else genesis_state(_read_genesis(files["genesis"]))
     except LedgerError:

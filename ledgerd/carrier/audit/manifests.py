@@ -15,8 +15,9 @@ import msgspec
 
 from ledger.errors import StoreDamaged
 from ledger.util.time_units import DAY_MS
+from ledgerd.base.runtime.sqlite_copies import read_sqlite
 from ledgerd.carrier.audit.findings import Findings
-from ledgerd.carrier.audit.sources import CarrierFiles, read_sqlite
+from ledgerd.carrier.audit.sources import CarrierFiles
 from ledgerd.carrier.audit.steps import Array
 from ledgerd.carrier.audit.units import Days
 

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import shutil
-import sqlite3
 import tempfile
 import tomllib
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
@@ -21,12 +19,13 @@ from ledgerd.audit.archive.storage import FolderStorage
 from ledgerd.audit.chain.source import ChainSource, DirectorySource, ExportSource
 from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.base.runtime.keys.passphrases import PassphraseError
+from ledgerd.base.runtime.scratch_files import scratch_directory
 from ledgerd.carrier.installation.own_chains import OWN_SUFFIX, account_folders, read_own_partner
 from ledgerd.node.backup.backup_file import BackupReader
 from ledgerd.node.backup.installation import SETTLEMENT_DATABASE
 from ledgerd.node.backup.whole_backup import restore_whole_backup
 from ledgerd.node.core.store_with_archive import StoreWithArchive
-from ledgerd.setup.carrier_location import SETTINGS_FILE
+from ledgerd.setup.carrier_location import SETTINGS_FILE, STANDBY_COPY
 
 EXPORT_FILE: Final = "audit-export.json"
 EXPORT_FORMAT: Final = 1
@@ -184,9 +183,8 @@ class CarrierFiles:
 
 @contextmanager
 def open_source(path: Path) -> Iterator[CarrierFiles]:
-    """Yield the files of a directory, backup or export. Raises LedgerError, OSError."""
-    with tempfile.TemporaryDirectory(prefix="ledger-audit-") as directory:
-        scratch = Path(directory)
+    """Yield the files of a directory, snapshot, backup or export. Raises LedgerError, OSError."""
+    with scratch_directory(Path(tempfile.gettempdir())) as scratch:
         path = path.absolute()
         if (path / EXPORT_FILE).is_file():
             yield CarrierFiles(read_export_info(path).carrier, "export", path, scratch)
@@ -194,7 +192,20 @@ def open_source(path: Path) -> Iterator[CarrierFiles]:
             root = _unpack_backup(path, scratch / "backup")
             yield CarrierFiles(read_carrier_name(root), "backup", root, scratch)
         else:
-            yield CarrierFiles(read_carrier_name(path), "directory", path, scratch)
+            root = _find_carrier(path)
+            yield CarrierFiles(read_carrier_name(root), "directory", root, scratch)
+
+
+def _find_carrier(directory: Path) -> Path:
+    """Return the carrier's directory in a snapshot of a whole volume, else the directory itself. Raises ConfigError."""
+    if (directory / SETTINGS_FILE).exists():
+        return directory
+    homes = sorted(file.parent for file in directory.rglob(SETTINGS_FILE) if file.parent.name != STANDBY_COPY)
+    if len(homes) > 1:
+        names = ", ".join(str(home.relative_to(directory)) for home in homes)
+        hint = "Specify one of them"
+        raise ConfigError("the directory contains several carriers", where=str(directory), actual=names, hint=hint)
+    return homes[0] if homes else directory
 
 
 def read_export_info(root: Path) -> ExportInfo:
@@ -229,19 +240,3 @@ def _unpack_backup(path: Path, directory: Path) -> Path:
     if root := next((target for target in targets if (target / SETTINGS_FILE).exists()), None):
         return root
     raise ConfigError("the backup does not contain a carrier's directory", where=str(path))
-
-
-@contextmanager
-def read_sqlite(path: Path) -> Iterator[sqlite3.Connection]:
-    """Yield a connection that neither changes nor creates a file. Raises sqlite3.Error, OSError."""
-    logs = [log for suffix in ("-wal", "-journal") if (log := Path(f"{path}{suffix}")).exists() and log.stat().st_size]
-    if not logs:
-        with closing(sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro&immutable=1", uri=True)) as db:
-            yield db
-        return
-    # After a crash, SQLite has to write in order to read.
-    with tempfile.TemporaryDirectory(prefix="ledger-audit-") as directory:
-        for file in (path, *logs):
-            shutil.copyfile(file, Path(directory, file.name))
-        with closing(sqlite3.connect(Path(directory, path.name))) as db:
-            yield db

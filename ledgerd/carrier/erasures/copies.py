@@ -1,4 +1,4 @@
-"""Reads the CDRs in the files of a spool or an unpacked backup, including processed ones, without changing any file.
+"""Reads the CDRs in a spool, a snapshot or an unpacked backup, including processed ones, without changing any file.
 
 They are searched for erased data. Opening them as a spool or vault would write to them.
 """
@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Container, Iterator
-from contextlib import closing
 from pathlib import Path
 
 import msgspec
@@ -15,13 +14,13 @@ import msgspec
 from ledger.errors import StoreDamaged, StoreError
 from ledger.storage.durable_files import disk_errors
 from ledgerd.base.runtime.spool_files import SpoolPosition
+from ledgerd.base.runtime.sqlite_copies import read_sqlite
 from ledgerd.carrier.routed_calls.held_calls import held_documents_in
 from ledgerd.intake.agent.building.pending_documents import read_waiting_rows
 from ledgerd.intake.agent.dead_letters.queue import QueueEvent
 from ledgerd.intake.agent.inputs.call_journal import find_journals
 from ledgerd.intake.agent.spool.frames import decode_frames, detach_slip
 from ledgerd.intake.cdr.platforms.base import DocumentKind
-from ledgerd.intake.vault.erasure_check import open_copy
 from ledgerd.intake.vault.vault import Vault
 
 StoredDocument = tuple[int, bytes, int]
@@ -96,7 +95,7 @@ def _documents_in_segment(path: Path) -> Iterator[StoredDocument]:
 def _documents_in_database(database: Path, vault: Vault) -> Iterator[StoredDocument]:
     """Yield the CDRs of incomplete calls and of held calls."""
     try:
-        with closing(open_copy(database)) as db:
+        with read_sqlite(database) as db:
             for stored_kind, taken_ms, name, body in read_waiting_rows(db):
                 kind, document, _ = detach_slip(stored_kind, vault.decrypt_with_member_secret(body, name))
                 yield kind, document, taken_ms

@@ -9,7 +9,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from ledger.errors import ConfigError
+from ledger.storage.durable_files import disk_errors
 from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.runtime.sqlite_copies import read_sqlite
 from ledgerd.carrier.erasures.copies import documents_in_backup, own_databases_in
 from ledgerd.carrier.erasures.stored_cdrs import MIRRORED_CALLS_HINT, StoredCdrs
 from ledgerd.carrier.erasures.subject_records import SubjectRecords
@@ -22,8 +24,6 @@ from ledgerd.intake.vault.schema import KEY_NAMES_SINCE
 from ledgerd.intake.vault.vault import Vault
 
 REPEAT_SHRED_HINT = "erase again"
-FORMAT_VERSION_SLICE = slice(60, 64)
-"""The position of the format version (``user_version``) in an SQLite database file."""
 
 
 @dataclass(slots=True)
@@ -156,10 +156,17 @@ def _check_agent_cdrs(vault: Vault, letters: StoredCdrs, target: ErasureTarget, 
 def check_backup(
     vault: Vault, letters: StoredCdrs, target: ErasureTarget, folder: Path, result: VerificationResult
 ) -> None:
-    """Search an unpacked backup for what a vault has erased. Raises ConfigError, StoreError."""
+    """Search a snapshot or an unpacked backup for what a vault has erased. Raises ConfigError, StoreError."""
     if not folder.is_dir():
         hint = "Unpack it with ledgerctl restore FILE DIRECTORY" if folder.exists() else ""
         raise ConfigError("no such directory", where=f"--backup {folder}", expected="an unpacked backup", hint=hint)
+    with disk_errors(folder, names_file=True):
+        _search_backup(vault, letters, target, folder, result)
+
+
+def _search_backup(
+    vault: Vault, letters: StoredCdrs, target: ErasureTarget, folder: Path, result: VerificationResult
+) -> None:
     lost = vault.erasure_check.count_erased_keys_in(folder)
     documents = (letters.reader.parse(*document) for document in documents_in_backup(folder, vault))
     matches = [match for each in documents if (match := target.match(each)) and not letters.held.keeps(each)]
@@ -181,5 +188,6 @@ def check_backup(
 
 def _has_party_hashes(database: Path) -> bool:
     """Return whether a vault's database has a format before 7, which contains hashes of callers and callees."""
-    with database.open("rb") as file:
-        return int.from_bytes(file.read(FORMAT_VERSION_SLICE.stop)[FORMAT_VERSION_SLICE]) < KEY_NAMES_SINCE
+    # A new vault has its format only in the write-ahead log.
+    with read_sqlite(database) as db:
+        return bool(db.execute("PRAGMA user_version").fetchone()[0] < KEY_NAMES_SINCE)

@@ -25,6 +25,7 @@ from msgspec.structs import replace
 from ledger.errors import ConfigError, LedgerError, StoreDamaged
 from ledger.storage.durable_files import FULL, disk_errors, locked, replace_file, sync_directory
 from ledgerd.base.runtime.logs import get_log
+from ledgerd.base.runtime.scratch_files import remove_abandoned
 from ledgerd.carrier.installation.invitations.code import SECRET_BYTES, Code, pin_of
 from ledgerd.carrier.installation.machine_links import check_owner
 from ledgerd.carrier.standby.changes import (
@@ -169,6 +170,7 @@ def _record_commit(home: Path, link: PrimaryLink, commit: Commit) -> PrimaryLink
 def follow(home: Path) -> None:
     """Update the copy until the standby has been promoted."""
     log = get_log("standby")
+    remove_abandoned(home)
     last_error = None
     while is_standby(home):
         error = try_update(home)

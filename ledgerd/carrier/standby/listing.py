@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from ledger.storage.rebuilt_rows import DAMAGED_DIRECTORY, REBUILD_DIRECTORY
+from ledgerd.base.runtime.scratch_files import OWN_COPIES
 from ledgerd.base.runtime.spool_files import ROUTER_COPIES
 from ledgerd.node.backup.installation import SETTLEMENT_DATABASE, STANDBY_LINK_FILE, TRAFFIC_FILES
 
@@ -27,7 +28,7 @@ _NOT_COPIED: Final = compile_patterns(
     *("*lost+found", "*/LOCK", "*.sqlite-shm", "*agent/watch.copy", "*/vault/index-*", "*/vault/length-*"),
     *(f"chains/*/data/{name}" for name in ("records", "agent-spool", REBUILD_DIRECTORY, DAMAGED_DIRECTORY)),
     *(f"*/{SETTLEMENT_DATABASE}.{suffix}*" for suffix in ("index", "spill", "erasing", "new", "damaged")),
-    "*/copy-*.duckdb*",
+    *(OWN_COPIES, f"*/{OWN_COPIES}"),
     TRAFFIC_FILES,
     ROUTER_COPIES,
 )

@@ -40,7 +40,8 @@ def verify_forgotten(
     vault: VaultOptions,
     agent: AgentOptions,
     backups: Annotated[
-        list[Path] | None, typer.Option("--backup", help="Also search this unpacked backup; may be repeated.")
+        list[Path] | None,
+        typer.Option("--backup", help="Also search this snapshot or unpacked backup; may be repeated."),
     ] = None,
     url: Annotated[str, typer.Option("--url", "--node", help="Compare the vault with this node's chain.")] = "",
     subject: Annotated[

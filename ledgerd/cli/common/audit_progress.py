@@ -1,4 +1,4 @@
-"""Shows the progress of a carrier's audit on standard error."""
+"""Shows the progress of an audit or a backup on standard error."""
 
 from __future__ import annotations
 
@@ -14,8 +14,11 @@ PROGRESS_INTERVAL_S: Final = 5
 
 
 @contextmanager
-def audit_progress() -> Iterator[Callable[[str, int, int], None]]:
-    """Yield a function that shows a stage and its progress: as a bar on a terminal, else in plain lines."""
+def audit_progress(prefix: str = "auditing ") -> Iterator[Callable[[str, int, int], None]]:
+    """Yield a function that shows a stage and its progress: as a bar on a terminal, else in plain lines.
+
+    prefix: precedes the stage on a terminal.
+    """
     if not sys.stderr.isatty():
         printed_s = time.monotonic()
 
@@ -31,7 +34,7 @@ def audit_progress() -> Iterator[Callable[[str, int, int], None]]:
     from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn, TimeElapsedColumn
 
     columns = (
-        TextColumn("auditing {task.description}", markup=False),
+        TextColumn(prefix + "{task.description}", markup=False),
         BarColumn(),
         TaskProgressColumn(),
         TimeElapsedColumn(),

@@ -19,7 +19,8 @@ from ledgerd.setup.carrier_location import home_path
 def audit_export(
     directory: Annotated[Path, typer.Argument(help="The directory to create.")],
     backup: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="Export this backup, so that the service can keep running.")
+        Path | None,
+        typer.Option(metavar="FILE", help="Export this backup or snapshot, so that the service can keep running."),
     ] = None,
     vault: Annotated[
         bool, typer.Option("--vault/--no-vault", help="Use --no-vault to skip the audit. The export then says so.")

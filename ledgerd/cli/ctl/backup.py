@@ -3,35 +3,46 @@
 from __future__ import annotations
 
 import os
+import shutil
 import sys
-from collections.abc import Callable
-from contextlib import ExitStack, suppress
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Annotated
+from typing import IO, TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from ledger.errors import ConfigError, LedgerError, StoreDamaged, config_errors
-from ledger.storage.durable_files import disk_errors, sync_directory
-from ledgerd.base.runtime.clock import now_ms
+from ledger.errors import ConfigError, LedgerError, StoreDamaged, StoreFull, config_errors
+from ledger.storage.durable_files import FULL, disk_errors, sync_directory
+from ledgerd.base.runtime.clock import now_ms, parse_time_ms
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.keys.passphrases import KEYS, PASSPHRASE_REQUIRED, without_prompts
-from ledgerd.base.runtime.keys.protected_files import is_governance_key, try_to_unlock
+from ledgerd.base.runtime.keys.protected_files import MARKER, is_governance_key, try_to_unlock
+from ledgerd.base.runtime.scratch_files import OWN_PREFIX, SHARED_PREFIX, remove_abandoned, scratch_stem
 from ledgerd.base.runtime.spool_gap import EXPIRED_SUFFIX, GAP_FILE, read_gap
+from ledgerd.cli.common.audit_progress import audit_progress
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.passphrase_options import PassphraseFile
 from ledgerd.node.backup.backup import check_backup, restore_single_backup, write_backup
-from ledgerd.node.backup.backup_file import BackupReader
+from ledgerd.node.backup.backup_file import BackupInfo, BackupReader
 from ledgerd.node.backup.books_gap import REMEDY, read_books_gap
 from ledgerd.node.backup.files_to_copy import CLOSED_FILE, DAMAGED_STORE
 from ledgerd.node.backup.installation import PACKAGE_DIRECTORIES, SETTLEMENT_DATABASE, Installation, kind_of
+from ledgerd.node.backup.progress import ByteCounter, ShowProgress
+from ledgerd.node.backup.snapshot_restore import restore_snapshot
+from ledgerd.node.backup.volume_snapshot import VolumeSnapshot
 from ledgerd.node.backup.whole_backup import restore_targets, restore_whole_backup, write_whole_backup
-from ledgerd.setup.carrier_location import STANDBY_COPY, home_path, is_in_use, is_initialised, is_standby
+from ledgerd.setup.carrier_location import SETTINGS_FILE, STANDBY_COPY, home_path, is_in_use, is_initialised, is_standby
 
 if TYPE_CHECKING:
     from ledgerd.carrier.installation.directory import Carrier
+
+LARGE_TEMPORARY_FILES: Final = "/var/tmp"  # noqa: S108 - only private directories are made in it
+"""Unlike /tmp, it is on a disk."""
+_WRITTEN_BUT_FAILED: Final = "the backup was written, but failed verification"
 
 _WriteBackup = Callable[[IO[bytes]], list[StoreDamaged]]
 """Writes a backup, and returns the damage that it has noticed."""
@@ -56,6 +67,10 @@ def backup(
     ] = True,
     force: Annotated[bool, typer.Option("--force", help="Replace an existing file.")] = False,
     *,
+    check: Annotated[
+        bool,
+        typer.Option("--check", help="Write nothing, but verify DIRECTORY: a snapshot of a volume, or a backup file."),
+    ] = False,
     passphrase_file: PassphraseFile = None,
 ) -> None:
     """Back up chains, settlement, vaults, spools, keys and configuration. Services may keep running.
@@ -66,26 +81,114 @@ def backup(
     passphrase. If DIRECTORY is the data directory of one node or agent, only its data is copied. To verify the backup,
     it is restored into a temporary directory beside FILE, or in $TMPDIR. Encrypted keys and their vaults are verified
     only if you give the passphrase.
+
+    For a large installation, take snapshots of its volume instead, and verify them with --check.
     """
+    if check:
+        if destination or force or not chain:
+            raise ConfigError("--check cannot be used with FILE, --force or --no-chain")
+        _check(Path(directory), include or [], passphrase_file)
+        return
     if not destination and Path(directory).is_dir():
         raise ConfigError("the name of the backup file is required", where="FILE")
     directories = [*([Path(directory)] if destination else _default_directories(home)), *(include or ())]
     destination = destination or directory
     KEYS.use_file(passphrase_file or KEYS.file or _configured_passphrase_file(directories))
     is_unlocked = _unlock(directories)
-    with disk_errors(destination, names_file=True), without_prompts():
-        contents, write = _plan_backup(directories, destination, with_chain=chain)
-        if destination == "-":
-            damage = [*write(sys.stdout.buffer), *_incomplete_statements(directories)]
-            typer.echo(f"{contents}: written, but not verified", err=True)
-            _fail_if_any(_as_lines(damage), "standard output")
-            return
+    with disk_errors(destination, names_file=True), without_prompts(), audit_progress("") as show:
+        contents, own_directories, write = _plan_backup(directories, destination, show, with_chain=chain)
         path = Path(destination)
-        files, is_complete = _write_and_verify(path, write, directories[0], force=force)
-    verdict = (
-        "verified" if is_unlocked and is_complete else "verified except for encrypted data: no passphrase was given"
-    )
+        with _noting_copies(own_directories, [] if destination == "-" else [path.parent]):
+            if destination == "-":
+                damage = write(ByteCounter(show, "writing").watch(sys.stdout.buffer))
+                problems = _as_lines([*damage, *_incomplete_statements(directories)])
+            else:
+                path, files, problems = _write_and_verify(path, write, directories[0], show, force=force)
+    if destination == "-":
+        typer.echo(f"{contents}: written, but not verified", err=True)
+        _fail_if_any(problems, "standard output")
+        return
+    verdict = _verdict(problems, str(path), is_unlocked=is_unlocked)
     typer.echo(f"{destination}: {contents}, {files:,} files, {path.stat().st_size / 1000000.0:,.1f} MB, {verdict}")
+
+
+def _check(source: Path, include: list[Path], passphrase_file: Path | None) -> None:
+    """Verify a snapshot or a backup file. Raises LedgerError."""
+    from ledgerd.doctor.backup_check import find_damage
+    from ledgerd.doctor.snapshot_check import find_snapshot_damage
+
+    # Not the passphrase file of a configuration, which is outside the snapshot.
+    KEYS.use_file(passphrase_file or KEYS.file)
+    with disk_errors(source, names_file=True):
+        if source.is_file():
+            if include:
+                raise ConfigError("--include cannot be used to check a backup file")
+            with source.open("rb") as file:
+                files = check_backup(file, name=str(source))
+            size = source.stat().st_size
+            is_unlocked = True
+            scratch = _scratch_beside(source)
+            find = partial(find_damage, source, source, scratch=scratch)
+        else:
+            snapshot = VolumeSnapshot([source, *include])
+            sizes = [size for _, size in snapshot.files()]
+            files = len(sizes)
+            size = sum(sizes)
+            is_unlocked = all(try_to_unlock(snapshot.root / folder) for folder in snapshot.folders_with(MARKER))
+            scratch = Path(os.environ.get("TMPDIR") or LARGE_TEMPORARY_FILES)
+            if any(scratch.resolve().is_relative_to(path.resolve()) for path in (source, *include)):
+                raise ConfigError("the temporary directory is inside the snapshot", where="TMPDIR", actual=scratch)
+            find = partial(find_snapshot_damage, snapshot, scratch)
+        with without_prompts(), audit_progress("") as show:
+            try:
+                problems = find(warn=_warn, show=show)
+            except (StoreFull, OSError) as error:
+                if isinstance(error, OSError) and error.errno not in FULL:
+                    raise
+                hint = "Set TMPDIR to a larger directory"
+                raise StoreFull("not enough space for the temporary copy", where=str(scratch), hint=hint) from None
+    verdict = _verdict(problems, str(source), is_unlocked=is_unlocked, failure="verification failed")
+    typer.echo(f"{source}: {files:,} files, {size / 1000000.0:,.1f} MB, {verdict}")
+
+
+def _warn(text: str) -> None:
+    typer.echo(f"warning: {text}", err=True)
+
+
+def _scratch_beside(backup_file: Path) -> Path:
+    # The default directory for temporary files is often small, or in memory.
+    return Path(os.environ.get("TMPDIR") or backup_file.parent)
+
+
+@contextmanager
+def _noting_copies(own_directories: list[Path], targets: list[Path]) -> Iterator[None]:
+    """Delete what killed backups have left, and tell the next start or backup where this one makes its copies."""
+    elsewhere = [*targets, Path(os.environ.get("TMPDIR") or tempfile.gettempdir())]
+    for directory in elsewhere:
+        remove_abandoned(directory, SHARED_PREFIX)
+        # Release 1.6 restored into folders of these names, without a lock.
+        for restored in directory.glob("*.part.????????/0.restored"):
+            shutil.rmtree(restored.parent, ignore_errors=True)
+    for directory in own_directories:
+        remove_abandoned(directory)
+    with ExitStack() as stack:
+        # A full or read-only disk must not prevent a backup.
+        with suppress(OSError):
+            for directory in own_directories[:1]:
+                stack.enter_context(scratch_stem(directory, OWN_PREFIX, elsewhere=elsewhere))
+        yield
+
+
+def _verdict(lines: list[str], name: str, *, is_unlocked: bool, failure: str = _WRITTEN_BUT_FAILED) -> str:
+    """Return how far a backup was verified. Raises StoreDamaged if a line is a problem."""
+    _fail_if_any(_real_problems(lines), name, failure)
+    # A backup is made without the passphrase of the governance key.
+    is_complete = all(is_governance_key(Path(line.partition(": ")[0])) for line in lines)
+    return "verified" if is_unlocked and is_complete else "verified except for encrypted data: no passphrase was given"
+
+
+def _real_problems(lines: list[str]) -> list[str]:
+    return [line for line in lines if PASSPHRASE_REQUIRED not in line]
 
 
 def _configured_passphrase_file(directories: list[Path]) -> Path | None:
@@ -118,13 +221,13 @@ def _as_lines(damage: list[StoreDamaged]) -> list[str]:
     return [f"{error.where}: {error.summary()}" for error in damage]
 
 
-def _fail_if_any(problems: list[str], backup_name: str) -> None:
+def _fail_if_any(problems: list[str], backup_name: str, failure: str = _WRITTEN_BUT_FAILED) -> None:
     """Raise StoreDamaged after listing the problems. The backup is kept, because it has everything else."""
     for problem in dict.fromkeys(problems):
         typer.echo(problem, err=True)
     if problems:
         hint = "Keep your earlier backups, and restore damaged files from them. See docs/operate/runbook.md"
-        raise StoreDamaged("the backup was written, but failed verification", where=backup_name, hint=hint)
+        raise StoreDamaged(failure, where=backup_name, hint=hint)
 
 
 def _default_directories(home: Path | None) -> list[Path]:
@@ -141,17 +244,26 @@ def _default_directories(home: Path | None) -> list[Path]:
     return found
 
 
-def _plan_backup(directories: list[Path], destination: str, *, with_chain: bool) -> tuple[str, _WriteBackup]:
-    """Return a description of the backup, and a function that writes it. Raises ConfigError, OSError."""
+def _plan_backup(
+    directories: list[Path], destination: str, show: ShowProgress, *, with_chain: bool
+) -> tuple[str, list[Path], _WriteBackup]:
+    """Return a description, the directories of the services, and a function that writes the backup.
+
+    Raises ConfigError, OSError.
+    """
     first = directories[0]
     if any(map(is_standby, directories)):
         from ledgerd.carrier.standby.follower import write_backup_of_copy
 
         if len(directories) > 1 or not with_chain:
             raise ConfigError("--include and --no-chain cannot be used on a standby")
-        return f"standby {first}", partial(write_backup_of_copy, first)
+        return f"standby {first}", [first], partial(write_backup_of_copy, first)
     if len(directories) == 1 and (kind := kind_of(first)) and not (first / CLOSED_FILE).exists():
-        return f"{kind} {first}", lambda file: write_backup(first, file, with_chain=with_chain, now_ms=now_ms())
+        return (
+            f"{kind} {first}",
+            [first],
+            lambda file: write_backup(first, file, with_chain=with_chain, now_ms=now_ms()),
+        )
     found = Installation(directories)
     counts = {"chain": len(found.nodes), "agent": len(found.agents), "settlement database": len(found.settlements)}
     if not any(counts.values()) and not is_initialised(first) and not any(one.name == "keys" for one in found.files):
@@ -160,28 +272,39 @@ def _plan_backup(directories: list[Path], destination: str, *, with_chain: bool)
         hint = "Write it to another disk or machine"
         raise ConfigError("the backup file is inside a directory that is being backed up", where=destination, hint=hint)
     parts = ", ".join(format_count(count, name) for name, count in counts.items())
-    return f"{' '.join(map(str, found.roots))} ({parts})", lambda file: write_whole_backup(
-        found, file, copy_database=_copy_database, with_chain=with_chain, now_ms=now_ms()
+    return (
+        f"{' '.join(map(str, found.roots))} ({parts})",
+        [*found.agents, *found.nodes, *found.settlements],
+        lambda file: write_whole_backup(
+            found, file, copy_database=partial(_copy_database, show), with_chain=with_chain, now_ms=now_ms()
+        ),
     )
 
 
-def _copy_database(folder: Path) -> Path:
+@contextmanager
+def _copy_database(show: ShowProgress, folder: Path) -> Iterator[Path]:
     # Imported late: it loads the whole settlement service.
-    from ledgerd.carrier.account_pages.database_socket import DatabaseRequest, request_database
+    from ledgerd.carrier.account_pages.database_socket import temporary_copy
     from ledgerd.carrier.billing.legs.damaged_database import is_damage
 
+    def show_size(size: int) -> None:
+        show(f"copying {SETTLEMENT_DATABASE}: {size // 1_000_000:,} MB", 0, 0)
+
     try:
-        return folder / request_database(folder, DatabaseRequest(copy=True, allows_open_moves=True)).copy
+        with temporary_copy(folder, allows_open_moves=True, show_size=show_size) as copy:
+            yield copy
     except LedgerError as error:
         if is_damage(error):
             raise StoreDamaged(error.what, where=str(folder / SETTLEMENT_DATABASE)) from None
         raise
 
 
-def _write_and_verify(path: Path, write: _WriteBackup, source: Path, *, force: bool) -> tuple[int, bool]:
+def _write_and_verify(
+    path: Path, write: _WriteBackup, source: Path, show: ShowProgress, *, force: bool
+) -> tuple[Path, int, list[str]]:
     """Write a backup, which gets its name only after it was checked.
 
-    Returns its number of files, and False if a missing passphrase has prevented some checks.
+    Returns that name, its number of files, and a line for each problem and each check that needed a passphrase.
     """
     from ledgerd.doctor.backup_check import find_damage
 
@@ -189,51 +312,88 @@ def _write_and_verify(path: Path, write: _WriteBackup, source: Path, *, force: b
         raise ConfigError("already exists", where=str(path), hint="Choose another name, or use --force")
     if not path.parent.is_dir():
         raise ConfigError("no such directory", where=str(path.parent), hint="Create it first")
-    draft = path.with_name(f"{path.name}.part")
-    try:
-        draft.unlink(missing_ok=True)
+    # The draft of a killed backup of release 1.6.
+    path.with_name(f"{path.name}.part").unlink(missing_ok=True)
+    with scratch_stem(path.parent, SHARED_PREFIX) as stem:
+        draft = stem.with_suffix(".part")
         draft.touch(mode=0o600)
         with draft.open("wb") as file:
-            problems = _as_lines(write(file))
+            problems = _as_lines(write(ByteCounter(show, "writing").watch(file)))
             file.flush()
             os.fsync(file.fileno())
         with draft.open("rb") as file:
-            files = check_backup(file, name=str(draft))
+            counter = ByteCounter(show, "verifying checksums", draft.stat().st_size)
+            files = check_backup(counter.watch(file), name=str(path))
+        scratch = _scratch_beside(path)
         try:
-            problems += find_damage(draft, source, lambda text: typer.echo(f"warning: {text}", err=True))
+            problems += find_damage(draft, source, scratch=scratch, warn=_warn, show=show)
+        except StoreFull:
+            problems.append(f"{scratch}: not enough space to restore the backup; set TMPDIR to a larger directory")
         except OSError as error:
             problems.append(f"cannot restore the backup into a temporary directory: {error}")
-        unchecked = [line for line in problems if PASSPHRASE_REQUIRED in line]
-        problems = [line for line in problems if line not in unchecked]
-        if problems and path.exists():
+        if _real_problems(problems) and path.exists():
             # The earlier backup may be the only intact one.
             path = path.with_name(f"{path.name}.unverified")
         draft.replace(path)
         sync_directory(path.parent)
-    finally:
-        draft.unlink(missing_ok=True)
-    _fail_if_any(problems, str(path))
-    # A backup is made without the passphrase of the governance key.
-    return files, all(is_governance_key(Path(line.partition(": ")[0])) for line in unchecked)
+    return path, files, problems
 
 
 def restore(
-    source: Annotated[str, typer.Argument(metavar="FILE", help="Backup file; - for standard input.")],
+    source: Annotated[
+        str,
+        typer.Argument(metavar="FILE", help="Backup file, or the directory of a snapshot; - for standard input."),
+    ],
     directory: Annotated[
-        Path | None, typer.Argument(help="A new or empty directory. [default: the original location]")
+        Path | None, typer.Argument(help="A new or empty directory. [default: a backup file's original location]")
     ] = None,
+    *,
+    time: Annotated[
+        str, typer.Option(help="When the snapshot was taken, such as 2027-03-01T02:00Z. The default zone is UTC.")
+    ] = "",
+    in_place: Annotated[
+        bool, typer.Option("--in-place", help="Restore a snapshot whose files you have already put back.")
+    ] = False,
 ) -> None:
-    """Restore a backup.
+    """Restore a backup file, or a snapshot of a volume.
 
     Stop the services first, on every machine. A restored node does not sign until it has established what it signed
     after the backup. This takes two minutes on a chain with two or three members, and otherwise one epoch.
 
     Example: ledgerctl restore /mnt/backup/carrier.backup
     """
+    if source != "-" and Path(source).is_dir():
+        made_ms = _snapshot_time_ms(time)
+        kind = "snapshot"
+        targets = [_restore_snapshot(Path(source), directory, made_ms, in_place=in_place)]
+    else:
+        if (time or in_place) and (source == "-" or Path(source).exists()):
+            raise ConfigError("--time and --in-place apply only to the directory of a snapshot", where=source)
+        about, targets = _restore_file(source, directory)
+        made_ms = about.made_ms
+        kind = about.kind
+    made = f"{datetime.fromtimestamp(made_ms // 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
+    typer.echo(f"{' '.join(map(str, targets))}: {kind} as of {made}")
+    for target in targets:
+        for remains in target.rglob(DAMAGED_STORE):
+            _warn(f"{remains.parents[1]} was damaged, and lacks blocks; its files are in {remains}")
+    homes = [settings.parent for target in targets for settings in target.rglob(SETTINGS_FILE)]
+    if homes:
+        typer.echo(f"Start the services, and run ledgerctl doctor to see which CDRs since {made} you need to resend.")
+    elif kind in {"installation", "snapshot"}:
+        typer.echo(f"Start the services, and resend the CDRs since {made}. No call is counted twice.")
+    for gap in filter(None, map(read_books_gap, homes)):
+        typer.echo(f"{gap.text}. {REMEDY} with ledgerctl books confirm.")
+
+
+def _restore_file(source: str, directory: Path | None) -> tuple[BackupInfo, list[Path]]:
+    """Return the description of the backup, and the restored directories."""
     with ExitStack() as stack:
         with config_errors("cannot be read", source):
             file = sys.stdin.buffer if source == "-" else stack.enter_context(Path(source).open("rb"))
-        reader = BackupReader(file, name="standard input" if source == "-" else source)
+        size = 0 if source == "-" else Path(source).stat().st_size
+        counter = ByteCounter(stack.enter_context(audit_progress("")), "restoring", size)
+        reader = BackupReader(counter.watch(file), name="standard input" if source == "-" else source)
         if reader.about.roots:
             targets = restore_targets(reader.about, directory)
             restore_whole_backup(reader, targets, now_ms=now_ms())
@@ -244,19 +404,37 @@ def restore(
         else:
             targets = [directory]
             restore_single_backup(reader, directory)
-    made = f"{datetime.fromtimestamp(reader.about.made_ms // 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
-    typer.echo(f"{' '.join(map(str, targets))}: {reader.about.kind} as of {made}")
-    for target in targets:
-        for remains in target.rglob(DAMAGED_STORE):
-            typer.echo(
-                f"warning: {remains.parents[1]} was damaged, and lacks blocks; its files are in {remains}", err=True
-            )
-    if any(map(is_initialised, targets)):
-        typer.echo(f"Start the services, and run ledgerctl doctor to see which CDRs since {made} you need to resend.")
-    elif reader.about.roots:
-        typer.echo(f"Start the services, and resend the CDRs since {made}. No call is counted twice.")
-    for gap in filter(None, map(read_books_gap, targets)):
-        typer.echo(f"{gap.text}. {REMEDY} with ledgerctl books confirm.")
+    return reader.about, targets
+
+
+def _snapshot_time_ms(text: str) -> int:
+    if not text:
+        hint = "Specify when the snapshot was taken. If in doubt, choose an earlier time"
+        raise ConfigError("--time is required to restore a snapshot", hint=hint)
+    try:
+        time_ms = parse_time_ms(text)
+    except ValueError:
+        raise ConfigError("invalid time", where="--time", expected="e.g. 2027-03-01T02:00Z", actual=text) from None
+    if not 0 < time_ms <= now_ms():
+        hint = "Add its time zone, as in 2027-03-01T03:00+01:00"
+        raise ConfigError("the time is in the future, or before 1970", where="--time", actual=text, hint=hint)
+    return time_ms
+
+
+def _restore_snapshot(source: Path, directory: Path | None, snapshot_ms: int, *, in_place: bool) -> Path:
+    """Return the restored directory."""
+    if in_place == (directory is not None):
+        hint = "Specify a directory to copy the snapshot to, or --in-place if its files are already where they belong"
+        raise ConfigError("exactly one of DIRECTORY and --in-place is required", hint=hint)
+    with disk_errors(source, names_file=True):
+        snapshot = VolumeSnapshot([source])
+        # The restore deletes a damaged note of the spool's path, like any other.
+        with suppress(StoreDamaged):
+            for node, spool in snapshot.missing_spools().items():
+                _warn(f"{spool}, the spool of the agent of {node}, is not in this directory, so restore it too")
+    with audit_progress("") as show:
+        restore_snapshot(snapshot, directory, snapshot_ms=snapshot_ms, now_ms=now_ms(), show=show)
+    return directory or source
 
 
 def resent(

@@ -19,7 +19,10 @@ from ledgerd.cli.verify.verify_statement import TimestampCa, read_certificates
 
 def carrier(
     source: Annotated[
-        str, typer.Argument(help="A carrier's directory while its service is stopped, a backup, or an audit export.")
+        str,
+        typer.Argument(
+            help="A carrier's directory while its service is stopped, a snapshot, a backup or an audit export."
+        ),
     ],
     period: Annotated[
         str, typer.Argument(help="Such as 2026, 2026-11 or 2026-04..2027-03. [default: all days]", show_default=False)

@@ -7,16 +7,15 @@ Source: docs/operate/privacy.md, "Verify an erasure".
 
 from __future__ import annotations
 
-import sqlite3
 import time
 from collections.abc import Iterator
-from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
 from ledger import merkle
 from ledger.errors import StoreDamaged
+from ledgerd.base.runtime.sqlite_copies import read_sqlite
 from ledgerd.intake.cdr.mentions import Mention, MentionFinder
 from ledgerd.intake.vault.encoding.record_blocks import read_rows, rows_after
 from ledgerd.intake.vault.old_rows.stored_record import HAS_PRIVATE_DATA_SQL, SIDES, decrypt_record, read_row
@@ -196,7 +195,7 @@ class ErasureCheck:
         whole = "SELECT 1 FROM record WHERE number = ? AND record_key = ? AND rest_body IS NOT NULL"
         with self._files.lock, self._files.converted_errors():
             records = self._files.db.execute(erased).fetchall()
-        with closing(open_copy(database)) as copy:
+        with read_sqlite(database) as copy:
             return sum(copy.execute(whole, record).fetchone() is not None for record in records)
 
     def is_own(self, database: Path) -> bool:
@@ -204,7 +203,7 @@ class ErasureCheck:
         query = "SELECT value FROM vault WHERE name = 'member'"
         with self._files.lock, self._files.converted_errors():
             own = self._files.db.execute(query).fetchone()
-        with closing(open_copy(database)) as copy:
+        with read_sqlite(database) as copy:
             return bool(copy.execute(query).fetchone() == own)
 
     def count_erased_keys_in(self, folder: Path) -> dict[Path, int]:
@@ -239,11 +238,6 @@ class ErasureCheck:
             yield CommitmentAfterErasure(
                 tx_id, index, merkle.root([leaves[at : at + 32] for at in range(0, len(leaves), 32)])
             )
-
-
-def open_copy(database: Path) -> sqlite3.Connection:
-    """Open the copy of a vault's database without changing any file. Raises sqlite3.Error."""
-    return sqlite3.connect(f"{database.absolute().as_uri()}?immutable=1", uri=True)
 
 
 def _add_to_search(

@@ -20,6 +20,7 @@ from ledger.errors import StoreDamaged, StoreError
 from ledger.storage.durable_files import disk_errors, read_if_present, replace_file
 from ledger.storage.leveldb import LevelStore
 from ledgerd.base.runtime.control_socket import SOCKET_NAME
+from ledgerd.base.runtime.scratch_files import OWN_COPIES
 from ledgerd.intake.vault.vault import Vault
 
 SPOOL_PATH_FILE: Final = "agent-spool"
@@ -172,12 +173,18 @@ def read_spool_path(directory: Path) -> Path | None:
     # An empty path would stand for the working directory.
     if not path.startswith(b"/") or b"\0" in path:
         raise StoreDamaged("invalid path", where=str(note), hint="Start the node, which writes this file again")
-    return Path(os.fsdecode(path))
+    spool = Path(os.fsdecode(path))
+    # In a carrier's directory that was moved, or is mounted elsewhere, the path is that of the original.
+    chain = directory.absolute().parent
+    is_of_carrier = (chain / "chain.toml").exists() and spool.parts[-3:-1] == ("chains", chain.name)
+    return chain / spool.name if is_of_carrier else spool
 
 
 def spool_files(spool: Path, positions: Path | None = None) -> list[FileToCopy]:
     """Return the files of an agent's spool. positions: a directory to copy instead of that with the read positions."""
-    names = sorted(entry.name for entry in spool.iterdir() if entry.name not in _NOT_COPIED)
+    names = sorted(
+        entry.name for entry in spool.iterdir() if entry.name not in _NOT_COPIED and not entry.match(OWN_COPIES)
+    )
     files = [part for name in names if name != _POSITIONS for part in list_files(spool, "spool", name)]
     return files + list_files(positions or spool / _POSITIONS, f"spool/{_POSITIONS}", "*")
 

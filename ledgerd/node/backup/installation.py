@@ -17,6 +17,7 @@ from ledger.errors import ConfigError
 from ledger.storage.durable_files import replace_file
 from ledger.storage.rebuilt_rows import DAMAGED_DIRECTORY, NEW_DIRECTORY, REBUILD_DIRECTORY
 from ledgerd.base.runtime.control_socket import SOCKET_NAME
+from ledgerd.base.runtime.scratch_files import OWN_COPIES
 from ledgerd.base.runtime.spool_files import FORMAT_LINE, ROUTER_COPIES
 from ledgerd.node.backup.backup_file import Root
 from ledgerd.node.backup.files_to_copy import SPOOL_PATH_FILE, read_spool_path
@@ -45,7 +46,7 @@ _NOT_PLAIN_IN_NODE: Final = (
     *("records", REBUILD_DIRECTORY, NEW_DIRECTORY, DAMAGED_DIRECTORY),
 )
 """What the node itself hands to a backup, and what it rebuilds."""
-_NOT_PLAIN_IN_SETTLEMENT: Final = (f"{SETTLEMENT_DATABASE}*", "copy-*.duckdb*")
+_NOT_PLAIN_IN_SETTLEMENT: Final = (f"{SETTLEMENT_DATABASE}*",)
 
 
 class Installation:
@@ -91,7 +92,7 @@ class Installation:
             )
         self._names[real] = name
         kind = kind_of(directory)
-        skipped = ["lost+found", TRAFFIC_FILES, ROUTER_COPIES]
+        skipped = ["lost+found", TRAFFIC_FILES, ROUTER_COPIES, OWN_COPIES]
         if kind == "agent":
             self.agents.append(directory)
             return

@@ -24,7 +24,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from tempfile import TemporaryDirectory
+from tempfile import gettempdir
 from typing import BinaryIO, Final
 
 from ledger.codec import decode, encode
@@ -37,6 +37,7 @@ from ledgerd.base.runtime.control_socket import SOCKET_NAME, listening, socket_a
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.file_limit import raise_file_limit
 from ledgerd.base.runtime.logs import get_log
+from ledgerd.base.runtime.scratch_files import remove_abandoned, scratch_directory
 from ledgerd.base.runtime.spool_files import FORMAT_LINE, lock_spool
 from ledgerd.node.backup.files_to_copy import (
     DAMAGED_STORE,
@@ -60,6 +61,7 @@ RESPONSE_TIMEOUT_S: Final = 120.0
 @contextmanager
 def serve_backups(parts: BackupParts) -> Iterator[None]:
     """Answer backup requests in a thread until the context ends. Logs a warning if the socket cannot be created."""
+    remove_abandoned(parts.directory)
     with ExitStack() as stack:
         try:
             listener = stack.enter_context(listening(parts.directory, backlog=1))
@@ -272,8 +274,8 @@ def _try_store_copy(stack: ExitStack, directory: Path) -> tuple[LevelStore | Non
 @contextmanager
 def _open_store_copy(directory: Path) -> Iterator[LevelStore]:
     """Yield a temporary copy of a node's store, because opening the store itself could convert its files."""
-    with TemporaryDirectory(prefix="ledgerd-backup-") as folder:
-        copy = Path(folder) / "copy"
+    with scratch_directory(Path(gettempdir())) as folder:
+        copy = folder / "copy"
         data_directory.copy_for_audit(directory, copy)
         store = LevelStore(copy, create=False, reserve_bytes=0, bodies_from=directory)
         try:

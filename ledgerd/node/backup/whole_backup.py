@@ -7,9 +7,8 @@ from __future__ import annotations
 
 import os
 import pwd
-import tempfile
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from itertools import groupby
 from pathlib import Path, PurePosixPath
 from typing import IO
@@ -17,6 +16,7 @@ from typing import IO
 from ledger.errors import StoreDamaged
 from ledger.genesis import genesis_from_json
 from ledger.storage.durable_files import disk_errors
+from ledgerd.base.runtime.scratch_files import OWN_PREFIX, scratch_stem
 from ledgerd.node.backup.backup import copy_source, finish_store, mark_gaps, restore_rows, restoring, write_member
 from ledgerd.node.backup.backup_file import WHOLE_FORMAT, BackupInfo, BackupMember, BackupReader, BackupWriter
 from ledgerd.node.backup.books_gap import open_books_gap
@@ -24,8 +24,8 @@ from ledgerd.node.backup.files_to_copy import CLOSED_FILE, copy_sqlite_file, rea
 from ledgerd.node.backup.installation import SCHEDULE_FILE, SETTLEMENT_DATABASE, Installation, note_restore
 from ledgerd.node.backup.live_backup import open_backup_source
 
-CopyDatabase = Callable[[Path], Path]
-"""Writes a copy of the database in a settlement folder, and returns its path. Raises StoreError."""
+CopyDatabase = Callable[[Path], AbstractContextManager[Path]]
+"""Yields a temporary copy of the database in a settlement folder. Raises StoreError."""
 
 
 def write_whole_backup(
@@ -42,12 +42,8 @@ def write_whole_backup(
     writer = BackupWriter(file, about)
     for folder in found.settlements:
         name = f"{found.name_of(folder)}/{SETTLEMENT_DATABASE}"
-        with _unchanged_if_damaged(writer, folder / SETTLEMENT_DATABASE, name):
-            copy = copy_database(folder)
-            try:
-                _copy_file(writer, copy, name)
-            finally:
-                copy.unlink()
+        with _unchanged_if_damaged(writer, folder / SETTLEMENT_DATABASE, name), copy_database(folder) as copy:
+            _copy_file(writer, copy, name)
     skipped = set[Path | None]()
     for directory in (*found.agents, *found.nodes):
         is_whole = with_chain or _has_no_peer(directory)
@@ -61,12 +57,12 @@ def write_whole_backup(
             writer.add(name, found.contents[path])
         elif path.name == SCHEDULE_FILE:
             # It changes in place. Its account's journal was listed earlier, and so cannot be ahead of the copy.
-            with (
-                _unchanged_if_damaged(writer, path, name),
-                tempfile.NamedTemporaryFile(prefix=f".{SCHEDULE_FILE}.", dir=path.parent) as snapshot,
-            ):
-                copy_sqlite_file(path, Path(snapshot.name))
-                _copy_file(writer, Path(snapshot.name), name)
+            # The settlement folder is where the next start looks for abandoned copies.
+            folder = next(filter(path.is_relative_to, found.settlements), path.parent)
+            with _unchanged_if_damaged(writer, path, name), scratch_stem(folder, OWN_PREFIX) as copy:
+                copy.touch(0o600)
+                copy_sqlite_file(path, copy)
+                _copy_file(writer, copy, name)
         elif path.parent.resolve() not in skipped:
             # Files are replaced through temporary ones, which disappear.
             with suppress(FileNotFoundError):

@@ -1,19 +1,24 @@
 """A backup is verified only if it can be restored: each file of a real directory is damaged in turn."""
 
 import asyncio
+import os
 import shutil
+import subprocess
+import sys
 import time
+import tomllib
+from dataclasses import fields
 from fnmatch import fnmatch
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
-from typer.testing import CliRunner
+import tomlkit
 
-from ledgerd.cli.ledgerctl import app
-from ledgerd.intake.config.options import load_config
+from ledgerd.intake.config.option_values import parse_path
+from ledgerd.intake.config.options import NodeConfig, load_config
 from ledgerd.node.programs.ledgerd import running_node
 from ledgerd.remote import Client
+from tests.integration.operations.snapshot_kit import ctl
 from tests.integration.service.virtual_kit import VirtualCarrier, virtual_carrier
 from tests.passphrase_kit import phrases  # noqa: F401
 from tests.virtual.machine import virtual_machine
@@ -39,11 +44,6 @@ OPTIONAL = (
     "chains/*/agent/FORMAT deleted",
 )
 """A directory may be like this without any damage, or the program creates the file again."""
-
-
-def ctl(*words):
-    result = CliRunner().invoke(app, list(map(str, words)))
-    return SimpleNamespace(is_ok=result.exit_code == 0, output=f"{result.output}{result.exception or ''}")
 
 
 def matches(name, patterns):
@@ -139,6 +139,8 @@ def test_damage_to_a_needed_file_keeps_the_earlier_backup(request, intact, tmp_p
         if matches(path.relative_to(home), DISPENSABLE[kind]) or matches(name, OPTIONAL):
             continue
         DAMAGES[damage](path)
+        if ctl("backup", "--check", home).is_ok:
+            unnoticed.append(f"{name}, in a snapshot")
         result = ctl("backup", home, backup, "--force")
         if result.is_ok or backup.read_bytes() != good:
             unnoticed.append(name)
@@ -216,3 +218,64 @@ def test_protected_node_is_verified_as_far_as_the_passphrase_is_known(node, inta
     with (node / "node.toml").open("a") as config:
         config.write(f'\npassphrase_file = "{phrases.file("a long test phrase")}"\n')
     assert ctl("backup", node, tmp_path / "third").output.endswith(" MB, verified\n")
+
+
+FILE_OPTIONS = [
+    option.name
+    for option in fields(NodeConfig)
+    if option.metadata["parse"] is parse_path
+    and option.name not in {"data", "agent_spool", "settle_folder", "passphrase_file"}
+]
+
+
+def test_file_of_every_option_is_checked(node, intact, tmp_path):
+    intact(node)
+    config = tomllib.loads((node / "node.toml").read_text())
+    added = [option for option in FILE_OPTIONS if option not in config]
+    for option in added:
+        (node / option).write_bytes(bytes(10))
+    with (node / "node.toml").open("a") as file:
+        file.writelines(f'\n{option} = "{node / option}"' for option in added)
+    output = ctl("backup", node, tmp_path / "backup").output
+    assert "api_tls_key" in added
+    assert [option for option in added if f"{node / option}: " not in output] == []
+
+
+def test_empty_api_key_of_a_carrier_fails(carrier, intact, tmp_path):
+    intact(carrier)
+    shutil.copy(carrier / "tls.pem", carrier / "api.pem")
+    shutil.copy(carrier / "tls.key", carrier / "api.key")
+    settings = tomlkit.parse((carrier / "carrier.toml").read_text()).unwrap()
+    settings |= {"api_tls_certificate": "api.pem", "api_tls_key": str(carrier / "api.key")}
+    (carrier / "carrier.toml").write_text(tomlkit.dumps(settings))
+    assert ctl("backup", carrier, tmp_path / "backup").is_ok
+    (carrier / "api.key").write_text("")
+    assert f"{carrier}/api.key: " in ctl("backup", carrier, tmp_path / "backup", "--force").output
+    assert f"{carrier}/api.key: " in ctl("backup", "--check", carrier).output
+    assert f"{carrier}/api.key: " in ctl("backup", "--check", tmp_path / "backup.unverified").output
+    assert ctl("backup", "--check", tmp_path / "backup").is_ok
+
+
+@pytest.mark.parametrize("then", ["backup", "start"])
+def test_copies_of_a_killed_backup_are_deleted(carrier, intact, tmp_path, then):
+    intact(carrier)
+    (target := tmp_path / "target").mkdir()
+    program = """import os, sys
+from ledgerd.cli import ledgerctl
+from ledgerd.doctor import backup_check
+backup_check.examine_copies = lambda *_: os._exit(9)
+ledgerctl.app(sys.argv[1:])"""
+    environment = {name: value for name, value in os.environ.items() if name != "TMPDIR"}
+    command = [sys.executable, "-c", program, "backup", carrier, target / "monday"]
+    assert subprocess.run(command, env=environment, check=False).returncode == 9
+    assert list(target.rglob("node.pem"))
+    if then == "backup":
+        assert ctl("backup", carrier, tmp_path / "tuesday").is_ok
+    else:
+        with virtual_machine(at_present=True) as machine:
+            (tmp_path / "run").mkdir()
+            alpha = VirtualCarrier(tmp_path / "run", "alpha", machine)
+            alpha.continue_in(carrier)
+            alpha.start()
+            alpha.stop()
+    assert [*target.iterdir(), *carrier.rglob("copy-*")] == []
