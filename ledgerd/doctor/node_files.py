@@ -14,6 +14,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from msgspec.structs import asdict
+
 from consensus.snapshot_reader import read_final_block
 from ledger.errors import LedgerError, StoreDamaged
 from ledger.genesis import GENESIS_BYTES_MAX, Genesis, Role, chain_id_of, genesis_from_json
@@ -22,7 +24,7 @@ from ledger.storage.leveldb import LevelStore
 from ledgerd.base.http.certificates import read_certificate
 from ledgerd.base.runtime.keyfile import read_key, read_secret, read_small_file, read_token, read_tokens
 from ledgerd.base.runtime.keys.token_uri import is_token_uri
-from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.installation.directory import Carrier, CarrierSettings
 from ledgerd.intake.config.options import AgentConfig, NodeConfig, load_agent_config, load_config, read_toml
 from ledgerd.node.backup.installation import kind_of
 from ledgerd.node.backup.volume_snapshot import find_original
@@ -126,6 +128,18 @@ def _paths_in(config: NodeConfig | AgentConfig) -> dict[str, Path]:
     return {name: value for name, value in values.items() if isinstance(value, Path) and not is_token_uri(value)}
 
 
+def _paths_in_settings(settings: CarrierSettings) -> dict[str, Path]:
+    """Return the files that ``carrier.toml`` itself names. Its options are strings, so their names must tell."""
+    values = asdict(settings)
+    for table in [name for name, value in values.items() if isinstance(value, dict) and name != "node"]:
+        values |= {f"{table}.{name}": value for name, value in values[table].items()}
+    return {
+        name: Path(os.path.expanduser(value))  # noqa: PTH111 - Path.expanduser raises without a home directory
+        for name, value in values.items()
+        if name.endswith(("_file", "_key", "_certificate")) and isinstance(value, str) and value
+    }
+
+
 @dataclass
 class StandaloneFiles:
     """What to check for the nodes and agents outside a carrier's directory.
@@ -172,16 +186,19 @@ class StandaloneFiles:
 
     def add_carrier(self, carrier: Carrier, original: Path) -> None:
         """Add the files that the settings in the copy of a carrier's directory name, wherever they are."""
-        certificate, key = (Path(name) if name else None for name in _api_tls_names(carrier))
-        configs: list[NodeConfig | AgentConfig] = [NodeConfig(api_tls_certificate=certificate, api_tls_key=key)]
+        source = original / carrier.settings_file.name
+        own_paths = _paths_in_settings(carrier.settings)
+        self._locate(own_paths, carrier.settings_file)
+        self._add_options(own_paths, source, is_relative_to_config=True)
+        configs: list[NodeConfig | AgentConfig] = []
         # Settings that cannot be read have lines of their own.
         with suppress(LedgerError):
             configs.append(load_config(carrier.settings.node, {}))
             configs.append(load_agent_config({}, {}, carrier.agent_config if carrier.agent_config.exists() else None))
             configs += [load_config(chain.read_settings().node, {}) for chain in carrier.chains()]
-        for config in configs:
-            self._locate(config, carrier.settings_file)
-            self._add_options(config, original / carrier.settings_file.name, is_relative_to_config=config is configs[0])
+        for paths in map(_paths_in, configs):
+            self._locate(paths, carrier.settings_file)
+            self._add_options(paths, source)
 
     def unconfigured_nodes(self) -> list[Path]:
         """Return the original data directories that no configuration names, such as those of a command line."""
@@ -196,11 +213,11 @@ class StandaloneFiles:
                 self.is_snapshot or source == _PACKAGED_AGENT_CONFIG
             )
             config = load_agent_config(_PACKAGED_AGENT_OPTIONS if is_packaged else {}, {}, path)
-            self._locate(config, path)
+            self._locate(_paths_in(config), path)
             directory = self._copy_of(config.spool, source)
         elif path.name == "node.toml" or "data" in table:
             config = load_config({}, {}, path)
-            self._locate(config, path)
+            self._locate(_paths_in(config), path)
             directory = self._copy_of(config.data, source)
         else:
             return
@@ -210,7 +227,7 @@ class StandaloneFiles:
         if is_unused and (key is None or not key.exists()):
             return
         self._configured.add(directory)
-        files = self._add_options(config, source)
+        files = self._add_options(_paths_in(config), source)
         if isinstance(config, AgentConfig):
             vault = self._copy_of(config.vault, source) if config.vault else directory and directory / "vault"
         else:
@@ -219,26 +236,26 @@ class StandaloneFiles:
         if vault is not None and not is_unused:
             self.vaults[vault] = files.get("member_secret")
 
-    def _locate(self, config: NodeConfig | AgentConfig, config_copy: Path) -> None:
+    def _locate(self, options: Mapping[str, Path], config_copy: Path) -> None:
         """In a snapshot, find out where the directories that a configuration names are now."""
         if not self.is_snapshot:
             return
         self._located = {}
-        paths = [Path(os.path.normpath(path)) for path in _paths_in(config).values() if path.is_absolute()]
+        paths = [Path(os.path.normpath(path)) for path in options.values() if path.is_absolute()]
         # Usually the volume is mounted at one place. Otherwise, its folders are mounted or linked one by one.
         for folder in (*self.copies.values(), config_copy.parent):
             if (original := find_original(folder, paths)) is not None:
                 self._located[original] = folder
                 paths = [path for path in paths if not path.is_relative_to(original)]
-        if isinstance(config, NodeConfig) and config.data in paths and len(self._nodes) == 1:
-            (self._located[config.data],) = self._nodes
+        if options.get("data") in paths and len(self._nodes) == 1:
+            (self._located[options["data"]],) = self._nodes
 
     def _add_options(
-        self, config: NodeConfig | AgentConfig, source: Path, *, is_relative_to_config: bool = False
+        self, options: Mapping[str, Path], source: Path, *, is_relative_to_config: bool = False
     ) -> dict[str, Path]:
         """Add a check for each file in a configuration; return the copies of the files by option."""
         files = {}
-        for option, named in _paths_in(config).items():
+        for option, named in options.items():
             if option in _DIRECTORY_OPTIONS:
                 continue
             copy = self._copy_of(named, source, is_relative_to_config=is_relative_to_config)
@@ -273,11 +290,6 @@ class StandaloneFiles:
                     # A relative path starts in the working directory, which need not be that of the configuration.
                     return found if named.is_absolute() or is_relative_to_config or found.exists() else None
         return None
-
-
-def _api_tls_names(carrier: Carrier) -> list[str]:
-    names = carrier.settings.api_tls_certificate, carrier.settings.api_tls_key
-    return [os.path.expanduser(name) for name in names]  # noqa: PTH111 - as the service does
 
 
 def _check_present(check: Check, path: Path) -> None:

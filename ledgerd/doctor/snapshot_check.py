@@ -29,7 +29,7 @@ from ledgerd.node.backup.progress import ByteCounter, ShowProgress
 from ledgerd.node.backup.volume_snapshot import VolumeSnapshot
 
 LINKED_BYTES_MIN: Final = 1 << 20
-_WRITTEN: Final = re.compile(r"(^|/)(db|db\.new|vault)/[^/]*$|\.sqlite[^/]*$|\.(log|jsonl)$|(^|/)index-[^/]*$")
+_WRITTEN: Final = re.compile(r"(^|/)(db/|vault/|index-|MANIFEST-)[^/]*$|\.sqlite[^/]*$|\.(ldb|sst|log|jsonl)$")
 """The files that opening a store, a vault or the books may write to."""
 _REBUILT_IN_NODE: Final = ("records", DAMAGED_DIRECTORY, REBUILD_DIRECTORY)
 _REBUILT_FILES: Final = (TRAFFIC_FILES, f"{SETTLEMENT_DATABASE}.index*", f"{SETTLEMENT_DATABASE}.damaged")

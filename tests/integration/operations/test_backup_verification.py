@@ -254,6 +254,8 @@ def test_empty_api_key_of_a_carrier_fails(carrier, intact, tmp_path):
     assert f"{carrier}/api.key: " in ctl("backup", "--check", carrier).output
     assert f"{carrier}/api.key: " in ctl("backup", "--check", tmp_path / "backup.unverified").output
     assert ctl("backup", "--check", tmp_path / "backup").is_ok
+    (carrier / "carrier.toml").write_text(tomlkit.dumps(settings | {"settlement": {"webhook_file": "hook"}}))
+    assert f"{carrier}/hook: the file is missing" in ctl("backup", "--check", carrier).output
 
 
 @pytest.mark.parametrize("then", ["backup", "start"])

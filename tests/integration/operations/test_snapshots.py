@@ -23,12 +23,11 @@ from ledgerd.base.runtime.spool_gap import read_gap
 from ledgerd.carrier.audit.audit import audit_carrier
 from ledgerd.carrier.audit.text_report import describe_report
 from ledgerd.node.backup.books_gap import read_books_gap
-from ledgerd.remote import Client
 from tests.carrier_kit import CLOCK_VARIABLES, free_addresses, make_carrier
 from tests.integration.documented_commands import ROOT
 from tests.integration.operations.snapshot_kit import copy_stopped, ctl, fingerprint, succeed, under_load
 from tests.integration.service.virtual_kit import VirtualCarrier
-from tests.service_kit import kamailio_cdr, serving
+from tests.service_kit import Served, kamailio_cdr, serving
 from tests.virtual.machine import virtual_machine
 from tests.waiting import WAIT_S, wait_until
 
@@ -59,8 +58,7 @@ def add_partner(service, folder):
 
 
 def count_billed(service):
-    days = service.request("GET", "/v1/reconciliation")
-    days = (days[1] if isinstance(days, tuple) else days)["days"]
+    days = service.get("/v1/reconciliation")["days"]
     return sum(day["outcomes"].get(name, {"calls": 0})["calls"] for day in days for name in ("billed", "to_be_billed"))
 
 
@@ -123,7 +121,8 @@ def service_snapshots(tmp_path_factory):
 
 
 @pytest.mark.parametrize("number", range(3))
-def test_snapshot_of_a_service_is_checked_audited_and_restored(service_snapshots, tmp_path, number):
+def test_snapshot_of_a_service_is_checked_audited_and_restored(service_snapshots, tmp_path, monkeypatch, number):
+    monkeypatch.setattr("ledgerd.doctor.snapshot_check.LINKED_BYTES_MIN", 2_000)
     snapshot, home = service_snapshots[number], tmp_path / "new/alpha"
     before = fingerprint(snapshot.path)
     for directory in (snapshot.path, snapshot.path / "alpha"):
@@ -229,7 +228,9 @@ def test_snapshot_of_a_node_and_an_agent_needs_nothing_of_the_live_volume(tmp_pa
 
     def post(numbers):
         for address, own in ((embedded, numbers[::2]), (intake, numbers[1::2])):
-            Client(f"http://{address}", token).post("/v1/ingest/kamailio", cdrs(own))
+            http = Served(None, None, None)
+            status, body = http.request("POST", "/v1/ingest/kamailio", cdrs(own), token=token, base=f"http://{address}")
+            assert status == 202, body
 
     with ExitStack() as stack:
         processes, snapshots = [], []
