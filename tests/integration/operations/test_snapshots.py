@@ -271,6 +271,7 @@ def test_snapshot_of_a_node_and_an_agent_needs_nothing_of_the_live_volume(tmp_pa
 
 
 @pytest.mark.system("restic", "jq")
+@pytest.mark.timeout(900)
 def test_recipe_with_restic_survives_a_lost_disk(tmp_path):
     """With its temporary directory on btrfs, this takes real snapshots."""
     page = (ROOT / "docs/operate/snapshots.md").read_text()
