@@ -17,8 +17,8 @@ from pathlib import Path
 from ledger.errors import ConfigError, LedgerError, StoreDamaged, StoreFull
 from ledger.storage.store import VerifiedPortion
 from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.copies.scratch_files import scratch_directory
 from ledgerd.base.runtime.keyfile import read_secret, read_token
-from ledgerd.base.runtime.scratch_files import scratch_directory
 from ledgerd.base.runtime.spool_files import RESTORING
 from ledgerd.carrier.billing.legs.call_database import open_read_only
 from ledgerd.carrier.billing.legs.damaged_database import reading_errors

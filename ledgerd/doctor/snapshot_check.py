@@ -19,8 +19,8 @@ from typing import Final
 from ledger.errors import LedgerError, StoreDamaged
 from ledger.storage.leveldb_log_repair import has_zeroed_page
 from ledger.storage.rebuilt_rows import DAMAGED_DIRECTORY, REBUILD_DIRECTORY
+from ledgerd.base.runtime.copies.scratch_files import scratch_directory
 from ledgerd.base.runtime.count_format import format_count
-from ledgerd.base.runtime.scratch_files import scratch_directory
 from ledgerd.doctor.backup_check import examine_copies
 from ledgerd.doctor.node_files import open_for_reading
 from ledgerd.intake.vault.key_files import check_key_file_lengths

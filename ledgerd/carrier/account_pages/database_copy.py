@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from ledger.errors import StoreError
-from ledgerd.base.runtime.scratch_files import OWN_COPIES, remove_copy
+from ledgerd.base.runtime.copies.scratch_files import OWN_COPIES, remove_copy
 from ledgerd.carrier.billing.legs.call_database import LocalReader
 
 REPORT_INTERVAL_S: Final = 1.0

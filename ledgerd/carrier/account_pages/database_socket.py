@@ -23,8 +23,7 @@ from ledger.errors import LedgerError, StoreError, StoreLocked
 from ledger.storage.durable_files import disk_errors
 from ledger.texts import Command, Setting, Text
 from ledgerd.base.runtime.control_socket import listening, socket_address
-from ledgerd.base.runtime.logs import get_log
-from ledgerd.base.runtime.scratch_files import (
+from ledgerd.base.runtime.copies.scratch_files import (
     OWN_PREFIX,
     is_stem,
     new_stem,
@@ -32,6 +31,7 @@ from ledgerd.base.runtime.scratch_files import (
     remove_copy,
     scratch_stem,
 )
+from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.account_pages.database_copy import copied_bytes, repeating, write_copy
 from ledgerd.carrier.account_pages.page_requests import REQUEST_BYTES_MAX, WebPageRequest, WebPageResponse
 from ledgerd.carrier.account_pages.page_service import PageService

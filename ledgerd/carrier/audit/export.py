@@ -24,7 +24,7 @@ from ledger.errors import ConfigError, LedgerError, StoreDamaged, StoreError
 from ledger.genesis import chain_id_of
 from ledgerd.audit.chain.export import FrameType, export_block, export_finality, make_preamble
 from ledgerd.audit.frames import make_frame
-from ledgerd.base.runtime.sqlite_copies import read_sqlite
+from ledgerd.base.runtime.copies.sqlite_copies import read_sqlite
 from ledgerd.carrier.audit.accounts import Account
 from ledgerd.carrier.audit.audit import audit_files
 from ledgerd.carrier.audit.books import Books

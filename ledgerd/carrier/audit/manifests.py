@@ -15,7 +15,7 @@ import msgspec
 
 from ledger.errors import StoreDamaged
 from ledger.util.time_units import DAY_MS
-from ledgerd.base.runtime.sqlite_copies import read_sqlite
+from ledgerd.base.runtime.copies.sqlite_copies import read_sqlite
 from ledgerd.carrier.audit.findings import Findings
 from ledgerd.carrier.audit.sources import CarrierFiles
 from ledgerd.carrier.audit.steps import Array

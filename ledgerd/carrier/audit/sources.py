@@ -17,9 +17,9 @@ from ledger.errors import ConfigError, StoreDamaged, StoreLocked
 from ledger.genesis import Genesis, genesis_from_json
 from ledgerd.audit.archive.storage import FolderStorage
 from ledgerd.audit.chain.source import ChainSource, DirectorySource, ExportSource
+from ledgerd.base.runtime.copies.scratch_files import scratch_directory
 from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.base.runtime.keys.passphrases import PassphraseError
-from ledgerd.base.runtime.scratch_files import scratch_directory
 from ledgerd.carrier.installation.own_chains import OWN_SUFFIX, account_folders, read_own_partner
 from ledgerd.node.backup.backup_file import BackupReader
 from ledgerd.node.backup.installation import SETTLEMENT_DATABASE

@@ -13,8 +13,8 @@ import msgspec
 
 from ledger.errors import StoreDamaged, StoreError
 from ledger.storage.durable_files import disk_errors
+from ledgerd.base.runtime.copies.sqlite_copies import read_sqlite
 from ledgerd.base.runtime.spool_files import SpoolPosition
-from ledgerd.base.runtime.sqlite_copies import read_sqlite
 from ledgerd.carrier.routed_calls.held_calls import held_documents_in
 from ledgerd.intake.agent.building.pending_documents import read_waiting_rows
 from ledgerd.intake.agent.dead_letters.queue import QueueEvent

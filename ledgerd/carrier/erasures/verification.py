@@ -10,8 +10,8 @@ from pathlib import Path
 
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import disk_errors
+from ledgerd.base.runtime.copies.sqlite_copies import read_sqlite
 from ledgerd.base.runtime.count_format import format_count
-from ledgerd.base.runtime.sqlite_copies import read_sqlite
 from ledgerd.carrier.erasures.copies import documents_in_backup, own_databases_in
 from ledgerd.carrier.erasures.stored_cdrs import MIRRORED_CALLS_HINT, StoredCdrs
 from ledgerd.carrier.erasures.subject_records import SubjectRecords

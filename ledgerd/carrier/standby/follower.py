@@ -24,8 +24,8 @@ from msgspec.structs import replace
 
 from ledger.errors import ConfigError, LedgerError, StoreDamaged
 from ledger.storage.durable_files import FULL, disk_errors, locked, replace_file, sync_directory
+from ledgerd.base.runtime.copies.scratch_files import remove_abandoned
 from ledgerd.base.runtime.logs import get_log
-from ledgerd.base.runtime.scratch_files import remove_abandoned
 from ledgerd.carrier.installation.invitations.code import SECRET_BYTES, Code, pin_of
 from ledgerd.carrier.installation.machine_links import check_owner
 from ledgerd.carrier.standby.changes import (

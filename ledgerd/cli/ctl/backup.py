@@ -18,10 +18,10 @@ import typer
 from ledger.errors import ConfigError, LedgerError, StoreDamaged, StoreFull, config_errors
 from ledger.storage.durable_files import FULL, disk_errors, sync_directory
 from ledgerd.base.runtime.clock import now_ms, parse_time_ms
+from ledgerd.base.runtime.copies.scratch_files import OWN_PREFIX, SHARED_PREFIX, remove_abandoned, scratch_stem
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.keys.passphrases import KEYS, PASSPHRASE_REQUIRED, without_prompts
 from ledgerd.base.runtime.keys.protected_files import MARKER, is_governance_key, try_to_unlock
-from ledgerd.base.runtime.scratch_files import OWN_PREFIX, SHARED_PREFIX, remove_abandoned, scratch_stem
 from ledgerd.base.runtime.spool_gap import EXPIRED_SUFFIX, GAP_FILE, read_gap
 from ledgerd.cli.common.audit_progress import audit_progress
 from ledgerd.cli.common.carrier_defaults import Home

@@ -15,7 +15,7 @@ from typing import Final
 
 from ledger import merkle
 from ledger.errors import StoreDamaged
-from ledgerd.base.runtime.sqlite_copies import read_sqlite
+from ledgerd.base.runtime.copies.sqlite_copies import read_sqlite
 from ledgerd.intake.cdr.mentions import Mention, MentionFinder
 from ledgerd.intake.vault.encoding.record_blocks import read_rows, rows_after
 from ledgerd.intake.vault.old_rows.stored_record import HAS_PRIVATE_DATA_SQL, SIDES, decrypt_record, read_row

@@ -20,7 +20,7 @@ from ledger.errors import StoreDamaged, StoreError
 from ledger.storage.durable_files import disk_errors, read_if_present, replace_file
 from ledger.storage.leveldb import LevelStore
 from ledgerd.base.runtime.control_socket import SOCKET_NAME
-from ledgerd.base.runtime.scratch_files import OWN_COPIES
+from ledgerd.base.runtime.copies.scratch_files import OWN_COPIES
 from ledgerd.intake.vault.vault import Vault
 
 SPOOL_PATH_FILE: Final = "agent-spool"

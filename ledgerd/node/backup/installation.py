@@ -17,7 +17,7 @@ from ledger.errors import ConfigError
 from ledger.storage.durable_files import replace_file
 from ledger.storage.rebuilt_rows import DAMAGED_DIRECTORY, NEW_DIRECTORY, REBUILD_DIRECTORY
 from ledgerd.base.runtime.control_socket import SOCKET_NAME
-from ledgerd.base.runtime.scratch_files import OWN_COPIES
+from ledgerd.base.runtime.copies.scratch_files import OWN_COPIES
 from ledgerd.base.runtime.spool_files import FORMAT_LINE, ROUTER_COPIES
 from ledgerd.node.backup.backup_file import Root
 from ledgerd.node.backup.files_to_copy import SPOOL_PATH_FILE, read_spool_path

@@ -20,7 +20,7 @@ from typing import Final
 
 from ledger.errors import ConfigError, StoreLocked
 from ledger.storage import data_directory
-from ledgerd.base.runtime.scratch_files import OWN_COPIES
+from ledgerd.base.runtime.copies.scratch_files import OWN_COPIES
 from ledgerd.node.backup.files_to_copy import SPOOL_PATH_FILE, read_spool_path
 from ledgerd.node.backup.installation import SETTLEMENT_DATABASE
 from ledgerd.node.backup.progress import ByteCounter

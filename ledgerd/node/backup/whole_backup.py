@@ -16,7 +16,7 @@ from typing import IO
 from ledger.errors import StoreDamaged
 from ledger.genesis import genesis_from_json
 from ledger.storage.durable_files import disk_errors
-from ledgerd.base.runtime.scratch_files import OWN_PREFIX, scratch_stem
+from ledgerd.base.runtime.copies.scratch_files import OWN_PREFIX, scratch_stem
 from ledgerd.node.backup.backup import copy_source, finish_store, mark_gaps, restore_rows, restoring, write_member
 from ledgerd.node.backup.backup_file import WHOLE_FORMAT, BackupInfo, BackupMember, BackupReader, BackupWriter
 from ledgerd.node.backup.books_gap import open_books_gap

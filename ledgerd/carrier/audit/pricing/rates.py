@@ -19,7 +19,7 @@ from zlib import crc32
 import msgspec
 
 from ledger.errors import StoreDamaged
-from ledgerd.base.runtime.sqlite_copies import read_sqlite
+from ledgerd.base.runtime.copies.sqlite_copies import read_sqlite
 from ledgerd.carrier.audit.accounts import Account
 from ledgerd.carrier.audit.conditions import Conditions, lists_of_callers, met_conditions
 from ledgerd.carrier.audit.units import AMOUNT_PLACES

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-from ledgerd.base.runtime.scratch_files import scratch_directory
+from ledgerd.base.runtime.copies.scratch_files import scratch_directory
 
 
 @contextmanager

@@ -2,7 +2,7 @@
 
 import shutil
 
-from ledgerd.base.runtime.scratch_files import OWN_PREFIX, remove_abandoned, scratch_directory, scratch_stem
+from ledgerd.base.runtime.copies.scratch_files import OWN_PREFIX, remove_abandoned, scratch_directory, scratch_stem
 
 
 def test_only_abandoned_copies_are_deleted_wherever_they_were_made(tmp_path):

@@ -1,0 +1,1 @@
+"""Temporary copies of keys and calls, which must not outlive the command that makes them."""
