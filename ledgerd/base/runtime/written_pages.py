@@ -21,7 +21,7 @@ class WrittenPages:
 
     def __init__(self, log: Path, page_bytes: int) -> None:
         self._log = log
-        self._page_bytes = page_bytes
+        self.page_bytes = page_bytes
         self._checkpoints = self._forgotten = 0
         self._last_written: dict[int, int] = {}
         """By page number, the checkpoint that wrote it last; only those after ``_forgotten``."""
@@ -38,7 +38,7 @@ class WrittenPages:
         try:
             with suppress(FileNotFoundError), self._log.open("rb", buffering=0) as log:
                 end = log.seek(0, os.SEEK_END)
-                for offset in range(_LOG_HEADER_BYTES, end, _FRAME_HEADER_BYTES + self._page_bytes):
+                for offset in range(_LOG_HEADER_BYTES, end, _FRAME_HEADER_BYTES + self.page_bytes):
                     self._last_written[int.from_bytes(os.pread(log.fileno(), 4, offset))] = self._checkpoints
         except OSError:
             self._forget_until(self._checkpoints)
@@ -54,7 +54,7 @@ class WrittenPages:
         if checkpoint < self._forgotten:
             return None
         self._forget_until(checkpoint)
-        return [(page - 1) * self._page_bytes for page in self._last_written if page]
+        return [(page - 1) * self.page_bytes for page in self._last_written if page]
 
     def _forget_until(self, checkpoint: int) -> None:
         self._forgotten = checkpoint

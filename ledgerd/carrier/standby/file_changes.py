@@ -65,22 +65,39 @@ class OpenFile(NamedTuple):
         count = -(-self.version.size // BLOCK_BYTES)
         digests = bytearray(copied.digests[: count * DIGEST_BYTES].ljust(count * DIGEST_BYTES, b"\0"))
         yield encode_frame(Write(self.name, self.version.size))
-        for number in self._blocks_to_compare(copied, count):
+        written = None if self.mark is None else self.mark.offsets_written_since(copied.mark)
+        pages = None if written is None else frozenset(written)
+        for number in self._blocks_to_compare(copied, count, pages):
             data = self._read(number)
             if (digest := digest_of(data)) == digests[_place_of(number)]:
                 yield b""  # Lets the caller stop during a long file.
             else:
                 digests[_place_of(number)] = digest
-                yield receiver.encode_block(number * BLOCK_BYTES, data, digest)
+                for offset, part in self._changed_parts(number * BLOCK_BYTES, data, copied, pages):
+                    yield receiver.encode_block(offset, part, digest if part is data else digest_of(part))
         return CopiedFile(bytes(digests), self.version, self.folder_changed_ns, self.mark)
 
-    def _blocks_to_compare(self, copied: CopiedFile, count: int) -> Iterable[int]:
+    def _changed_parts(
+        self, offset: int, block: bytes, copied: CopiedFile, pages: frozenset[int] | None
+    ) -> list[tuple[int, bytes]]:
+        """Return what to send of a changed block. pages: the offsets of the written pages, if they are known.
+
+        A call changes a few scattered pages of an index, whose neighbours are hashes that do not compress.
+        """
+        if self.mark is None or pages is None or copied.version is None:
+            return [(offset, block)]
+        if not offset + BLOCK_BYTES <= copied.version.size <= self.version.size:
+            return [(offset, block)]
+        size = self.mark.pages.page_bytes
+        return [(offset + at, block[at : at + size]) for at in range(0, len(block), size) if offset + at in pages]
+
+    def _blocks_to_compare(self, copied: CopiedFile, count: int, pages: frozenset[int] | None) -> Iterable[int]:
         if copied.version is None or copied.version.size > self.version.size:
             return range(count)
         full_blocks = copied.version.size // BLOCK_BYTES
         appended = range(full_blocks, count)
-        if self.mark is not None and (offsets := self.mark.offsets_written_since(copied.mark)) is not None:
-            return sorted({*appended, *(offset // BLOCK_BYTES for offset in offsets if offset < self.version.size)})
+        if pages is not None:
+            return sorted({*appended, *(offset // BLOCK_BYTES for offset in pages if offset < self.version.size)})
         if full_blocks and _APPEND_ONLY.match(self.name) and self.folder_changed_ns == copied.folder_changed_ns:
             # The end of a failed write is cut off, and then overwritten.
             last = full_blocks - 1

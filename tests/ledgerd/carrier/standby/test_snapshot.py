@@ -27,6 +27,7 @@ from ledgerd.carrier.standby.file_changes import FileOpener
 from ledgerd.carrier.standby.large_databases import LargeDatabases
 from ledgerd.carrier.standby.snapshot import Update, stream_snapshot
 from ledgerd.intake.vault.vault import Vault
+from ledgerd.intake.vault.vault_files import PAGE_BYTES
 from tests.ledgerd.intake.vault.segments.kit import PARTIES, proven_fields, store
 from tests.ledgerd.intake.vault.vault_kit import SECRET, entry, forget, key, private_part
 
@@ -116,6 +117,18 @@ def test_only_the_written_parts_of_vault_and_segment_are_read(pair, vault, monke
     assert take_inventory(pair.home)[database] == take_inventory(pair.copy)[database]
     with closing(Vault(pair.copy / DATA / "vault", SECRET)) as copied:
         assert copied.private_part(key(20_000)) == private_part()
+
+
+def test_only_the_written_pages_of_a_vault_are_sent(pair, vault):
+    database = f"{DATA}/vault/vault.sqlite"
+    store(vault, range(200))
+    pair.update()
+    for number in range(200, 205):
+        store(vault, [number])
+        stream = b"".join(pair.frames())
+        pair.apply(stream)
+        assert take_inventory(pair.home)[database] == take_inventory(pair.copy)[database]
+        assert any(len(getattr(change, "data", b"")) == PAGE_BYTES for change in read_changes(io.BytesIO(stream)))
 
 
 def test_an_erasure_removes_the_old_keys_and_segments_from_the_copy(pair, vault, monkeypatch):
