@@ -16,6 +16,7 @@ from ledger.storage.durable_files import replace_file
 from ledgerd.carrier.standby.changes import (
     BLOCK_BYTES,
     Commit,
+    Receiver,
     Write,
     apply_changes,
     encode_frame,
@@ -23,8 +24,10 @@ from ledgerd.carrier.standby.changes import (
     take_inventory,
 )
 from ledgerd.carrier.standby.file_changes import FileOpener
-from ledgerd.carrier.standby.snapshot import stream_snapshot
+from ledgerd.carrier.standby.large_databases import LargeDatabases
+from ledgerd.carrier.standby.snapshot import Update, stream_snapshot
 from ledgerd.intake.vault.vault import Vault
+from ledgerd.intake.vault.vault_files import PAGE_BYTES
 from tests.ledgerd.intake.vault.segments.kit import PARTIES, proven_fields, store
 from tests.ledgerd.intake.vault.vault_kit import SECRET, entry, forget, key, private_part
 
@@ -36,10 +39,10 @@ class Pair:
         self.home, self.copy, self.vaults, self._state = folder / "home", folder / "copy", [], {}
         (self.home / DATA).mkdir(parents=True)
         self.copy.mkdir()
-        self.opener = FileOpener(self.home)
+        self.opener, self.large = FileOpener(self.home), LargeDatabases(self.home)
 
     def frames(self):
-        self._state = yield from stream_snapshot(self.opener, self.vaults, self._state)
+        self._state = yield from stream_snapshot(self.opener, self.large, self.vaults, Update(self._state, Receiver()))
         yield encode_frame(Commit(1, 1))
 
     def apply(self, stream):
@@ -52,7 +55,7 @@ class Pair:
 @pytest.fixture
 def pair(tmp_path):
     pair = Pair(tmp_path)
-    with closing(pair.opener):
+    with closing(pair.opener), closing(pair.large):
         yield pair
 
 
@@ -114,6 +117,18 @@ def test_only_the_written_parts_of_vault_and_segment_are_read(pair, vault, monke
     assert take_inventory(pair.home)[database] == take_inventory(pair.copy)[database]
     with closing(Vault(pair.copy / DATA / "vault", SECRET)) as copied:
         assert copied.private_part(key(20_000)) == private_part()
+
+
+def test_only_the_written_pages_of_a_vault_are_sent(pair, vault):
+    database = f"{DATA}/vault/vault.sqlite"
+    store(vault, range(200))
+    pair.update()
+    for number in range(200, 205):
+        store(vault, [number])
+        stream = b"".join(pair.frames())
+        pair.apply(stream)
+        assert take_inventory(pair.home)[database] == take_inventory(pair.copy)[database]
+        assert any(len(getattr(change, "data", b"")) == PAGE_BYTES for change in read_changes(io.BytesIO(stream)))
 
 
 def test_an_erasure_removes_the_old_keys_and_segments_from_the_copy(pair, vault, monkeypatch):
