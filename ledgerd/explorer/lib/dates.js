@@ -51,6 +51,6 @@ export function isoTime(ms) {
 /** Return the time in an address in milliseconds, NaN if it is invalid. Without a time zone it is UTC. */
 export function parseTime(text) {
   if (/^\d{13}$/.test(text)) return Number(text);
-  const hasZone = /(Z|[+-]\d\d:?\d\d)$/i.test(text) || !text.includes("T");
-  return Date.parse(hasZone ? text : `${text}Z`);
+  const hasZone = /(Z|[+-]\d\d:?\d\d)$/i.test(text) || !/T|\d \d/.test(text);
+  return Date.parse(hasZone ? text : `${text.replace(" ", "T")}Z`);
 }

@@ -4,6 +4,7 @@
 import { fetchJson, queryString, serviceUrl, viewUrl } from "../lib/api.js";
 import { recordedBeside } from "../calls/compare.js";
 import { muted, pageHeading, panel } from "../lib/components.js";
+import { parseTime } from "../lib/dates.js";
 import { factList, h, link, setContent } from "../lib/dom.js";
 import { qualityAndEnergy } from "../calls/record_panels.js";
 import { attemptList } from "../traffic/calls.js";
@@ -63,7 +64,7 @@ function ratePanel(rates) {
     ["Increment", `${rate.minimum_s}/${rate.increment_s}`],
     ["Connection fee", isSet(rate.fee) ? `${rate.fee} ${rate.currency}` : null],
     ["Minimum charge", isSet(rate.minimum_charge) ? `${rate.minimum_charge} ${rate.currency}` : null],
-    ["In force since", `${f.utcHour(Date.parse(rate.from_utc))} UTC`]))) : null;
+    ["In force since", `${f.utcHour(parseTime(rate.from_utc))} UTC`]))) : null;
 }
 
 /** Return both sides of the call, and the routes that failed before. */

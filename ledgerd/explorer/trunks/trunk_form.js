@@ -52,7 +52,7 @@ export const priceText = (reading) =>
 
 /** Return a stored time as its control shows it: in UTC, to the minute. */
 function minuteOf(time = "") {
-  const ms = parseTime(time.replace(" ", "T"));
+  const ms = parseTime(time);
   return Number.isNaN(ms) ? "" : new Date(ms).toISOString().slice(0, 16);
 }
 

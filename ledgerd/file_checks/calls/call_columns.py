@@ -102,7 +102,7 @@ CALL_COLUMNS: Final = ColumnVocabulary(
             milliseconds callminutes callmins callsecs usage dauer gespraechsdauer gesprachsdauer duree duracion
             dauersek dauersekunden dauerinsekunden 通话时长 длительность продолжительность gespraechsdauersek durata
             billduration billedduration billingduration chargedduration chargeableduration accountedseconds
-            feetime connectedtime
+            feetime connectedtime billtime
         called: called callednumber callednumbers callednum callednr calledto callee calleenumber calledparty
             calledpartynumber calledstationid b bnumber bnum bnr bparty bpartynumber destinationnumber
             destnumber dstnumber dst dest dialed dialled dialednumber dialednumbers diallednumber dialeddigits

@@ -70,6 +70,11 @@ def is_success(cell: str) -> bool:
     return _SUCCESS.fullmatch(cell) is not None
 
 
+def is_failure(cell: str) -> bool:
+    """Return whether a status says in words that a call was not answered."""
+    return re.search(_NOT_ANSWERED, cell, re.IGNORECASE) is not None
+
+
 def has_answer_status(column: Column, *, is_named: bool, is_given: bool = False) -> bool:
     """Return whether a column says which calls were answered. is_named: its name suggests a status."""
     return bool(is_answered_sql(column, is_named=is_named, is_given=is_given))
@@ -115,7 +120,7 @@ def is_answered_sql(column: Column, *, is_named: bool = True, is_given: bool = T
         return f"CASE WHEN {text} <> '' THEN lower({text}[1]) IN ('y', 't', 'j', '1') END"
     if not (is_given or has_zero or any(map(_SUCCESS.fullmatch, column.values))):
         return ""
-    if not (is_named or any(re.search(_NOT_ANSWERED, cell, re.IGNORECASE) for cell in column.values)):
+    if not (is_named or any(map(is_failure, column.values))):
         return ""
     return f"""CASE WHEN regexp_matches({text}, '{_NOT_ANSWERED}', 'i') THEN FALSE
         WHEN regexp_full_match({text}, '{_SIP_FAILURE}') AND left({text}, 3) NOT IN {_SIP_LOST_DIALOG} THEN FALSE

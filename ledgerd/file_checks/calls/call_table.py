@@ -17,8 +17,8 @@ The table, ``ours`` or ``theirs``, has a row for each call attempt:
     lrn           if the file has them: the location routing number
 
 ``ours_text`` has further values of each row, by ``rowid``: ``call_id``, ``direction``, ``charge``, ``billed_ms``,
-``part_number``, ``part_flag``, and ``group_0`` and so on for columns that may name a trunk. Rows that are not calls to
-the supplier move to ``ours_excluded``.
+``part_number``, ``part_flag``, ``group_0`` and so on for columns that may name a trunk, and ``outcome_0`` and so on.
+Rows that are not calls to the supplier move to ``ours_excluded``.
 """
 
 from __future__ import annotations
@@ -36,6 +36,7 @@ from ledgerd.file_checks.calls.call_labels import TIMED_OUT, has_failure_sql, is
 from ledgerd.file_checks.calls.direction_columns import apply_stated_directions, find_direction_columns
 from ledgerd.file_checks.calls.part_columns import PartColumns, find_part_columns
 from ledgerd.file_checks.calls.side_columns import CHANNEL_SUFFIX, trunk_columns, trunks_sql
+from ledgerd.file_checks.calls.unknown_outcomes import outcome_columns
 from ledgerd.file_checks.verdict.reconciliation import INBOUND, INTERNAL, OTHER_TRUNK, UNREADABLE
 from ledgerd.rating.call_matching import RINGING_MS_MAX
 
@@ -109,6 +110,7 @@ def load_call_table(
             f"group_{place}": f"regexp_replace(coalesce(trim({column.sql}), ''), '{CHANNEL_SUFFIX}', '-*')"
             for place, column in enumerate(groups)
         },
+        **{name: f"coalesce(trim({column.sql}), '')" for name, column in outcome_columns(file).items()},
         "part_number": parts.number_sql,
         "part_flag": parts.flag_sql,
         **extras,

@@ -49,6 +49,8 @@ if TYPE_CHECKING:
 
 BY_MINUTE_MS: Final = 90_000
 """Tolerance for the time of a call in both files if one of them has no seconds."""
+BILLED_TOLERANCE_S: Final = 1
+"""Billed minutes with two decimals are not whole seconds."""
 READ_ROWS: Final = 10_000
 """Number of rows that are fetched from the database at a time."""
 CONFIRMING_CALLS_MIN: Final = 10
@@ -161,7 +163,12 @@ class Comparison(PricedFiles):
         return {"ours": {}, "theirs": dict(charges.columns)}
 
     def _needs_details(self, side: str) -> bool:
-        return self._has_details or (side == "theirs" and self.charges is not None)
+        return self._has_details or (self.charges is not None if side == "theirs" else self._may_have_billed_durations)
+
+    @property
+    def _may_have_billed_durations(self) -> bool:
+        """Whether their durations come from a column, which may be rounded up by the rate deck's increments."""
+        return bool(self.price_list.lengths) and self.sides["theirs"].file.talk_sources[0].column is not None
 
     def _prepare_calls(self) -> None:
         """Match the calls, and correct each file with the help of the other one."""
@@ -232,8 +239,17 @@ class Comparison(PricedFiles):
             UNION ALL SELECT 'duplicate_ours', NULL, row, NULL, {begun}, number FROM ours_twice
             UNION ALL SELECT 'duplicate_theirs', NULL, NULL, row, {by_our_clock}, number FROM theirs_twice
         """)
+        if self._may_have_billed_durations:
+            self._accept_billed_durations()
         if self.has_callers:
             self._add_origin_differences()
+
+    def _accept_billed_durations(self) -> None:
+        """Remove the calls from the differences whose duration in their file is our billed one."""
+        self.db.execute(f"""DELETE FROM difference USING ours_price a, theirs_price b
+            WHERE why IN ('talk', 'time-out') AND a.row = row_ours AND b.row = row_theirs
+                AND abs(a.billed - b.seconds) <= {BILLED_TOLERANCE_S} AND a.price = b.price
+                AND a.destination IS NOT DISTINCT FROM b.destination""")
 
     def _add_origin_differences(self) -> None:
         """Add paired calls to the differences if their prices differ because the files name different callers."""

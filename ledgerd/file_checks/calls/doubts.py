@@ -1,4 +1,4 @@
-"""Finds what puts a result in doubt although there is no other reading to price, such as calls without a rate."""
+"""Finds what puts a result in doubt once the calls are rated, such as calls without a rate."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from ledgerd.base.tables.phone_numbers import EXTENSION_DIGITS_MAX
 from ledgerd.base.tables.time_columns import format_utc
 from ledgerd.file_checks.calls.call_table import NOT_A_CALL
 from ledgerd.file_checks.calls.numbering import COUNTRY, has_possible_length
+from ledgerd.file_checks.calls.unknown_outcomes import unknown_outcome_guesses
 from ledgerd.file_checks.verdict.assumptions import MATERIAL_SHARE
 from ledgerd.file_checks.verdict.reconciliation import INTERNAL, UNREADABLE, WITHOUT_RATE
 from ledgerd.rating.money import format_total
@@ -54,6 +55,7 @@ def find_doubts(files: RatedCalls) -> Iterator[Guess]:
     """Yield the doubts that may move the result by more than MATERIAL_SHARE."""
     for side in files.sides.values():
         yield from _unreadable_rows(files, side)
+        yield from unknown_outcome_guesses(files.db, side.file)
         if files.price_list.lengths:
             yield from _unrated_calls(files, side)
             yield from _impossible_numbers(files, side)

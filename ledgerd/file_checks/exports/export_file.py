@@ -25,15 +25,16 @@ from ledgerd.file_checks.calls.partial_records import CALL_ID_CHARACTERS_MIN, Pa
 from ledgerd.file_checks.calls.side_columns import SIDE_FIELDS, columns_by_side, find_side_columns, trunk_columns
 from ledgerd.file_checks.calls.switch_records import ZONE_COLUMN
 from ledgerd.file_checks.calls.transaction_rows import bye_row_guesses
+from ledgerd.file_checks.calls.unknown_outcomes import unknown_outcome_sql
 from ledgerd.file_checks.exports.detail_columns import DetailColumns, prefer_incoming_side
 from ledgerd.file_checks.exports.failovers import failed_attempt_rows, failover_columns
+from ledgerd.file_checks.exports.paired_legs import SECOND_LEGS_SQL
 from ledgerd.file_checks.exports.prefixed_numbers import prefix_column_guesses
 from ledgerd.file_checks.exports.record_numbers import find_record_numbers
 from ledgerd.file_checks.exports.ringing import explain_ringing, is_talk_time_assumed
 from ledgerd.file_checks.exports.row_occurrences import number_similar_rows
 from ledgerd.file_checks.exports.stated_columns import find_stated_columns
 from ledgerd.file_checks.exports.time_precision import time_step_ms
-from ledgerd.file_checks.exports.unknown_outcomes import unknown_outcome_sql
 from ledgerd.file_checks.exports.unused_labels import LabelColumn, find_unused_labels, label_guesses
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.verdict.reconciliation import INBOUND, INTERNAL, OTHER_TRUNK, UNREADABLE
@@ -260,6 +261,8 @@ class ExportFile(PricedFiles):
             "outcomes": f"""SELECT (talk_ms + 999) // 1000, least(start_ms, answer_ms)
                 FROM ours JOIN ours_text ON ours_text.rowid = row WHERE {unknown_outcome_sql(self.db, self.file)}""",
         }
+        if "direction" in self.file.columns and not trunk_columns(self.file):
+            queries["both_legs"] = SECOND_LEGS_SQL
         if self.ringing:
             queries["ringing"] = "SELECT (talk_ms + 999) // 1000, least(start_ms, answer_ms) FROM ours"
         elif self.assumed_talk_time:

@@ -112,7 +112,13 @@ class CheckedFiles:
     @property
     def has_claim(self) -> bool:
         """Return whether the supplier's amount is higher than ours, and not only because of rounding."""
-        return self.difference > 0 and any(line.differs for line in self.lines)
+        return self.difference > 0 and bool(self.disputed)
+
+    @property
+    def disputed(self) -> list[int]:
+        """Return the indexes of the lines to put to the supplier. With a rate deck, their amounts must differ."""
+        lines = enumerate(self.lines)
+        return [index for index, line in lines if line.differs and (line.difference or not self.has_rates)]
 
     @property
     def open_subjects(self) -> list[str]:

@@ -33,11 +33,10 @@ def write_package(checked: CheckedFiles, details: WritePackage, path: Path) -> N
             "no letter can be written, because the files may not describe the same calls",
             hint="Resolve the open questions, and check the files again",
         )
-    differing = [index for index, line in enumerate(checked.lines) if line.differs]
     with ZipFile(path, "w", ZIP_DEFLATED, compresslevel=1) as package:
         # With the byte order mark, Excel reads the file as UTF-8.
         with io.TextIOWrapper(package.open("calls.csv", "w", force_zip64=True), "utf-8-sig", newline="") as file:
-            calls = write_calls_csv(checked, differing, file)
+            calls = write_calls_csv(checked, checked.disputed, file)
         letter = compose_letter(checked, details, calls, datetime.now().astimezone().date())
         package.writestr("letter.pdf", render_letter(letter))
         package.writestr("workbook.xlsx", _render_workbook(checked, letter.subject))

@@ -228,14 +228,13 @@ def describe_reasons(line: Line, decimals: int) -> list[str]:
 def _package_note(checked: CheckedFiles) -> str:
     if not checked.is_same_traffic:
         return "No letter can be written, because the files may not describe the same calls. See the open questions."
-    differing = format_count(
-        sum(line.differs for line in checked.lines), "line" if checked.has_invoice else "destination"
-    )
+    differing = format_count(len(checked.disputed), "line" if checked.has_invoice else "destination")
     if checked.has_claim:
         amount = f"{format_amount(checked.difference)} {checked.currency}".strip()
         note = f"The letter disputes the net difference of {amount}. The package includes the calls for {differing}."
-    elif any(line.differs for line in checked.lines):
+    elif checked.disputed:
         note = f"The letter does not claim an amount. It asks the supplier to review {differing}."
     else:
-        note = f"There is nothing to dispute: the records agree{', apart from rounding' * bool(checked.difference)}."
+        agreeing = "amounts" if any(line.differs for line in checked.lines) else "records"
+        note = f"There is nothing to dispute: the {agreeing} agree{', apart from rounding' * bool(checked.difference)}."
     return note + (" It states that the figures are provisional." if checked.open_subjects else "")

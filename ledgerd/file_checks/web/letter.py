@@ -59,7 +59,7 @@ def describe_period(checked: CheckedFiles) -> str:
 
 def compose_letter(checked: CheckedFiles, details: WritePackage, calls: int, today: date) -> Letter:
     """Return the letter. calls: the number of enclosed calls."""
-    differs = any(line.differs for line in checked.lines)
+    differs = bool(checked.disputed)
     what = f"invoice {details.reference}".strip() if checked.has_invoice else "call records"
     what += f" (reference {details.reference})" if details.reference and not checked.has_invoice else ""
     period = f" for {describe_period(checked)}" if checked.days else ""
@@ -121,12 +121,13 @@ def _table_rows(checked: CheckedFiles) -> list[list[str]]:
             format_amount(theirs - ours, places, has_sign=True),
         ]
 
-    shown = [index for index, line in enumerate(checked.lines) if line.differs][:LINES_MAX]
+    shown = checked.disputed[:LINES_MAX]
     unit = checked.currency if checked.has_rates else "minutes"
     headings = ("Invoiced" if checked.has_invoice else "Your records", "Our records", "Difference")
     rows = [["Destination", "Reason", *(f"{heading}\n{unit}".strip() for heading in headings)]]
     for line in (checked.lines[index] for index in shown):
-        reasons = "\n".join(map(for_supplier, describe_reasons(line, checked.decimals)))
+        costly = line._replace(reasons=tuple(why for why in line.reasons if why.amount or not checked.has_rates))
+        reasons = "\n".join(map(for_supplier, describe_reasons(costly, checked.decimals)))
         rows.append([line.name[:CELL_CHARACTERS_MAX], reasons[:CELL_CHARACTERS_MAX], *figures([line])])
     if others := [line for index, line in enumerate(checked.lines) if index not in shown]:
         rows.append(["All others", "See the workbook", *figures(others)])

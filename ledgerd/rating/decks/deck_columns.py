@@ -49,6 +49,7 @@ _ZONE_CELL: Final = re.compile(
     r"(?:UTC|GMT) ?(?:[+-][0-9:]+)?|[A-Z]{1,2}[ESD]T|(?:Europe|America|Asia|Africa|Australia)/\w+"
 )
 _CLOCK: Final = re.compile(r"[0-9]{1,2}:[0-9]{2}(?!.*[0-9]{4})")
+_CLOCK_TIME: Final = re.compile(r"(?:[01]?[0-9]|2[0-4])(?::[0-5][0-9]){1,2}")
 _TIME_OF_DAY: Final = re.compile(rf"{_CLOCK.pattern}.*|[0-9]{{1,2}}[.h]?[0-9]{{2}}|0\.[0-9]+")
 NOT_CHARGED: Final = re.compile(
     r"\b(?:buy\w*|old|prev\w*|former|last|change\w*|diff\w*|delta|margin|markup|vat|tax|asr|acd|pdd|sms|weight|pvt|"
@@ -421,6 +422,6 @@ def _is_not_zero(cell: str) -> bool:
 
 def _is_usual_seconds(cell: str) -> bool:
     seconds = parse_durations(cell)
-    if not seconds or _DATE.fullmatch(cell):
+    if not seconds or _DATE.fullmatch(cell) or _CLOCK_TIME.fullmatch(cell):
         return False
     return USUAL_SECONDS.issuperset(seconds) and seconds[-2:] == sorted(seconds[-2:], reverse=True)

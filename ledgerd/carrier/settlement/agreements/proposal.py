@@ -52,6 +52,7 @@ from ledgerd.carrier.settlement.messages.partner_messages import (
 from ledgerd.carrier.settlement.messages.settlement_client import SettlementClient
 from ledgerd.intake.cdr.platforms.local_times import parse_zone
 from ledgerd.rating.decks.deck_choices import DeckChoices
+from ledgerd.rating.decks.deck_database import deck_database
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.decks.price_conditions import describe_conditions
 from ledgerd.rating.decks.price_list import PriceList, load_price_list
@@ -236,9 +237,7 @@ def _read_deck(path: Path | None, currency: str, proposed: ProposedTerms) -> Dec
 
 
 def _parse_deck(path: Path, currency: str, holidays: tuple[str, ...], zone: str) -> Deck:
-    import duckdb
-
-    with tempfile.TemporaryDirectory(prefix="ledger-settle-") as folder, duckdb.connect() as db:
+    with tempfile.TemporaryDirectory(prefix="ledger-settle-") as folder, deck_database(Path(folder)) as db:
         deck = load_price_list(db, path, Path(folder), DeckChoices(currency=currency))
         check_terms_apply(deck, path)
         has_conditions = bool(deck.conditions or deck.has_more_terms)

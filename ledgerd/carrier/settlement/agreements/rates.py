@@ -44,6 +44,7 @@ from ledgerd.carrier.settlement.messages.rate_notices import (
     product_of,
 )
 from ledgerd.carrier.settlement.messages.settlement_client import SettlementClient
+from ledgerd.rating.decks.deck_database import deck_database
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.decks.price_conditions import describe_condition
 from ledgerd.rating.decks.price_list import load_price_list
@@ -287,9 +288,7 @@ def _read_rates(file: Path, terms: PartnerTerms, *, is_complete: bool) -> tuple[
 def _parse_rates(
     file: Path, currency: str, agreed: CallRounding, *, is_complete: bool
 ) -> tuple[list[PriceRow], list[str]]:
-    import duckdb
-
-    with tempfile.TemporaryDirectory(prefix="ledger-settle-") as folder, duckdb.connect() as db:
+    with tempfile.TemporaryDirectory(prefix="ledger-settle-") as folder, deck_database(Path(folder)) as db:
         deck = load_price_list(db, file, Path(folder))
         if deck.currency not in {"", currency}:
             raise ConfigError("wrong currency", where=str(file), expected=currency, actual=deck.currency)

@@ -67,6 +67,43 @@ def test_many_answers_without_a_duration_are_in_doubt(tmp_path, empty, cells, is
     assert check(path)[1] == ["answer status"] * is_doubted
 
 
+@pytest.mark.parametrize(
+    ("answered", "others"), [("NORMAL_CLEARING", ["NO_ANSWER", "USER_BUSY"]), ("OK", ["KO"]), ("16", ["Besetzt"])]
+)
+def test_a_status_that_sets_rows_with_a_duration_apart_is_asked_about_everywhere(tmp_path, answered, others):
+    statuses = [answered, *others] * 4
+    rows = [
+        {"start": at(400 * n), "called": f"+5255123410{n:02}", "duration": 30 + n, "status": status}
+        for n, status in enumerate(statuses)
+    ]
+    path = write(tmp_path / "calls.csv", rows)
+    assert ("outcomes", 4 * len(others)) in doubts_of(path)
+    assert check(path) == (30 * len(rows), ["answer status"])
+    with rate_calls(path, path.with_name("deck.csv"), IN_UTC) as files:
+        (guess,) = (each for each in files.guesses() if not each.evidence)
+    for options, calls in ((guess.confirm, len(rows)), (guess.alternatives[0].options, 4)):
+        with rate_calls(path, path.with_name("deck.csv"), add_options(IN_UTC, options)) as files:
+            assert files.totals().amounts["our amount"] == 3000 * calls
+            assert "answer status" not in {each.subject for each in files.guesses()}
+
+
+@pytest.mark.parametrize(
+    ("cells", "apart_s", "doubted"), [({}, 0, 3), ({}, 30, 0), ({"egress_trunk": "BETA"}, 0, 0)], ids=str
+)
+def test_both_legs_of_a_call_without_trunks_are_in_doubt(tmp_path, cells, apart_s, doubted):
+    """The columns are those of Yate, whose duration includes ringing."""
+    rows = [
+        {"time": at(400 * n + later_s), "billid": f"77-{n}", "caller": f"+4930901810{n}", "called": f"+52551234100{n}"}
+        | {"duration": talk + 7, "billtime": talk, "ringtime": 6, "direction": direction, "status": "answered"}
+        | cells
+        for n, talk in enumerate((60, 120, 180))
+        for direction, later_s in (("incoming", 0), ("outgoing", apart_s))
+    ]
+    path = write(tmp_path / "calls.csv", rows)
+    assert dict(doubts_of(path)).get("both_legs", 0) == doubted
+    assert sorted(each.end_ms - each.answer_ms for each in calls_of(path))[::2] == [60_000, 120_000, 180_000]
+
+
 def with_numbers(folder, names, numbers):
     rows = [call(n) | dict(zip(names, own, strict=True)) for n, own in enumerate(numbers)]
     return write(folder / "calls.csv", [{name: row[name] for name in row if name != "cld"} for row in rows])

@@ -55,6 +55,34 @@ def package_of(worker, **details):
         return " ".join(" ".join(page.extract_text() for page in letter.pages).split()), sheets, calls
 
 
+@pytest.mark.parametrize(("minimum", "step"), [(60, 60), (30, 6), (60, 1)])
+@pytest.mark.parametrize("column", ["Billed Seconds", "Duration (s)"])
+def test_the_letter_accuses_only_calls_that_were_not_billed_as_agreed(worker, column, minimum, step):
+    ours, theirs = [["answer", "called", "billsec"]], [["answer", "called", column]]
+    for index in range(60):
+        prefix, talk = list(RATES)[index % 3], 7 + 13 * index
+        billed = minimum + -(-max(talk - minimum, 0) // step) * step
+        # One call to Berlin is billed two minutes too long. One to a mobile has a wrong duration at no cost.
+        theirs_s = {2: billed + 120, 1: talk + 4}.get(index, billed)
+        call = [f"2026-12-10 {8 + index // 6:02}:{index % 6}0:00Z", f"+{prefix}{index:04}"]
+        ours.append([*call, talk])
+        theirs.append([*call, theirs_s])
+    write("ours.csv", ours)
+    write("theirs.csv", theirs)
+    rates = [[prefix, name, cents / 100, f"{minimum}/{step}"] for prefix, (name, cents) in RATES.items()]
+    write("rates.csv", [["prefix", "destination", "rate (EUR)", "increment"], *rates])
+    findings = worker.answer(RunCheck(FILES, Choices())).findings
+    different = ["1 call that the supplier recorded with a different duration"]
+    assert {line.name: line.reasons for line in findings.lines} == {
+        "Berlin": different,
+        "Mobile": different,
+        "=London": [],
+    }
+    letter, _, calls = package_of(worker)
+    assert "We therefore dispute 0.24 EUR" in letter
+    assert (letter.count("1 call that you recorded"), "Mobile" in letter, len(calls)) == (1, False, 20)
+
+
 def write_calls(seed, *, has_increments=True):
     """Write two call files and a deck. Return what our calls cost, and what the supplier charges."""
     rng, ours, theirs, cost, charged = random.Random(seed), [], [], Decimal(), Decimal()

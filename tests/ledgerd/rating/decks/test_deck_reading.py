@@ -9,6 +9,7 @@ from ledger.errors import ConfigError
 from ledgerd.file_checks.calls.call_file_pricing import rate_calls
 from ledgerd.file_checks.verdict.choices import Choices, add_options
 from ledgerd.rating.decks.deck_database import DECK_ROWS_MAX, deck_database
+from ledgerd.rating.decks.deck_guesses import INCREMENT
 from ledgerd.rating.decks.price_list import read_deck
 
 HEADER = "Prefix,Destination,Rate (EUR),Increment"
@@ -39,6 +40,13 @@ def read(folder, text):
     with deck_database(folder) as db:
         deck = read_deck(db, folder / "deck.csv", folder, Choices())
         return deck, db.execute("SELECT line, prefix, action, from_ms FROM deck_row ORDER BY ALL").fetchall()
+
+
+@pytest.mark.parametrize("time", ["18:30:00", "00:00:00", "12:06", "6:06:01"])
+def test_a_time_of_day_in_a_deck_without_names_is_no_increment(tmp_path, time):
+    rows = ("33,France,0.03", "336,France Mobile,0.10", "49,Germany,0.02", "4915,Germany Mobile,0.08")
+    deck, _ = read(tmp_path, "".join(f"{row},2026-12-01,{time}\n" for row in rows))
+    assert INCREMENT in {guess.subject for guess in deck.guesses if not guess.evidence}
 
 
 def test_sentences_about_billing_do_not_change_the_unit_of_the_rates(rate):

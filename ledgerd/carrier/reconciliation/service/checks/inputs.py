@@ -68,6 +68,8 @@ _DOUBT_TEXTS: Final[dict[DoubtSubject, str]] = {
     "outcomes": "Some rows of {source} have a duration and an unknown status or record type, which differs from that "
     "of other calls. They are billed as answered calls. If they are not, undo these files, and import them with a "
     "filter that excludes these rows.",
+    "both_legs": "{source} has both legs of some calls, as an inbound and an outbound row, and names no trunks. Both "
+    "rows are billed to the same partner. Undo these files, and import them with a filter for one direction.",
 }
 
 
