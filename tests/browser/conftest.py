@@ -34,8 +34,10 @@ async def browser() -> AsyncIterator[Browser]:
         arguments.append("--no-sandbox")  # Chromium refuses its sandbox to root
     # The full browser builds a window for each profile, which costs over a second of CPU time per test.
     program = shutil.which(f"{CHROMIUM}-headless-shell") or shutil.which(CHROMIUM)
+    # In UTC, a page that takes a time in UTC for a local one would pass.
+    environment = {**os.environ, "TZ": "America/New_York"}
     async with async_playwright() as playwright:
-        chromium = await playwright.chromium.launch(executable_path=program, args=arguments)
+        chromium = await playwright.chromium.launch(executable_path=program, args=arguments, env=environment)
         yield chromium
         await chromium.close()
 

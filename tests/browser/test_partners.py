@@ -114,7 +114,7 @@ async def settle_and_pay(analyst, ours, theirs):
     for _ in range(3):
         await page.go_back()
     await page.get_by_role("link", name="Due date and payments").click()
-    await page.get_by_label("Days after the period ends").fill("1")
+    await page.get_by_label("Payment days").fill("1")
     await analyst.press("Save the terms")
     await analyst.sees("overdue")
     await analyst.press("Record a payment")

@@ -73,6 +73,8 @@ class ClosedStatement(msgspec.Struct, frozen=True, kw_only=True):
     time_zone: _Name
     closed_utc: Annotated[str, msgspec.Meta(pattern=r"^[0-9 :-]{19}\Z")]
     payment_days: int | None
+    payment_days_from: Literal["closing"] | msgspec.UnsetType = msgspec.UNSET
+    """Absent if the days count from ``last_day``. Otherwise they count from the day of ``closed_utc``."""
     payments: list[AmountDue]
     calls_sha256: str
     rates_sha256: str

@@ -64,6 +64,10 @@ class CarrierBooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True, dict
         return {entry_id: period for period in self.periods_in_force for entry_id in period.entry_ids}
 
     @cached_property
+    def _closing_days(self) -> dict[tuple[str, Days], int]:
+        return {(period.partner, period.days): period.booked_day for period in self.periods_in_force}
+
+    @cached_property
     def _write_off_days(self) -> dict[tuple[str, Days], list[int]]:
         dates = defaultdict(list)
         for entry in self.entries_in_force:
@@ -102,11 +106,15 @@ class CarrierBooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True, dict
         billed = {period.currency for period in self.periods if period.partner == partner}
         return billed | {entry.currency for entry in self.entries.values() if entry.partner == partner}
 
-    def term_days(self, partner: str, last_day: int) -> int:
-        """Return how many days after its last day a period is due."""
+    def term(self, partner: str, last_day: int) -> PaymentTerm:
+        """Return the payment term of a period."""
         terms = self._terms_by_precedence.get(partner, [])
-        return next((term.days for term in terms if term.first_day <= last_day), DEFAULT_TERM_DAYS)
+        usual = PaymentTerm(partner=partner, days=DEFAULT_TERM_DAYS, first_day=0, actor="", time_ms=0)
+        return next((term for term in terms if term.first_day <= last_day), usual)
 
     def due_day(self, partner: str, days: Days) -> int:
         """Return the last day on which a period can be paid in time."""
-        return days[1] + self.term_days(partner, days[1])
+        _, last_day = days
+        term = self.term(partner, last_day)
+        closing_day = self._closing_days.get((partner, days), last_day) if term.counts_from == "closing" else last_day
+        return max(last_day, closing_day) + term.days

@@ -213,6 +213,8 @@ def _describe_period(parts: Sequence[Debt]) -> PeriodBalance:
         state="overdue" if is_overdue else "unpaid" if outstanding else "paid",
         awaiting_amount=format_money(awaiting if direction == "receivable" else -awaiting, period.currency),
         awaits_statement=all(part.awaits_statement for part in parts),
+        first_day=format_day(period.days[0]),
+        last_day=format_day(period.days[1]),
     )
 
 

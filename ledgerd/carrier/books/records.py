@@ -18,6 +18,8 @@ EntryKind = Literal[
 ``invoice_offset``: the part of a period's cost that the invoice for an earlier period has already charged.
 """
 FEES_AND_NOTES: Final = frozenset({"fee", "credit_note", "debit_note"})
+TermStart = Literal["period_end", "closing"]
+"""The day from which payment days count. Only a partner without ledgerd can have ``closing``."""
 Party = Literal["us", "partner"]
 AccountRole = Literal[
     "partner", "bank", "revenue", "cost", "fee_revenue", "fee_cost", "write_offs", "bank_charges", "opening"
@@ -98,6 +100,7 @@ class PaymentTerm(_Record, frozen=True, kw_only=True, tag="term"):
     partner: str
     days: int
     first_day: int
+    counts_from: TermStart = "period_end"
 
     @property
     def is_initial(self) -> bool:

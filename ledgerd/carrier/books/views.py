@@ -6,7 +6,7 @@ from typing import Literal
 
 import msgspec
 
-from ledgerd.carrier.books.records import Party
+from ledgerd.carrier.books.records import Party, TermStart
 
 Direction = Literal["receivable", "payable"]
 TaskKind = Literal["overdue", "payment-due", "approve", "outdated", "prepare", "claim"]
@@ -125,6 +125,8 @@ class PeriodBalance(msgspec.Struct, frozen=True):
     """It has only fees and notes, which will be due with the statement that lists them."""
     statement: str = ""
     """The number of its statement, which the PDF gives as the payment reference."""
+    first_day: str = ""
+    last_day: str = ""
 
 
 class PaymentEntry(msgspec.Struct, frozen=True):
@@ -165,7 +167,9 @@ class PaymentList(msgspec.Struct, frozen=True):
     periods: list[PeriodBalance]
     payments: list[PaymentEntry]
     term_days: dict[str, int]
-    """By partner, how many days after its last day the current period is due."""
+    """By partner, the payment days of the current period."""
+    term_starts: dict[str, TermStart]
+    """By partner, the day from which they count."""
     problems: list[MoneyProblem]
     on_account: list[OnAccount]
 

@@ -23,6 +23,7 @@
     alerts.json           which notifications were sent
     activity.jsonl        who changed access, and who saw numbers
     last-run              empty; its modification time is when the service last ran
+    unfinished-closing    present from the start of a closing until its end; the last day that it closes
     outbox.json           e-mail that has not been sent yet
     contacts.json         the postal and e-mail addresses of the carrier and its partners
     statement-mails.json  which statements were sent by e-mail
@@ -282,6 +283,7 @@ class Carrier:
         self.metered_energy = path / "metered-energy.json"
         self.traffic = path / TRAFFIC_DATABASE
         self.last_run = path / "last-run"
+        self.unfinished_closing = path / "unfinished-closing"
         self.alarms = path / "alarms.json"
         self.outbox = path / "outbox.json"
         self.contacts = path / CONTACTS_FILE

@@ -62,7 +62,7 @@ class CheckSummary(msgspec.Struct, frozen=True, kw_only=True):
     is_erased: bool = False
     """Whether an erasure has deleted the findings and the dispute package."""
     is_booked: bool = False
-    """Whether a disputed invoice has been entered in the books since. Then only what is held back is in doubt."""
+    """Whether its invoice has been entered in the books since. Then only what is held back is in doubt."""
     period: str = ""
     """The name of its days, e.g. ``2027-01``. Empty for a check by an earlier release."""
     net_total: str = ""

@@ -58,7 +58,8 @@ def _find_check(request: web.Request) -> tuple[Chain, CheckSummary]:
 
 def _with_booking(request: web.Request, check: CheckSummary) -> CheckSummary:
     try:
-        is_booked = check.state == "disputed" and request.app[MONEY].has_accepted_invoice(check)
+        can_be_booked = check.state == "disputed" or (check.kind == "invoice" and check.state != "superseded")
+        is_booked = can_be_booked and request.app[MONEY].has_accepted_invoice(check)
     except StoreError:
         # Damaged books are reported on the start page, and must not hide the checks.
         return check

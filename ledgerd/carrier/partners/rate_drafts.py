@@ -28,6 +28,7 @@ from ledgerd.carrier.billing.formats.file_errors import errors_about
 from ledgerd.carrier.billing.terms.deck_terms import describe_rounding
 from ledgerd.carrier.billing.terms.entered_terms import parse_day
 from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.partners.letterheads import warn_of_other_partner
 from ledgerd.carrier.partners.partner_profiles import UNDECLARED_TERMS, PartnerProfile
 from ledgerd.file_checks.verdict.choices import Choices, add_options
 from ledgerd.rating.decks.deck_choices import BY_LRN, BY_NUMBER, DeckChoices, RateBy
@@ -101,6 +102,8 @@ class DraftRates:
     zone: str
     """The account's time zone."""
     notice_days: int
+    other_partner: str = ""
+    """A warning if the file seems to be for another partner. It does not stop a command."""
 
     @property
     def after(self) -> StoredRates:
@@ -143,6 +146,9 @@ def read_drafts(carrier: Carrier, account: RatedAccount, request: RateRequest) -
                 mode_question=question,
                 zone=account.zone,
                 notice_days=usual_notice_days if request.notice_days is None else request.notice_days,
+                other_partner=warn_of_other_partner(
+                    carrier, account.partner, [note.text for note in deck.price_list.note_readings]
+                ),
             )
             drafts.append(draft)
         yield drafts
@@ -262,7 +268,7 @@ def describe_stored(draft: DraftRates, zone: str) -> Iterator[str]:
         yield f"This is upload {upload.number}. Codes that it does not list {unlisted}."
     if later := [other.from_ms for other in draft.before.uploads.values() if other.from_ms > upload.from_ms]:
         yield f"The changes from {format_start(later[0], zone)} on stay in place."
-    remarks = [*price_list.notes, *(guess.statement() for guess in price_list.guesses)]
+    remarks = [draft.other_partner, *price_list.notes, *(guess.statement() for guess in price_list.guesses)]
     if any(question.subject != INVALID_CALLER_RATE for question in price_list.questions):
         remarks.append("if that is wrong, upload the deck again with the correct increment or unit")
     if not all(question.is_default for question in price_list.questions):

@@ -283,9 +283,9 @@ def is_ours(movement: Movement) -> bool:
     return movement.contra in {"revenue", "fee_revenue"}
 
 
-def read_payment_days(journal: OwnJournal, partner: str, last_day: int) -> int:
-    """Return the number of days within which a period is to be paid. Raises StoreError."""
-    return _with_first_term(read_books_of(journal), journal, partner).term_days(partner, last_day)
+def read_payment_term(journal: OwnJournal, partner: str, last_day: int) -> PaymentTerm:
+    """Return the term within which a period is to be paid. Raises StoreError."""
+    return _with_first_term(read_books_of(journal), journal, partner).term(partner, last_day)
 
 
 def read_books_of(journal: OwnJournal) -> CarrierBooks:
@@ -307,7 +307,8 @@ def with_closings(books: CarrierBooks, journal: OwnJournal, own: str, partner: s
             days = (closing.statement.period.first_day, closing.statement.period.last_day)
             entry_ids = tuple(entry.id for entry in closing.fees_and_notes)
             closed_periods = _make_periods(lines, days, partner, closing.digest.hex())
-            periods += (replace(period, entry_ids=entry_ids) for period in closed_periods)
+            booked_day = closing.details.time_ms // DAY_MS
+            periods += (replace(period, entry_ids=entry_ids, booked_day=booked_day) for period in closed_periods)
     log = (*books.log, *books.lacking(fees_and_notes))
     return _with_first_term(replace(books, periods=tuple(periods), log=log), journal, partner)
 

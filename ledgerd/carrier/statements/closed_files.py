@@ -27,7 +27,7 @@ from ledgerd.carrier.billing.postings.entries import Cause, Entry, Side, other_s
 from ledgerd.carrier.billing.postings.lines import ID_DIGITS_SHOWN
 from ledgerd.carrier.billing.sums.account_calls import OwnCall, iter_own_calls
 from ledgerd.carrier.statements.account_state import AccountState
-from ledgerd.carrier.statements.booked_amounts import read_payment_days
+from ledgerd.carrier.statements.booked_amounts import read_payment_term
 from ledgerd.carrier.statements.issuer_keys import issuer_chain_id
 from ledgerd.carrier.statements.used_rates import UsedRates
 from ledgerd.rating.money import format_price
@@ -70,6 +70,7 @@ def store_closed_files(journal: OwnJournal, schedule: Schedule, account: Account
     rates_sha256 = used_rates.store(journal, f"rates-{digest}")
     earlier = closed_digests(journal)
     previous = read_closed_statement(journal, earlier[-1]) if earlier else None
+    term = read_payment_term(journal, account.partner, period.last_day)
     closed = files.ClosedStatement(
         format=files.FORMAT,
         chain_id=issuer_chain_id(journal, period.chain_id).hex(),
@@ -81,7 +82,8 @@ def store_closed_files(journal: OwnJournal, schedule: Schedule, account: Account
         last_day=_DAY_ZERO + timedelta(period.last_day),
         time_zone=details.zone,
         closed_utc=files.format_utc(details.time_ms),
-        payment_days=read_payment_days(journal, account.partner, period.last_day),
+        payment_days=term.days,
+        payment_days_from="closing" if term.counts_from == "closing" else msgspec.UNSET,
         payments=msgspec.convert(statement_payments(statement, details), list[files.AmountDue], from_attributes=True),
         calls_sha256=calls_sha256,
         rates_sha256=rates_sha256,

@@ -103,6 +103,9 @@ def terms(
     first_day: Annotated[
         str, typer.Option("--from", metavar="DATE", help="Apply only to periods that end on or after this day.")
     ] = "",
+    is_from_closing: Annotated[
+        bool, typer.Option("--from-closing", help="Count the days from the closing, for a partner without ledgerd.")
+    ] = False,
     home: Home = None,
 ) -> None:
     """Set the payment terms with a partner. The default is 30 days.
@@ -110,8 +113,9 @@ def terms(
     Example: ledgerctl payments terms beta 45
     """
     since = parse_day(resolve_partner_days(first_day, home, partner), "--from") if first_day else None
-    post(home, f"/v1/payment-terms/{quote(partner, safe='')}", days=days, first_day=since)
-    print_line(f"Payment terms with {partner}: net {days}.")
+    start = {"counts_from": "closing"} if is_from_closing else {}
+    post(home, f"/v1/payment-terms/{quote(partner, safe='')}", days=days, first_day=since, **start)
+    print_line(f"Payment terms with {partner}: net {days}{' from the closing' * is_from_closing}.")
 
 
 @payments_app.command()

@@ -38,7 +38,8 @@ def show_previews(drafts: Sequence[DraftRates], carrier: Carrier | None) -> list
         for warning in preview.warnings:
             print_line(f"Warning: {warning}")
         print_line("")
-        warnings += [text for text in preview.warnings if text not in draft.deck.price_list.warnings]
+        guesses = {draft.other_partner, *draft.deck.price_list.warnings}
+        warnings += [text for text in preview.warnings if text not in guesses]
     return warnings
 
 

@@ -43,7 +43,12 @@ export async function mountAccount(page, { query, mayEdit }, signal) {
     setContent(
       editor,
       query.invoice && mayEdit && !message
-        ? forms.invoiceForm(account, draw, { period: query.invoice, currency: query.currency, amount: query.amount })
+        ? forms.invoiceForm(account, draw, {
+            period: query.invoice,
+            currency: query.currency,
+            amount: query.amount,
+            days: query.invoice_days,
+          })
         : null,
     );
     setContent(

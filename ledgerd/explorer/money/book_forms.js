@@ -43,7 +43,7 @@ export const newRequestId = () => crypto.getRandomValues(new Uint32Array(4)).joi
 /** Show a form in the place that a page keeps for one. */
 export function openForm(editor, form) {
   setContent(editor, form);
-  form.querySelector("input, select").focus();
+  form.querySelector("input, select, a").focus();
 }
 
 /** Return the button that undoes an entry by reversing it. `noun` is its kind, and `text` describes it. */

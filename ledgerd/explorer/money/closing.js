@@ -14,7 +14,15 @@ import { itemList } from "../settlement/todo.js";
 import { allStatementsForm } from "./all_statements.js";
 import { buttons, note } from "./book_forms.js";
 import { causeList, mergeCauses } from "./causes.js";
-import { followJob, lastJobNote, readJob, startJob } from "./closing_job.js";
+import {
+  AFTER_INTERRUPTION,
+  followJob,
+  interruptionText,
+  lastJobNote,
+  readInterruptedDay,
+  readJob,
+  startJob,
+} from "./closing_job.js";
 import { offerLastClosed, selectClosed } from "./ending_days.js";
 import { readStatementNumbers } from "./positions.js";
 import { statementMailsForm } from "./statement_mails.js";
@@ -138,7 +146,11 @@ function showReports(page, result, { own, partners, lastDay }, signal) {
       await showJob(job);
       await preview(partners.filter((partner) => !job.partners.includes(partner)).toSorted());
     } else {
-      setContent(lastJob, lastJobNote(job), lastClosedPanel(job, own));
+      const interruptedDay = job ? null : await readInterruptedDay(signal);
+      const interruption =
+        interruptedDay &&
+        h("p", { class: "banner warn" }, `${interruptionText(interruptedDay)}. ${AFTER_INTERRUPTION}`);
+      setContent(lastJob, interruption, lastJobNote(job), lastClosedPanel(job, own));
       await preview(partners.toSorted());
       draw();
     }

@@ -13,6 +13,17 @@ const CHECK_AGAIN = "Check all partners again to see which periods are still ope
 /** Return the running job, or else the last one; null if there is none. @param {AbortSignal} signal */
 export const readJob = async (signal) => (await fetchJson(PATH, { signal })).job;
 
+/** Return the last day of a closing during which the service stopped; null if there is none. @param {AbortSignal} signal */
+export const readInterruptedDay = (signal) =>
+  fetchJson(PATH, { signal }).then(
+    (latest) => latest?.interrupted_last_day ?? null,
+    () => null,
+  );
+
+/** @param {string} lastDay */
+export const interruptionText = (lastDay) => `The closing up to ${periodName(lastDay)} was interrupted`;
+export const AFTER_INTERRUPTION = "The service stopped meanwhile. Each period is either closed or still open.";
+
 /** The request is completed even if the user leaves the page. @param {string} lastDay @param {string[]} partners */
 export const startJob = (lastDay, partners) => fetchJson(PATH, { body: { last_day: lastDay, partners } });
 

@@ -2,15 +2,18 @@
 // `account` has the partner, its currencies, its periods and its disputed invoices.
 // `done` takes a sentence about the result.
 
-import { fetchJson } from "../lib/api.js";
+import { fetchJson, viewUrl } from "../lib/api.js";
 import { field } from "../lib/components.js";
 import { dateInput } from "../lib/controls.js";
 import { h, notify } from "../lib/dom.js";
+import { utcDay } from "../lib/format.js";
 import { displayName, withDisplayNames } from "../lib/service_menu.js";
 import { runForm, select, signingForm, textInput } from "../settlement/forms.js";
 import { headlineMoney, isZero, periodName, sumAmounts } from "../settlement/settlement_api.js";
 import { amountField, dateField, grid, localToday, newRequestId, note, saveOrCancel, textField } from "./book_forms.js";
 import { owingText } from "./positions.js";
+
+const DAY_MS = 86_400_000;
 
 const requiredSelect = (name, pairs, value = "") =>
   Object.assign(select(name, [["", "Choose…"], ...pairs], value), { required: true });
@@ -38,14 +41,28 @@ const creditorField = (label, { partner }, value = "") =>
 const monthField = (label, name) =>
   field(label, dateInput(name, { unit: "month", value: localToday().slice(0, 7), required: true }));
 
+const countDays = (first, last) => (Date.parse(last) - Date.parse(first)) / DAY_MS + 1;
+const closedPeriods = (periods) => periods.filter((row) => row.statement);
+
+/** Return whether some days consist of agreed or closed periods. */
+function isClosed(periods, first, last) {
+  const within = closedPeriods(periods).filter((row) => first <= row.first_day && row.last_day <= last);
+  const lengths = new Map(within.map((row) => [row.period, countDays(row.first_day, row.last_day)]));
+  return [...lengths.values()].reduce((sum, days) => sum + days, 0) >= countDays(first, last);
+}
+
+/** An invoice for a month may cover several closed periods. */
+function closedMonths(periods) {
+  const lastDayOf = (month) => utcDay(Date.UTC(Number(month.slice(0, 4)), Number(month.slice(5)), 0));
+  return periods
+    .map((row) => row.first_day.slice(0, 7))
+    .filter((month) => isClosed(periods, `${month}-01`, lastDayOf(month)));
+}
+
 function periodField({ periods }, none, value = "") {
-  const known = periods.map((row) => row.period);
-  // An invoice for a month may cover several closed periods.
-  const months = known.filter((name) => /^\d{4}-\d\d-/.test(name)).map((name) => name.slice(0, 7));
-  const pairs = [...new Set([value, ...known, ...(none ? [] : months)].filter(Boolean))].map((name) => [
-    name,
-    periodName(name),
-  ]);
+  const known = (none ? periods : closedPeriods(periods)).map((row) => row.period);
+  const names = [value, ...known, ...(none ? [] : closedMonths(periods))];
+  const pairs = [...new Set(names.filter(Boolean))].map((name) => [name, periodName(name)]);
   return field(
     "Period",
     none ? select("period", [["", none], ...pairs], value) : requiredSelect("period", pairs, value),
@@ -178,8 +195,21 @@ export const writeOffForm = (account, done) =>
     done,
   );
 
-/** `given` may have the period, currency and total of an invoice that was checked. */
+/** Return what takes the place of the form for an invoice while its period is open. */
+const closeFirst = (text, until) =>
+  h(
+    "p",
+    { class: "banner warn", role: "alert" },
+    `${text} An invoice replaces your own figure for closed periods. `,
+    h("a", { href: viewUrl("closing", { until }) }, "Close the period first"),
+  );
+
+/** `given` may have the period, days, currency and total of an invoice that was checked. */
 export function invoiceForm(account, done, given = {}) {
+  const [first, last] = given.days?.split("..") ?? [];
+  if (last && !isClosed(account.periods, first, last))
+    return closeFirst(`${periodName(given.period)} is not closed yet.`, last);
+  if (!closedPeriods(account.periods).length) return closeFirst("No period is closed yet.", "");
   const heldBack = textInput("hold_back", { inputmode: "decimal", required: true, disabled: true });
   const dispute = requiredSelect("dispute", [
     ["none", "Accept in full"],

@@ -26,6 +26,7 @@ import {
 import { CREDIT_PATH, creditForm, creditPanel } from "./credit_limits.js";
 import { paymentText, recordPayment } from "./entry_forms.js";
 import { accountNamesForm, journalForm } from "./journal.js";
+import { termStartField, termStartSelect } from "./payment_terms.js";
 import { missingBanners, owingText, periodNames } from "./positions.js";
 
 const STATES = { paid: "good", unpaid: "", overdue: "bad" };
@@ -68,7 +69,7 @@ export async function mountPayments(page, { partner, mayEdit }, signal) {
         mayEdit && ((payment) => reversalButton({ id: payment.id, noun: "payment", text: paymentText(payment) }, draw)),
       ),
       journalForm(books.problems.length > 0, mayEdit && (async () => edit(await accountNamesForm(partner, draw)))),
-      mayEdit ? [termsForm(books.term_days, draw), creditForm(Object.keys(books.term_days), draw)] : readOnlyNote(),
+      mayEdit ? [termsForm(books, draw), creditForm(Object.keys(books.term_days), draw)] : readOnlyNote(),
     );
     /** @type {HTMLElement | null} */ (page.querySelector(".done"))?.focus();
   }
@@ -175,7 +176,7 @@ function paymentForm({ partner, period, currency, direction, outstanding }, done
   );
 }
 
-function termsForm(termDays, done) {
+function termsForm({ term_days: termDays, term_starts: termStarts }, done) {
   const partners = Object.keys(termDays);
   if (!partners.length) return null;
   const days = textInput("days", { type: "number", min: 0, max: 366, required: true, value: termDays[partners[0]] });
@@ -184,13 +185,15 @@ function termsForm(termDays, done) {
     partners.map((name) => [name, displayName(name)]),
     partners[0],
   );
+  const start = termStartSelect(termStarts[partners[0]]);
   choice.addEventListener("change", () => {
     days.value = termDays[choice.value];
+    start.value = termStarts[choice.value];
   });
   const submit = (values, form) =>
     runForm(form, async () => {
       await fetchJson(`v1/payment-terms/${values.partner}`, {
-        body: { days: Number(values.days), first_day: values.first_day || null },
+        body: { days: Number(values.days), first_day: values.first_day || null, counts_from: values.counts_from },
       });
       await done(`Payment terms with ${displayName(values.partner)}: ${f.plural(Number(values.days), "day")}.`);
     });
@@ -199,7 +202,8 @@ function termsForm(termDays, done) {
     submit,
     grid(
       field("Partner", choice),
-      field("Days after the period ends", days),
+      field("Payment days", days),
+      termStartField(start),
       field("For periods ending from (optional)", dateInput("first_day")),
     ),
     h("p", { class: "note" }, "The terms apply in both directions, and are not sent to the partner."),

@@ -8,6 +8,7 @@ import * as f from "../lib/format.js";
 import { displayName } from "../lib/service_menu.js";
 import { listing, section, statementPath, utcMinute } from "../settlement/parts.js";
 import { headlineAmount, headlineMoney, isZero, periodName, sumAmounts } from "../settlement/settlement_api.js";
+import { convertedMargin, hasSeveralCurrencies } from "./converted_margin.js";
 
 const DAY_MS = 86_400_000;
 const CHART_DAYS = 35;
@@ -56,26 +57,41 @@ function withRunningFees(position) {
   };
 }
 
-/** Return the amounts of some positions in one column, each with who owes it. */
-function amountsIn({ fields }, positions) {
-  return positions
-    .map(withRunningFees)
-    .flatMap((position) =>
-      fields.flatMap(([field, remark]) =>
-        ["receivable", "payable"]
-          .filter((direction) => !isZero(position[field][direction]))
-          .map((direction) =>
-            h(
-              "span",
-              { class: `owing ${direction} ${field}` },
-              h("span", { class: "who" }, labelOf(field, direction, position.partner)),
-              " ",
-              h("strong", null, headlineMoney(position[field][direction], position.currency)),
-              remark ? [" ", h("span", { class: "who" }, `awaits ${remark}`)] : null,
-            ),
+/** @type {(owing: {label: string, amount: string, remark: string, direction: string}) => any[]} */
+const withWhoOwes = ({ label, amount, remark }) => [
+  h("span", { class: "who" }, label),
+  " ",
+  h("strong", null, amount),
+  remark ? [" ", h("span", { class: "who" }, `awaits ${remark}`)] : null,
+];
+
+/** The sign says who owes the amount. A screen reader gets that in words. */
+const withSign = ({ label, amount, remark, direction }) => [
+  h("span", { class: "unseen" }, `${label} ${amount}`),
+  h("strong", { "aria-hidden": "true" }, direction === "payable" ? `\u2212${amount}` : amount),
+  remark ? [" ", h("span", { class: "who" }, remark)] : null,
+];
+
+/** Return the amounts of some positions in one column. */
+function amountsIn({ fields }, positions, show = withWhoOwes) {
+  return positions.map(withRunningFees).flatMap((position) =>
+    fields.flatMap(([field, remark]) =>
+      ["receivable", "payable"]
+        .filter((direction) => !isZero(position[field][direction]))
+        .map((direction) =>
+          h(
+            "span",
+            { class: `owing ${direction} ${field}` },
+            show({
+              label: labelOf(field, direction, position.partner),
+              amount: headlineMoney(position[field][direction], position.currency),
+              remark,
+              direction,
+            }),
           ),
-      ),
-    );
+        ),
+    ),
+  );
 }
 
 /** Return the columns in which some positions have an amount. */
@@ -84,11 +100,11 @@ export const usedColumns = (positions, columns = COLUMNS) =>
 
 /** Return a partner's cell in each column. */
 export const partnerCells = (columns, positions) =>
-  columns.map((column) => amountsIn(column, positions)).map((cell) => (cell.length ? cell : emptyCell()));
+  columns.map((column) => amountsIn(column, positions, withSign)).map((cell) => (cell.length ? cell : emptyCell()));
 
 /** Return the closing balances with a partner, as a link to its statement of account. */
 export function balanceCell(partner, positions) {
-  const amounts = amountsIn({ fields: [["balance", ""]] }, positions);
+  const amounts = amountsIn({ fields: [["balance", ""]] }, positions, withSign);
   return h(
     "a",
     { href: viewUrl("account", { partner }), title: "Statement of account" },
@@ -123,10 +139,11 @@ const TOTAL_COLUMNS = TILES.flatMap(({ title, fields }) =>
 );
 
 /** Return the totals of each currency, in a row for each direction, with the margin of the days in the charts. */
-export function totalsTable({ totals, days }) {
+export function totalsTable({ totals, days }, traffic = null) {
   const used = usedColumns(totals, TOTAL_COLUMNS);
   if (!used.length) return null;
   const marginIn = (currency) => {
+    if (hasSeveralCurrencies(days)) return currency === totals[0].currency ? convertedMargin(traffic) : null;
     const rows = days.filter((row) => row.currency === currency);
     const negated = (amount) => (amount.startsWith("-") ? amount.slice(1) : `-${amount}`);
     return rows.length
@@ -166,17 +183,12 @@ export function totalsTable({ totals, days }) {
     "section",
     { class: "panel totals", "aria-label": `Total in ${totals.map((total) => total.currency).join(", ")}` },
     listing("Totals by currency", columns, rows, ""),
-    totals.length > 1
-      ? h(
-          "p",
-          { class: "note" },
-          "Each margin is revenue less cost in that currency. ",
-          h("a", { href: viewUrl("traffic", {}) }, "Traffic"),
-          " converts them into one.",
-        )
-      : null,
+    hasSeveralCurrencies(days) ? h("p", { class: "note" }, "The margin is that of all calls, in one currency.") : null,
   );
 }
+
+/** Return the first and last day of the charts and the margin. */
+export const chartDays = (today) => ({ first: f.utcDay(Date.parse(today) - (CHART_DAYS - 1) * DAY_MS), last: today });
 
 /** Return a chart for each currency. */
 export function dayCharts({ days, today }) {

@@ -5,6 +5,7 @@ import { field, pageHeading } from "../lib/components.js";
 import { dateInput, zoneSelect } from "../lib/controls.js";
 import { h, setContent } from "../lib/dom.js";
 import { withDisplayNames } from "../lib/service_menu.js";
+import { termStartField, termStartSelect } from "../money/payment_terms.js";
 import { reviewDecks } from "../rates/deck_review.js";
 import { ROUNDINGS } from "../rates/deck_settings.js";
 import { productInput } from "../rates/products.js";
@@ -102,6 +103,18 @@ async function saveContact(partner, { postal_address: postalAddress, email }) {
   }
 }
 
+/** Return a sentence if the setting could not be saved. */
+async function saveTermStart(partner, { payment_days: days, counts_from: countsFrom }) {
+  try {
+    await fetchJson(`v1/payment-terms/${partner}`, { body: { days: Number(days), counts_from: countsFrom } });
+    return [];
+  } catch (error) {
+    return [
+      `The payment days count from the end of each period. ${errorText(error)} Change that in the partner's terms.`,
+    ];
+  }
+}
+
 function partnerForm(area, done) {
   const productField = productInput();
   // The form works without suggestions.
@@ -146,11 +159,13 @@ function partnerForm(area, done) {
             settings,
           },
         });
-        done({ ...saved, notes: [...saved.notes, ...(await saveContact(partner, values))] }, name);
+        const problems = [...(await saveTermStart(partner, values)), ...(await saveContact(partner, values))];
+        done({ ...saved, notes: [...saved.notes, ...problems] }, name);
       };
       await reviewDecks(area, { partner, requests, label: "Add partner", save });
     });
-  return signingForm(
+  const termStart = termStartSelect("closing");
+  const form = signingForm(
     "A partner that does not run ledgerd",
     submit,
     h(
@@ -169,6 +184,7 @@ function partnerForm(area, done) {
         "Payment terms, days",
         h("input", { type: "number", name: "payment_days", value: 30, min: 0, max: 366, required: true }),
       ),
+      termStartField(termStart),
       field("Rounding of each call", select("call_rounding", [["", "As the decks specify"], ...ROUNDINGS])),
       field("First day (by default, a year ago)", dateInput("first_day")),
       field(
@@ -200,4 +216,12 @@ function partnerForm(area, done) {
     ),
     h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Preview")),
   );
+  // A supplier's terms do not depend on when we close a period.
+  let isStartChosen = false;
+  form.addEventListener("input", ({ target }) => {
+    isStartChosen ||= target === termStart;
+    const hasDeck = (name) => /** @type {any} */ (form).elements[name].files.length > 0;
+    if (!isStartChosen) termStart.value = hasDeck("their_prices") && !hasDeck("prices") ? "period_end" : "closing";
+  });
+  return form;
 }

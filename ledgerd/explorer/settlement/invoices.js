@@ -22,7 +22,7 @@ const STATES = {
   resolved: ["resolved", "good"],
   superseded: ["superseded", ""],
 };
-const stateTag = (check) => (check.is_booked ? tag("booked") : tag(...STATES[check.state]));
+const stateTag = (check) => (check.is_booked ? tag("accepted", "good") : tag(...STATES[check.state]));
 const chainName = () => location.pathname.split("/").at(-2);
 const checksPath = () => `${serviceUrl()}v1/chains/${chainName()}/invoice-checks`;
 const periodOfCheck = (check) => check.period || periodOf(check);
@@ -35,6 +35,7 @@ const bookingUrl = (check) =>
     currency: check.currency,
     invoice: periodOfCheck(check),
     amount: check.net_total,
+    invoice_days: `${check.first_day}..${check.last_day}`,
   });
 const note = (text) => h("p", { class: "panel empty-note" }, text);
 
@@ -162,10 +163,13 @@ function resultPanels({ check, outcome }, session, retry, show) {
   if (!check)
     return [h("p", { class: "banner warn", role: "alert" }, outcome.refusal), settingsForm(outcome, retry, true)];
   const findings = outcome?.findings;
+  const verdict = findings?.verdict ?? `Difference: ${amountText(check.difference, check.currency)}`;
   const summary = section(
     `${KINDS[check.kind]} from ${displayName(check.partner)}, ${daysOf(check)}`,
     stateTag(check),
-    h("p", null, h("strong", null, findings?.verdict ?? `Difference: ${amountText(check.difference, check.currency)}`)),
+    check.is_booked
+      ? h("p", null, h("strong", null, "The invoice has been accepted."), ` The check before that said: ${verdict}`)
+      : h("p", null, h("strong", null, verdict)),
     h(
       "p",
       { class: "note" },
@@ -190,7 +194,7 @@ function resultPanels({ check, outcome }, session, retry, show) {
     );
   return [
     summary,
-    findings.questions.length
+    findings.questions.length && !check.is_booked
       ? section(
           "Confirm before you rely on this result",
           null,

@@ -5,6 +5,7 @@ import { field, muted, pageHeading, panel } from "../lib/components.js";
 import { zoneSelect } from "../lib/controls.js";
 import { ask, factList, h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { TERM_STARTS, termStartField, termStartSelect } from "../money/payment_terms.js";
 import { ROUNDINGS } from "../rates/deck_settings.js";
 import { readOnlyNote, runForm, select, signingForm, statusArea, textInput } from "./forms.js";
 import { CYCLES } from "./parts.js";
@@ -40,6 +41,7 @@ const summary = (settings) =>
       ["Billing cycle", CYCLES[settings.cycle]],
       ["Time zone", settings.billing_timezone],
       ["Payment days", settings.payment_days],
+      ["The days count from", TERM_STARTS[settings.counts_from]],
       [
         "Rounding of each call",
         Object.fromEntries(ROUNDINGS)[settings.call_rounding] ??
@@ -84,11 +86,15 @@ function changesOf({ calendar_from: start, ...values }, settings) {
 function termsForm(settings, path, done) {
   const submit = (values, form) =>
     runForm(form, async () => {
-      const { payment_days: days, ...body } = changesOf(values, settings);
+      const { payment_days: days, counts_from: countsFrom, ...body } = changesOf(values, settings);
       await fetchJson(`${path}/settings`, { body });
-      if (days)
+      if (days || countsFrom)
         await fetchJson(`v1/payment-terms/${encodeURIComponent(settings.partner)}`, {
-          body: { days: Number(days), first_day: settings.first_open_day },
+          body: {
+            days: Number(values.payment_days),
+            counts_from: values.counts_from,
+            first_day: settings.first_open_day,
+          },
         });
       const start = {
         "next-period": `from ${f.dayName(settings.next_period)}`,
@@ -117,9 +123,10 @@ function termsForm(settings, path, done) {
       field("Time zone", zoneSelect("billing_timezone", { value: settings.billing_timezone })),
       roundingField(settings),
       field(
-        "Payment days (after the period ends)",
+        "Payment days",
         textInput("payment_days", { type: "number", min: 0, max: 366, required: true, value: settings.payment_days }),
       ),
+      termStartField(termStartSelect(settings.counts_from)),
       startField(settings),
     ),
     h(

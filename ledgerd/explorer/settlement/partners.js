@@ -9,9 +9,12 @@ import { displayName } from "../lib/service_menu.js";
 import { isAboutToken, tokenWith } from "../lib/sign_in.js";
 import { accountOrder } from "../money/account_order.js";
 import { COUNTRY_TASK, firstSteps } from "../money/first_steps.js";
+import { AFTER_INTERRUPTION, interruptionText, readInterruptedDay } from "../money/closing_job.js";
+import { hasSeveralCurrencies, readConvertedMargin } from "../money/converted_margin.js";
 import { ALARMS_PATH, alarmTasks } from "../money/alarms.js";
 import {
   balanceCell,
+  chartDays,
   dayCharts,
   missingBanners,
   moneyTask,
@@ -71,6 +74,10 @@ export function mountPartners(page, firstStatus, signal, mayEdit) {
   };
   /** @type {any[]} */
   let proposals = [];
+  /** @type {any} Traffic's report, if calls are billed in several currencies */
+  let traffic = null;
+  /** @type {string | null} */
+  let interruptedDay = null;
   let isCurrent = false;
   let hasRefreshed = false;
   let lacksChecks = false;
@@ -97,6 +104,8 @@ export function mountPartners(page, firstStatus, signal, mayEdit) {
         rejected,
         alarms,
         money,
+        traffic,
+        interruptedDay,
         isCurrent,
         steps: isStarting ? steps : null,
       }),
@@ -161,10 +170,20 @@ export function mountPartners(page, firstStatus, signal, mayEdit) {
       ),
     );
     const knownItems = JSON.stringify(hasRefreshed && reconciled?.items?.filter(lacksTrunk));
+    const knownAmounts = JSON.stringify(money?.days);
     await readOverview({ isPrevious: false });
     // Proposing trunks reads many held calls, so it is repeated only when these have changed.
     if (reconciled?.items?.some(lacksTrunk) && JSON.stringify(reconciled.items.filter(lacksTrunk)) !== knownItems) {
       proposals = await readProposals(signal);
+      draw();
+    }
+    const amountsKey = JSON.stringify(money?.days);
+    if (hasSeveralCurrencies(money?.days ?? []) && (!traffic || amountsKey !== knownAmounts)) {
+      traffic = await readConvertedMargin(chartDays(money.today), signal);
+      draw();
+    }
+    if (mayEdit && duePeriods(books).length) {
+      interruptedDay = await readInterruptedDay(signal);
       draw();
     }
     const ownChain = status.chains.find((chain) => chain.view_of && chain.state === "running")?.view_of;
@@ -202,12 +221,30 @@ export function mountPartners(page, firstStatus, signal, mayEdit) {
   open();
 }
 
-/** Return the link that closes the last month or, if that is closed, the shorter periods that have ended since. */
-function closingButton(books) {
-  const due = [...books.values()]
+const duePeriods = (books) =>
+  [...books.values()]
     .flatMap((book) => book.accounts ?? [])
     .flatMap((account) => account.periods)
     .filter((row) => row.state === "due");
+
+/** Return the task for an interrupted closing, as long as one of its periods is open. */
+const interruptionTasks = (lastDay, books) =>
+  lastDay && duePeriods(books).some((row) => row.last_day <= lastDay)
+    ? [
+        {
+          kind: "Closing",
+          title: interruptionText(lastDay),
+          detail: AFTER_INTERRUPTION,
+          href: viewUrl("closing", { until: lastDay }),
+          action: "Continue",
+          isUrgent: true,
+        },
+      ]
+    : [];
+
+/** Return the link that closes the last month or, if that is closed, the shorter periods that have ended since. */
+function closingButton(books) {
+  const due = duePeriods(books);
   if (!due.length) return null;
   const monthEnd = f.utcDay(new Date().setUTCDate(0));
   const isMonthOpen = due.some((row) => row.last_day <= monthEnd);
@@ -225,7 +262,10 @@ function closingButton(books) {
   );
 }
 
-function overview(status, { books, reconciled, proposals, rejected, alarms, money, isCurrent, steps }) {
+function overview(
+  status,
+  { books, reconciled, proposals, rejected, alarms, money, traffic, interruptedDay, isCurrent, steps },
+) {
   const running = status.chains.filter((chain) => chain.state === "running" && chain.partners.length);
   const offers = new Map(running.flatMap((chain) => openOffers(chain, books.get(chain.name))));
   const amounts = money?.totals ? money : null;
@@ -233,6 +273,7 @@ function overview(status, { books, reconciled, proposals, rejected, alarms, mone
     withOneProposal(
       [
         ...alarms,
+        ...interruptionTasks(interruptedDay, books),
         ...(amounts?.tasks ?? []).filter((task) => task.kind !== "prepare").map(moneyTask),
         ...status.chains.flatMap((chain) =>
           chainTasks(chain, running.includes(chain) && books.get(chain.name), status.member),
@@ -276,7 +317,7 @@ function overview(status, { books, reconciled, proposals, rejected, alarms, mone
               closingButton(books) ? "Only the closing is left." : "No action is needed.",
             ),
     ),
-    amounts ? totalsTable(amounts) : null,
+    amounts ? totalsTable(amounts, traffic) : null,
   ];
 }
 
@@ -293,7 +334,7 @@ function accountTables(status, books, amounts, { arrange, showAll }) {
   const shown = [...new Set([...active, ...positions.keys()])].filter((partner) => !archived.includes(partner));
   const titles = new Map(status.chains.filter((chain) => chain.title).map((chain) => [chain.partners[0], chain.title]));
   const [rows, archivedRows] = [shown, archived].map((partners) => arrange(partners, positions, titles).map(rowOf));
-  const columns = [["Partner", "long"], ...used.map(({ title }) => [title, "long"]), ["Balance", "long"]];
+  const columns = [["Partner", "long"], ...used.map(({ title }) => [title, "n"]), ["Balance", "n"]];
   return {
     count: shown.length + archived.length,
     active: [
@@ -308,7 +349,7 @@ function accountTables(status, books, amounts, { arrange, showAll }) {
         ? h(
             "p",
             { class: "note" },
-            "Balance: closed periods, notes and the fees of ended months, less payments. In doubt: open claims, and what the partner's differing records would change.",
+            "Amounts are positive if the partner owes you. Balance: closed periods, notes and the fees of ended months, less payments. In doubt: open claims, and what the partner's differing records would change.",
           )
         : null,
     ],
@@ -392,7 +433,7 @@ const trunkTasks = ({ without_trunks: partners }) =>
 
 function connectionTag({ kind, state, sync, peers }) {
   if (state !== "running") return tag(state === "failed" ? "stopped" : state, state === "failed" ? "bad" : "");
-  if (kind === "own") return tag("without ledgerd");
+  if (kind === "own") return null;
   if (!peers) return tag("offline", "bad");
   return sync === "in-step"
     ? tag("connected", "good")
@@ -418,10 +459,11 @@ function partnerCell(partner, { chains, waiting }, books) {
       ),
       chain.title ? [" ", muted(partner)] : null,
       " ",
+      chain.kind === "own" ? null : [tag("runs ledgerd"), " "],
       connectionTag(chain),
       isInDoubt ? [" ", tag("in doubt", "warn-tag")] : null,
       chain.name === partner || chain.kind === "own" ? null : h("span", { class: "second" }, `on ${chain.name}`),
-      entry
+      entry && (chain.kind !== "own" || entry.agreement?.last_day)
         ? h("a", { class: "second", href: chainUrl(chain, "#/settlement/agreements") }, agreementText(entry, chain))
         : null,
     );
@@ -436,8 +478,6 @@ function partnerCell(partner, { chains, waiting }, books) {
 
 function agreementText({ agreement, offers }, { kind }) {
   const noun = kind === "own" ? "Account" : "Agreement";
-  if (agreement && kind === "own" && agreement.number > 1 && !agreement.last_day)
-    return `Terms changed from ${f.dayName(agreement.first_day)}`;
   if (agreement)
     return agreement.last_day
       ? `${noun} until ${f.dayName(agreement.last_day)}`

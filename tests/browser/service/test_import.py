@@ -145,7 +145,7 @@ async def test_first_steps_lead_from_unpriced_calls_to_a_booked_invoice(alpha, p
         await page.goto(f"{url}/chains/beta-own/#/settlement{view}")
         await expect(main).to_contain_text("The accepted invoice B-1 of 22.00 EUR is what you owe")
     await page.goto(checks)
-    await expect(page.get_by_role("table", name="Checked files")).to_contain_text("booked")
+    await expect(page.get_by_role("table", name="Checked files")).to_contain_text("accepted")
     await page.goto("about:blank")
 
 

@@ -1,5 +1,7 @@
 """The names, warnings and totals that the pages work out by themselves."""
 
+import pytest
+
 from tests.browser.kit import BROWSER, serve_modules
 
 pytestmark = BROWSER
@@ -85,6 +87,61 @@ async def test_totals_have_a_row_for_each_currency_with_its_margin(page):
         ["You owe, EUR", "\u2013", "12.50", ""],
         ["You owe, USD", "7.00", "\u2013", "\u2013"],
     ]
+
+
+@pytest.mark.parametrize(
+    ("total", "shown"),
+    [
+        ({"margin": "12.5", "calls_without_margin": 0, "lacks_exchange_rate": False}, "12.50 EUR"),
+        ({"margin": "12.5", "calls_without_margin": 3, "lacks_exchange_rate": False}, "12.50 EUR excludes 3 calls"),
+        ({"margin": None, "calls_without_margin": 9, "lacks_exchange_rate": True}, "Set exchange rates"),
+    ],
+)
+async def test_calls_in_two_currencies_have_only_a_converted_margin(page, total, shown):
+    await serve_modules(page)
+    script = """async (total) => {
+        const names = ["running", "upcoming_fees", "unpaid", "unstated", "overdue", "awaiting_you", "awaiting_partner"];
+        const sides = {};
+        for (const name of [...names, "in_doubt"]) sides[name] = { receivable: "0", payable: "0" };
+        sides.running.payable = "1";
+        const amounts = {
+            totals: ["EUR", "USD"].map((currency) => ({ ...sides, partner: "", currency })),
+            days: [{ currency: "EUR", revenue: "400", cost: "0" }, { currency: "USD", revenue: "0", cost: "433.24" }],
+        };
+        const table = (await import("/money/positions.js")).totalsTable(amounts, { total, currency: "EUR" });
+        const cells = [...table.querySelectorAll("tbody td:last-child")];
+        return cells.map((cell) => cell.textContent.replaceAll("\xa0", " "));
+    }"""
+    assert await page.evaluate(script, total) == [shown, ""]
+
+
+async def test_an_invoice_can_be_accepted_only_for_closed_days(page):
+    await serve_modules(page)
+    script = """async () => {
+        const { invoiceForm } = await import("/money/entry_forms.js");
+        const half = (period, first_day, last_day) => ({ period, first_day, last_day, statement: "beta-1" });
+        const periods = [
+            half("2027-02-H1", "2027-02-01", "2027-02-15"),
+            half("2027-01-H2", "2027-01-16", "2027-01-31"),
+            half("2027-01-H1", "2027-01-01", "2027-01-15"),
+        ];
+        const account = { partner: "beta", currencies: ["EUR"], periods };
+        const options = invoiceForm(account, null).querySelectorAll("[name=period] option");
+        const open = invoiceForm(account, null, { period: "2027-02", days: "2027-02-01..2027-02-28" });
+        return [[...options].map((option) => option.value), open.textContent];
+    }"""
+    options, refusal = await page.evaluate(script)
+    assert options == ["", "2027-02-H1", "2027-01-H2", "2027-01-H1", "2027-01"]
+    assert refusal.startswith("February 2027 is not closed yet.")
+
+
+async def test_a_time_without_a_zone_is_in_utc(page):
+    await serve_modules(page)
+    script = """async () => {
+        const { parseTime } = await import("/lib/dates.js");
+        return [new Date(0).getTimezoneOffset(), parseTime("1970-01-01 00:00:01")];
+    }"""
+    assert await page.evaluate(script) == [300, 1000]
 
 
 async def test_a_service_names_permissions_as_its_team_page_does(page):

@@ -75,7 +75,9 @@ def _book_entries(books: CarrierBooks) -> Iterator[Activity]:
             text = f"{'Reversed' if isinstance(record, Reversal) else 'Ended'} the {what}"
         elif isinstance(record, PaymentTerm):
             partner = record.partner
-            text = f"Set the payment term to {record.days} days"
+            text = f"Set the payment term to {record.days} days" + " from the closing" * (
+                record.counts_from == "closing"
+            )
         elif isinstance(record, CreditLimit):
             partner = record.partner
             text = f"Removed the credit limit in {record.currency}"

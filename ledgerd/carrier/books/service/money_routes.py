@@ -12,6 +12,7 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
+from ledger.errors import FieldError
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.http.errors import NotFound
 from ledgerd.base.http.routes import Content, Parameter, Route
@@ -21,7 +22,7 @@ from ledgerd.carrier.books.adjustments import make_reversal
 from ledgerd.carrier.books.books import TERM_DAYS_MAX, CarrierBooks
 from ledgerd.carrier.books.payments import make_payment
 from ledgerd.carrier.books.positions import describe_payment, describe_periods, list_on_account
-from ledgerd.carrier.books.records import Entry, PaymentTerm
+from ledgerd.carrier.books.records import Entry, PaymentTerm, TermStart
 from ledgerd.carrier.books.requests import Author, PaymentRequest, ShortText
 from ledgerd.carrier.books.service.money import MoneyKeeper
 from ledgerd.carrier.books.views import MoneyOverview, PaymentEntry, PaymentList
@@ -53,11 +54,13 @@ class TermsRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The payment terms with a partner, in both directions."""
 
     days: Annotated[int, msgspec.Meta(ge=0, le=TERM_DAYS_MAX)]
-    """How many days after its last day a period is due."""
+    """How many days after its last day, or after its closing, a period is due."""
     first_day: date | None = None
     """The terms apply to periods that end on or after this day. Defaults to all periods."""
     person: ShortText = ""
     """Who sets the terms, if the token is shared."""
+    counts_from: TermStart = "period_end"
+    """`closing` is only for a partner without ledgerd."""
 
 
 def add_money(app: web.Application) -> None:
@@ -100,12 +103,14 @@ async def get_payments(request: web.Request) -> PaymentList:
     numbers = keeper.statement_numbers()
     by_period = {(each.partner, format_period(each.days)): numbers[each.digest] for each in books.periods_in_force}
     periods = describe_periods(debt for debt in reversed(balances.debts) if partner in {"", debt.partner})
+    terms = {name: books.term(name, today) for name in partners if partner in {"", name}}
     return PaymentList(
         periods=[replace(each, statement=by_period.get((each.partner, each.period), "")) for each in periods],
         payments=[
             describe_payment(books, payment) for payment in reversed(payments) if partner in {"", payment.partner}
         ],
-        term_days={name: books.term_days(name, today) for name in partners if partner in {"", name}},
+        term_days={name: term.days for name, term in terms.items()},
+        term_starts={name: term.counts_from for name, term in terms.items()},
         problems=problems,
         on_account=[credit for credit in list_on_account(balances) if partner in {"", credit.partner}],
     )
@@ -159,9 +164,18 @@ async def post_terms(request: web.Request) -> TermsRequest:
     partner = request.match_info["partner"]
     asked = await read_json(request, TermsRequest)
     check_partner(request, partner)
+    if asked.counts_from == "closing" and not has_own_account(request.app[SERVICE].carrier, partner):
+        raise FieldError("with a partner on a chain, payment days count from the end of a period", where="counts_from")
     first_day = ((asked.first_day or EPOCH) - EPOCH).days
     actor, time_ms = author_of(bearer.name, asked.person)
-    term = PaymentTerm(partner=partner, days=asked.days, first_day=first_day, actor=actor, time_ms=time_ms)
+    term = PaymentTerm(
+        partner=partner,
+        days=asked.days,
+        first_day=first_day,
+        counts_from=asked.counts_from,
+        actor=actor,
+        time_ms=time_ms,
+    )
     request.app[MONEY].books.append(lambda _: [term])
     return asked
 

@@ -36,7 +36,7 @@ from ledgerd.carrier.billing.terms.own_terms import (
 )
 from ledgerd.carrier.billing.terms.proposed_terms import ProposedTerms
 from ledgerd.carrier.books.books import CarrierBooks
-from ledgerd.carrier.books.records import FeeEnd, MonthlyFee
+from ledgerd.carrier.books.records import FeeEnd, MonthlyFee, TermStart
 from ledgerd.carrier.books.service.money_routes import MONEY
 from ledgerd.carrier.installation.activity import record_activity
 from ledgerd.carrier.partners.partner_profiles import PartnerProfile
@@ -44,7 +44,7 @@ from ledgerd.carrier.partners.rate_drafts import DIRECTIONS
 from ledgerd.carrier.partners.service.rate_review.routes import PARTNER
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
-from ledgerd.carrier.statements.booked_amounts import read_payment_days
+from ledgerd.carrier.statements.booked_amounts import read_payment_term
 from ledgerd.carrier.trunks.trunks_file import delete_trunks, read_declared_trunks, write_trunks
 from ledgerd.rating.decks.increments import CallRounding, parse_rounding_option
 from ledgerd.rating.periods import Calendar, Cycle, format_day
@@ -79,6 +79,8 @@ class PartnerSettings(msgspec.Struct, frozen=True):
     """Of each call's price in the next period, e.g. `2-up`; empty if the decks differ."""
     payment_days: int | None
     """For the running period; null while the books are damaged."""
+    counts_from: TermStart = "period_end"
+    """The day from which the payment days count."""
     warnings: list[str] = []
     """Set if no font has the letters of ``title``."""
 
@@ -114,9 +116,9 @@ class _Partner:
         ours, theirs = self._read_currencies()
         latest = journal.terms[-1].terms
         next_period = find_next_period(journal, now_ms())
-        payment_days = None
+        term = None
         with suppress(StoreError):
-            payment_days = read_payment_days(journal, self._name, next_period - 1)
+            term = read_payment_term(journal, self._name, next_period - 1)
         return PartnerSettings(
             partner=self._name,
             title=journal.listing.title,
@@ -132,7 +134,8 @@ class _Partner:
             first_day=format_day(read_present_terms(journal).first_day),
             first_open_day=format_day(find_first_open_day(journal)),
             call_rounding=self._read_rounding(next_period),
-            payment_days=payment_days,
+            payment_days=None if term is None else term.days,
+            counts_from="period_end" if term is None else term.counts_from,
         )
 
     def _read_rounding(self, day: int) -> str:

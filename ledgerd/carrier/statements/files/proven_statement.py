@@ -104,10 +104,12 @@ def write_proven_statement(
 
 
 def _make_readme(review: StatementReview, closed: bytes | None, journal: OwnJournal) -> str:
-    days = msgspec.json.decode(closed, type=files.ClosedStatement).payment_days if closed else journal.payment_days
+    statement = msgspec.json.decode(closed, type=files.ClosedStatement) if closed else None
+    days = journal.payment_days if statement is None else statement.payment_days
+    start = " from the closing" if statement is not None and statement.payment_days_from == "closing" else ""
     heading = (
         f"Statement from {review.made_by} to {review.partner} for {review.first_day} to {review.last_day} "
-        f"({review.time_zone}), based on the records of {review.made_by} alone. Payment terms: {days} days."
+        f"({review.time_zone}), based on the records of {review.made_by} alone. Payment terms: {days} days{start}."
     )
     return "\n\n".join(map(textwrap.fill, [heading, _HOW_TO_VERIFY, _SIGNED if closed else UNSIGNED, LIMITS])) + "\n"
 

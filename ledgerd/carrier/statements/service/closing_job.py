@@ -1,7 +1,7 @@
 """Closes the periods of many partners in the background, so that no client has to stay connected.
 
-The job exists only in memory. Each period is closed by one durable step, so a service that is killed leaves it either
-closed or open, and the next job closes those that are still open.
+The job exists only in memory, apart from a file that shows whether it has ended. Each period is closed
+by one durable step, so a service that is killed leaves it either closed or open, and the next job closes those that are still open.
 
 Source: docs/settle/closing.md.
 """
@@ -18,6 +18,7 @@ import msgspec
 from aiohttp import web
 
 from ledger.errors import LedgerError
+from ledger.storage.durable_files import disk_errors, replace_file
 from ledgerd.base.http.errors import ChangeNotAllowed
 from ledgerd.base.http.routes import Content, Route
 from ledgerd.base.runtime.logs import get_log
@@ -63,11 +64,13 @@ class ClosingJob(msgspec.Struct, frozen=True, kw_only=True):
     """Why the job failed. The periods that it had closed by then stay closed."""
 
 
-class LatestClosingJob(msgspec.Struct, frozen=True):
+class LatestClosingJob(msgspec.Struct, frozen=True, omit_defaults=True):
     """The closing that is running, or else the last one."""
 
     job: ClosingJob | None
     """Null if there has been none since the service started."""
+    interrupted_last_day: date | None = None
+    """Present if the service stopped during the last closing, which was for the periods up to this day."""
 
 
 class _Job:
@@ -109,7 +112,10 @@ class _Job:
         await cancel_tasks(self.task)
 
     async def _close(self, service: CarrierService) -> None:
+        marker = service.carrier.unfinished_closing
         try:
+            with disk_errors(marker):
+                await asyncio.to_thread(replace_file, marker, self._last_day.isoformat().encode())
             await self._wait_for_chains(service)
             self._report = await close_periods(service, ClosingRequest(self._last_day), self._actor, self._run)
         except LedgerError as error:
@@ -118,6 +124,9 @@ class _Job:
         except Exception as error:  # noqa: BLE001 - no request is waiting that could report it
             self._error = "internal error; see the service's log for details"
             get_log("service").error("closing failed", exc_info=error)
+        if not self._run.is_stopped:
+            with suppress(OSError):
+                marker.unlink()
 
     async def _wait_for_chains(self, service: CarrierService) -> None:
         """Wait for the chains that are still starting. The report names any that has failed, or takes too long."""
@@ -170,9 +179,14 @@ async def post_closing_job(request: web.Request) -> ClosingJob:
 
 async def get_closing_job(request: web.Request) -> LatestClosingJob:
     """Return the progress of the running closing, or the result of the last one."""
-    request.app[SERVICE].tokens.require(request, "settle")
-    latest = request.app[_JOBS].latest
-    return LatestClosingJob(None if latest is None else latest.describe())
+    service = request.app[SERVICE]
+    service.tokens.require(request, "settle")
+    if (latest := request.app[_JOBS].latest) is not None:
+        return LatestClosingJob(latest.describe())
+    # The file only informs, so one that is damaged counts as absent.
+    with suppress(OSError, ValueError):
+        return LatestClosingJob(None, date.fromisoformat(service.carrier.unfinished_closing.read_text()))
+    return LatestClosingJob(None)
 
 
 CLOSING_JOB_ROUTES: Final = (

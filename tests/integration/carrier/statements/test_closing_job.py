@@ -1,16 +1,21 @@
 """A closing runs in the service, reads the vault once, and sees every change that is made while it runs."""
 
 import asyncio
+import json
 import threading
 from collections import Counter
+from datetime import date, timedelta
 from decimal import Decimal
 
 import pytest
 
 from ledger.errors import StoreFull
+from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.carrier.billing.journal.own_journal import OwnJournal
 from ledgerd.carrier.billing.member_client import MemberClient
+from ledgerd.carrier.installation.own_chains import account_folders
 from ledgerd.carrier.service.chain_runner import ChainRunner
+from ledgerd.carrier.statements.closed_files import closed_digests, read_closed_statement
 from ledgerd.carrier.statements.own_account_log import OwnAccountLog
 from ledgerd.carrier.statements.service.period_closing import _ChainCloser
 from ledgerd.carrier.statements.sorted_numbers import SortedNumbers
@@ -181,6 +186,41 @@ def test_a_late_cdr_that_is_held_during_the_job_stops_the_open_period(alpha, mon
         ("beta", "closed"),
         ("gamma", "blocked"),
     ]
+
+
+def test_a_closing_during_which_the_service_stopped_is_reported_until_the_next_one(alpha, monkeypatch):
+    async def never(*_):
+        await asyncio.Event().wait()
+
+    with monkeypatch.context() as patch:
+        patch.setattr("ledgerd.carrier.statements.service.closing_job.close_periods", never)
+        start(alpha)
+        until(alpha.carrier.unfinished_closing.exists)
+        alpha.restart()
+    assert alpha.request("GET", JOB) == {"job": None, "interrupted_last_day": str(DAY)}
+    alpha.wait_until_idle()
+    start(alpha)
+    assert closed_amounts(finish(alpha)) == amounts_of(CALLS)
+    alpha.restart()
+    assert alpha.request("GET", JOB) == {"job": None}
+
+
+def test_payment_days_count_from_the_end_of_a_period_or_from_its_closing(alpha):
+    alpha.request("POST", "/v1/payment-terms/beta", {"days": 1, "counts_from": "closing"})
+    alpha.request("POST", "/v1/payment-terms/gamma", {"days": 1})
+    start(alpha)
+    finish(alpha)
+    books = alpha.request("GET", "/v1/payments")
+    assert books["term_starts"] == {"beta": "closing", "gamma": "period_end"}
+    chain = alpha.carrier.own_chain
+    for partner, added in (("beta", {"payment_days_from": "closing"}), ("gamma", {})):
+        journal = OwnJournal(account_folders(chain.settlement)[partner], read_secret(chain.member_secret))
+        statement = json.loads(read_closed_statement(journal, closed_digests(journal)[-1]))
+        assert {name: value for name, value in statement.items() if name == "payment_days_from"} == added
+        start_day = date.fromisoformat(statement["closed_utc"][:10]) if added else DAY
+        assert start_day > DAY or not added
+        (period,) = (each for each in books["periods"] if each["partner"] == partner)
+        assert period["due_date"] == str(start_day + timedelta(1))
 
 
 def test_a_period_that_was_interrupted_after_its_files_were_stored_is_closed_once_by_the_next_job(alpha, monkeypatch):

@@ -61,7 +61,7 @@ def build_preview(draft: DraftRates, traffic: RecentTraffic) -> DeckPreview:
         samples=effects.samples(),
         changes=changes,
         cost=effects.cost,
-        warnings=[*effects.warnings(), *deck.warnings],
+        warnings=[*filter(None, [draft.other_partner]), *effects.warnings(), *deck.warnings],
         first_rate="" if draft.before.uploads else format_start(draft.deck.first_rate_ms, draft.zone),
     )
 

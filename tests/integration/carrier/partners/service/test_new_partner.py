@@ -3,7 +3,7 @@
 import pytest
 
 from ledgerd.carrier.service.chain_runner import ChainRunner
-from tests.integration.legs.kit import Carrier, deck
+from tests.integration.legs.kit import Carrier, deck, upload
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError
 
@@ -17,6 +17,19 @@ def alpha(tmp_path):
         carrier.add_partners()
         carrier.wait_until_idle()
         yield carrier
+
+
+@pytest.mark.parametrize(
+    ("letterhead", "is_other"),
+    [("GAMMA Telecom Ltd. rate notice", True), ("Beta rates via Gamma", False), ("Gammaworks rates", False)],
+)
+def test_a_deck_that_names_another_partner_is_stored_with_a_warning(alpha, letterhead, is_other):
+    prices = upload(f"{letterhead}\n\nPrefix,Rate (EUR),Increment\n44,0.03,60/60\n447,0.12,60/60\n")
+    saved = alpha.request(
+        "POST", "/v1/partners/beta/rates", {"prices": prices, "first_day": str(alpha.day), "mode": "amend"}
+    )
+    warning = "file.csv: the deck names gamma, but is for the account of beta"
+    assert (warning in saved["notes"]) == is_other
 
 
 def test_addresses_are_saved_before_the_chain_has_read_the_new_account(alpha, monkeypatch):

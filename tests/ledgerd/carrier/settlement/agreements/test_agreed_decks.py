@@ -16,7 +16,7 @@ import pytest
 from ledger.errors import ConfigError
 from ledgerd.carrier.billing.formats.price_lists import PREFIX_DIGITS_MAX
 from ledgerd.carrier.billing.terms.proposed_terms import ProposedTerms
-from ledgerd.carrier.settlement.agreements.proposal import draft_offer, send_offer
+from ledgerd.carrier.settlement.agreements.proposal import _read_deck, draft_offer, send_offer
 from ledgerd.carrier.settlement.agreements.rates import draft_notice
 from ledgerd.carrier.settlement.agreements.views import describe_charges, describe_draft, describe_offer
 from ledgerd.file_checks.calls.comparison import Comparison
@@ -174,3 +174,10 @@ def test_offers_and_notices_state_an_assumed_unit(
     deck.write_text(PLAIN.replace("rate", column).replace("0.005", "0.006"))
     notice = draft_notice(pair.alpha.client, "beta", deck, "", is_complete=False, actor="")
     assert ["states no unit" in " ".join(map(str, each.notes)) for each in (offer, notice)] == [is_assumed] * 2
+
+
+def test_an_overlong_row_of_an_offered_deck_is_refused_with_its_line(tmp_path: Path) -> None:
+    rows = "".join(f"44{number:05},United Kingdom,0.01\n" for number in range(60_000))
+    (deck := tmp_path / "deck.csv").write_text(f"prefix,destination,rate\n{rows}3312,{'x' * 3_000_000},0.02\n")
+    with pytest.raises(ConfigError, match="line 60002: the row is too long"):
+        _read_deck(deck, "EUR", ProposedTerms())
