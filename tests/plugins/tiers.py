@@ -57,6 +57,8 @@ CI_TESTS = (
     "tests/integration/legs/test_true_health.py",
     "tests/integration/node/api/governance/test_halt_check.py",
     "tests/integration/operations/test_backup_verification.py::test_partial_backups_stay_verified_but_a_lost_vault_does_not",
+    "tests/integration/operations/test_snapshots.py::test_a_snapshot_under_load_is_checked_audited_and_restored[0]",
+    "tests/integration/carrier/standby/test_link.py",
     # Kamailio.
     "tests/integration/sip/test_existing_proxy.py",
     "tests/integration/sip/test_heard_quality.py::test_each_way_records_what_the_phones_heard[1]",
@@ -76,6 +78,7 @@ CI_TESTS = (
     "tests/integration/keys/test_tls.py",
     # Audits.
     "tests/integration/audit/test_verify_node.py",
+    "tests/integration/audit/test_month_only.py",
     "tests/integration/carrier/audit/test_audited_balances.py",
     # The main pages.
     "tests/browser/test_explorer.py",

@@ -198,6 +198,9 @@ def join(
     if not os.path.isfile(directory / NODE_CONFIG_FILE):  # noqa: PTH113 - Path.is_file raises without permission
         hint = "Create one with ledgerctl node init, or run this command as root or as the directory's owner"
         raise ConfigError("no node was found", where=str(directory), hint=hint)
+    if file.name.endswith(SUFFIX):
+        hint = "Get the chain's genesis file from its founder, who makes it from the member files"
+        raise ConfigError("this is a member file, not a genesis file", where=str(file), hint=hint)
     node = NodeDirectory(directory)
     genesis = genesis_from_json(read_file(str(file), bytes_max=GENESIS_BYTES_MAX), where=str(file))
     peers = [url if url.startswith("ws://") else parse_endpoint(url, where="--peer") for url in peer or []]

@@ -68,27 +68,33 @@ function figuresView({ total, groups, carbon_basis: basis }, by, period, address
     address({ by: key === "day" ? "" : key }),
     key === by,
   ]);
+  const charts = [
+    firstMs > total.from_ms &&
+      h(
+        "p",
+        { class: "banner" },
+        `The ${period}s before ${PERIODS[period].name(firstMs)} UTC are included in the totals, but not shown. ` +
+          "Choose an earlier period to see them.",
+      ),
+    h("div", { class: "grid two period-charts" }, energyChart(rows, period), carbonChart(rows, period)),
+  ];
+  const byGroup = [
+    groupTable(GROUPS[by], groups[by].rows, address),
+    downloadButtons(`energy-by-${by}`, () => groups[by].rows.map((row) => fileRow(GROUPS[by], row))),
+  ];
   return [
     totalsView(total),
     h(
       "section",
       { class: "panel", "aria-label": "By group" },
       choiceLinks("By", choices),
-      firstMs > total.from_ms &&
-        h(
-          "p",
-          { class: "banner" },
-          `The ${period}s before ${PERIODS[period].name(firstMs)} UTC are included in the totals, but not shown. ` +
-            "Choose an earlier period to see them.",
-        ),
-      h("div", { class: "grid two period-charts" }, energyChart(rows, period), carbonChart(rows, period)),
-      groupTable(GROUPS[by], groups[by].rows, address),
-      downloadButtons(`energy-by-${by}`, () => groups[by].rows.map((row) => fileRow(GROUPS[by], row))),
+      // The charts are always over time, so the chosen grouping comes first.
+      by === period ? [charts, byGroup] : [byGroup, charts],
       h(
         "p",
         { class: "note" },
-        "These figures are estimates, not measurements: each carrier calculates them from a call's duration and " +
-          `traffic. CO₂e is based on the ${f.words(basis)} emissions of the grid zone. A call between two members has a record from each.`,
+        "These figures are estimates, not measurements: each carrier calculates them mainly from a call's talk " +
+          `time, so the codec matters little. CO₂e is based on the ${f.words(basis)} emissions of the grid zone. A call between two members has a record from each.`,
       ),
     ),
   ];

@@ -1,7 +1,7 @@
 """Closes the periods of many partners in the background, so that no client has to stay connected.
 
-The job exists only in memory, apart from a file that shows whether it has ended. Each period is closed
-by one durable step, so a service that is killed leaves it either closed or open, and the next job closes those that are still open.
+The job exists only in memory, apart from a file that shows whether it has ended. Each period is closed by one
+durable step, so a service that is killed leaves it either closed or open, and the next job closes the rest.
 
 Source: docs/settle/closing.md.
 """
