@@ -57,7 +57,7 @@ CI_TESTS = (
     "tests/integration/legs/test_true_health.py",
     "tests/integration/node/api/governance/test_halt_check.py",
     "tests/integration/operations/test_backup_verification.py::test_partial_backups_stay_verified_but_a_lost_vault_does_not",
-    "tests/integration/operations/test_snapshots.py::test_a_snapshot_under_load_is_checked_audited_and_restored[0]",
+    "tests/integration/operations/test_snapshots.py::test_snapshot_of_a_service_is_checked_audited_and_restored[0]",
     "tests/integration/carrier/standby/test_link.py",
     # Kamailio.
     "tests/integration/sip/test_existing_proxy.py",

@@ -24,6 +24,7 @@ from ledger.errors import ConfigError, StoreDamaged
 from ledger.genesis import GENESIS_BYTES_MAX, Genesis, genesis_from_json
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.rebuilt_rows import DAMAGED_DIRECTORY, NEW_DIRECTORY, REBUILD_DIRECTORY, delete_interrupted_rebuild
+from ledger.texts import Text
 from ledgerd.audit.archive.storage import ArchiveStorage, FolderStorage, open_storage
 from ledgerd.audit.transparency_log.chain_notes import log_name_of
 from ledgerd.audit.transparency_log.signed_notes import COSIGNATURE, parse_note_key
@@ -461,7 +462,12 @@ def read_genesis(config: NodeConfig) -> Genesis:
             where="--genesis",
             hint="Specify the chain's genesis.json, or use --dev for a development chain",
         )
-    data = read_small_file(config.genesis, "genesis file", bytes_max=GENESIS_BYTES_MAX)
+    try:
+        data = read_small_file(config.genesis, "genesis file", bytes_max=GENESIS_BYTES_MAX)
+    except ConfigError as error:
+        if isinstance(error.__cause__ or error.__context__, FileNotFoundError):
+            error.replace_hint(Text("If the node has not joined a chain yet, run ledgerctl node join"))
+        raise
     return genesis_from_json(data, where=str(config.genesis))
 
 

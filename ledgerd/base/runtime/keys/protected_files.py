@@ -102,7 +102,7 @@ def unlock(path: Path, data: bytes) -> Unlocked:
             if (unlocked := _try_passphrase(data, passphrase, marker_data)) is not None:
                 return unlocked
             tried.append(passphrase)
-        is_right = any(envelope.decrypt(marker_data or b"", passphrase) is not None for passphrase in tried)
+        is_right = marker_data is not None and any(envelope.decrypt(marker_data, each) is not None for each in tried)
         if has_directory_salt and is_right:
             raise PassphraseError("the encrypted file is damaged", where=str(path), hint="Restore it from a backup")
         source = source_for(path)

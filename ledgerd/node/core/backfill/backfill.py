@@ -142,6 +142,7 @@ class Backfill:
         """Run until the backfill is complete. Failures are logged, and the work is tried again."""
         was_backfilling = read_held_blocks(self._store).is_backfilling
         logged_s = None
+        has_failed = False
         while True:
             try:
                 held = read_held_blocks(self._store)
@@ -155,7 +156,10 @@ class Backfill:
                     logged_s = time.monotonic()
                 await self.fill_next_group()
             except LedgerError as error:
-                await self._note_problem(error)
+                # Right after the start, no peer has connected yet.
+                if has_failed or not isinstance(error, BlocksUnavailable):
+                    await self._note_problem(error)
+                has_failed = True
                 await asyncio.sleep(self._retry_s)
         if was_backfilling:
             get_log("backfill").info("backfill complete", first_height=held.first_height)
