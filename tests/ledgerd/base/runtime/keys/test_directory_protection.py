@@ -183,3 +183,10 @@ def test_no_module_handles_a_private_key_without_the_key_module():
             if names & KEY_CALLS and not names & GATEWAYS:
                 bypassing.add(str(path.relative_to(ROOT / "ledgerd")))
     assert bypassing - KEY_HANDLERS.keys() == set()
+
+
+def test_a_wrong_passphrase_for_a_governance_key_is_not_called_damage(phrases, home):
+    protect(phrases, home)
+    phrases.give("first", "other")
+    with pytest.raises(PassphraseError, match="wrong passphrase"):
+        read_key(home / "govern.pem", is_dev=False)
