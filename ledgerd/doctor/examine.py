@@ -116,8 +116,8 @@ def _check_gap(about: str, gap: SpoolGap) -> DoctorFinding:
         return bad("agent", about, what, todo)
     what = f"restored from a backup that lacks the CDRs from {format_time(gap.from_ms)} to {format_time(gap.until_ms)}"
     todo = (
-        "Followed files, files in done/, databases and Kafka topics are reread automatically. Resend the CDRs of this "
-        f"interval that were posted, fed, deleted after reading, or sent by HEP or RADIUS. {confirm}"
+        "Followed files, files in done/, databases and Kafka topics are reread automatically. Resend the CDRs that "
+        f"were posted, imported, fed, deleted after reading, or sent by HEP or RADIUS in this interval. {confirm}"
     )
     return warn("agent", about, what, todo)
 

@@ -339,7 +339,7 @@ class NodeSource(ExportSource):
                 raise _unreachable(self._url, error) from None
             hint = ""
             if error.code == ArchiveUnavailable.code:
-                hint = "Alternatively, stop the node and audit its data directory"
+                hint = "The blocks that the node has can also be audited in its data directory, once it is stopped"
             elif error.status == http.HTTPStatus.NOT_FOUND:
                 hint = "Use the node's API address, not its peer address"
             text = f"{error.status} {error.problem.get('detail', error.what)}"
