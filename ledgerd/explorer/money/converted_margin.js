@@ -19,8 +19,9 @@ export const readConvertedMargin = ({ first, last }, signal) =>
     () => null,
   );
 
-/** Return the margin of a report, or what is needed to have one. @param {any} report */
+/** Return the margin of a report, or what is needed to have one. @param {any} report undefined while it is loading */
 export function convertedMargin(report) {
+  if (report === undefined) return muted("Loading…");
   if (!report) return h("a", { href: viewUrl("traffic", {}) }, "See Traffic");
   const { total, currency, first_day: from, last_day: until } = report;
   if (total.lacks_exchange_rate) return h("a", { href: viewUrl("exchange-rates", {}) }, "Set exchange rates");

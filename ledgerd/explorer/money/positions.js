@@ -139,7 +139,7 @@ const TOTAL_COLUMNS = TILES.flatMap(({ title, fields }) =>
 );
 
 /** Return the totals of each currency, in a row for each direction, with the margin of the days in the charts. */
-export function totalsTable({ totals, days }, traffic = null) {
+export function totalsTable({ totals, days }, traffic) {
   const used = usedColumns(totals, TOTAL_COLUMNS);
   if (!used.length) return null;
   const marginIn = (currency) => {

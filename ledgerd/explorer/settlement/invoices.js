@@ -175,7 +175,7 @@ function resultPanels({ check, outcome }, session, retry, show) {
       { class: "note" },
       `Checked by ${check.checked_by}, ${utcMinute(check.checked_ms)}. `,
       check.resolved_by ? `Resolved by ${check.resolved_by}, ${utcMinute(check.resolved_ms)}. ` : "",
-      findings?.package_note ??
+      (findings && check.is_booked ? "" : findings?.package_note) ??
         (check.is_erased
           ? "The findings and the dispute package were deleted by an erasure. Check the file again to replace them."
           : `The findings and the dispute package require ${tokenWith("settle private")}.`),

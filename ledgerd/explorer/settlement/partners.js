@@ -75,7 +75,7 @@ export function mountPartners(page, firstStatus, signal, mayEdit) {
   /** @type {any[]} */
   let proposals = [];
   /** @type {any} Traffic's report, if calls are billed in several currencies */
-  let traffic = null;
+  let traffic;
   /** @type {string | null} */
   let interruptedDay = null;
   let isCurrent = false;

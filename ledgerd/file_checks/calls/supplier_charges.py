@@ -158,6 +158,12 @@ class SupplierCharges:
             WHERE charge > 0 AND rowid IN ({rows})""").fetchall()
         return count, charge // self._scale // UNITS_PER_CALL_UNIT
 
+    def repeated(self) -> tuple[int, int]:
+        """Return the number and the charges of their rows that charge for a call again."""
+        ((count, charge),) = self._db.execute("""SELECT count(*), coalesce(sum(charge), 0) FROM theirs_text
+            WHERE charge > 0 AND rowid IN (SELECT row FROM theirs_twice)""").fetchall()
+        return count, charge // self._scale // UNITS_PER_CALL_UNIT
+
     def guesses(self, currency: str) -> list[Guess]:
         """Return the guesses about the charges. currency: that of the rate deck."""
         if not self._candidates:

@@ -81,6 +81,7 @@ class CheckedFiles:
         days: the first and last day of the period; None if there are no answered calls.
         lacks_period: the invoice states no period, so all calls are included.
         other_charges: what the invoice charges besides ``amount_theirs``, without tax and earlier balances.
+        repeated: their rows that charge for a call again, which are in neither amount; None beside an invoice.
     """
 
     files: PricedFiles
@@ -98,6 +99,7 @@ class CheckedFiles:
     days: tuple[date, date] | None
     lacks_period: bool = False
     other_charges: int = 0
+    repeated: Usage | None = None
 
     @property
     def has_rates(self) -> bool:
@@ -207,6 +209,7 @@ def _from_comparison(result: ComparisonReport) -> CheckedFiles:
     if any(rest):
         reasons = round_reasons([], rest[0] - rest[1], TOTAL_PLACES)
         lines.append(Line("Rounding", (), Usage(None, None, rest[0]), Usage(None, None, rest[1]), tuple(reasons)))
+    repeats, repeated_amount = files.charges.repeated() if files.charges and has_charges(files) else (0, 0)
     first, last = files.first_row("SELECT min(time)::DATE, max(time)::DATE FROM page_call")
     return CheckedFiles(
         files=files,
@@ -222,6 +225,7 @@ def _from_comparison(result: ComparisonReport) -> CheckedFiles:
         decimals=TOTAL_PLACES,
         zone=zone,
         days=first and (first, last),
+        repeated=Usage(repeats, None, repeated_amount) if repeats else None,
     )
 
 
@@ -243,8 +247,12 @@ def _group_by_destination(files: PricedFiles) -> None:
 def _destination_lines(files: PricedFiles) -> list[Line]:
     """Return the totals of each destination, the largest difference first, and renumber ``page_call`` to match."""
     reasons = _destination_reasons(files)
-    rows = files.db.execute("""SELECT line, any_value(name), count(their_seconds), coalesce(sum(their_seconds), 0),
-            coalesce(round(sum(their_amount)), 0)::BIGINT, count(seconds), coalesce(sum(seconds), 0),
+    # If their file has billed durations, the minutes of a line are comparable only with our billed ones.
+    is_nearer = "abs(their_seconds - billed) < abs(their_seconds - seconds)"
+    (is_billed,) = files.first_row(f"SELECT avg(({is_nearer})::INT) > 0.5 FROM page_call WHERE billed <> seconds")
+    our_seconds = "coalesce(billed, seconds)" if is_billed else "seconds"
+    rows = files.db.execute(f"""SELECT line, any_value(name), count(their_seconds), coalesce(sum(their_seconds), 0),
+            coalesce(round(sum(their_amount)), 0)::BIGINT, count(seconds), coalesce(sum({our_seconds}), 0),
             coalesce(sum(amount), 0)
         FROM page_call JOIN (SELECT DISTINCT line, name FROM line_call) USING (line) GROUP BY line ORDER BY line""")
     lines = []

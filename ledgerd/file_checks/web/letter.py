@@ -75,6 +75,10 @@ def compose_letter(checked: CheckedFiles, details: WritePackage, calls: int, tod
         closing.append(f"Please {remedy}, or send us the call records and rates that support your charges.")
     elif differs:
         closing.append("Please review these differences against your records and let us know your findings.")
+    if checked.repeated is not None:
+        rows = format_count(checked.repeated.calls or 0, "repeated row")
+        amount = _money(checked, checked.repeated.amount)
+        closing.append(f"In addition to these figures, you charge {amount} for {rows}, which we do not accept.")
     if checked.open_subjects:
         closing.append(f"Our figures are provisional. We have yet to confirm: {', '.join(checked.open_subjects)}.")
     enclosures = f"Enclosures: workbook.xlsx (all lines and daily totals), calls.csv ({format_count(calls, 'call')})"

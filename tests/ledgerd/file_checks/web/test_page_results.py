@@ -78,9 +78,21 @@ def test_the_letter_accuses_only_calls_that_were_not_billed_as_agreed(worker, co
         "Mobile": different,
         "=London": [],
     }
+    (london,) = (line for line in findings.lines if line.name == "=London")
+    assert london.cells[2] == london.cells[3]
     letter, _, calls = package_of(worker)
     assert "We therefore dispute 0.24 EUR" in letter
     assert (letter.count("1 call that you recorded"), "Mobile" in letter, len(calls)) == (1, False, 20)
+
+
+def test_the_letter_names_a_call_that_is_charged_twice(worker):
+    calls = [[f"id-{n}-4f9a2c71be", f"2026-12-10 08:{n}0:00Z", f"+44770090{n:04}", 60 * (n + 1)] for n in range(6)]
+    charged = [[*call, f"{call[3] / 100:.2f}"] for call in calls]
+    write("ours.csv", [["call id", "answer", "called", "billsec"], *calls])
+    write("theirs.csv", [["call id", "answer", "called", "billsec", "charge"], *charged, charged[1]])
+    write("rates.csv", [["prefix", "rate (EUR)", "increment"], ["447", 0.6, "60/60"]])
+    worker.answer(RunCheck(FILES, Choices()))
+    assert "you charge 1.20 EUR for 1 repeated row" in package_of(worker)[0]
 
 
 def write_calls(seed, *, has_increments=True):
