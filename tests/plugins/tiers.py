@@ -106,11 +106,17 @@ ADDED_TESTS = {
 COSTLY_UNIT_TESTS = (
     "tests/ledgerd/audit/reference/test_differential.py::test_both_agree_on_mutants_of_chains",
     "tests/ledgerd/carrier/billing/sums/test_day_trees.py::test_only_days_whose_calls_have_changed_are_hashed_again",
+    "tests/ledgerd/carrier/duplicates/test_zone_copies.py",
     "tests/ledgerd/carrier/settlement/statements/test_honest_statements.py",
     "tests/ledgerd/carrier/traffic/test_views.py",
+    "tests/ledgerd/file_checks/exports/test_directions.py",
     "tests/ledgerd/file_checks/exports/test_partial_records.py",
     "tests/ledgerd/intake/agent/test_crashes.py",
     "tests/ledgerd/intake/vault/old_rows/test_release_1_3.py",
+    "tests/ledgerd/intake/vault/old_tables/test_party_index.py",
+    "tests/ledgerd/intake/vault/test_vault_model.py::test_a_killed_vault_shows_the_state_before_or_after_the_operation",
+    "tests/ledgerd/rating/decks/workbook/test_origins.py",
+    "tests/ledgerd/rating/schedule/test_schedule.py::test_any_uploads_corrections_and_undos_give_the_rates_of_the_model",
 )
 """Files and tests that take several seconds each. Continuous integration runs them, and the default tier does not."""
 ONE_CASE_BY_DEFAULT = (
