@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import io
 import itertools
 from contextlib import closing, suppress
 
@@ -21,6 +22,8 @@ from ledger.storage.rebuilt_rows import begin_rebuild, replace_rows
 from ledger.storage.store import KeySpace, MemoryStore, WriteBatch, space_range
 from ledger.transaction import Transaction
 from ledger.util.time_units import DAY_MS
+from ledgerd.node.backup.backup import restore_single_backup, write_backup
+from ledgerd.node.backup.backup_file import BackupReader
 from ledgerd.node.core.backfill.goal import has_dropped_history
 from ledgerd.node.core.backfill.progress import backfill_status
 from p2p.messages import Bodies, Headers, Transactions
@@ -274,6 +277,25 @@ async def test_without_the_old_index_no_transaction_is_fetched(tmp_path):
     node = repaired(tmp_path)
     await node.new_backfill().run()
     assert node.requests["GetBodies"] > node.requests["GetTransactions"] == 0
+    await node.check_equal_to_full_node()
+    assert node.audit().ok
+
+
+@pytest.mark.parametrize("writes", [0, 2, 5])
+async def test_a_backup_from_the_middle_of_a_repair_passes_its_audit_and_continues(writes, tmp_path):
+    node = repaired(tmp_path)
+    node.writes_left = writes
+    with pytest.raises(Killed):
+        await node.new_backfill().run()
+    node.store.close()
+    file = io.BytesIO()
+    assert write_backup(node.path, file, with_chain=True, now_ms=node.cluster.now_ms) == []
+    node.path, node.writes_left = tmp_path / "restored", None
+    restore_single_backup(BackupReader(io.BytesIO(file.getvalue()), name="backup"), node.path)
+    assert (report := node.audit()).ok, report.sentence()
+    node.store = LevelStore(node.path)
+    node.peer = node.cluster.add(node.store)
+    await node.new_backfill().run()
     await node.check_equal_to_full_node()
     assert node.audit().ok
 
