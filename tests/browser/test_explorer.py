@@ -438,4 +438,5 @@ async def test_hidden_page_sends_no_requests_until_it_is_visible(page: Page, nod
         await page.evaluate("delete document.hidden; document.dispatchEvent(new Event('visibilitychange'))")
     await expect(page.locator("#live")).to_have_text("live")
     asked_for = {url.rpartition("/")[2].partition("?")[0] for url in asked}
-    assert {"events", "explore"} <= asked_for <= {"events", "explore", "status", "figures"}
+    status_line = {"status", "peers", "producers"}
+    assert {"events", "explore"} <= asked_for <= {"events", "explore", "figures", *status_line}

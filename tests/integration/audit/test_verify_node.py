@@ -192,7 +192,7 @@ async def test_node_joined_from_a_snapshot_is_refused_with_a_hint() -> None:
     async with TestServer(make_app(node, ApiParts(now_ms=node.clock))) as server:
         with pytest.raises(StoreError, match=f"joined from a snapshot at block {joined} .* all blocks") as refused:
             await asyncio.to_thread(NodeSource, str(server.make_url("")).rstrip("/"))
-    assert "audit its data directory" in refused.value.hint
+    assert "can also be audited in its data directory" in refused.value.hint
 
 
 def test_peer_port_is_refused_as_a_chain_source(node: Node) -> None:
