@@ -14,6 +14,10 @@ PROCESS_TESTS = ("tests/integration/", "tests/browser/")
 OTHER_THAN_UNIT_TESTS = (*PROCESS_TESTS, "tests/fuzzing/", "tests/simulation/")
 SIMULATIONS = "tests/simulation/test_schedules.py"
 UPGRADE = "tests/integration/cluster/test_upgrade_and_rollback.py::test_upgrade_and_rollback_under_load_lose_no_record"
+UPGRADE_IN_TURN = (
+    "tests/integration/carrier/test_upgrade_in_turn.py"
+    "::test_held_calls_a_dispute_and_balances_survive_upgrades_under_load"
+)
 JOURNEYS = (
     # The README's cluster, audited with ledger-verify.
     "tests/integration/cluster/test_development_network.py::test_a_record_is_final_on_each_node_and_another_after_one_has_stopped",
@@ -90,7 +94,8 @@ CI_TESTS = (
     "tests/browser/service/test_traffic.py",
     # The latest upgrade, and the stored data of every release.
     UPGRADE,
-    "tests/integration/carrier/test_upgrade_in_turn.py",
+    f"{UPGRADE_IN_TURN}[1.1.0]",
+    f"{UPGRADE_IN_TURN}[{LATEST_RELEASE}]",
     "tests/integration/carrier/settlement/test_upgrade_from_1_0_0.py",
     "tests/integration/upgrades/from_1_3/test_spool_and_counts.py",
     "tests/integration/upgrades/from_1_4/test_held_and_listed_calls.py",
