@@ -257,7 +257,8 @@ def test_backfilling_unverified_headers_is_detected(monkeypatch: pytest.MonkeyPa
 def test_serving_damaged_transactions_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(SegmentedStore, "body", SegmentedStore.read_unchecked)
     monkeypatch.setattr(SegmentedStore, "is_undamaged", lambda _self: True)
-    assert re.search("serves a transaction|returns the wrong data", first_violation(ALL_FAULTS, archiving=True))
+    violation = first_violation(ALL_FAULTS, archiving=True, known_seed=18)
+    assert re.search("serves a transaction|returns the wrong data", violation)
 
 
 def test_unrepaired_damage_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -270,7 +271,7 @@ def test_unrepaired_damage_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_accepting_unverified_snapshot_records_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshot_records, "verify_day", lambda *_: None)
-    violation = first_violation(frozenset({Fault.BYZANTINE}), archiving=True, known_seed=10)
+    violation = first_violation(frozenset({Fault.BYZANTINE}), archiving=True, known_seed=43)
     assert re.search("has a different record index|rejects a block of honest .* already in the chain", violation)
 
 
