@@ -23,7 +23,7 @@ from ledger.util.time_units import HOUR_MS
 from ledgerd.carrier.billing.legs.partner_records import RecordToMatch
 from ledgerd.carrier.statements.hourly_parts import HourlyParts, pack, unpack
 from ledgerd.intake.vault.call_destinations import CallDestinations, DestinationQuery
-from ledgerd.intake.vault.vault import RoutedRecords, Vault
+from ledgerd.intake.vault.vault import RecordPosition, RoutedRecords, Vault
 
 BATCH_RECORDS: Final = 2_000
 """How many records are read at once. New calls wait for the vault meanwhile."""
@@ -72,7 +72,8 @@ class SortedNumbers:
         rows = defaultdict[tuple[str, int], list[_Row]](list)
         for start in range(0, len(records), BATCH_RECORDS):
             batch = records[start : start + BATCH_RECORDS]
-            routes, callees, call_ids = self._vault.routed_records([record.record_key for record in batch])
+            keys = [record.record_key for record in batch]
+            routes, callees, call_ids = self._vault.routed_records(keys, list(map(_position_of, batch)))
             for record in batch:
                 key = record.record_key
                 # Incomplete records are left out, because a resent CDR may still complete them.
@@ -93,3 +94,8 @@ class SortedNumbers:
         except InvalidTag:
             return []
         return [] if packed is None else _decode(unpack(packed))
+
+
+def _position_of(record: RecordToMatch) -> RecordPosition:
+    tx_id, _, index = record.place.partition("/")
+    return RecordPosition(record.record_key, bytes.fromhex(tx_id), int(index))

@@ -75,7 +75,7 @@ from ledgerd.intake.vault.private_parts import (
     RecordFields,
     leaf_hashes_of,
 )
-from ledgerd.intake.vault.record_lookup import RecordLookup
+from ledgerd.intake.vault.record_lookup import Located, RecordLookup
 from ledgerd.intake.vault.segments.reader import CheckedPiece, SegmentReader
 from ledgerd.intake.vault.segments.writer import RowPosition, SegmentWriter
 from ledgerd.intake.vault.vault_files import ALL_MONTHS, PAGE_BYTES, MonthRange, VaultFiles, freeze
@@ -324,10 +324,10 @@ class Vault:
         with self._lock, self._converted_errors():
             return self._segments.check_piece(segment, number)
 
-    def routed_records(self, record_keys: Sequence[bytes]) -> RoutedRecords:
-        """Return what settlement needs of the records that the vault has."""
+    def routed_records(self, record_keys: Sequence[bytes], positions: Sequence[RecordPosition] = ()) -> RoutedRecords:
+        """Return what settlement needs of the records that the vault has. Their positions make the search faster."""
         with self._lock, self._converted_errors():
-            rows = self._lookup.locate_with_routes(self._files.numbers.find(record_keys))
+            rows = self._locate_with_routes(record_keys, positions)
             callees, call_ids = self._lookup.parties(rows, ["callee", "call_id"])
             return RoutedRecords({row.record_key: row.routes for row in rows}, callees, call_ids)
 
@@ -336,25 +336,27 @@ class Vault:
     ) -> tuple[dict[bytes, str], dict[bytes, bytes], dict[bytes, bytes]]:
         """Return the result of ``routes_of``, and the callers and the callees that were not erased."""
         with self._lock, self._converted_errors():
-            # The records of a transaction usually have consecutive numbers, so the index is asked for only one of them.
-            # If the record at index 3 has the number 503, that at index 7 probably has 507.
-            sample_by_tx = {record.tx_id: record for record in records}
-            sample_by_key = {sample.record_key: sample for sample in sample_by_tx.values()}
-            first_number_by_tx: dict[bytes, int] = {}
-            for number, key in self._files.numbers.find(sample_by_key):
-                sample = sample_by_key[key]
-                first_number_by_tx[sample.tx_id] = number - sample.index
-            guesses = [
-                (first_number_by_tx.get(record.tx_id, 0) + record.index, record.record_key) for record in records
-            ]
-            rows = self._lookup.locate_with_routes(guesses)
-
-            # A wrong guess finds nothing, because the key must match too. Those records are looked up in the index.
-            missed_keys = {record.record_key for record in records}.difference([row.record_key for row in rows])
-            rows += self._lookup.locate_with_routes(self._files.numbers.find(missed_keys))
-
+            rows = self._locate_with_routes([record.record_key for record in records], records)
             callers, callees = self._lookup.parties(rows, ["caller", "callee"])
             return {row.record_key: row.routes for row in rows}, callers, callees
+
+    def _locate_with_routes(self, record_keys: Sequence[bytes], positions: Sequence[RecordPosition]) -> list[Located]:
+        rows = self._lookup.locate_with_routes(self._guess_numbers(positions)) if positions else []
+        # A wrong guess finds nothing, because the key must match too. Those records are looked up in the index.
+        missed_keys = set(record_keys).difference([row.record_key for row in rows])
+        return rows + self._lookup.locate_with_routes(self._files.numbers.find(missed_keys))
+
+    def _guess_numbers(self, records: Sequence[RecordPosition]) -> list[tuple[int, bytes]]:
+        """Return the probable number and the key of each record."""
+        # The records of a transaction usually have consecutive numbers, so the index is asked for only one of them.
+        # If the record at index 3 has the number 503, that at index 7 probably has 507.
+        sample_by_tx = {record.tx_id: record for record in records}
+        sample_by_key = {sample.record_key: sample for sample in sample_by_tx.values()}
+        first_number_by_tx: dict[bytes, int] = {}
+        for number, key in self._files.numbers.find(sample_by_key):
+            sample = sample_by_key[key]
+            first_number_by_tx[sample.tx_id] = number - sample.index
+        return [(first_number_by_tx.get(record.tx_id, 0) + record.index, record.record_key) for record in records]
 
     def store_routes(self, routes: Mapping[bytes, str]) -> None:
         """Replace the routes of records, by record key, durably."""

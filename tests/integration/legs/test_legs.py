@@ -50,7 +50,9 @@ def alpha(tmp_path):
 def read_back(monkeypatch):
     """The keys of the records that are looked up in a vault."""
     keys, look_up = [], Vault.routed_records
-    monkeypatch.setattr(Vault, "routed_records", lambda vault, wanted: keys.extend(wanted) or look_up(vault, wanted))
+    monkeypatch.setattr(
+        Vault, "routed_records", lambda vault, wanted, *rest: keys.extend(wanted) or look_up(vault, wanted, *rest)
+    )
     return keys
 
 

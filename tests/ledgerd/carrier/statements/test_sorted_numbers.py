@@ -1,6 +1,7 @@
 """The numbers that a closing copies from the vault are encrypted, and never outlast a change of the vault."""
 
 from contextlib import closing
+from itertools import permutations
 from types import SimpleNamespace
 
 import pytest
@@ -14,7 +15,10 @@ from ledgerd.intake.vault.key_files import month_of
 from ledgerd.intake.vault.vault import RecordPosition, RoutedRecords, Vault
 from tests.ledgerd.intake.vault.vault_kit import CALLEE, DECEMBER_MS, NOVEMBER_MS, SECRET, entry, forget, key
 
-RECORDS = [SimpleNamespace(partner="beta", record_key=key(number), recorded_ms=NOVEMBER_MS) for number in (1, 2)]
+RECORDS = [
+    SimpleNamespace(partner="beta", record_key=key(number), place=f"ab/{number}", recorded_ms=NOVEMBER_MS)
+    for number in (1, 2)
+]
 CHANGES = {
     "erased party": lambda vault: forget(vault, CALLEE),
     "erased month": lambda vault: vault.erasure.erase_month(month_of(NOVEMBER_MS), reason="old", now_ms=DECEMBER_MS),
@@ -43,6 +47,14 @@ def test_the_copy_equals_the_vault_while_calls_arrive_and_is_encrypted(vault, nu
     assert numbers.read("beta", RECORDS) == vault.routed_records([key(1), key(2)])
     (stored,) = numbers._parts.read("beta", NOVEMBER_MS // HOUR_MS)
     assert CALLEE[1:].encode() not in stored
+
+
+def test_positions_never_change_the_records_that_are_found(vault):
+    keys = [key(1), key(2), key(3)]
+    expected = vault.routed_records(keys)
+    assert expected.callees.keys() == {key(1), key(2)}
+    for indexes in permutations(range(4), 3):
+        assert vault.routed_records(keys, list(map(RecordPosition, keys, [b"t" * 32] * 3, indexes))) == expected
 
 
 @pytest.mark.parametrize("change", CHANGES)
