@@ -26,7 +26,6 @@ sys.path.insert(0, str(ROOT / "scripts"))
 from benchmarks import aged_chain, finality, frames, rules, traffic, turns, way_documents  # noqa: E402
 from benchmarks import calls as call_rates  # noqa: E402
 from benchmarks.__main__ import PARTS, PUBLISHED  # noqa: E402
-from benchmarks.closing import Month, split_cost  # noqa: E402
 from benchmarks.figures_file import add_run  # noqa: E402
 from benchmarks.load import percentile  # noqa: E402
 from benchmarks.processes import run_python  # noqa: E402
@@ -35,6 +34,7 @@ from benchmarks.scale import SIZE_VARIABLE, SMOKE_VARIABLE  # noqa: E402
 from benchmarks.side_by_side import Group, Measured, figures_of, print_groups  # noqa: E402
 from harness.synthetic_records import Traffic, generate_records  # noqa: E402
 from manual import figures as published  # noqa: E402
+from manual import month_tables  # noqa: E402
 
 from ledger.cdr import CallRecord, QualityMethod, record_key_of  # noqa: E402
 from ledger.codec import decode, encode  # noqa: E402
@@ -77,33 +77,36 @@ def test_json_output_has_the_keyed_figures_and_how_they_were_measured(monkeypatc
 
 def test_tables_show_the_latest_run_of_each_module(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(SMOKE_VARIABLE, "1")
-    document = add_run({}, "closing", [Figure("closing_statement_ms", "", 1, "ms")])
+    document = add_run({}, "wholesale", [Figure("wholesale_steady_us", "", 1, "ms")])
     document = add_run(document, "peers", [Figure("peer_tessera_records_per_s", "", 98_765, "/s")])
     monkeypatch.delenv(SMOKE_VARIABLE)
     monkeypatch.setenv(SIZE_VARIABLE, "0.5")
-    document = add_run(document, "closing", [Figure("closing_call_us", "", 412.6, "us", is_disturbed=True)])
+    document = add_run(document, "wholesale", [Figure("wholesale_call_us", "", 412.6, "us", is_disturbed=True)])
     (tmp_path / published.FILE_NAME).write_text(json.dumps(document))
     page = tmp_path / "page.md"
-    assert published.part_table("closing", page).splitlines()[2:] == [
-        "| CPU time to preview and close a call | 0.413 ms |"
-    ]
+    assert published.part_table("wholesale", page).splitlines()[2:] == ["| CPU time for a call in a burst | 0.413 ms |"]
     assert published.part_table("wan", page) == published.NOT_MEASURED
     (row,) = published.peers_table(page).splitlines()[2:]
     assert row.startswith("| Tessera | 98,800 | - | - | - |")
     origin, *caveats = published.conditions_list(page).splitlines()
     assert origin.endswith(": all figures.")
     assert caveats == [
-        "- With `--size 0.5`: `closing`.",
-        "- With other load on the machine: `closing`.",
+        "- With `--size 0.5`: `wholesale`.",
+        "- With other load on the machine: `wholesale`.",
         "- **Not meaningful**, because measured with `--smoke`: `peers`.",
     ]
 
 
-def test_closing_separates_the_cost_of_a_statement_from_that_of_a_call() -> None:
-    quiet = Month(statements=46, calls=5_000, preview_s=0, closing_s=0, backup_s=0, audit=None)
-    busy = quiet._replace(statements=53, calls=97_000)
-    costs_s = [0.2 * month.statements + 0.0004 * month.calls for month in (quiet, busy)]
-    assert split_cost(quiet, busy, *costs_s) == pytest.approx((0.2, 0.0004))
+def test_sizing_multiplies_the_large_month_by_at_most_a_hundred(tmp_path: Path) -> None:
+    figures = {f"month_{job}_s": 360 for job in month_tables.JOBS}
+    figures |= {"month_attempts": 3_000_000, "month_call_bytes": 700, "month_preview_s": 9}
+    (tmp_path / "develop").mkdir()
+    (tmp_path / "develop" / published.FILE_NAME).write_text(json.dumps(figures))
+    head, _, *rows = month_tables.sizing_table(tmp_path / "operate" / "page.md").splitlines()
+    assert head == "| attempts a day | 100,000, as run | 1,000,000 | 3,000,000 | 10,000,000 |"
+    assert "| the preview of the closing | 9 s | 90 s | 4.5 minutes | 15 minutes |" in rows
+    assert "| the closing | 6 minutes | 60 minutes | 3 hours | 10 hours |" in rows
+    assert rows[-1].endswith("| 2.1 GB | 21 GB | 63 GB | 210 GB |")
 
 
 def test_the_table_shows_ratios_to_the_ceilings_of_the_run() -> None:

@@ -39,9 +39,8 @@ PARTS = {
     "wholesale_partners": {"wholesale_partners": 3_600},
     "wholesale_file": {"wholesale_file": 7_200},
     "wholesale_cgrates": {"wholesale_cgrates": 1_800},
-    "closing": {"closing": 1_800},
+    "large_month": {"large_month": 14_400},
     "growth": {"growth": 3_600},
-    "sizing": {"sizing": 10_800},
     "workers": {"workers": 2_400},
     "partners": {"partners": 1_200, "start_page": 1_800},
     "traffic_page": {"traffic_page": 1_800},
@@ -79,7 +78,7 @@ PARTS = {
 PUBLISHED = (
     *("ceilings", "four_nodes", "single_records", "finality", "audit_chain", "reference", "receipts"),
     *("wan_good", "wan_outages", "wan_loss", "wan_ten_nodes", "way", "steady_posts"),
-    *("wholesale", "closing", "wholesale_cgrates", "peers", "years", "live_chain"),
+    *("wholesale", "large_month", "wholesale_cgrates", "peers", "years", "live_chain"),
 )
 """The modules whose figures are in the manual. The others are probes for developers."""
 OTHERS_SHARE_MAX = 0.1

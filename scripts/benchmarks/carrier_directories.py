@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Final
 
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.installation.creation import create_carrier
@@ -12,10 +13,13 @@ from ledgerd.intake.cdr.trunks.assigned import Trunk
 from ledgerd.setup.founding import Founder, make_genesis
 from ledgerd.setup.free_ports import HOST, free_ports
 
+HUB: Final = "hub"
+"""The name of the carrier, and of its directory."""
+
 
 def make_carriers(folder: Path, partners: int) -> list[Carrier]:
     """Return the hub and its partners, each of which has a chain with it."""
-    names = ["hub", *(f"partner-{number}" for number in range(partners))]
+    names = [HUB, *(f"partner-{number}" for number in range(partners))]
     addresses = iter(f"{HOST}:{port}" for port in free_ports(3 * len(names)))
     carriers = []
     for name, listen, api, agent in zip(names, addresses, addresses, addresses, strict=True):

@@ -28,7 +28,7 @@ from harness.reference_carrier.traffic import Call
 
 from benchmarks.carrier_pair import until
 from benchmarks.partners import serving
-from benchmarks.processes import Run, rss_bytes, run_python
+from benchmarks.processes import Run, largest_rss_bytes, run_python
 from benchmarks.scale import scaled
 from benchmarks.wholesale_service import SHAPE, WholesaleService
 from ledger.util.time_units import DAY_MS, HOUR_MS
@@ -81,7 +81,7 @@ class Cost(NamedTuple):
     cpu_s: float
     """Of the service, its processes and any command."""
     peak_mb: float
-    """Of the service."""
+    """Of the service's largest process."""
     wall_s: float
     """Until its result was there."""
 
@@ -118,12 +118,15 @@ class MonthsService(WholesaleService):
         self._clock = _shared_clock()
         self._clock.set(FIRST_CALL_MS)
         super().__init__(folder, FIRST_WEEK, partners)
-        # Under a clock that jumps, the monthly scrub would always be late, and take a tenth of a core to catch up.
-        with self.carrier.settings_file.open("a") as settings:
-            settings.write('\n[node]\nscrub_interval = "3650d"\n')
         self.partners = partners
         self.model = Model(self.calls)
         self.time_ms = FIRST_CALL_MS
+
+    def _install(self, shape: Shape) -> None:
+        super()._install(shape)
+        # Under a clock that jumps, the monthly scrub would always be late, and take a tenth of a core to catch up.
+        with self.carrier.settings_file.open("a") as settings:
+            settings.write('\n[node]\nscrub_interval = "3650d"\n')
 
     @contextmanager
     def started(self) -> Iterator[None]:
@@ -157,6 +160,10 @@ class MonthsService(WholesaleService):
     def wait_until_recorded(self) -> None:
         """Wait until all calls are on the chain."""
         until(self._is_recorded, POLL_S)
+
+    def advance_clock(self, time_ms: int) -> None:
+        """Set the clock, unless it is already later."""
+        self._clock.set(max(time_ms, now_ms()))
 
     def pass_hours(self, hours: int) -> None:
         """Let time pass, so that the hourly upkeep is due."""
@@ -253,14 +260,14 @@ class MonthsService(WholesaleService):
 
         until(is_quiet)
 
-    def measure(self, task: Callable[[], object]) -> Cost:
-        """Do a task, and wait for the work that follows from it."""
+    def measure(self, task: Callable[[], object], *, is_settled: bool = True) -> Cost:
+        """Do a task. With ``is_settled``, also wait for the work that follows from it."""
         done = threading.Event()
-        samples = [rss_bytes(self.pid)]
+        samples = [largest_rss_bytes(self.pid)]
 
         def sample_memory() -> None:
             while not done.wait(0.1):
-                samples.append(rss_bytes(self.pid))
+                samples.append(largest_rss_bytes(self.pid))
 
         before_s = self.cpu_s() + _commands_cpu_s()
         began_s = time.monotonic()
@@ -268,7 +275,8 @@ class MonthsService(WholesaleService):
         try:
             task()
             wall_s = time.monotonic() - began_s
-            self.settle()
+            if is_settled:
+                self.settle()
         finally:
             done.set()
         return Cost(self.cpu_s() + _commands_cpu_s() - before_s, max(samples) / 1e6, wall_s)
@@ -277,12 +285,6 @@ class MonthsService(WholesaleService):
 def _commands_cpu_s() -> float:
     usage = resource.getrusage(resource.RUSAGE_CHILDREN)
     return usage.ru_utime + usage.ru_stime
-
-
-def whole_shape() -> Shape:
-    """Return the carrier with a deck for every week of the three months."""
-    today = MONTH_STARTS[-1] + timedelta(2)
-    return replace(FIRST_WEEK, today=today, days=(today - FIRST_WEEK.first_day).days - 2)
 
 
 @contextmanager

@@ -109,6 +109,16 @@ def rss_bytes(pid: int) -> int:
     return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * _PAGE_BYTES
 
 
+def largest_rss_bytes(pid: int) -> int:
+    """Return the most resident memory of a process, or of any that it has started."""
+    sizes = [rss_bytes(pid)]
+    for task in Path(f"/proc/{pid}/task").iterdir():
+        # A thread or a child may end while it is read.
+        with suppress(FileNotFoundError, ProcessLookupError):
+            sizes += [largest_rss_bytes(int(child)) for child in (task / "children").read_text().split()]
+    return max(sizes)
+
+
 def peak_bytes(pid: int) -> int:
     """Return the most memory of a process that has been resident so far."""
     return int(Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2].split()[0]) * 1024

@@ -21,13 +21,14 @@ from harness.reference_carrier.model import Model
 from harness.reference_carrier.partners import REGION, Partner, Shape
 from harness.reference_carrier.traffic import Call, Traffic
 
-from benchmarks.carrier_directories import make_carriers
+from benchmarks.carrier_directories import HUB, make_carriers
 from benchmarks.carrier_pair import WAIT_S, until
 from benchmarks.partners import POST_CALLS, serving, serving_here
 from benchmarks.processes import tree_cpu_s
 from benchmarks.scale import scaled, sized
 from ledger.util.time_units import HOUR_MS
 from ledgerd.base.runtime.clock import now_ms
+from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.intake.agent.inputs.file_feed import AgentConnection
 from ledgerd.remote import Client
 
@@ -63,17 +64,22 @@ class WholesaleService:
     """
 
     def __init__(self, folder: Path, shape: Shape, partners: Sequence[Partner]) -> None:
-        """Set the carrier up with all its partners and decks."""
-        (self.carrier,) = make_carriers(folder, 0)
-        self.carrier.agent_config.write_text(f'region = "{REGION}"\n')
+        """Open the carrier in a directory. If there is none, set it up with all its partners and decks."""
+        is_new = not (folder / HUB).exists()
+        self.carrier = make_carriers(folder, 0)[0] if is_new else Carrier.open(folder / HUB)
         self.api = Client(self.carrier.api_url, self.carrier.read_admin_token(), timeout_s=WAIT_S)
         self.traffic, self.pid, self.start_s = Traffic(shape, partners), 0, 0.0
         self._partners, self.calls, self._cdrs = partners, list[Call](), 0
         self.send: Callable[[Sequence[bytes]], None] = self._post_cdrs
+        if is_new:
+            self._install(shape)
+
+    def _install(self, shape: Shape) -> None:
+        self.carrier.agent_config.write_text(f'region = "{REGION}"\n')
         # A worker process for each of hundreds of decks would take longer than the measurements.
         with patch(f"{_deck_reader_module()}.SMALL_TEXT_BYTES", 1 << 20), serving_here([self.carrier]):
             until(lambda: self.api.get("/v1/chains"))
-            for partner in partners:
+            for partner in self._partners:
                 add_partner(self.request, shape, partner)
             until(self.has_started)
             self.post(self.recent_calls(WARM_UP_CALLS))

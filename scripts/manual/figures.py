@@ -25,7 +25,7 @@ class Row(NamedTuple):
 
     def format_value(self, figures: dict[str, float]) -> str:
         """Return this row's figure with its unit."""
-        return f"{format_number(figures[self.key] * self.factor)} {self.unit}"
+        return f"{format_number(figures[self.key] * self.factor)} {self.unit}".rstrip()
 
 
 # A slot lasts a second in all these parts.
@@ -95,10 +95,10 @@ ROWS: Final = {
         Row("wholesale_call_bytes", "disk space for a call", "bytes"),
         Row("wholesale_rss_mb", "memory after the burst", "MB"),
     ],
-    "closing": [
-        Row("closing_statement_ms", "CPU time to preview and close a statement, without its calls", "ms"),
-        Row("closing_call_us", "CPU time to preview and close a call", "ms", 1e-3),
-        Row("closing_audit_call_us", "CPU time to audit a call, with the vault", "ms", 1e-3),
+    "large_month": [
+        Row("month_statements", "statements"),
+        Row("month_statement_calls", "answered calls of the largest statement"),
+        Row("month_call_bytes", "disk space for an attempt", "bytes"),
     ],
     "wholesale_cgrates": [
         Row("wholesale_simple_us", "CPU time for a call: `ledgerd serve`", "ms", 1e-3),
@@ -130,7 +130,7 @@ HEADLINES: Final = {
     "audit_records_per_s": "records that `ledger-verify` audits on one core",
     "wholesale_calls_per_s": "transit calls that `ledgerd serve` prices for both accounts, with 20 partners",
     "wholesale_call_bytes": "disk space for a transit call",
-    "closing_call_us": "CPU time for each call when the month's statements are closed",
+    "month_closing_s": "CPU time to close a month of three million attempts",
     "wholesale_simple_us": "CPU time to record and price a call without failovers",
     "wholesale_cgrates_postgresql_us": "the same for CGRateS, an open-source rating engine, with PostgreSQL",
     "wholesale_cgrates_us": "the same for CGRateS in memory",
@@ -140,22 +140,24 @@ HEADLINES: Final = {
 
 def part_table(part: str, page: Path) -> str:
     """Return the rows of a part that have been measured."""
-    figures = _read_figures(page)
+    figures = read_figures(page)
     rows = [(row.label, row.format_value(figures)) for row in ROWS[part] if row.key in figures]
     return table(("what", "measured"), rows) or NOT_MEASURED
 
 
 def headline_table(readme: Path) -> str:
     """Return the README's selection from the tables of the benchmarks page."""
-    figures = _read_figures(readme.parent / "docs" / "develop" / "benchmarks.md")
+    figures = read_figures(readme.parent / "docs" / "develop" / "benchmarks.md")
     by_key = {row.key: row for rows in ROWS.values() for row in rows}
+    # The benchmarks page has this one in its table of jobs.
+    by_key["month_closing_s"] = Row("month_closing_s", "", "s")
     rows = [(label, by_key[key].format_value(figures)) for key, label in HEADLINES.items()]
     return table(("on two cores, shared with the client", "measured"), rows)
 
 
 def peers_table(page: Path) -> str:
     """Return a row for each system that has been measured."""
-    figures = _read_figures(page)
+    figures = read_figures(page)
     rows = []
     for system, (name, promise) in SYSTEMS.items():
         values = [figures.get(f"peer_{system}_{column}") for column in COLUMNS]
@@ -166,7 +168,7 @@ def peers_table(page: Path) -> str:
 
 def conditions_list(page: Path) -> str:
     """Return where and when the figures were measured, and which runs were smaller or disturbed."""
-    runs = _read_figures(page).get("runs", {})
+    runs = read_figures(page).get("runs", {})
     by_origin = defaultdict[str, list[str]](list)
     by_caveat = defaultdict[str, list[str]](list)
     for module, run in runs.items():
@@ -190,5 +192,6 @@ def format_number(value: float) -> str:
     return f"{rounded:,.0f}" if abs(rounded) >= 100 else f"{rounded:g}"
 
 
-def _read_figures(page: Path) -> Any:
+def read_figures(page: Path) -> Any:
+    """Return the figures in the directory of a page."""
     return json.loads(page.with_name(FILE_NAME).read_bytes())

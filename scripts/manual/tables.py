@@ -6,7 +6,7 @@ import re
 from functools import partial
 from pathlib import Path
 
-from manual import figures, metrics, options
+from manual import figures, metrics, month_tables, options
 from manual.markup import DOCS, ROOT
 
 GENERATORS = {
@@ -18,6 +18,8 @@ GENERATORS = {
     "service metrics": partial(metrics.metrics_table, "service"),
     "benchmark conditions": figures.conditions_list,
     "headline figures": figures.headline_table,
+    "month jobs": month_tables.jobs_table,
+    "sizing": month_tables.sizing_table,
     "peers figures": figures.peers_table,
     **{f"{part} figures": partial(figures.part_table, part) for part in figures.ROWS},
 }

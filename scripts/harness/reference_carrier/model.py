@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from datetime import date
 from decimal import ROUND_HALF_UP, Decimal
 from math import ceil
@@ -51,7 +51,8 @@ class Model:
 
     def __init__(self, calls: Iterable[Call]) -> None:
         self.attempts, self.answered = Counter[Partner](), Counter[Partner]()
-        self._charges = defaultdict[Partner, list[tuple[date, str, Decimal]]](list)
+        self._charges = defaultdict[Partner, defaultdict[tuple[date, str], Decimal]](lambda: defaultdict(Decimal))
+        """Each partner's sums, by day and direction."""
         self.add(calls)
 
     def add(self, calls: Iterable[Call]) -> None:
@@ -61,24 +62,20 @@ class Model:
             for tariff in (call.customer, call.supplier) if call.talk_ms else ():
                 day = tariff.partner.day_of(call.setup_ms)
                 self.answered[tariff.partner] += 1
-                self._charges[tariff.partner].append((day, tariff.trunk.direction, price_of(call, tariff)))
-
-    def count_answered(self, partner: Partner, periods: Collection[str]) -> int:
-        """Return a partner's answered calls in some billing periods."""
-        return sum(period_of(partner, day) in periods for day, _, _ in self._charges[partner])
+                self._charges[tariff.partner][day, tariff.trunk.direction] += price_of(call, tariff)
 
     def balance(self, partner: Partner, first: date, last: date) -> Decimal:
         """Return what a partner owes for some days; negative if it is owed. Each direction is rounded by itself."""
         totals = {INCOMING: Decimal(0), OUTGOING: Decimal(0)}
-        for day, direction, price in self._charges[partner]:
+        for (day, direction), amount in self._charges[partner].items():
             if first <= day <= last:
-                totals[direction] += price
+                totals[direction] += amount
         return round_total(totals[INCOMING], partner.currency) - round_total(totals[OUTGOING], partner.currency)
 
     def balances(self, partner: Partner, first: date = date.min) -> dict[str, Decimal]:
         """Return the balance of each billing period that has one, for the calls from a day on."""
         days = defaultdict[str, set[date]](set)
-        for day, _, _ in self._charges[partner]:
+        for day, _ in self._charges[partner]:
             days[period_of(partner, day)].add(day)
         balances = {period: self.balance(partner, max(first, min(own)), max(own)) for period, own in days.items()}
         return {period: balance for period, balance in balances.items() if balance}

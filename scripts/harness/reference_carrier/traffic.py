@@ -106,8 +106,10 @@ class Call(NamedTuple):
 class Traffic:
     """Draws calls. A few partners and destinations have most of them."""
 
-    def __init__(self, shape: Shape, partners: Sequence[Partner]) -> None:
-        self._shape, self._random = shape, Random(shape.seed)  # noqa: S311 - test data
+    def __init__(self, shape: Shape, partners: Sequence[Partner], *, seed: str = "") -> None:
+        """A ``seed`` gives other calls than the shape's own, at the same rates."""
+        self._shape = shape
+        self._random = Random(seed or shape.seed)  # noqa: S311 - test data
         tariffs = [Tariff(shape, partner, trunk) for partner in partners for trunk in partner.trunks]
         self._customers = [tariff for tariff in tariffs if tariff.trunk.direction == INCOMING]
         self._suppliers = [tariff for tariff in tariffs if tariff.trunk.direction == OUTGOING]
