@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from ledgerd.carrier.erasures.routed_trunks import erase_routed_trunks, find_routed_trunks
 from ledgerd.carrier.trunks.seen_trunks import SeenTrunks
 from ledgerd.intake.cdr.mentions import MentionFinder
-from ledgerd.intake.vault.erasure_check import MentionSearch
+from ledgerd.intake.vault.erasure_search import MentionSearch
 from ledgerd.intake.vault.private_parts import LoggedErasure
 from ledgerd.intake.vault.stored_spellings import stored_spellings
 from ledgerd.intake.vault.vault import Vault

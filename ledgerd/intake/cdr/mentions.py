@@ -76,9 +76,18 @@ class MentionFinder:
             self._candidate = re.compile(host, re.IGNORECASE)
         self.is_searchable = bool(self._digits or self._address)
 
+    def may_be_in(self, text: bytes) -> bool:
+        """Return False only if neither ``find`` nor ``is_other_reading`` can find the party in any part of a text."""
+        has_other_reading = bool(self.other_reading) and self.other_reading.encode() in text
+        return has_other_reading or self._passes_quick_test(text)
+
+    def _passes_quick_test(self, text: bytes) -> bool:
+        # ``may_be_in`` needs patterns that ignore what surrounds a match: no anchors, and no lookaround.
+        return self._candidate.search(text) is not None or _has_escaped_digits(text)
+
     def find(self, document: bytes) -> Mention:
         """Return whether a document contains the party."""
-        if not self.is_searchable or not (self._candidate.search(document) or _has_escaped_digits(document)):
+        if not self.is_searchable or not self._passes_quick_test(document):
             return Mention.NO
         if self._address is not None:
             return Mention.YES if self._address.search(searchable_text(document)) else Mention.NO
@@ -159,7 +168,12 @@ def _unescape(document: bytes) -> bytes:
 
 
 def _has_escaped_digits(document: bytes) -> bool:
-    return b"\\u003" in document or b"&#" in document or re.search(rb"%3[0-9]", document) is not None
+    # Most texts have none of the first characters, and a single byte is found many times faster than a pattern.
+    return (
+        (b"\\" in document and b"\\u003" in document)
+        or (b"&" in document and b"&#" in document)
+        or (b"%" in document and re.search(rb"%3[0-9]", document) is not None)
+    )
 
 
 def _national_forms_of(party: str) -> tuple[set[str], set[str]]:

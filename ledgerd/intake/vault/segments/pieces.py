@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import secrets
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from itertools import accumulate, compress
 from operator import ne, sub
 from typing import Final, Generic, NamedTuple, TypeVar, cast
@@ -191,6 +191,23 @@ def search_piece(sealed: bytes, key: bytes, text: bytes, *, segment: int, first:
         if count in matches
     ]
     return Contents(records, body.former_parties)
+
+
+def rule_out_records(
+    sealed: bytes, key: bytes, may_match: Callable[[bytes], bool], *, segment: int, first: int
+) -> list[int]:
+    """Return the records of a piece whose values, joined by newlines, fail a test. Raises UnreadableBody.
+
+    may_match: must hold for a text if it holds for any part of it, because all records are first tested at once.
+    """
+    body = _decode(_decrypt_body(sealed, key, segment, first))
+    # Not the encoded body: its salts, hashes and lengths would look like escaped digits by chance.
+    texts = [b"\n".join(fields.values) for fields in body.fields]
+    numbers = accumulate(body.number_steps)
+    if not may_match(b"\n".join(texts)):
+        return list(numbers)
+    matches = list(map(may_match, texts))
+    return [number for number, count in zip(numbers, accumulate(body.are_new), strict=True) if not matches[count - 1]]
 
 
 def _decrypt_body(sealed: bytes, key: bytes, segment: int, first: int) -> bytes:

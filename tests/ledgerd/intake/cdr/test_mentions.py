@@ -47,3 +47,13 @@ LONDON = "+442079460777"
 )
 def test_mention(party, region, text, expected):
     assert MentionFinder(party, region).find(text.encode()) is expected
+    if expected:
+        assert MentionFinder(party, region).may_be_in(b"1%b1" % text.encode())
+
+
+def test_other_reading_with_different_digits_is_not_ruled_out():
+    """Argentina drops the mobile prefix 15 from the middle of a number."""
+    finder = MentionFinder("+249153123456", "AR")
+    assert finder.other_reading == "+5492493123456"
+    assert finder.may_be_in(b"+5492493123456")
+    assert not finder.may_be_in(b"+5492493123457")

@@ -133,7 +133,7 @@ def observe(vault: Vault) -> list[object]:
 def test_any_history_gives_the_same_results_as_with_segments(written, tmp_path, monkeypatch, seed):
     monkeypatch.setattr(erasure, "BATCH_RECORDS", 1 + seed % 4)
     monkeypatch.setattr(writer, "SEGMENT_RECORDS", 2 + seed % 7)
-    monkeypatch.setattr("ledgerd.intake.vault.erasure_check.SEARCH_PAUSE_S", 0)
+    monkeypatch.setattr("ledgerd.intake.vault.erasure_search.SEARCH_PAUSE_S", 0)
     # The log also counts old rows that were deleted during a hold, or had already lost the fields to erase.
     has_same_log = seed % 2
     actions = [0, 1, 3, 4, 7, 8] if has_same_log else list(range(9))
