@@ -38,6 +38,7 @@ from ledgerd.intake.cdr.numbers import normalize_party
 from ledgerd.intake.config.options import AgentConfig
 from ledgerd.intake.vault.call_destinations import read_lrn
 from ledgerd.intake.vault.erasure import check_request, encode_party
+from ledgerd.intake.vault.erasure_search import batches_to_read
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.intake.vault.vault_files import ALL_MONTHS
 
@@ -148,6 +149,25 @@ def _read_rated_number(vault: Vault, record_key: bytes, callee: bytes, routes: s
     return RatedNumber(dialled, lrn and lrn.removeprefix("+"))
 
 
+def _read_calls(vault: Vault, spellings: Sequence[str]) -> ErasedCalls:
+    """Return a person's records that are on the chain. Raises StoreError."""
+    by_spelling = vault.calls_of_each(spellings, ALL_MONTHS)
+    by_number = {record.number: record for records in by_spelling.values() for record in records}
+    names = set(map(encode_party, spellings))
+    calls = ErasedCalls([], [], {})
+    # A busy number has calls in every segment.
+    for numbers in batches_to_read(sorted(by_number)):
+        rows = vault.find_by_number([by_number[number] for number in numbers])
+        routes, callees = vault.routes_and_callees(list(rows))
+        for record_key, row in rows.items():
+            if row.tx_id is not None:
+                places = calls.as_callee if callees.get(record_key) in names else calls.as_caller
+                places.append(f"{row.tx_id.hex()}/{row.index}")
+                if callee := callees.get(record_key):
+                    calls.numbers[places[-1]] = _read_rated_number(vault, record_key, callee, routes[record_key])
+    return calls
+
+
 def _search_books(carrier: Carrier, finder: MentionFinder) -> list[str]:
     """Return a note if references or reasons in the books contain the subject."""
     try:
@@ -254,17 +274,7 @@ class CarrierErasure:
 
     def _keep_prices(self, vault: Vault, spellings: Sequence[str]) -> None:
         """Keep the prices of the person's calls. The erasure goes on if that fails. Raises StoreError."""
-        records = [record for own in vault.calls_of_each(spellings, ALL_MONTHS).values() for record in own]
-        rows = vault.find_by_number(records)
-        routes, callees = vault.routes_and_callees([each.record_key for each in records])
-        names = set(map(encode_party, spellings))
-        calls = ErasedCalls([], [], {})
-        for record_key, row in rows.items():
-            if row.tx_id is not None:
-                places = calls.as_callee if callees.get(record_key) in names else calls.as_caller
-                places.append(f"{row.tx_id.hex()}/{row.index}")
-                if callee := callees.get(record_key):
-                    calls.numbers[places[-1]] = _read_rated_number(vault, record_key, callee, routes[record_key])
+        calls = _read_calls(vault, spellings)
         try:
             self.keep_prices(calls)
         except LedgerError as error:

@@ -31,7 +31,7 @@ from ledgerd.intake.vault.vault_files import VaultFiles
 
 SEARCH_RECORDS: Final = 200
 """Number of records that a search reads at once, while no call can be recorded."""
-SEARCH_SPAN: Final = 8_000
+SEARCH_SPAN: Final = 4_000
 """The widest range of numbers that those records have, because each of their pieces is decrypted."""
 SEARCH_PAUSE_S: Final = 0.002
 

@@ -81,7 +81,10 @@ class SegmentEraser:
         return [Target(row.segment, row.number, REST) for row in read_rows(self._files.db, numbers)]
 
     def count(self, targets: Sequence[Target]) -> tuple[int, int]:
-        """Return how many of some records have private data, and how many of those are under a hold."""
+        """Return how many of some records have private data, and how many of those are under a hold.
+
+        Other threads may use the vault meanwhile.
+        """
         held = HeldRecords(self._files, self._reader)
         by_segment = defaultdict(set)
         outcomes = list[bool]()
@@ -91,6 +94,7 @@ class SegmentEraser:
             period = self._reader.segment(segment).period
             for contents in filter(None, self._reader.readable_contents(segment)):
                 outcomes += [held.keeps(record, period) for record in contents.records if record.number in numbers]
+            self._files.pause()
         return len(outcomes), sum(outcomes)
 
     def count_month(self, period: str) -> tuple[int, int]:
