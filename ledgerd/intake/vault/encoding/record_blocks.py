@@ -17,7 +17,7 @@ from __future__ import annotations
 import sqlite3
 import struct
 import sys
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from itertools import groupby, islice
 from typing import Final, NamedTuple
@@ -112,20 +112,6 @@ def delete_rows(db: sqlite3.Connection, numbers: set[int]) -> None:
     """Delete records."""
     for block in {number // BLOCK_RECORDS for number in numbers}:
         _write_block(db, block, [row for row in _read_block(db, block).values() if row.number not in numbers])
-
-
-def replace_route_lists(db: sqlite3.Connection, replacements: Mapping[int, int]) -> None:
-    """Make all records that refer to some rows of the table ``route_list`` refer to others."""
-    for rows in _all_blocks(db) if replacements else ():
-        changed = [row for row in rows if row.route_list in replacements]
-        write_rows(db, [row._replace(route_list=replacements[row.route_list or 0]) for row in changed])
-
-
-def _all_blocks(db: sqlite3.Connection) -> Iterator[list[RecordRow]]:
-    last = 0
-    while rows := rows_after(db, last, BLOCK_RECORDS):
-        yield rows
-        last = rows[-1].number
 
 
 def _read_block(db: sqlite3.Connection, block: int) -> Mapping[int, RecordRow]:
