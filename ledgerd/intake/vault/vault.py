@@ -430,7 +430,7 @@ class Vault:
                 numbers[party] = [number for (number,) in self._db.execute("SELECT number FROM chosen")]
 
             # Then the segments. Only those with a short hash (a mark) of one of the parties are searched.
-            segments = self._segments.segments_with("parties", party_by_hash, months)
+            segments = self._segments.segments_with("parties", party_by_hash, months, may_pause=True)
             for searched, (segment, matching_hashes) in enumerate(segments.items(), 1):
                 for party_hash in matching_hashes:
                     party = party_by_hash[party_hash]

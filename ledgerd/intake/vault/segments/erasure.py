@@ -67,7 +67,7 @@ class SegmentEraser:
     def targets_of_party(self, party: bytes) -> Iterator[Target]:
         """Yield what an erasure of a caller or callee must take. Other threads may use the vault meanwhile."""
         subject = self._files.names.party_hash(party)
-        for count, segment in enumerate(self._reader.segments_with("parties", [subject]), 1):
+        for count, segment in enumerate(self._reader.segments_with("parties", [subject], may_pause=True), 1):
             for contents in self._reader.search(segment, party):
                 if contents is None or subject in contents.former_parties:
                     yield Target(segment, KEY_ONLY, 0)

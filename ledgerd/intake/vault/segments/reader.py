@@ -36,6 +36,8 @@ FOUND_RECORDS_MAX: Final = 2_000
 """The results of searches are kept too, because they are read next, and each may be in another piece."""
 SCANNED_PIECES: Final = 256
 """Number of pieces whose marks are in memory at once."""
+SCANNED_SEGMENTS: Final = 2_048
+"""Number of segments whose keys are in memory at once, and whose marks are read without a pause."""
 
 _number_of: Final = attrgetter("number")
 _PIECES: Final = "SELECT number, segment, first, last, records FROM piece"
@@ -199,13 +201,29 @@ class SegmentReader:
         return None if row is None else Remains(row[1], row[2], row[3:])
 
     def segments_with(
-        self, column: Literal["parties", "call_ids"], keyed_hashes: Collection[bytes], months: MonthRange = ALL_MONTHS
+        self,
+        column: Literal["parties", "call_ids"],
+        keyed_hashes: Collection[bytes],
+        months: MonthRange = ALL_MONTHS,
+        *,
+        may_pause: bool = False,
     ) -> dict[int, list[bytes]]:
         """Return the segments that may have some of these parties or Call-IDs, and which; the oldest first.
 
         Segments that cannot be decrypted at all are left out; ``check_vault`` reports them.
+        may_pause: other threads may use the vault meanwhile. No transaction may be open.
         """
-        keys = self._keys_of(months) if keyed_hashes else {}
+        matches = dict[int, list[bytes]]()
+        (last,) = self._files.db.execute("SELECT coalesce(max(number), 0) FROM segment").fetchone()
+        for after in range(0, last if keyed_hashes else 0, SCANNED_SEGMENTS):
+            if after and may_pause:
+                self._files.pause()
+            matches |= self._scan_marks(column, keyed_hashes, self._keys_of(months, after))
+        return matches
+
+    def _scan_marks(
+        self, column: str, keyed_hashes: Collection[bytes], keys: dict[int, bytes]
+    ) -> dict[int, list[bytes]]:
         matches = defaultdict[int, set[bytes]](set)
         query = f"SELECT number, segment, first, last, records, {column} FROM piece WHERE segment = ?"  # noqa: S608 - names only
         rows = (row for segment in keys for row in self._files.db.execute(query, (segment,)).fetchall())
@@ -256,12 +274,13 @@ class SegmentReader:
         self._found |= {record.number: record for record in records}
         return [record.number for record in records]
 
-    def _keys_of(self, months: MonthRange) -> dict[int, bytes]:
-        """Return the key of each segment of some months, unless it is missing or damaged."""
-        query = "SELECT key_file, number, key_name FROM segment WHERE key_name NOT NULL AND period BETWEEN ? AND ?"
+    def _keys_of(self, months: MonthRange, after: int) -> dict[int, bytes]:
+        """Return the keys of the next SCANNED_SEGMENTS, as far as they are of some months and are not lost."""
+        query = """SELECT key_file, number, key_name FROM segment
+            WHERE key_name NOT NULL AND period BETWEEN ? AND ? AND number > ? AND number <= ?"""
         names = defaultdict[str, dict[int, bytes]](dict)
         keys = dict[int, bytes | None]()
-        for key_file, number, name in self._files.db.execute(query, months):
+        for key_file, number, name in self._files.db.execute(query, (*months, after, after + SCANNED_SEGMENTS)):
             names[key_file][number] = name
         for key_file, own in names.items():
             with self._files.key_file_to_read(key_file) as file:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import closing
 from dataclasses import replace
 from random import Random
+from types import SimpleNamespace
 from typing import NamedTuple
 
 import pytest
@@ -17,7 +18,7 @@ from ledgerd.intake.vault.segments.pieces import rule_out_records
 from ledgerd.intake.vault.vault import Vault, VaultEntry
 from tests.ledgerd.intake.vault.old_rows.kit import store_rows
 from tests.ledgerd.intake.vault.search_model import search_each_record
-from tests.ledgerd.intake.vault.segments.kit import store
+from tests.ledgerd.intake.vault.segments.kit import PARTIES, store
 from tests.ledgerd.intake.vault.vault_kit import DECEMBER_MS, NOVEMBER_MS, SECRET, forget, key
 
 
@@ -196,3 +197,18 @@ def test_pieces_without_the_subject_are_not_decrypted_under_the_lock(vault, monk
         store(vault, range(first, first + 5), NOVEMBER_MS if first % 10 else DECEMBER_MS)
     monkeypatch.setattr(vault._segments, "records", lambda places: pytest.fail(f"read {places}"))
     assert vault.erasure_check.find_mentions(MentionFinder(LONDON[0])) == erasure_search.MentionSearch(last=100)
+
+
+def test_marks_are_found_in_segments_that_are_rewritten_during_a_pause(vault, monkeypatch):
+    monkeypatch.setattr("ledgerd.intake.vault.segments.reader.SCANNED_SEGMENTS", 2)
+    store(vault, range(120))
+    to_erase = [PARTIES[3]]
+
+    def erase_another_party(_seconds):
+        if to_erase:
+            forget(vault, to_erase.pop())
+
+    monkeypatch.setattr("ledgerd.intake.vault.vault_files.time", SimpleNamespace(sleep=erase_another_party))
+    expected = [key(number) for number in range(120) if number % 7 < 2]
+    assert expected == [record.record_key for record in vault.calls_of(PARTIES[0])]
+    assert compare(vault, MentionFinder(PARTIES[3])).found == []
