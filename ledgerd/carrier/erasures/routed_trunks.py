@@ -71,10 +71,8 @@ def _retire_route_lists(db: sqlite3.Connection, trunks: Collection[str]) -> dict
 
 
 def _replace_route_lists(db: sqlite3.Connection, replacements: Mapping[int, int], numbers: range) -> None:
-    rows = read_rows(db, numbers)
-    write_rows(
-        db, [row._replace(route_list=replacements[row.route_list]) for row in rows if row.route_list in replacements]
-    )
+    rows = [row for row in read_rows(db, numbers) if row.route_list in replacements]
+    write_rows(db, [row._replace(route_list=replacements[row.route_list or 0]) for row in rows])
     db.executemany(
         "UPDATE record SET route_list = ? WHERE route_list = ? AND number BETWEEN ? AND ?",
         [(new, old, numbers[0], numbers[-1]) for old, new in replacements.items()],
