@@ -32,6 +32,8 @@ _SEPARATOR: Final = rb"[ .()/_+\x80-\xff-]"
 """Bytes outside ASCII stand for typographic spaces and dashes. A web form sends a space as a plus."""
 _BETWEEN_DIGITS: Final = re.compile(rb"(?<=[0-9])%b+(?=[0-9])" % _SEPARATOR)
 _SEPARATORS: Final = rb"(?:%b|[\x00\\]|%%(?:25)?[289A-Fa-f][0-9A-Fa-f]|u[0-9A-Fa-f]{4})*" % _SEPARATOR
+_SEPARATOR_STARTS: Final = rb"\x00\\%u" + _SEPARATOR[1:-1]
+"""The bytes with which any of _SEPARATORS begins, as the inside of a character class."""
 _RUN: Final = re.compile(rb"\+?[0-9]+(?:%b+[0-9]+)*" % _SEPARATOR)
 _GROUP: Final = re.compile(r"\+?[0-9]+")
 _DATE_OR_ADDRESS: Final = re.compile(
@@ -69,7 +71,7 @@ class MentionFinder:
         self._bare, self.other_reading = other_reading(party, region) or ("", "")
         self._ending = min(self._national, key=len, default=self._digits)
         # Most texts fail this quick test.
-        self._candidate = re.compile(_SEPARATORS.join(bytes([digit]) for digit in self._ending.encode()))
+        self._candidate = _compile_digits(self._ending)
         if address := _SIP.fullmatch(party):
             user, host = (re.escape(part.encode("utf-8", "surrogateescape")) for part in address.groups())
             self._address = re.compile(rb"(?<![\w.+-])%b@%b(?![\w-]|\.\w)" % (user, host), re.IGNORECASE)
@@ -82,7 +84,7 @@ class MentionFinder:
         return has_other_reading or self._passes_quick_test(text)
 
     def _passes_quick_test(self, text: bytes) -> bool:
-        # ``may_be_in`` needs patterns that ignore what surrounds a match: no anchors, and no lookaround.
+        # ``may_be_in`` needs patterns that ignore what surrounds a match.
         return self._candidate.search(text) is not None or _has_escaped_digits(text)
 
     def find(self, document: bytes) -> Mention:
@@ -165,6 +167,15 @@ def _unescape(document: bytes) -> bytes:
     if b"&#" in bare:
         bare = html.unescape(bare.decode("utf-8", "surrogateescape")).encode("utf-8", "surrogateescape")
     return bare
+
+
+def _compile_digits(digits: str) -> re.Pattern[bytes]:
+    """Return a pattern for some digits with any separators between them."""
+    parts = [digit.encode() for digit in digits]
+    if len(parts) > 1:
+        # This changes no match, but saves a third of the time: a repeated group is slow to fail.
+        parts[0] += b"(?=[%b%b])" % (parts[1], _SEPARATOR_STARTS)
+    return re.compile(_SEPARATORS.join(parts))
 
 
 def _has_escaped_digits(document: bytes) -> bool:

@@ -57,3 +57,10 @@ def test_other_reading_with_different_digits_is_not_ruled_out():
     assert finder.other_reading == "+5492493123456"
     assert finder.may_be_in(b"+5492493123456")
     assert not finder.may_be_in(b"+5492493123457")
+
+
+def test_quick_test_takes_the_same_separators_after_every_digit():
+    finder = MentionFinder(LONDON)
+    for separator in [*(bytes([byte]) for byte in range(256)), b"%20", b"%2520", b"u2011", b"\\u2011"]:
+        if not separator.isdigit():
+            assert finder.may_be_in(b"2%b079460777" % separator) == finder.may_be_in(b"20%b79460777" % separator)
