@@ -21,7 +21,7 @@ async function requestErasure(form, body, signal) {
   const show = (what) =>
     setContent(
       form.querySelector("[data-status]"),
-      h("p", { class: "soft" }, `${what}… This takes a few minutes per million calls.`),
+      h("p", { class: "soft" }, `${what}… This takes several seconds per million calls.`),
     );
   show("Searching");
   let progress = await fetchJson("v1/erasure-requests", { body, signal });
