@@ -8,7 +8,7 @@ import os
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import BinaryIO, Final, TypeVar
 
 import msgspec
 
@@ -27,6 +27,13 @@ def replace_file(path: Path, data: bytes | Iterable[bytes], *, mode: int = 0o600
 
     mode: by default only the owner can read the file. The owner stays the same if root replaces it.
     """
+    with replacing_file(path, mode=mode) as file:
+        file.writelines([data] if isinstance(data, bytes) else data)
+
+
+@contextmanager
+def replacing_file(path: Path, *, mode: int = 0o600) -> Iterator[BinaryIO]:
+    """Like ``replace_file``, with what the block writes. If the block fails, the file stays as it was."""
     temporary = path.with_name(f"{path.name}.new")
     temporary.unlink(missing_ok=True)
     try:
@@ -35,7 +42,7 @@ def replace_file(path: Path, data: bytes | Iterable[bytes], *, mode: int = 0o600
             with suppress(FileNotFoundError, PermissionError):
                 before = path.stat()
                 os.fchown(file.fileno(), before.st_uid, before.st_gid)
-            file.writelines([data] if isinstance(data, bytes) else data)
+            yield file
             file.flush()
             os.fsync(file.fileno())
         temporary.replace(path)

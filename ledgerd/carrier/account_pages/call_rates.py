@@ -48,8 +48,7 @@ def read_call_rates(log: AccountLog, tables: DatabaseReader, call: Mapping[str, 
     if call["price_ours"] is None or not call["seconds_ours"]:
         return CallRates([])
     # A call is stored with its price, but not with its rate. ``UsedRates`` finds the rates that give that price, as it
-    # does for a statement, and takes an ``OwnCall``. It reads neither ``is_corrected``, ``answer_ms`` nor ``talk_ms``,
-    # so these are placeholders. The query adds the product.
+    # does for a statement, and takes an ``OwnCall``. The query adds the product.
     priced = [
         OwnCall(
             start_ms=start_ms,
@@ -59,11 +58,8 @@ def read_call_rates(log: AccountLog, tables: DatabaseReader, call: Mapping[str, 
             units=to_call_units(call["price_ours"]),
             currency=call["currency"],
             record=call["record_ours"],
-            is_corrected=False,
             digits=(call["prefix"] or "").lstrip("+0"),
             product=product,
-            answer_ms=0,
-            talk_ms=0,
         )
         for (product,) in tables.fetch_rows(_PRODUCT, [partner, start_ms, call["record_ours"]])
     ]

@@ -246,7 +246,7 @@ class WebPageRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     """Name, address and account of both carriers, for the PDF page of a balance. For a deck: who charges it."""
     task_id: str = ""
     wait_s: float = SIGNING_WAIT_S
-    """Time to wait until a signed transaction is final."""
+    """Time to wait until a signed transaction is final, or an export is complete."""
 
 
 class RequestErrorDetails(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -273,6 +273,8 @@ class WebPageResponse(msgspec.Struct, frozen=True, omit_defaults=True):
     file: bytes = b""
     export: str = ""
     """Path of a file that may be too large for a response. The node sends it to the user and deletes it."""
+    growing_export: str = ""
+    """Instead of ``export`` while the file is incomplete. The node asks again, with the file's name as ``task_id``."""
 
 
 RequestPage = Callable[[WebPageRequest], Awaitable[WebPageResponse]]
@@ -313,6 +315,8 @@ def page_requester(folder: Path, send: RequestPage | None = None) -> RequestPage
         if sent.export:
             # The two programs may know the folder under different paths.
             return msgspec.structs.replace(sent, export=str(folder / Path(sent.export).name))
+        if sent.growing_export:
+            return msgspec.structs.replace(sent, growing_export=str(folder / Path(sent.growing_export).name))
         if sent.fault is None and not (sent.task_id or sent.file or bytes(sent.document)):
             raise ServiceDown(
                 "the settlement service is running an earlier release", hint="Ask the operator to restart it"

@@ -5,7 +5,7 @@ Source: docs/operate/settlement-service.md, "In the browser".
 
 from __future__ import annotations
 
-import secrets
+import io
 import threading
 import time
 from collections import OrderedDict
@@ -13,7 +13,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import lru_cache, partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, BinaryIO, Final
 
 import msgspec
 
@@ -26,6 +26,7 @@ from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.account_pages import page_responses as responses
 from ledgerd.carrier.account_pages.call_rates import read_call_rates
 from ledgerd.carrier.account_pages.closing_attempts import review_and_close
+from ledgerd.carrier.account_pages.export_files import ExportFiles
 from ledgerd.carrier.account_pages.page_agreements import AgreementPages
 from ledgerd.carrier.account_pages.page_errors import NoSuchObject, body_fields, make_error_details
 from ledgerd.carrier.account_pages.page_requests import (
@@ -116,7 +117,6 @@ REFRESH_INTERVAL_S: Final = 60.0
 _REASONS: Final = {reason_name(reason): text for reason, text in REASONS.items()}
 CACHED_VIEWS: Final = ("overview", "accounts", "balances", "disputes", "rates", "agreements")
 """The views that open pages request again every few seconds, except a review, whose obstacles must be current."""
-EXPORT_KEEP_S: Final = 3_600
 FILE_BYTES_MAX: Final = RESPONSE_BYTES_MAX * 2 // 3
 """What fits in a response to the node, which has it in Base64."""
 
@@ -215,6 +215,7 @@ class PageService:
         self._settlement = settlement
         self._folder = folder
         self._agents = agents or AgentQueries(())
+        self._exports = ExportFiles(folder)
         self._signing = SigningQueue()
         self._dispute_cache = DisputeCache(settlement)
         self._govern_key = govern_key
@@ -453,7 +454,7 @@ class PageService:
         if request.file == "cdrs":
             return WebPageResponse(file=self._export_cdrs(request))
         if request.file in {"calls", "proof"}:
-            return WebPageResponse(export=str(self._export_calls(request)))
+            return self._export_calls(request)
         review = self._review(request)
         if request.file == "balance" and review.state != "agreed":
             raise ConfigError("the balance has not been agreed yet", where=f"{request.partner}, {review.period}")
@@ -471,23 +472,19 @@ class PageService:
         calls = read_charged_calls(self._settlement, self._tables, self._review(request), charged_by)
         return export_cdrs(calls, self._settlement, self._agents, request.partner, bytes_max=FILE_BYTES_MAX)
 
-    def _export_calls(self, request: WebPageRequest) -> Path:
-        """Write every call of a statement to a file in the folder. The node deletes it; if it gave up, we do later."""
-        for old in self._folder.glob("export-*.*"):
-            with suppress(FileNotFoundError):
-                if old.stat().st_mtime < time.time() - EXPORT_KEEP_S:
-                    old.unlink()
-        review = self._review(request)
-        path = self._folder / f"export-{secrets.token_hex(8)}.csv"
+    def _export_calls(self, request: WebPageRequest) -> WebPageResponse:
+        """Begin a file with every call of a statement, or wait for one that was begun."""
+        if request.task_id:
+            return self._exports.wait(request.task_id, request.wait_s)
+        return self._exports.start(partial(self._write_calls, request, self._review(request)), request.wait_s)
+
+    def _write_calls(self, request: WebPageRequest, review: StatementReview, file: BinaryIO) -> None:
         if request.file == "proof":
-            names = self._read_names(request)
             keys = IssuerKeys(self._settlement, self._govern_key)
-            write_proven_statement(path.with_suffix(".zip"), self._settlement, self._tables, review, names, keys=keys)
-            return path.with_suffix(".zip")
-        calls = iter_posted_calls(self._settlement, self._tables, review)
-        with path.open("x", encoding="utf-8", newline="") as file:
-            write_calls_csv(file, review, calls)
-        return path
+            write_proven_statement(file, self._settlement, self._tables, review, self._read_names(request), keys=keys)
+        else:
+            with io.TextIOWrapper(file, encoding="utf-8", newline="") as text:
+                write_calls_csv(text, review, iter_posted_calls(self._settlement, self._tables, review))
 
     def _read_overview(self, request: WebPageRequest) -> responses.Overview:
         position = self._tables.read_position()

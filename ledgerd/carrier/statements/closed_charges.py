@@ -7,15 +7,12 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from decimal import Decimal
-from functools import cache, partial
+from functools import partial
 from typing import Final, NamedTuple
 
 import msgspec
 
-from ledgerd.audit.statements import files
-from ledgerd.base.tables.workbooks import unescape_formula
 from ledgerd.carrier.billing.journal.own_journal import OwnJournal
 from ledgerd.carrier.billing.postings.entries import Cause
 from ledgerd.carrier.billing.postings.views import StatementReview
@@ -23,25 +20,14 @@ from ledgerd.carrier.billing.sums.account_calls import iter_counted_calls
 from ledgerd.carrier.billing.sums.billing_totals import round_by_destination
 from ledgerd.carrier.billing.terms.call_prices import account_rates
 from ledgerd.carrier.statements.account_state import AccountState
-from ledgerd.carrier.statements.closed_files import open_closed_table, read_closed_rates
+from ledgerd.carrier.statements.closed_files import read_closed_totals
 from ledgerd.carrier.statements.statement_history import SentStatement
+from ledgerd.carrier.statements.statement_totals import ChargeKey, ChargeSums, added_seconds, durations_of
 from ledgerd.carrier.statements.used_rates import UsedRates
-from ledgerd.rating.money import to_call_units
 from ledgerd.rating.schedule.rates import INCOMING, OUTGOING
 
 NOT_ITEMISED: Final = "Difference between the statement and the listed calls"
 """The destination of the row for what a partner has stated, and our copy of the calls does not explain."""
-
-
-class ChargeKey(NamedTuple):
-    """What the calls of a row have in common."""
-
-    charged_by: str
-    currency: str
-    product: str
-    destination: str
-    rate: str
-    """For a minute; empty if the calls have none, or release 1.2.0 closed the period."""
 
 
 class Charge(NamedTuple):
@@ -66,24 +52,6 @@ class DestinationCharge(msgspec.Struct, frozen=True):
     amount: str
 
 
-@dataclass(slots=True)
-class ChargeSums:
-    """The exact totals of a row."""
-
-    calls: int = 0
-    seconds: int = 0
-    units: int = 0
-    added_seconds: int = 0
-    """The billed seconds less the actual ones. Release 1.4 did not store this."""
-
-    def add(self, calls: int, seconds: int, units: int, added_seconds: int = 0) -> None:
-        """Add some calls. units: their price in 10^-4 of the currency."""
-        self.calls += calls
-        self.seconds += seconds
-        self.units += units
-        self.added_seconds += added_seconds
-
-
 def read_closed_charges(journal: OwnJournal | None, review: StatementReview) -> list[Charge] | None:
     """Return the charges in order; None unless the statement has closed a period of an own account.
 
@@ -91,9 +59,7 @@ def read_closed_charges(journal: OwnJournal | None, review: StatementReview) -> 
     """
     if journal is None or review.state != "agreed":
         return None
-    rows = files.read_rows(open_closed_table(journal, "calls", review.digest))
-    sums = _sum_rows((row for row in rows if row["period"] == review.period), read_closed_rates(journal, review.digest))
-    return round_charges(sums, review)
+    return round_charges(dict(read_closed_totals(journal, review.digest, review.period).charges), review)
 
 
 def round_charges(sums: Mapping[ChargeKey, ChargeSums], review: StatementReview) -> list[Charge]:
@@ -141,7 +107,7 @@ def sum_shared_calls(account: AccountState, sent: SentStatement) -> dict[ChargeK
             rate = next((rates[rate_id] for rate_id in rate_ids.get(call.record, ())), {})
             charged_by = own if call.is_incoming else partner
             key = ChargeKey(charged_by, call.currency, call.product, call.destination, rate.get("rate", ""))
-            added = _added_seconds(rate, call.seconds)
+            added = added_seconds(durations_of(rate), call.seconds)
             sums[key].add(count, count * call.seconds, count * (call.units or 0), count * added)
     for entry in (entry for entry in sent.entries if entry.causes == Cause.CALLS):
         names = account.members[entry.charged_by], entry.currency
@@ -151,33 +117,3 @@ def sum_shared_calls(account: AccountState, sent: SentStatement) -> dict[ChargeK
         if rest != ChargeSums():
             sums[ChargeKey(*names, "", NOT_ITEMISED, "")] = rest
     return sums
-
-
-def _sum_rows(rows: Iterable[files.Row], rates: Mapping[str, files.Row]) -> dict[ChargeKey, ChargeSums]:
-    @cache
-    def find_rate(charged_by: str, currency: str, destination: str, rate_ids: str) -> tuple[ChargeKey, files.Row]:
-        # Several rates have the same price for these calls.
-        rate = next((rates[rate_id] for rate_id in rate_ids.split()), {})
-        product, name = map(unescape_formula, (rate.get("product", ""), destination or rate.get("prefix", "")))
-        return ChargeKey(charged_by, currency, product, name, rate.get("rate", "")), rate
-
-    sums = defaultdict[ChargeKey, ChargeSums](ChargeSums)
-    for row in rows:
-        # Release 1.2.0 did not store the rates.
-        key, rate = find_rate(row["charged_by"], row["currency"], row["destination"], row.get("rate_ids", ""))
-        seconds = int(row["seconds"])
-        units = to_call_units(Decimal(row["price"] or 0))
-        sums[key].add(row["kind"] != files.ADJUSTMENT, seconds, units, _added_seconds(rate, seconds))
-    return dict(sums)
-
-
-def _added_seconds(rate: files.Row, seconds: int) -> int:
-    """Return the seconds that a rate bills for a call, less its duration. rate: empty if it is unknown."""
-    if not rate:
-        return 0
-    minimum_s = int(rate["minimum_s"])
-    included_s = int(rate["included_s"])
-    if seconds < int(rate["grace_s"]) or (included_s and seconds <= included_s):
-        return -seconds
-    rest_s = max(seconds - included_s - minimum_s, 0)
-    return minimum_s + rest_s + -rest_s % int(rate["increment_s"]) - seconds

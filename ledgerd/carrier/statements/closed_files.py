@@ -8,35 +8,38 @@ from __future__ import annotations
 import csv
 import gzip
 import io
-from collections import Counter
+import tempfile
+import zlib
 from collections.abc import Iterator, Sequence
-from contextlib import closing
+from contextlib import contextmanager
 from datetime import date, timedelta
-from hashlib import file_digest, sha256
-from typing import Any, Final, Literal
+from hashlib import sha256
+from itertools import islice
+from typing import Final, Literal
 
 import msgspec
 
+from ledger.storage.durable_files import disk_errors
 from ledgerd.audit.statements import files
-from ledgerd.audit.statements.record_tree import StatedRecord, record_id, root_of_set
-from ledgerd.base.tables.workbooks import escape_formula
+from ledgerd.audit.statements.record_tree import StatedRecord, record_id
 from ledgerd.carrier.billing.formats.balance import statement_payments
-from ledgerd.carrier.billing.journal.own_journal import OwnJournal
+from ledgerd.carrier.billing.journal.encrypted_files import Write
+from ledgerd.carrier.billing.journal.own_journal import TOTALS, OwnJournal
 from ledgerd.carrier.billing.journal.own_steps import Closing
-from ledgerd.carrier.billing.postings.entries import Cause, Entry, Side, other_side
+from ledgerd.carrier.billing.postings.entries import Cause, Entry
 from ledgerd.carrier.billing.postings.lines import ID_DIGITS_SHOWN
-from ledgerd.carrier.billing.sums.account_calls import OwnCall, iter_own_calls
 from ledgerd.carrier.statements.account_state import AccountState
 from ledgerd.carrier.statements.booked_amounts import read_payment_term
 from ledgerd.carrier.statements.issuer_keys import issuer_chain_id
+from ledgerd.carrier.statements.sorted_leaves import SortedLeaves
+from ledgerd.carrier.statements.statement_lines import PRICE_COLUMNS, RECORD_COLUMNS, StatementLines, format_csv
+from ledgerd.carrier.statements.statement_totals import StatementTotals, make_totals, sum_rows
 from ledgerd.carrier.statements.used_rates import UsedRates
-from ledgerd.rating.money import format_price
 from ledgerd.rating.periods import Days, format_period
 from ledgerd.rating.schedule.store import Schedule
 
 Table = Literal["calls", "rates", "records", "prices"]
-_PRICE_COLUMNS: Final = ("place", "period", "charged_by", "destination", "seconds", "price", "rate_ids")
-_RECORD_COLUMNS: Final = ("place", "start_ms", "answer_ms", "talk_ms")
+_GZIP_FORMAT: Final = 16 + zlib.MAX_WBITS
 _DAY_ZERO: Final = date(1970, 1, 1)
 
 
@@ -48,26 +51,33 @@ def store_closed_files(journal: OwnJournal, schedule: Schedule, account: Account
     period = statement.period
     own = account.members[account.own]
     rates = UsedRates(own, account.partner, schedule.rates)
-    calls = _TableWriter(files.CALL_COLUMNS)
-    records = _TableWriter(_RECORD_COLUMNS)
-    leaves = list[bytes]()
-    with closing(calls), closing(records):
-        for row, call in _list_calls(account, (period.first_day, period.last_day), details.entries, rates):
-            calls.write_row(row)
-            if call is not None:
-                times = call.start_ms, call.answer_ms, call.talk_ms
-                records.write_row([call.record, *times])
-                leaves.append(StatedRecord(record_id(call.record), *times).leaf())
-    with closing(_TableWriter(_PRICE_COLUMNS)) as prices:
-        for row in _list_repriced(account, details.entries, rates):
-            prices.write_row(row)
-    with closing(_TableWriter(files.RATE_COLUMNS)) as used_rates:
+    lines = StatementLines(account, rates)
+    days = period.first_day, period.last_day
+    journal.remove_unfinished_files()
+    # The tables are completed together, so that a closing that runs out of disk space gives it back.
+    with (
+        disk_errors(journal.path),
+        _writing_table(journal, f"calls-{digest}", files.CALL_COLUMNS) as calls,
+        _writing_table(journal, f"records-{digest}", RECORD_COLUMNS) as records,
+        _writing_table(journal, f"prices-{digest}", PRICE_COLUMNS) as prices,
+        _writing_table(journal, f"rates-{digest}", files.RATE_COLUMNS) as used_rates,
+        tempfile.TemporaryFile(dir=journal.path) as scratch,
+    ):
+        leaves = SortedLeaves(scratch)
+        for batch in lines.list_calls(days, details.entries):
+            calls.write(batch.calls)
+            records.write(batch.records)
+            leaves.add(batch.leaves)
+        records_root = leaves.root()
+        for repriced in repriced_periods(details.entries):
+            for text in lines.list_prices(repriced):
+                prices.write(text)
+        rate_names = dict[str, files.Row]()
         for rate in rates.list_rows():
-            used_rates.write_row([rate[name] for name in files.RATE_COLUMNS])
-    prices.store(journal, f"prices-{digest}")
-    records.store(journal, f"records-{digest}")
-    calls_sha256 = calls.store(journal, f"calls-{digest}")
-    rates_sha256 = used_rates.store(journal, f"rates-{digest}")
+            used_rates.write(format_csv([[rate[name] for name in files.RATE_COLUMNS]]))
+            rate_names[str(rate["id"])] = {name: str(rate[name]) for name in ("product", "prefix", "rate")}
+    totals = make_totals(lines.sums, rate_names, format_period(days))
+    journal.write_file(f"{TOTALS}-{digest}", gzip.compress(msgspec.json.encode(totals), 1))
     earlier = closed_digests(journal)
     previous = read_closed_statement(journal, earlier[-1]) if earlier else None
     term = read_payment_term(journal, account.partner, period.last_day)
@@ -85,9 +95,9 @@ def store_closed_files(journal: OwnJournal, schedule: Schedule, account: Account
         payment_days=term.days,
         payment_days_from="closing" if term.counts_from == "closing" else msgspec.UNSET,
         payments=msgspec.convert(statement_payments(statement, details), list[files.AmountDue], from_attributes=True),
-        calls_sha256=calls_sha256,
-        rates_sha256=rates_sha256,
-        records_root=root_of_set(leaves).hex(),
+        calls_sha256=calls.digest.hexdigest(),
+        rates_sha256=used_rates.digest.hexdigest(),
+        records_root=records_root.hex(),
     )
     journal.write_file(f"statement-{digest}", msgspec.json.format(msgspec.json.encode(closed)) + b"\n")
 
@@ -115,14 +125,15 @@ def read_closed_statement(journal: OwnJournal, digest: str) -> bytes | None:
 
 
 def open_closed_table(journal: OwnJournal, table: Table, digest: str) -> gzip.GzipFile:
-    """Return a table of a statement, as CSV. Raises StoreError."""
-    return gzip.GzipFile(fileobj=io.BytesIO(journal.read_file(f"{table}-{digest}")))
+    """Return a table of a statement, as CSV, once it is authenticated. Raises StoreError, and so does reading."""
+    return gzip.GzipFile(mode="rb", fileobj=journal.open_file(f"{table}-{digest}"))
 
 
 def read_closed_records(journal: OwnJournal, digest: str) -> Iterator[StatedRecord]:
     """Yield the records of a statement that has a tree of them. Raises StoreError."""
-    for row in files.read_rows(open_closed_table(journal, "records", digest)):
-        yield StatedRecord(record_id(row["place"]), int(row["start_ms"]), int(row["answer_ms"]), int(row["talk_ms"]))
+    with io.TextIOWrapper(open_closed_table(journal, "records", digest), encoding="utf-8", newline="") as text:
+        for place, start_ms, answer_ms, talk_ms in islice(csv.reader(text), 1, None):
+            yield StatedRecord(record_id(place), int(start_ms), int(answer_ms), int(talk_ms))
 
 
 def has_record_tree(journal: OwnJournal, digest: str) -> bool:
@@ -158,62 +169,37 @@ def read_closed_rates(journal: OwnJournal, digest: str) -> dict[str, files.Row]:
     return {row["id"]: row for row in files.read_rows(open_closed_table(journal, "rates", digest))}
 
 
-def _list_repriced(account: AccountState, entries: Sequence[Entry], rates: UsedRates) -> Iterator[list[Any]]:
-    for period in repriced_periods(entries):
-        for calls in iter_own_calls(account.tables, account.partner, period, -1):
-            rate_ids = rates.identify(calls)
-            for call in calls:
-                charged_by = account.members[account.own] if call.is_incoming else account.partner
-                names = [format_period(period), charged_by, escape_formula(call.destination)]
-                price = "" if call.units is None else format_price(call.units)
-                yield [call.record, *names, call.seconds, price, " ".join(map(str, rate_ids.get(call.record, ())))]
+def read_closed_totals(journal: OwnJournal, digest: str, period: str) -> StatementTotals:
+    """Return the totals of the statement for a period. Raises StoreError."""
+    name = f"{TOTALS}-{digest}"
+    if (journal.path / name).exists():
+        return msgspec.json.decode(gzip.decompress(journal.read_file(name)), type=StatementTotals)
+    # Releases up to 1.6 stored none.
+    rates = read_closed_rates(journal, digest)
+    return make_totals(sum_rows(files.read_rows(open_closed_table(journal, "calls", digest)), rates), rates, period)
 
 
 class _TableWriter:
-    """Compresses a CSV file in memory."""
+    """Hashes and compresses a CSV file while it is written."""
 
-    def __init__(self, columns: Sequence[str]) -> None:
-        self._packed = io.BytesIO()
-        self._text = io.TextIOWrapper(gzip.GzipFile(None, "wb", 1, self._packed), encoding="utf-8", newline="")
-        self.write_row = csv.writer(self._text).writerow
-        self.write_row(columns)
+    def __init__(self, store: Write) -> None:
+        self._store = store
+        self._compressor = zlib.compressobj(1, wbits=_GZIP_FORMAT)
+        self.digest = sha256()
 
-    def close(self) -> None:
-        self._text.close()
+    def write(self, lines: str) -> None:
+        data = lines.encode()
+        self.digest.update(data)
+        self._store(self._compressor.compress(data))
 
-    def store(self, journal: OwnJournal, name: str) -> str:
-        """Store the closed file, and return its SHA-256."""
-        journal.write_file(name, self._packed.getvalue())
-        self._packed.seek(0)
-        with gzip.open(self._packed) as unpacked:
-            return file_digest(unpacked, "sha256").hexdigest()
+    def finish(self) -> None:
+        self._store(self._compressor.flush())
 
 
-def _list_calls(
-    account: AccountState, days: Days, entries: Sequence[Entry], rates: UsedRates
-) -> Iterator[tuple[list[Any], OwnCall | None]]:
-    """Yield the calls that no earlier statement has as they are now, and whatever else makes up the lines."""
-    books = account.books
-    rest = Counter[tuple[Days, Side, str]]()
-    for entry in entries:
-        rest[entry.days, entry.charged_by, entry.currency] += entry.amount
-    for period in [days, *sorted({entry.days for entry in entries} - {days})]:
-        # Every later statement takes the late calls of a closed period.
-        after = max((each.height for each in books.statements_for(period[0])), default=-1)
-        period_name = format_period(period)
-        for calls in iter_own_calls(account.tables, account.partner, period, after):
-            rate_ids = rates.identify(calls)
-            for call in calls:
-                side = account.own if call.is_incoming else other_side(account.own)
-                rest[period, side, call.currency] -= call.units or 0
-                kind = files.CORRECTED if call.is_corrected else "call" if period == days else "late call"
-                names = [period_name, account.members[side], escape_formula(call.destination)]
-                price = "" if call.units is None else format_price(call.units)
-                start = files.format_utc(call.start_ms)
-                ids = " ".join(map(str, rate_ids.get(call.record, ())))
-                yield [kind, start, *names, call.seconds, price, call.currency, record_id(call.record), ids], call
-    for (period, side, currency), units in sorted(rest.items()):
-        if units:
-            price = "-" * (units < 0) + format_price(abs(units))
-            names = [format_period(period), account.members[side], ""]
-            yield [files.ADJUSTMENT, "", *names, 0, price, currency, "", ""], None
+@contextmanager
+def _writing_table(journal: OwnJournal, name: str, columns: Sequence[str]) -> Iterator[_TableWriter]:
+    with journal.writing_file(name) as store:
+        table = _TableWriter(store)
+        table.write(format_csv([columns]))
+        yield table
+        table.finish()

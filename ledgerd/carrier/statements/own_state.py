@@ -6,7 +6,6 @@ Source: docs/settle/own-records.md.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Final
 
 from msgspec.structs import replace
 
@@ -46,9 +45,6 @@ from ledgerd.carrier.statements.letterhead import read_addresses
 from ledgerd.carrier.statements.statement_history import ClosingHistory
 from ledgerd.carrier.statements.unshifted_calls import find_unshifted
 from ledgerd.rating.periods import Days
-
-STATEMENT_CALLS_MAX: Final = 50_000_000
-"""A statement's calls are encrypted in one piece, which is limited to 2 GiB: about 55 million calls."""
 
 
 class OwnAccountState(AccountState):
@@ -92,13 +88,6 @@ class OwnAccountState(AccountState):
         if self.is_synced and any(change.height > self.height for terms in self.terms for change in terms.changes):
             text = "the latest change of rates or calls takes effect with the next block"
             yield Obstacle("unread", text, "Retry in a minute")
-
-    def _find_uncertain_amounts(self, days: Days, draft: Draft) -> Iterator[Obstacle]:
-        calls = sum(entry.calls for entry in draft.entries if entry.calls > 0)
-        if calls > STATEMENT_CALLS_MAX:
-            text = f"this period has {calls:,} answered calls, and a statement can have at most {STATEMENT_CALLS_MAX:,}"
-            yield Obstacle("terms", text, "Close shorter periods, e.g. one week at a time")
-        yield from super()._find_uncertain_amounts(days, draft)
 
     def _find_doubtful_calls(self, days: Days) -> Iterator[OpenItem]:
         span_ms = self.calendar.start_ms(days[0]), self.calendar.start_ms(days[1] + 1)

@@ -23,8 +23,6 @@ from ledgerd.carrier.statements.account_log import AccountLog
 from ledgerd.carrier.statements.account_state import AccountState
 from ledgerd.carrier.statements.billed_entries import ClosedAt
 from ledgerd.carrier.statements.closed_charges import (
-    ChargeKey,
-    ChargeSums,
     DestinationCharge,
     read_closed_charges,
     round_charges,
@@ -33,6 +31,7 @@ from ledgerd.carrier.statements.closed_charges import (
 )
 from ledgerd.carrier.statements.letterhead import read_addresses
 from ledgerd.carrier.statements.statement_history import SentStatement, StatementHistory
+from ledgerd.carrier.statements.statement_totals import ChargeKey, ChargeSums
 
 _FILE_PREFIX: Final = "particulars-"
 

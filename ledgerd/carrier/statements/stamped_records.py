@@ -6,7 +6,7 @@ Source: docs/spec/statement-file.md, "Time stamps".
 from __future__ import annotations
 
 import secrets
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import zip_longest
 from typing import Final
 
@@ -115,12 +115,15 @@ def store_stamp(journal: OwnJournal, day: int, stamp: AccountStamp) -> None:
     journal.write_file(f"{_PREFIX}{day}", msgspec.msgpack.encode(stamp))
 
 
-def take_stamped(stamp: AccountStamp, day: int, records: dict[bytes, StatedRecord]) -> Iterator[RecordGroup]:
-    """Yield the records that a time stamp covers, and remove them from ``records``, which has them by leaf."""
+def take_stamped(
+    stamp: AccountStamp, day: int, take: Callable[[Sequence[bytes]], dict[bytes, StatedRecord]]
+) -> Iterator[RecordGroup]:
+    """Yield the records that a time stamp covers. take: returns the records with some leaves, each only once."""
     groups = list(zip_longest(stamp.groups, stamp.routes))
     _, paths = build_tree([group_root(*group) for group in groups])
     for (group, routes), path in zip(groups, paths, strict=True):
         leaves = _split(group)
+        records = take(leaves)
         others = {index: leaf for index, leaf in enumerate(leaves) if leaf not in records}
         taken = {index: records.pop(leaf) for index, leaf in enumerate(leaves) if leaf in records}
         stamped = StampedGroup(day, list(others.values()), [*path, *stamp.path])

@@ -243,7 +243,7 @@ def statement(
     Example: ledgerctl statement export beta 2027-01 statement.zip
     """
     from ledgerd.carrier.partners.own_partners import require_own_chain
-    from ledgerd.cli.common.output import write_new_file
+    from ledgerd.cli.common.output import write_download
     from ledgerd.rating.periods import format_period, parse_period_days
     from ledgerd.remote import Client
 
@@ -251,7 +251,7 @@ def statement(
     period = format_period(parse_period_days(resolve_partner_days(period, home, name)))
     client = Client(require_own_chain(carrier, name).api_url, carrier.read_admin_token())
     with client.stream_body(f"/v1/settlement/statements/{name}/{period}/proof") as parts:
-        write_new_file(str(file), b"".join(parts), force=False, is_private=True)
+        write_download(file, parts)
     typer.echo(f"{file}: statement for {name}, {period}")
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from ledger.errors import LedgerError, config_errors
@@ -189,6 +189,19 @@ def write_new_file(path: str, data: bytes, *, force: bool, is_private: bool = Fa
         raise ConfigError("already exists", where=path, hint="Choose another name, or use --force") from None
     except OSError as error:
         raise ConfigError(f"cannot be written: {error.strerror}", where=path) from None
+
+
+def write_download(path: Path, pieces: Iterable[bytes]) -> None:
+    """Write a new file that only its owner may read, and delete it unless it is complete. Raises ConfigError."""
+    write_new_file(str(path), b"", force=False, is_private=True)
+    try:
+        # An OSError of the connection must not be reported as one of the file.
+        for piece in pieces:
+            with config_errors("cannot be written", str(path)), path.open("ab") as file:
+                file.write(piece)
+    except BaseException:
+        path.unlink(missing_ok=True)
+        raise
 
 
 def write_private_file(path: Path, data: bytes) -> None:

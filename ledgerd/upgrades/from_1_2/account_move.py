@@ -22,6 +22,7 @@ from ledger.storage.durable_files import locked, store_error_of, sync_directory
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keyfile import make_private_directory, read_key, read_secret
 from ledgerd.carrier.accounts.corrections.reassignment import read_own_records
+from ledgerd.carrier.billing.journal.encrypted_files import PIECE_BYTES
 from ledgerd.carrier.billing.journal.own_journal import JournalEntry, Move, OwnJournal
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.legs.moved_calls import ALL_DAYS, store_moved_calls
@@ -96,7 +97,9 @@ def _copy_journal(former: OwnJournal, journal: OwnJournal) -> None:
     for file in sorted(former.path.iterdir()):
         # Names with a dot are those of the rates, and of files that were never completed.
         if file.is_file() and "." not in file.name and file.name != PARTNER_FILE:
-            journal.write_file(file.name, former.read_file(file.name))
+            with former.open_file(file.name) as contents, journal.writing_file(file.name) as write:
+                while piece := contents.read(PIECE_BYTES):
+                    write(piece)
     rates = journal.path / SCHEDULE_FILE
     rates.touch(mode=0o600)
     try:

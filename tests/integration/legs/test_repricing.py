@@ -8,7 +8,6 @@ import pytest
 from ledger.errors import StoreError
 from ledgerd.carrier.accounts import repricing
 from ledgerd.carrier.billing.legs import partner_records
-from ledgerd.carrier.statements import own_state
 from tests.integration.legs.kit import CENTS_A_MINUTE, DAY, Carrier, amounts_of, deck, make_calls
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError, until
@@ -101,16 +100,3 @@ def test_a_deck_that_cannot_be_applied_stops_only_its_account_until_it_can(bille
         billed.advance(30)
         assert close_each_day(billed, "gamma") == [amounts_of(calls[day])["gamma"] for day in DAYS]
     assert close_each_day(billed, "beta") == [amounts_of(calls[day], RATES)["beta"] for day in DAYS]
-
-
-def test_a_period_with_too_many_calls_is_refused_and_shorter_ones_close(billed, monkeypatch):
-    monkeypatch.setattr(own_state, "STATEMENT_CALLS_MAX", 8)
-    review = billed.request("GET", f"/chains/beta-own/v1/settlement/statements/beta/{DAYS[0]}..{DAY}")
-    assert [(each["text"], each["hint"], each["accept"]) for each in review["obstacles"]] == [
-        (
-            "this period has 9 answered calls, and a statement can have at most 8",
-            "Close shorter periods, e.g. one week at a time",
-            "",
-        )
-    ]
-    assert close_each_day(billed, "beta") == [amounts_of(CALLS[day])["beta"] for day in DAYS]

@@ -95,6 +95,7 @@ def test_a_backup_of_any_damaged_store_is_written_but_fails(alpha, tmp_path):
         ("chains/*/data/db/*.log", lambda path: zero_page(path, PAGE_BYTES), "alpha-own/data/db"),
         ("chains/*/data/segments/*", lambda path: zero_page(path, 100), "alpha-own/data"),
         ("chains/*/settlement/accounts/beta/*/calls-*", lambda path: zero_page(path, 40), "/calls-"),
+        ("chains/*/settlement/accounts/beta/*/prices-totals-*", lambda path: zero_page(path, 40), "/prices-totals-"),
         ("chains/*/settlement/accounts/beta/*/rates.sqlite", lambda path: zero_page(path, PAGE_BYTES), "/beta/"),
         ("chains/*/settlement/accounts/beta/*/rates.sqlite", lambda path: zero_page(path, 0), "/rates.sqlite"),
         ("chains/*/settlement/calls.duckdb", lambda path: zero_page(path, 0), "/calls.duckdb"),

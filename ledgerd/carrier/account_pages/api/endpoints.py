@@ -18,7 +18,7 @@ from typing import BinaryIO, Final, Literal, TypeVar
 import msgspec
 from aiohttp import web
 
-from ledger.errors import ConfigError, FieldError
+from ledger.errors import ConfigError, FieldError, LedgerError
 from ledger.texts import Setting, Text
 from ledgerd.audit.statements.page import render_verifier_page
 from ledgerd.base.http.access import read_body
@@ -49,6 +49,7 @@ from ledgerd.carrier.account_pages.page_requests import (
 from ledgerd.carrier.account_pages.page_responses import ServiceMember, Session, Task
 from ledgerd.carrier.billing.sums.overview import ORDERS, CallQuery
 from ledgerd.intake.cdr.trunks.trunk_lists import Assignment, PartnerTrunks
+from ledgerd.node.api.chain.streamed_responses import EXPORT_TIMEOUT_S, write_with_timeout
 from ledgerd.node.api.context import CONTEXT, VIEWED_PARTNER
 from ledgerd.rating.periods import parse_period_days
 
@@ -62,6 +63,9 @@ WORKBOOK: Final = "application/vnd.openxmlformats-officedocument.spreadsheetml.s
 BODY_BYTES_MAX: Final = 128 * 1024
 """Maximum size of a request: a claim may name a thousand records."""
 CHUNK_BYTES: Final = 2**20
+EXPORT_WAIT_S: Final = 20.0
+"""Time after which a download begins although its file is incomplete. Until then, an error is a problem document."""
+EXPORT_POLL_S: Final = 1.0
 DIFFERENCES_MAX: Final = 2_000
 """Maximum number of calls in a response."""
 LATEST: Final = "latest"
@@ -114,19 +118,44 @@ async def get_statement_pdf(request: web.Request) -> web.Response:
 
 async def get_statement_calls(request: web.Request) -> web.StreamResponse:
     """Return every call of a statement as CSV."""
-    reply = await _ask_service(_authorized_query(request), _read_statement_request(request, "file", "calls"))
-    file = await asyncio.to_thread(_open_and_delete, Path(reply.export))
-    # aiohttp reads the file in a thread, and closes it.
-    return web.Response(
-        body=file, content_type="text/csv", charset="utf-8", headers={"Content-Disposition": "attachment"}
-    )
+    return await _send_export(request, "calls", "text/csv; charset=utf-8")
 
 
-async def get_statement_proof(request: web.Request) -> web.Response:
+async def get_statement_proof(request: web.Request) -> web.StreamResponse:
     """Return the statement of a period that was closed by this member's records alone, with its calls and proof."""
-    reply = await _ask_service(_authorized_query(request), _read_statement_request(request, "file", "proof"))
-    file = await asyncio.to_thread(_open_and_delete, Path(reply.export))
-    return web.Response(body=file, content_type="application/zip", headers={"Content-Disposition": "attachment"})
+    return await _send_export(request, "proof", "application/zip")
+
+
+async def _send_export(request: web.Request, kind: Literal["calls", "proof"], content_type: str) -> web.StreamResponse:
+    """Send a file that the service writes, and delete it. A late error breaks the connection, which clients notice."""
+    request_page = _authorized_query(request)
+    asked = msgspec.structs.replace(_read_statement_request(request, "file", kind), wait_s=EXPORT_WAIT_S)
+    reply = await _ask_service(request_page, asked)
+    headers = {"Content-Type": content_type, "Content-Disposition": "attachment"}
+    if reply.export:
+        # aiohttp reads the file in a thread, and closes it.
+        return web.Response(body=await asyncio.to_thread(_open_and_delete, Path(reply.export)), headers=headers)
+    path = Path(reply.growing_export)
+    response = web.StreamResponse(headers=headers)
+    try:
+        with await asyncio.to_thread(io.FileIO, path) as file:
+            await response.prepare(request)
+            while (chunk := await asyncio.to_thread(file.read, CHUNK_BYTES)) or reply.growing_export:
+                if chunk:
+                    await write_with_timeout(request, response, chunk, EXPORT_TIMEOUT_S)
+                if reply.growing_export:
+                    wait_s = 0 if len(chunk) == CHUNK_BYTES else EXPORT_POLL_S
+                    again = msgspec.structs.replace(asked, task_id=path.name, wait_s=wait_s)
+                    reply = await _ask_service(request_page, again)
+    except (LedgerError, OSError) as error:
+        get_log("api").warning("download interrupted", partner=asked.partner, error=str(error))
+        # Otherwise the problem document would be appended to the file.
+        if response.prepared and request.transport is not None:
+            request.transport.abort()
+        raise
+    finally:
+        await asyncio.to_thread(path.unlink, missing_ok=True)
+    return response
 
 
 async def get_statement_cdrs(request: web.Request) -> web.Response:

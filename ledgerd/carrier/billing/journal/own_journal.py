@@ -8,25 +8,33 @@ Source: docs/operate/carrier-chain.md, "What is stored".
 
 from __future__ import annotations
 
+import io
 import os
 import re
 import secrets
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
 import msgspec
-from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from ledger.errors import StoreDamaged, StoreError
 from ledger.state.statements import StatementDigest
-from ledger.storage.durable_files import disk_errors, store_error_of
+from ledger.storage.durable_files import disk_errors
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.billing.journal import earlier_journals
+from ledgerd.carrier.billing.journal.encrypted_files import (
+    RESTORE_HINT,
+    AuthenticatedFile,
+    Write,
+    encrypting,
+    hash_contents,
+    reading_errors,
+)
 from ledgerd.carrier.billing.journal.logged_steps import (
     LoggedStep,
     check_no_account_is_lost,
@@ -45,9 +53,10 @@ from ledgerd.node.backup.installation import SCHEDULE_FILE
 from ledgerd.rating.schedule.database import damaged
 from ledgerd.rating.schedule.store import ScheduleStore
 
-_RESTORE_HINT: Final = "Restore the directory from a backup"
 _UPLOAD: Final = "upload-"
-_CLOSED_FILES: Final = "statement", "calls", "rates", "records", "prices"
+TOTALS: Final = "prices-totals"
+"""It begins like the file of prices, so that release 1.6 also puts it into an export for an auditor."""
+_CLOSED_FILES: Final = "statement", "calls", "rates", "records", "prices", TOTALS
 _CALL_FILES: Final = re.compile(r"erased-calls-[0-9a-f]{16}|moved-calls-[0-9]+")
 
 
@@ -140,7 +149,8 @@ class OwnJournal:
     def __init__(self, folder: Path, member_secret: bytes) -> None:
         """folder: the account's folder."""
         self.path = folder / JOURNAL_DIRECTORY
-        self._cipher = AESGCM(derive_key(member_secret, "own-records"))
+        self._key = derive_key(member_secret, "own-records")
+        self._cipher = AESGCM(self._key)
         self._log = log_of_account(folder)
         self._partner = folder.name
         self.rates = ScheduleStore(self.path / SCHEDULE_FILE, derive_key(member_secret, "rate-steps"))
@@ -247,7 +257,7 @@ class OwnJournal:
             if name in closed or _CALL_FILES.fullmatch(name):
                 # A damaged file is named once it has been restored.
                 with suppress(StoreDamaged):
-                    digests[name] = sha256(self.read_file(name)).hexdigest()
+                    digests[name] = hash_contents(self.path / name, self._key)
         return digests
 
     def _list_files(self) -> set[str]:
@@ -264,6 +274,10 @@ class OwnJournal:
         self._read_checked([], [])
         self.check_rates()
         self._check_digests()
+        # ``find_incomplete_statements`` authenticates the other files of statements.
+        for name in self._digests:
+            if name.startswith(TOTALS):
+                self.read_file(name)
 
     def _check_digests(self) -> None:
         """Raise StoreError unless the uploads are as the steps name them, and the files exist. These are encrypted."""
@@ -348,7 +362,7 @@ class OwnJournal:
             entry = msgspec.msgpack.decode(data, type=JournalEntry)
             if entry.previous and [entry.previous] != hashes[-1:]:
                 what = "a step of the account does not follow the previous one"
-                raise StoreDamaged(what, where=str(self.path / name), hint=_RESTORE_HINT)
+                raise StoreDamaged(what, where=str(self.path / name), hint=RESTORE_HINT)
             is_earlier = entry.messages or entry.closed
             entries.append(self._convert_earlier(entry, entries) if is_earlier else entry)
             hashes.append(sha256(data).hexdigest())
@@ -369,7 +383,7 @@ class OwnJournal:
         latest_first = ((each.height, each.messages) for each in reversed(before))
         if (stated := earlier_journals.find_closing(entry.closed.digest, latest_first)) is None:
             what = "a step of the account closes a period whose statement is missing"
-            raise StoreDamaged(what, where=str(self.path / f"{number:08}"), hint=_RESTORE_HINT)
+            raise StoreDamaged(what, where=str(self.path / f"{number:08}"), hint=RESTORE_HINT)
         height, closing = stated
         return msgspec.structs.replace(entry, height=height, closing=closing)
 
@@ -427,21 +441,31 @@ class OwnJournal:
         return max([self.account_height(final_height), *(entry.next_height for entry in self.entries())])
 
     def write_file(self, name: str, data: bytes) -> None:
-        """Store an encrypted file. Raises LedgerError."""
+        """Store a small encrypted file. Raises LedgerError."""
         nonce = secrets.token_bytes(NONCE_BYTES)
         replace_private_file(self.path / name, nonce + self._cipher.encrypt(nonce, data, name.encode()))
 
     def read_file(self, name: str) -> bytes:
-        """Return the contents of an encrypted file. Raises StoreError."""
+        """Return the contents of a small encrypted file. Raises StoreError."""
         path = self.path / name
-        try:
-            data = path.read_bytes()
+        with reading_errors(path):
+            data = memoryview(path.read_bytes())
             return self._cipher.decrypt(data[:NONCE_BYTES], data[NONCE_BYTES:], name.encode())
-        except (FileNotFoundError, InvalidTag, ValueError):
-            what = "a file of the account is missing or damaged"
-            raise StoreDamaged(what, where=str(path), hint=_RESTORE_HINT) from None
-        except OSError as error:
-            raise store_error_of(error, path) from None
+
+    def writing_file(self, name: str) -> AbstractContextManager[Write]:
+        """Store an encrypted file of any size, with what the block writes. Raises StoreError."""
+        return encrypting(self.path / name, self._key)
+
+    def open_file(self, name: str) -> io.BufferedReader:
+        """Authenticate an encrypted file of any size, and open its contents. Raises StoreError, and so does reading."""
+        return io.BufferedReader(AuthenticatedFile(self.path / name, self._key))
+
+    def remove_unfinished_files(self) -> None:
+        """Delete the files that a crash interrupted during a closing. Call it while ``changing``. Raises StoreError."""
+        with disk_errors(self.path):
+            for name in self._list_files():
+                if name.endswith(".new") and name.rpartition("-")[0] in _CLOSED_FILES:
+                    (self.path / name).unlink()
 
     def read_entry(self, number: int) -> JournalEntry:
         """Return a step as it is stored, with any rate decks that release 1.2.0 put in it. Raises StoreError."""

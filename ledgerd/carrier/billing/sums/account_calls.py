@@ -225,7 +225,7 @@ class ChargedCalls:
         return [[StatementLine(*row[1:]) for row in rows if row[0] == side] for side in SIDES]
 
 
-def _split_period(tables: DatabaseReader, partner: str, days: Days) -> list[Days]:
+def split_period(tables: DatabaseReader, partner: str, days: Days) -> list[Days]:
     """Divide a period into spans whose answered calls can be sorted in memory. Days without any may be in none."""
     query = f"""SELECT {day_sql(read_calendar(tables, partner), days[1])}, count(*)
         FROM {calls_sql(tables)} WHERE {billable_sql(tables, partner, days)} GROUP BY 1"""
@@ -240,7 +240,7 @@ def iter_calls(tables: DatabaseReader, partner: str, days: Days) -> Iterator[tup
     """
     calendar = read_calendar(tables, partner)
     require_calls(tables, partner, calendar.start_ms(days[0]), calendar.start_ms(days[1] + 1))
-    for span in _split_period(tables, partner, days):
+    for span in split_period(tables, partner, days):
         query = f"""SELECT coalesce(greatest(height_ours, height_theirs), 0), billed_ms, {IS_INCOMING}, {NAME_SQL},
                 outcome, coalesce(currency, ''), record_ours, seconds_ours, price_ours,
                 record_theirs, seconds_theirs, price_theirs
@@ -261,29 +261,9 @@ class OwnCall(NamedTuple):
     """Its price in 10^-4 of the currency."""
     currency: str
     record: str
-    is_corrected: bool
     digits: str
     """The first digits of the called number."""
     product: str
-    answer_ms: int
-    """With ``talk_ms``, as recorded, whatever was corrected; 0 if the record has no answer."""
-    talk_ms: int
-
-
-def iter_own_calls(tables: DatabaseReader, partner: str, days: Days, after_height: int) -> Iterator[list[OwnCall]]:
-    """Yield batches of our answered calls of a period that were recorded or corrected after a block, by their start."""
-    calendar = read_calendar(tables, partner)
-    for first, last in _split_period(tables, partner, days):
-        recorded = f"""SELECT place, answer_ms, talk_ms FROM book.seen
-            WHERE partner = $partner AND {_near_sql(calendar.start_ms(first), calendar.start_ms(last + 1))}"""
-        query = f"""SELECT start_ms, {IS_INCOMING}, {NAME_SQL}, seconds_ours, CAST(price_ours * 10000 AS BIGINT),
-                coalesce(currency, ''), record_ours, is_corrected, ltrim(coalesce(prefix, ''), '0'),
-                coalesce(product, ''), coalesce(answer_ms, 0), talk_ms
-            FROM {calls_sql(tables)} JOIN ({recorded}) ON place = record_ours
-            WHERE {billable_sql(tables, partner, (first, last))} AND height_ours > {after_height}
-            ORDER BY start_ms, record_ours"""
-        for rows in tables.fetch_batches(query, {"partner": partner}):
-            yield list(map(OwnCall._make, rows))
 
 
 def iter_counted_calls(
@@ -295,8 +275,8 @@ def iter_counted_calls(
     """
     record, seconds, price = (_counted_sql(column, own, basis) for column in ("record", "seconds", "price"))
     query = f"""SELECT min(billed_ms), {IS_INCOMING} AS is_incoming, {NAME_SQL} AS name, {seconds} AS seconds,
-            CAST({price} * 10000 AS BIGINT) AS units, coalesce(currency, '') AS money, min({record}), FALSE,
-            ltrim(coalesce(prefix, ''), '0') AS digits, coalesce(product, '') AS tariff, 0, 0, count(*)
+            CAST({price} * 10000 AS BIGINT) AS units, coalesce(currency, '') AS money, min({record}),
+            ltrim(coalesce(prefix, ''), '0') AS digits, coalesce(product, '') AS tariff, count(*)
         FROM book.call_row WHERE {billable_sql(tables, partner, days)} AND ({seconds} > 0 OR {price} > 0)
         GROUP BY is_incoming, name, seconds, units, money, digits, tariff, agreement"""
     for rows in tables.fetch_batches(query, {"partner": partner}):

@@ -1,12 +1,16 @@
 """From a carrier's CDRs and rate decks to its customer's verdict on the statement."""
 
 import base64
+import errno
 import io
 import json
 import re
 from functools import partial
 from hashlib import sha256
+from threading import Event
+from types import SimpleNamespace
 from urllib.error import HTTPError
+from urllib.request import ProxyHandler, Request, build_opener
 
 import pytest
 import tomlkit
@@ -17,6 +21,8 @@ from typer.testing import CliRunner
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError, LedgerError
 from ledgerd.audit.statements.record_tree import follow_path
+from ledgerd.carrier.account_pages import page_service
+from ledgerd.carrier.account_pages.api import endpoints
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.statements.files.timestamping import TimestampAuthority
 from ledgerd.carrier.statements.stamped_records import join_accounts
@@ -26,6 +32,7 @@ from tests.integration.carrier.statements import forgeries, kit
 from tests.integration.carrier.statements.authority import openssl, running_authority
 from tests.integration.carrier.statements.forgeries import rows_of, signed, unzip
 from tests.integration.service.whole_way_kit import RefusedError, until
+from tests.waiting import WAIT_S, wait_until
 
 SECOND = f"/statements/beta/{kit.DAYS[1]}"
 
@@ -64,6 +71,67 @@ def test_statement_has_only_the_rates_that_give_its_prices(issued, check):
     assert "beta pays alpha 0.88 EUR\n  alpha pays beta 0.06 USD\n  All prices match" in output
     assert "identity is not verified" in output
     assert "the issuer's own claim" in output
+
+
+@pytest.fixture
+def exports(issued, monkeypatch):
+    """Begin downloads at once. Return a function that lists their files in the service."""
+    monkeypatch.setattr(endpoints, "EXPORT_WAIT_S", 0)
+    monkeypatch.setattr(endpoints, "EXPORT_POLL_S", 0.01)
+    return lambda: list(issued.alpha.carrier.own_chain.settlement.glob("export-*"))
+
+
+def test_a_download_begins_before_its_file_is_complete(issued, exports, check, monkeypatch, tmp_path):
+    def write_with_pause(file, *arguments, **options):
+        def write(data):
+            size = file.write(data)
+            file.flush()
+            wait_until("the download has begun", lambda: target.exists() and target.stat().st_size)
+            return size
+
+        write_statement(SimpleNamespace(write=write, flush=file.flush), *arguments, **options)
+
+    target, write_statement = tmp_path / "statement.zip", page_service.write_proven_statement
+    monkeypatch.setattr(page_service, "write_proven_statement", write_with_pause)
+    issued.alpha.command("statement", "export", "beta", kit.DAYS[1], target)
+    assert "All prices match" in check(target.read_bytes())
+    calls = kit.get(issued.alpha, f"{SECOND}/calls")
+    monkeypatch.setattr(endpoints, "EXPORT_WAIT_S", WAIT_S)
+    assert calls == kit.get(issued.alpha, f"{SECOND}/calls")
+    assert exports() == []
+
+
+def test_a_disk_that_fills_during_a_download_leaves_no_file_on_either_side(issued, exports, monkeypatch, tmp_path):
+    def fill_disk(file, *_, **__):
+        file.write(bytes(2**20))
+        wait_until("the download has begun", lambda: target.exists() and target.stat().st_size)
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    target = tmp_path / "statement.zip"
+    monkeypatch.setattr(page_service, "write_proven_statement", fill_disk)
+    with capture_logs() as logs, pytest.raises(AssertionError, match="the response was incomplete"):
+        issued.alpha.command("statement", "export", "beta", kit.DAYS[1], target)
+    assert ["the disk is full" in entry["error"] for entry in logs if entry["event"] == "download interrupted"] == [
+        True
+    ]
+    assert not target.exists()
+    wait_until("the service has deleted its file", lambda: not exports())
+
+
+def test_a_cancelled_download_stops_its_writer(issued, exports, monkeypatch):
+    def write_slowly(file, *_, **__):
+        with pytest.raises(LedgerError, match="cancelled"):
+            wait_until("writing fails", lambda: not file.write(bytes(2**16)))
+        stopped.set()
+
+    stopped, carrier = Event(), issued.alpha.carrier
+    monkeypatch.setattr(page_service, "write_proven_statement", write_slowly)
+    url = f"{carrier.own_chain.api_url}/v1/settlement{SECOND}/proof"
+    request = Request(url, headers={"Authorization": f"Bearer {carrier.read_admin_token()}"})
+    with build_opener(ProxyHandler({})).open(request, timeout=WAIT_S) as response:
+        assert response.read(1)
+    assert stopped.wait(WAIT_S)
+    assert exports() == []
 
 
 def test_earlier_statements_confirm_the_issuer_and_show_corrections(issued, check, tmp_path):
