@@ -12,6 +12,7 @@ import csv
 import io
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from functools import lru_cache
 from itertools import chain
 from typing import Any, Final, NamedTuple
 
@@ -23,7 +24,7 @@ from ledgerd.carrier.billing.postings.entries import Entry
 from ledgerd.carrier.billing.sums.account_calls import IS_INCOMING, NAME_SQL, read_calendar, split_period, text_sql
 from ledgerd.carrier.statements.account_state import AccountState
 from ledgerd.carrier.statements.statement_totals import ChargeSums, RowGroup, added_seconds
-from ledgerd.carrier.statements.used_rates import RateUse, UsedRates
+from ledgerd.carrier.statements.used_rates import ROUTES_MAX, RateUse, Route, UsedRates
 from ledgerd.rating.money import format_price
 from ledgerd.rating.periods import Days, format_period
 
@@ -31,8 +32,8 @@ PRICE_COLUMNS: Final = ("place", "period", "charged_by", "destination", "seconds
 RECORD_COLUMNS: Final = ("place", "start_ms", "answer_ms", "talk_ms")
 _LINE_END: Final = "\r\n"
 # The texts are made after the sort, which would otherwise have to move them.
-_CALLS: Final = f"""SELECT is_incoming, tariff, digits, money, name, start_ms, seconds, CAST(price * 10000 AS BIGINT),
-        {{texts}}
+_CALLS: Final = f"""SELECT concat_ws(',', is_incoming, digits, money, length(tariff), tariff || name),
+        start_ms, seconds, CAST(price * 10000 AS BIGINT), {{texts}}
     FROM (
         SELECT *, {PLACE} AS place, left(sha256(place), {ID_DIGITS}) AS record,
             concat_ws(',', start_ms, answer_ms, recorded_talk_ms) AS times
@@ -90,6 +91,7 @@ class StatementLines:
     def __init__(self, account: AccountState, rates: UsedRates) -> None:
         self._account = account
         self._rates = rates
+        self._split_route = lru_cache(ROUTES_MAX)(_split_route)
         self.sums = dict[RowGroup, ChargeSums]()
 
     def list_calls(self, days: Days, entries: Sequence[Entry]) -> Iterator[CallLines]:
@@ -155,10 +157,15 @@ class StatementLines:
             span = {"from_ms": calendar.start_ms(first), "until_ms": calendar.start_ms(last + 1)}
             values = {"partner": partner, "after_height": after_height, **span}
             for rows in tables.fetch_batches(_CALLS.format(texts=texts_sql), values):
-                columns = zip(*rows, strict=True)
-                are_incoming, products, digits, currencies, destinations, starts_ms, seconds, units, *texts = columns
-                routes = list(zip(are_incoming, products, digits, currencies, destinations, strict=True))
+                joined_routes, starts_ms, seconds, units, *texts = zip(*rows, strict=True)
+                routes = list(map(self._split_route, joined_routes))
                 yield _Batch(self._rates.match(routes, starts_ms, seconds, units), seconds, units, list(texts))
+
+
+def _split_route(joined: str) -> Route:
+    """Read the first column of ``_CALLS``, which is cheaper to fetch than five. Names may contain any separator."""
+    is_incoming, digits, currency, length, names = joined.split(",", 4)
+    return Route(is_incoming == "true", names[: int(length)], digits, currency, names[int(length) :])
 
 
 def _format_names(group: RowGroup) -> str:

@@ -30,8 +30,15 @@ from ledgerd.rating.schedule.tariff_rates import TariffRates
 ROUTES_MAX: Final = 100_000
 """How many routes keep their rates in memory."""
 
-Route = tuple[bool, str, str, str, str]
-"""A call's ``is_incoming``, ``product``, ``digits``, ``currency`` and ``destination``. Naming them costs too much."""
+
+class Route(NamedTuple):
+    """The fields of an ``OwnCall`` that decide which rates it may have."""
+
+    is_incoming: bool
+    product: str
+    digits: str
+    currency: str
+    destination: str
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -77,14 +84,15 @@ class UsedRates:
         self._rates_of = cache(rates_of)
         self._ids: dict[tuple[Tariff, str, Rate, CallRounding], int] = {}
         self._uses: dict[tuple[str, str, str, str], RateUse] = {}
+        self._by_prefix = defaultdict[Tariff, dict[str, list[Rate]]](dict)
         self._by_route: dict[Route, _RouteRates] = {}
-        self._by_prefixes: dict[tuple[Tariff, str, str, str], _RouteRates] = {}
+        self._shared: dict[tuple[Tariff, str, str, str], _RouteRates] = {}
         """By tariff, currency, destination and longest prefix with rates, which many routes share."""
 
     def identify(self, calls: Sequence[OwnCall]) -> dict[str, list[int]]:
         """Return the IDs of the rates of each call, by record. Raises StoreError."""
         uses = self.match(
-            [(call.is_incoming, call.product, call.digits, call.currency, call.destination) for call in calls],
+            [Route(call.is_incoming, call.product, call.digits, call.currency, call.destination) for call in calls],
             [call.start_ms for call in calls],
             [call.seconds for call in calls],
             [call.units for call in calls],
@@ -100,8 +108,9 @@ class UsedRates:
     ) -> list[RateUse]:
         """Return the rates of calls that are given by column. It is fastest in order of time. Raises StoreError."""
         if len(self._by_route) > ROUTES_MAX:
+            self._by_prefix.clear()
             self._by_route.clear()
-            self._by_prefixes.clear()
+            self._shared.clear()
         self._read_routes(set(routes).difference(self._by_route))
         uses = []
         route_rates = map(self._by_route.__getitem__, routes)
@@ -120,18 +129,19 @@ class UsedRates:
     def _read_routes(self, routes: Iterable[Route]) -> None:
         by_tariff = defaultdict[Tariff, list[Route]](list)
         for route in routes:
-            is_incoming, product, *_ = route
-            by_tariff[Tariff(self._partner, INCOMING if is_incoming else OUTGOING, product)].append(route)
+            by_tariff[Tariff(self._partner, INCOMING if route.is_incoming else OUTGOING, route.product)].append(route)
         for tariff, of_tariff in by_tariff.items():
             rates = self._rates_of(tariff)
-            prefixes = {digits: _prefixes_of(digits, rates) for _, _, digits, _, _ in of_tariff}
-            by_prefix = rates.read({prefix for of_call in prefixes.values() for prefix in of_call})
+            prefixes = {route.digits: _prefixes_of(route.digits, rates) for route in of_tariff}
+            by_prefix = self._by_prefix[tariff]
+            by_prefix |= rates.read(
+                {prefix for of_call in prefixes.values() for prefix in of_call}.difference(by_prefix)
+            )
             for route in of_tariff:
-                _, _, digits, currency, destination = route
-                rated = [prefix for prefix in prefixes[digits] if prefix in by_prefix]
-                new = _RouteRates(tariff, currency, destination, [by_prefix[prefix] for prefix in rated])
-                key = tariff, currency, destination, rated[0] if rated else ""
-                self._by_route[route] = self._by_prefixes.setdefault(key, new)
+                rated = [prefix for prefix in prefixes[route.digits] if prefix in by_prefix]
+                new = _RouteRates(tariff, route.currency, route.destination, [by_prefix[prefix] for prefix in rated])
+                key = tariff, route.currency, route.destination, rated[0] if rated else ""
+                self._by_route[route] = self._shared.setdefault(key, new)
 
     def _search(self, route: _RouteRates, call: _Call) -> RateUse:
         """Try all rates of a route. If the call had no other, remember its rate until the next change."""
