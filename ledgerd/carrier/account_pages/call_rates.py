@@ -12,7 +12,7 @@ from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.sums.account_calls import OwnCall
 from ledgerd.carrier.billing.terms.call_prices import account_rates
 from ledgerd.carrier.statements.account_log import AccountLog
-from ledgerd.carrier.statements.used_rates import UsedRates
+from ledgerd.carrier.statements.tables.used_rates import UsedRates
 from ledgerd.rating.money import to_call_units
 
 _PRODUCT: Final = """SELECT coalesce(product, '') FROM book.call_row

@@ -22,8 +22,8 @@ from ledgerd.carrier.billing.terms.call_prices import account_rates
 from ledgerd.carrier.statements.account_state import AccountState
 from ledgerd.carrier.statements.closed_files import read_closed_totals
 from ledgerd.carrier.statements.statement_history import SentStatement
-from ledgerd.carrier.statements.statement_totals import ChargeKey, ChargeSums, added_seconds, durations_of
-from ledgerd.carrier.statements.used_rates import UsedRates
+from ledgerd.carrier.statements.tables.statement_totals import ChargeKey, ChargeSums, added_seconds, durations_of
+from ledgerd.carrier.statements.tables.used_rates import UsedRates
 from ledgerd.rating.schedule.rates import INCOMING, OUTGOING
 
 NOT_ITEMISED: Final = "Difference between the statement and the listed calls"

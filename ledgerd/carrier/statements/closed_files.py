@@ -31,10 +31,10 @@ from ledgerd.carrier.billing.postings.lines import ID_DIGITS_SHOWN
 from ledgerd.carrier.statements.account_state import AccountState
 from ledgerd.carrier.statements.booked_amounts import read_payment_term
 from ledgerd.carrier.statements.issuer_keys import issuer_chain_id
-from ledgerd.carrier.statements.sorted_leaves import SortedLeaves
-from ledgerd.carrier.statements.statement_lines import PRICE_COLUMNS, RECORD_COLUMNS, StatementLines, format_csv
-from ledgerd.carrier.statements.statement_totals import StatementTotals, make_totals, sum_rows
-from ledgerd.carrier.statements.used_rates import UsedRates
+from ledgerd.carrier.statements.tables.sorted_leaves import SortedLeaves
+from ledgerd.carrier.statements.tables.statement_lines import PRICE_COLUMNS, RECORD_COLUMNS, StatementLines, format_csv
+from ledgerd.carrier.statements.tables.statement_totals import StatementTotals, make_totals, sum_rows
+from ledgerd.carrier.statements.tables.used_rates import UsedRates
 from ledgerd.rating.periods import Days, format_period
 from ledgerd.rating.schedule.store import Schedule
 

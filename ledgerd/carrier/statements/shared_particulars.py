@@ -31,7 +31,7 @@ from ledgerd.carrier.statements.closed_charges import (
 )
 from ledgerd.carrier.statements.letterhead import read_addresses
 from ledgerd.carrier.statements.statement_history import SentStatement, StatementHistory
-from ledgerd.carrier.statements.statement_totals import ChargeKey, ChargeSums
+from ledgerd.carrier.statements.tables.statement_totals import ChargeKey, ChargeSums
 
 _FILE_PREFIX: Final = "particulars-"
 

@@ -46,7 +46,7 @@ from ledgerd.carrier.statements.files.statement_rows import statement_signatures
 from ledgerd.carrier.statements.files.timestamping import RecordsStamp, read_records_stamps, read_statement_stamp
 from ledgerd.carrier.statements.issuer_keys import IssuerKeys
 from ledgerd.carrier.statements.stamped_records import read_stamp, stamped_days, take_stamped
-from ledgerd.carrier.statements.statement_lines import format_csv
+from ledgerd.carrier.statements.tables.statement_lines import format_csv
 from ledgerd.remote import Client
 from ledgerd.remote.governance import TransactionSubmitter
 

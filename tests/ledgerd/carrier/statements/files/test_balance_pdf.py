@@ -20,7 +20,7 @@ from ledgerd.carrier.statements.booked_amounts import ENTRY, BookedStatement
 from ledgerd.carrier.statements.closed_charges import Charge
 from ledgerd.carrier.statements.files.balance_pdf import PdfDetails, render_balance_pdf
 from ledgerd.carrier.statements.files.statement_rows import statement_signatures
-from ledgerd.carrier.statements.statement_totals import ChargeKey
+from ledgerd.carrier.statements.tables.statement_totals import ChargeKey
 from tests.ledgerd.carrier.statements.kit import REVIEW, STATEMENT
 
 

@@ -23,8 +23,8 @@ from ledgerd.carrier.billing.legs.leg_table import PLACE
 from ledgerd.carrier.billing.postings.entries import Entry
 from ledgerd.carrier.billing.sums.account_calls import IS_INCOMING, NAME_SQL, read_calendar, split_period, text_sql
 from ledgerd.carrier.statements.account_state import AccountState
-from ledgerd.carrier.statements.statement_totals import ChargeSums, RowGroup, added_seconds
-from ledgerd.carrier.statements.used_rates import ROUTES_MAX, RateUse, Route, UsedRates
+from ledgerd.carrier.statements.tables.statement_totals import ChargeSums, RowGroup, added_seconds
+from ledgerd.carrier.statements.tables.used_rates import ROUTES_MAX, RateUse, Route, UsedRates
 from ledgerd.rating.money import format_price
 from ledgerd.rating.periods import Days, format_period
 

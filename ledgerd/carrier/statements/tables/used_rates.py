@@ -18,7 +18,7 @@ from ledger.util.time_units import HOUR_MS
 from ledgerd.audit.statements.files import format_utc
 from ledgerd.base.tables.workbooks import escape_formula
 from ledgerd.carrier.billing.sums.account_calls import OwnCall
-from ledgerd.carrier.statements.statement_totals import Durations
+from ledgerd.carrier.statements.tables.statement_totals import Durations
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.money import RATE_PLACES
 from ledgerd.rating.rate_layers import FOREVER_MS

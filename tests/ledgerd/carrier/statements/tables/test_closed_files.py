@@ -21,8 +21,8 @@ from ledger.storage.durable_files import replacing_file
 from ledgerd.audit.statements import files
 from ledgerd.carrier.billing.journal import encrypted_files
 from ledgerd.carrier.billing.legs import call_database
-from ledgerd.carrier.statements import sorted_leaves, used_rates
 from ledgerd.carrier.statements.closed_files import closed_digests, read_closed_calls, read_closed_totals
+from ledgerd.carrier.statements.tables import sorted_leaves, used_rates
 from tests.ledgerd.carrier.settlement.accounts_kit import InBooks
 from tests.ledgerd.carrier.settlement.carriers_kit import Cdr, at
 
