@@ -29,7 +29,8 @@ def findings_of_reconciliation(found: Reconciliation, status: ServiceStatus) -> 
     """Yield a finding for each open item and unmatched trunk, and one with the sum."""
     for item in found.items:
         # Held calls have a finding with their expiry, and calls that are on their way need none.
-        if item.kind == "waiting" or (item.kind == "no_agreement" and item.partner in status.waiting):
+        is_on_its_way = item.kind == "waiting" and item.percent_done is None
+        if is_on_its_way or (item.kind == "no_agreement" and item.partner in status.waiting):
             continue
         worth = "" if item.worth is None else f", worth about {item.worth.amount} {item.worth.currency}"
         level = bad if item.kind == "remainder" and item.size.calls > 0 else warn

@@ -161,7 +161,8 @@ async def post_routes(request: web.Request) -> web.Response:
 
     # A call counts as current in the vault that lacks it.
     by_call = zip(*await asyncio.to_thread(correct), strict=True)
-    service.trunk_changes.corrected_routes += query.store
+    if query.store:
+        await service.read_router(service.trunk_changes.note_corrected_routes)
     states = [next((state for state in of_call if state != "current"), "current") for of_call in by_call]
     return json_response({"states": states})
 

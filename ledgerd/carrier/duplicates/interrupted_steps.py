@@ -44,6 +44,11 @@ class InterruptedSteps:
                     self._deliveries.setdefault(cdr, []).append(decode_passage(encoded).delivery)
             self._last_read = number
 
+    def has_any_since(self, time_ms: int) -> bool:
+        """Return whether a step that was begun at or after a time has not been committed."""
+        with self._vault.read_connection() as db:
+            return db.execute("SELECT 1 FROM begun_step WHERE time_ms >= ?", (time_ms,)).fetchone() is not None
+
     def deliveries_of(self, cdr: Fingerprint) -> list[Delivery]:
         """Return where an interrupted step may have delivered a CDR."""
         return self._deliveries.get((cdr.key, cdr.content), [])

@@ -128,6 +128,8 @@ class OpenItem(msgspec.Struct, frozen=True):
     """The command that applies the remedy; empty if there is none."""
     needs_rates: bool = False
     """The calls precede an account that is based on your records alone, which earlier rates extend."""
+    percent_done: int | None = None
+    """The progress, if the item is the comparison of earlier calls with changed trunks. Ignore ``size`` then."""
 
 
 def describe_worth(item: OpenItem) -> str:

@@ -89,6 +89,8 @@ class Finding(NamedTuple):
     question: Question | None = None
     advice: Advice | None = None
     """Replaces the text of its kind, if that cannot name the cause."""
+    percent_done: int | None = None
+    """As in ``OpenItem``."""
 
 
 def question_id(*parts: object) -> str:

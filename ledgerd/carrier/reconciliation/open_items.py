@@ -74,8 +74,8 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "ledgerctl doctor",
     ),
     "comparing_trunks": (
-        "an unknown number of earlier calls that are still being compared with the trunks",
-        "Retry in a few minutes",
+        "earlier calls that are still being compared with the changed trunks ({percent_done}% done)",
+        "Retry when the comparison has finished",
         "",
     ),
     "no_agreement": (
@@ -304,7 +304,9 @@ def make_open_items(
             worth: Worth | None = Worth(amount, case.currency, is_estimate=case.wording == "other_charges")
         else:
             worth = _estimate(size, [calls for calls in priced if case.partner in {"", calls.partner}])
-        items.append(OpenItem(case.kind, case.partner, size, first_ms, worth, *advice, case.needs_rates))
+        items.append(
+            OpenItem(case.kind, case.partner, size, first_ms, worth, *advice, case.needs_rates, group[0].percent_done)
+        )
     return sorted(items, key=lambda item: (-item.size.seconds, item.kind, item.partner))
 
 
@@ -319,6 +321,7 @@ def _values_of(group: Sequence[Finding], first_ms: int, zone: str) -> dict[str, 
         "others": ", ".join(others) if len(others) <= NAMED_PARTNERS_MAX else f"{len(others)} partners",
         "spool": shlex.quote(group[0].spool),
         "partner": partner,
+        "percent_done": group[0].percent_done,
         "holder": partner if any(calls.is_in_account for calls in group) else group[0].holder or "PARTNER",
         "with_partner": f" with {partner}" if partner else "",
         "days": format_days((calls.until_ms - 1) // DAY_MS for calls in group),

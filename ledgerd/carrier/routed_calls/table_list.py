@@ -419,6 +419,8 @@ TABLES: Final = (
         ) WITHOUT ROWID""",
     ),
     Table("trunk_change", "(state BLOB NOT NULL)", copy=Copy.WHOLE),
+    # It is emptied once no change of the trunks is open.
+    Table("compared_slot", "(slot_ms INTEGER PRIMARY KEY, result BLOB NOT NULL)"),
     # SeenTrunks.prune adds up the oldest.
     Table(
         "former_trunk",

@@ -27,7 +27,7 @@ from ledgerd.intake.agent.call_counts import OWN, CallCount
 from ledgerd.intake.cdr.trunks.assigned import IMPORTED
 from ledgerd.intake.cdr.trunks.declarations import TrunkRule
 from ledgerd.intake.cdr.trunks.overlaps import TrunkOutline, subtract
-from ledgerd.intake.cdr.trunks.past_use import TrunkUse, find_most_use
+from ledgerd.intake.cdr.trunks.past_use import TrunkUse, find_most_use, is_unused
 from ledgerd.intake.cdr.trunks.specificity import most_specific
 from ledgerd.intake.vault.vault import Vault
 
@@ -91,6 +91,9 @@ class TrunkChange(msgspec.Struct, frozen=True, kw_only=True):
     """Whether one of the carrier's own trunks got a partner, or reads numbers differently."""
     alterations: frozenset[Alteration] = frozenset()
     """With ``takeovers``, for the calls that cannot be compared one by one."""
+    gained: frozenset[str] | None = None
+    """Those of ``trunks`` that are new or edited. The others can gain only the calls of ``lost``. None if that does not
+    hold, because an own trunk was lost too, or if an earlier release noted the change."""
 
     def __hash__(self) -> int:
         """Hash only its time, because outlines have no hash."""
@@ -107,11 +110,19 @@ def owners_of(changes: Sequence[TrunkChange]) -> frozenset[str] | None:
     return frozenset[str]().union(*known) if len(known) == len(changes) else None
 
 
-class _State(msgspec.Struct, frozen=True):
+class TrunkState(msgspec.Struct, frozen=True):
+    """The trunks as they are and as they were, and the changes that are open."""
+
     present: list[TrunkOutline]
     removed: list[TrunkOutline] = []
     """Their calls stay where they are, but a later trunk may claim them."""
     changes: list[TrunkChange] = []
+    known_from_ms: int = 0
+    """A call that was set up earlier may have been routed by a trunk that is neither present nor among the removed."""
+    unused: dict[int, frozenset[str]] = {}
+    """By the time of a change, the digests of those of its trunks that no earlier call can match."""
+    corrected_routes: int = 0
+    """Counts the times that stored routes were corrected while a change was open."""
 
 
 class _Versions(NamedTuple):
@@ -131,25 +142,22 @@ def hash_name(vault: Vault, name: str) -> str:
 
 
 class TrunkChanges:
-    """The changes in the router's vault. Methods block, and raise StoreError.
-
-    Attributes:
-        corrected_routes: counts the times that stored routes were corrected.
-    """
+    """The changes in the router's vault. Methods block, and raise StoreError."""
 
     def __init__(self) -> None:
-        self.corrected_routes = 0
         self._lock = threading.Lock()
         self._router: Router | None = None
         self._table: RoutingTable | None = None
-        self._state: _State | None = None
+        self._state: TrunkState | None = None
 
     def is_current(self, router: Router) -> bool:
-        """Return whether the router's trunks have been noted. This does not block."""
-        return router is self._router and router.table is self._table
+        """Return whether ``note_between_steps`` has nothing to do. This does not block."""
+        state = self._state
+        is_noted = router is self._router and router.table is self._table
+        return is_noted and state is not None and all(change.time_ms in state.unused for change in state.changes)
 
-    def note(self, router: Router) -> list[TrunkChange]:
-        """Note any change of the router's trunks; return the open changes."""
+    def note(self, router: Router) -> TrunkState:
+        """Note any change of the router's trunks, and return the state."""
         with self._lock:
             if router is not self._router:
                 self._state = _read_state(router.vault)
@@ -164,39 +172,80 @@ class TrunkChanges:
                 self._state = state
                 self._table = table
             assert self._state is not None
-            return self._state.changes
+            return self._state
+
+    def note_between_steps(self, router: Router) -> None:
+        """Note any change, and which of its trunks are unused. Only between steps are all routed calls counted."""
+        self.note(router)
+        with self._lock:
+            assert self._state is not None
+            assert self._table is not None
+            state = self._state
+            if new := [change for change in state.changes if change.time_ms not in state.unused]:
+                digests = _find_unused(new, state.present, self._table, router)
+                self._state = replace(state, unused=state.unused | {change.time_ms: digests for change in new})
+                _write_state(router, self._state)
+
+    def note_corrected_routes(self, router: Router) -> None:
+        """Note that stored routes were corrected, which outdates the comparison."""
+        self.note(router)
+        with self._lock:
+            assert self._state is not None
+            if self._state.changes:
+                self._state = replace(self._state, corrected_routes=self._state.corrected_routes + 1)
+                _write_state(router, self._state)
 
     def finish(self, changes: Collection[TrunkChange], router: Router) -> None:
         """Forget changes whose calls need no decision any more."""
         self.note(router)
         with self._lock:
             assert self._state is not None
-            state = replace(self._state, changes=[change for change in self._state.changes if change not in changes])
+            remaining = [change for change in self._state.changes if change not in changes]
+            times_ms = {change.time_ms for change in remaining}
+            unused = {time_ms: digests for time_ms, digests in self._state.unused.items() if time_ms in times_ms}
+            state = replace(self._state, changes=remaining, unused=unused)
             _write_state(router, state)
             self._state = state
 
 
-def _read_state(vault: Vault) -> _State | None:
+def _find_unused(
+    changes: Sequence[TrunkChange], present: Sequence[TrunkOutline], table: RoutingTable, router: Router
+) -> frozenset[str]:
+    """Return the digests of the changed trunks that no call so far can match. present: the outlines of ``table``."""
+    uses = router.trunk_uses()
+    # A step that a crash has interrupted may have delivered calls, which are counted only when it is repeated.
+    if router.store.earlier.interrupted.has_any_since(max((use.last_ms for use in uses), default=0)):
+        return frozenset()
+    names = {name for change in changes for name in change.trunks or ()}
+    trunks = zip(present, table.references.matcher.rules, strict=True)
+    return frozenset(trunk.digest for trunk, rule in trunks if trunk.name in names and is_unused(rule, uses))
+
+
+def _read_state(vault: Vault) -> TrunkState | None:
     with vault.read_connection() as db:
         row = db.execute("SELECT state FROM trunk_change").fetchone()
         row = row or db.execute("SELECT value FROM routing WHERE name = ?", (_ROW,)).fetchone()
     try:
         return (
-            msgspec.json.decode(vault.decrypt_with_member_secret(row[0], _ROW.encode()), type=_State) if row else None
+            msgspec.json.decode(vault.decrypt_with_member_secret(row[0], _ROW.encode()), type=TrunkState)
+            if row
+            else None
         )
     except StoreDamaged:
         return None
 
 
-def _write_state(router: Router, state: _State) -> None:
+def _write_state(router: Router, state: TrunkState) -> None:
     encrypted = router.vault.encrypt_with_member_secret(msgspec.json.encode(state), _ROW.encode())
     with router.vault.transaction() as db:
         db.execute("INSERT OR REPLACE INTO trunk_change (rowid, state) VALUES (1, ?)", (encrypted,))
         db.execute("DELETE FROM routing WHERE name = ?", (_ROW,))
+        if not state.changes:
+            db.execute("DELETE FROM compared_slot")
     router.store.copies.save()
 
 
-def _advance(state: _State | None, router: Router, table: RoutingTable) -> _State:
+def _advance(state: TrunkState | None, router: Router, table: RoutingTable) -> TrunkState:
     """Return the state with the trunks of a table."""
     time_ms = now_ms()
     vault = router.vault
@@ -206,13 +255,14 @@ def _advance(state: _State | None, router: Router, table: RoutingTable) -> _Stat
         return state
     # A vault that replaces a lost one may not have routed any call itself.
     if not (router.store.held.has_routed() or router.store.earlier.vaults.unread or (state and router.trunk_uses())):
-        return _State(present)
+        return TrunkState(present)
     # The platform's clock may be ahead.
     until_ms = time_ms + RECENT_MS
     if state is None:
         own = router.store.past_counts.read(0, OWN) if table.owners - {table.carrier} else []
         unstored = tuple(UnstoredCalls("", count.day, count.calls, count.seconds) for count in own if count.calls > 0)
-        return _State(present, changes=[TrunkChange(time_ms=time_ms, from_ms=0, until_ms=until_ms, unstored=unstored)])
+        unknown = TrunkChange(time_ms=time_ms, from_ms=0, until_ms=until_ms, unstored=unstored)
+        return TrunkState(present, changes=[unknown], known_from_ms=until_ms)
     lost = list(subtract(state.present, present, until_ms))
     gained = list(subtract(present, state.present, until_ms))
     # An import declares such a trunk for its own rows, before it delivers them.
@@ -225,11 +275,20 @@ def _advance(state: _State | None, router: Router, table: RoutingTable) -> _Stat
     rule_of = {outline.digest: rule for outline, rule in zip(present, rules, strict=True)}
     versions = _Versions(state.present, present, rule_of, imported)
     change = _describe(pairs, lost, versions, router, facing=facing, time_ms=time_ms)
+    if change and len(change.lost) == len(lost):
+        change = replace(change, gained=frozenset(new.name for new in gained) & (change.trunks or frozenset()))
     removed = [*state.removed, *(old.without_personal_data() for old in lost)]
-    return _State(
+    forgotten_ms = [old.until_ms for old in removed if old.until_ms <= time_ms - KEEP_MS]
+    # A vault that has lost calls may also have lost the trunks that they were routed by.
+    gaps_ms = [use.last_ms for use in router.trunk_uses() if not use.field]
+    return replace(
+        state,
         present=present,
         removed=[old for old in removed if old.until_ms > time_ms - KEEP_MS],
         changes=[*state.changes, *([change] if change else [])],
+        known_from_ms=max([state.known_from_ms, *forgotten_ms, *gaps_ms]),
+        # An earlier change may have the same time.
+        unused={noted_ms: digests for noted_ms, digests in state.unused.items() if noted_ms != time_ms},
     )
 
 

@@ -38,7 +38,7 @@ from ledgerd.carrier.partners.own_partners import found_own_chain
 from ledgerd.carrier.reconciliation.dead_calls import DeadCallFinder
 from ledgerd.carrier.routed_calls.table import HISTORY_MS
 from ledgerd.carrier.router.router import Router
-from ledgerd.carrier.router.trunk_changes import TrunkChange, TrunkChanges
+from ledgerd.carrier.router.trunk_changes import TrunkChanges, TrunkState
 from ledgerd.carrier.service.account import RunningAccount
 from ledgerd.carrier.service.account_lag import AccountLag
 from ledgerd.carrier.service.chain_runner import ChainRunner
@@ -297,10 +297,10 @@ class CarrierService:
         await self.apply_trunks()
         if not self.trunk_changes.is_current(router):
             with contextlib.suppress(StoreError):
-                await asyncio.to_thread(self.trunk_changes.note, router)
+                await asyncio.to_thread(self.trunk_changes.note_between_steps, router)
 
-    async def read_trunk_changes(self) -> list[TrunkChange]:
-        """Return the changes of the trunks whose calls may need a decision. Raises StoreError."""
+    async def read_trunk_state(self) -> TrunkState:
+        """Return the trunks, with the changes whose calls may need a decision. Raises StoreError."""
         await self.apply_trunks()
         return await self.read_router(self.trunk_changes.note)
 

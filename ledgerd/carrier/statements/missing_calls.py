@@ -32,7 +32,9 @@ def find_missing_calls(items: Sequence[OpenItem]) -> Iterator[Obstacle]:
     total = sum(item.size.calls for item in missing if item.kind not in _ON_THEIR_WAY)
     for item in missing:
         worth = describe_worth(item)
-        if item.kind in _ON_THEIR_WAY:
+        if item.percent_done is not None:
+            yield Obstacle("waiting", f"the closing waits for {item.text}", item.remedy, percent_done=item.percent_done)
+        elif item.kind in _ON_THEIR_WAY:
             yield Obstacle("waiting", f"{item.text}, {worth}", item.remedy)
         else:
             verb = "be wrong by" if item.kind in _OTHERWISE else "lack"

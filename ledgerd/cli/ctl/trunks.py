@@ -256,7 +256,8 @@ def keep(home: Home = None) -> None:
     """
     carrier = Carrier.open(home)
     client = Client(carrier.api_url, carrier.read_admin_token())
-    items = [item for item in client.get("/v1/reconciliation")["items"] if item["kind"] in _UNDECIDED_KINDS]
+    items = client.get("/v1/reconciliation")["items"]
+    items = [item for item in items if item["kind"] in _UNDECIDED_KINDS or item.get("percent_done") is not None]
     client.post("/v1/trunk-changes/keep", b"{}")
     for item in items:
         print_line(f"Kept as recorded: {item['text']}.")

@@ -18,7 +18,7 @@ export function mergeCauses(reports) {
       (cause) => cause.id,
     ).values(),
   ].map((parts) => {
-    const [largest] = parts.toSorted((a, b) => b.calls - a.calls);
+    const [largest] = parts.toSorted((a, b) => b.calls - a.calls || (a.percent_done ?? 0) - (b.percent_done ?? 0));
     const counted = largest.is_shared ? [largest] : parts;
     return {
       ...largest,

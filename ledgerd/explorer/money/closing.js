@@ -207,7 +207,9 @@ function findingPanels(reports, proposals) {
     obstacles.length
       ? section(
           "What stops the closing",
-          muted("To close a period regardless, open it below"),
+          obstacles.every(({ kind }) => kind === "waiting")
+            ? null
+            : muted("To close a period regardless, open it below"),
           causeList(obstacles, proposals),
         )
       : null,

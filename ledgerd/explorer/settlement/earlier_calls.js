@@ -8,6 +8,7 @@ import * as f from "../lib/format.js";
 import { displayName } from "../lib/service_menu.js";
 import { progressBar } from "../lib/uploads.js";
 import { lastMonths, runForm, select, signingForm, submitStep, textInput } from "./forms.js";
+import { isComparison } from "./reconciliation.js";
 import { periodName } from "./settlement_api.js";
 
 const COUNTS = ["redirected", "reassigned", "repriced", "withdrawn", "restored", "passed_on"];
@@ -116,7 +117,7 @@ export function earlierCallsForm(partners) {
     runForm(form, async () => {
       const { items } = await fetchJson("v1/reconciliation");
       const undecided = items
-        .filter(({ kind }) => UNDECIDED_KINDS.includes(kind))
+        .filter((item) => UNDECIDED_KINDS.includes(item.kind) || isComparison(item))
         .map(({ text }) => text)
         .join("; ");
       if (

@@ -122,6 +122,9 @@ export function unknownTrunks(kind, proposals) {
   };
 }
 
+/** Return whether an item stands for the unfinished comparison of earlier calls with changed trunks. */
+export const isComparison = (item) => typeof item.percent_done === "number";
+
 export const lacksTrunk = ({ kind }) => kind in UNKNOWN_SIDES;
 
 /** @param {string} command */
@@ -175,6 +178,11 @@ export function reconciliationTasks({ items, unmatched_trunks: trunks }, status,
   });
   return [
     ...calls,
+    ...items.filter(isComparison).map((/** @type {any} */ item) => ({
+      kind: "Trunks",
+      title: capitalised(item.text),
+      detail: "The statements that these calls may concern wait until the comparison has finished.",
+    })),
     ...trunks.map((/** @type {any} */ { partner, trunk }) => ({
       kind: "Trunks",
       title: `No call has matched ${displayName(partner)}'s trunk ${trunk}`,

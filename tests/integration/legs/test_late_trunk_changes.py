@@ -239,7 +239,7 @@ def test_changes_that_route_no_call_differently_ask_nothing_and_are_forgotten(al
     assert tasks(alpha) == {}
     alpha.restart(after_s=2 * 3_600)
     alpha.wait_until_idle()
-    monkeypatch.delattr(trunk_check, "SlotSummaries")
+    monkeypatch.delattr(trunk_check, "Comparison")
     assert alpha.close_day() == amounts_of(CALLS)
 
 
@@ -306,7 +306,7 @@ def test_a_statement_waits_while_the_calls_are_compared_in_the_background(alpha,
     replace(alpha, partner="oak")
     assert open_items(alpha, "gamma") == []
     waiting = [item for item in open_items(alpha, "beta") if item["kind"] == "waiting"]
-    assert [item["text"].endswith("still being compared with the trunks") for item in waiting] == [True]
+    assert [item["text"].endswith("compared with the changed trunks (25% done)") for item in waiting] == [True]
     alpha.advance(5)
     assert tasks(alpha) == misrouted(CALLS, "beta", "oak")
 

@@ -142,6 +142,8 @@ class Obstacle(msgspec.Struct, frozen=True):
     """For ``missing``, the kind of the reconciliation's item."""
     command: str = ""
     """The command that removes the obstacle, if there is one."""
+    percent_done: int | None = None
+    """For ``waiting``, as in the reconciliation's item."""
 
 
 class Signature(msgspec.Struct, frozen=True):

@@ -63,6 +63,8 @@ class ClosingCause(msgspec.Struct, frozen=True, kw_only=True):
     """0 if it is unknown, or if the cause is not about calls."""
     worth: list[Worth] = []
     """The parts of their value, which may have different currencies; empty if it is unknown."""
+    percent_done: int | None = None
+    """As in the reconciliation's item, for the period that has the furthest to go."""
     periods: list[AffectedPeriod]
 
 
@@ -164,21 +166,26 @@ def _id_of(finding: Finding) -> str:
 
 
 def _cause_of(obstacle: Obstacle, period: AffectedPeriod) -> ClosingCause:
-    text, remedy = _AS_CAUSE.get(obstacle.code, (obstacle.text[0].upper() + obstacle.text[1:], obstacle.hint))
+    text = obstacle.text[0].upper() + obstacle.text[1:]
+    remedy = obstacle.hint
+    is_comparison = obstacle.percent_done is not None
+    if not is_comparison:
+        text, remedy = _AS_CAUSE.get(obstacle.code, (text, remedy))
     text = text.replace("{partner}", period.partner)
     return ClosingCause(
-        id=question_id(text),
+        id=question_id("comparing_trunks" if is_comparison else text),
         kind=obstacle.kind or obstacle.code,
         text=text,
         remedy=remedy,
         command=obstacle.command,
         calls=int(obstacle.value) if obstacle.code == "unpriced" else 0,
+        percent_done=obstacle.percent_done,
         periods=[period],
     )
 
 
 def _merge(parts: Iterable[ClosingCause]) -> ClosingCause:
-    largest, *others = sorted(parts, key=lambda part: -part.calls)
+    largest, *others = sorted(parts, key=lambda part: (-part.calls, part.percent_done or 0))
     added = [] if largest.is_shared else others
     return replace(
         largest,

@@ -153,7 +153,7 @@ async def post_keep(request: web.Request) -> Trunks:
     """Keep all earlier calls as they were recorded, although the trunks have changed since."""
     service = request.app[SERVICE]
     service.tokens.require(request, "settle")
-    if changes := await service.read_trunk_changes():
+    if changes := (await service.read_trunk_state()).changes:
         await service.read_router(partial(service.trunk_changes.finish, changes))
         text = "Kept earlier calls as they were recorded"
         await asyncio.to_thread(record_activity, service.carrier, "trunks", text, service.carrier.name)

@@ -68,10 +68,18 @@ class TrunkOutline(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
 
     def overlaps(self, other: TrunkOutline) -> bool:
         """Return False if no call can match both trunks at one side."""
+        has_prefix = _may_begin_alike(self.tech_prefix, other.tech_prefix)
+        return self.may_share_address(other) and has_prefix and self._may_share_call(other)
+
+    def may_share_address(self, other: TrunkOutline) -> bool:
+        """Return False if no side of a call can have the address and the port of both trunks."""
         if self.addresses and other.addresses and not self.has_any_of(other.addresses):
             return False
-        has_port = len({self.port, other.port} - {0}) < 2
-        return has_port and _may_begin_alike(self.tech_prefix, other.tech_prefix) and self._may_share_call(other)
+        return len({self.port, other.port} - {0}) < 2
+
+    def may_share_fields(self, other: TrunkOutline) -> bool:
+        """Return False if no CDR can have the fields of both trunks."""
+        return all(_may_begin_alike(lead, other.leads.get(field, "")) for field, lead in self.leads.items())
 
     def may_face(self, other: TrunkOutline) -> bool:
         """Return False if it cannot match the other side of a trunk's calls where their CDRs have no address."""
@@ -80,7 +88,7 @@ class TrunkOutline(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
 
     def _may_share_call(self, other: TrunkOutline) -> bool:
         """Compare the conditions that apply to a whole call, and not to one of its sides."""
-        has_fields = all(_may_begin_alike(lead, other.leads.get(field, "")) for field, lead in self.leads.items())
+        has_fields = self.may_share_fields(other)
         return has_fields and max(self.since_ms, other.since_ms) < min(self.until_ms, other.until_ms)
 
     def shares_condition(self, other: TrunkOutline) -> bool:

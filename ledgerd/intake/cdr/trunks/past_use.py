@@ -7,11 +7,12 @@ Source: docs/operate/trunks.md, "Correct earlier calls".
 
 from __future__ import annotations
 
+import glob
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
-from ledgerd.intake.cdr.trunks.declarations import ADDRESS_FIELD
+from ledgerd.intake.cdr.trunks.declarations import ADDRESS_FIELD, TRUNK_CHARACTERS_MAX, TrunkRule
 from ledgerd.intake.cdr.trunks.overlaps import TrunkOutline, as_range, without_hosts
 from ledgerd.intake.cdr.trunks.trunk_fields import TRUNK_FIELD
 
@@ -67,8 +68,31 @@ def find_most_use(trunks: Sequence[TrunkOutline], uses: Sequence[TrunkUse]) -> T
     return TrunkUse(calls, last_ms)
 
 
+def is_unused(rule: TrunkRule, uses: Sequence[TrunkUse]) -> bool:
+    """Return True only if a trunk requires a name that no CDR has had.
+
+    Unlike ``find_most_use``, this is a proof. So it ignores addresses, which are not counted for sensitive calls, and
+    patterns, which may match a value that was too long to be counted.
+    """
+    for condition in rule.fields:
+        field = ".".join(condition.path)
+        # A channel is counted without its serial number, so only the part before that can be looked for.
+        is_channel = field.endswith("channel")
+        name = condition.text.removesuffix("*") if is_channel else condition.text
+        is_exact = name == glob.escape(name) and len(name) <= TRUNK_CHARACTERS_MAX
+        if _is_searched(field) and is_exact and (not is_channel or name.endswith("-")):
+            values = (use.value for use in uses if use.field in {"", field})
+            if not any(value in {"", name} or (is_channel and value.startswith(name)) for value in values):
+                return True
+    return False
+
+
+def _is_searched(field: str) -> bool:
+    return TRUNK_FIELD.fullmatch(field.removeprefix("variables.")) is not None
+
+
 def _searched_fields(trunk: TrunkOutline) -> Iterator[str]:
     """Yield those of a trunk's conditions that the router looks for in every CDR."""
     if trunk.addresses is not None:
         yield ADDRESS_FIELD
-    yield from (field for field in trunk.leads if TRUNK_FIELD.fullmatch(field.removeprefix("variables.")))
+    yield from filter(_is_searched, trunk.leads)

@@ -22,9 +22,10 @@ from ledgerd.carrier.reconciliation.service.checks.facts import Facts
 from ledgerd.carrier.routed_calls.table import KEEP_MS
 from ledgerd.carrier.router.step_size import READ_DOCUMENTS
 from ledgerd.carrier.router.unjoined_calls import earliest_ms
+from ledgerd.carrier.trunks.service.moves.comparison import Period
 from ledgerd.carrier.trunks.service.moves.completion import find_unexpected
 from ledgerd.carrier.trunks.service.moves.resumption import find_unfinished
-from ledgerd.carrier.trunks.service.moves.trunk_check import Period, find_misrouted
+from ledgerd.carrier.trunks.service.moves.trunk_check import find_misrouted
 from ledgerd.intake.agent.call_counts import (
     ERASED,
     ERASED_LETTER,
@@ -117,6 +118,6 @@ async def find_erased_calls(facts: Facts) -> AsyncIterator[Finding]:
 
 async def find_misrouted_calls(facts: Facts) -> AsyncIterator[Finding]:
     """Find the recorded calls that the present trunks would bill differently, unless another finding has them."""
-    period = Period(facts.partner, facts.from_ms, facts.until_ms) if facts.is_period else None
-    for finding in await find_misrouted(facts.service, facts.findings, period):
+    period = Period(facts.partner, facts.from_ms, facts.until_ms)
+    for finding in await find_misrouted(facts.service, facts.findings, period, is_statement=facts.is_period):
         yield finding

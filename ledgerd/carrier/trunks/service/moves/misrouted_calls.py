@@ -2,7 +2,7 @@
 
 A call keeps the partner, direction, product and number that it was recorded with, even if the trunks change. This
 module finds the records that an account has wrongly by the present trunks, and those that it lacks. It only counts
-them, and stores nothing. ``trunk_check`` chooses the quarters of an hour, and turns the totals into tasks for a person.
+them, and stores nothing. ``comparison`` chooses the quarters of an hour, and ``trunk_check`` makes tasks of the totals.
 
 Terms:
 
@@ -48,10 +48,11 @@ from ledgerd.carrier.duplicates.same_call import START_TOLERANCE_MS
 from ledgerd.carrier.installation.reconciliation import Size
 from ledgerd.carrier.routed_calls.quotes import Quote, QuotedCall, without_rates
 from ledgerd.carrier.router.route_corrections import correct_route
-from ledgerd.carrier.router.trunk_changes import TrunkChange, hash_name, owners_of
+from ledgerd.carrier.router.trunk_changes import TrunkChange, hash_name
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.partner_rates import quote_calls
+from ledgerd.carrier.trunks.service.moves.call_filter import CallEnd, CallFilter
 from ledgerd.carrier.trunks.service.moves.erased_calls import ErasedCalls
 from ledgerd.carrier.trunks.service.moves.recorded_sides import CallKey, RecordedSide, read_records
 from ledgerd.carrier.trunks.service.moves.unknown_sides import UnknownSides
@@ -162,6 +163,8 @@ class SlotComparison:
         self._hash_name = cache(partial(hash_name, self._router.vault))
         self._slot = range(slot_ms, slot_ms + QUARTER_HOUR_MS)
         self._sides = sides
+        self.has_unreadable_rates = False
+        """Whether ``compare`` had to do without the prices of some calls."""
 
         self._by_call = defaultdict[CallKey, list[RecordedSide]](list)
         """The records that were made from each CDR."""
@@ -184,10 +187,9 @@ class SlotComparison:
         """Whether the result of ``compare`` may change with a deck that changes no recorded price."""
         return bool(self._lacking or self._renumbered)
 
-    def compare(self, changes: Sequence[TrunkChange]) -> dict[Difference, Total]:
+    def compare(self, changes: Sequence[TrunkChange], calls: CallFilter) -> dict[Difference, Total]:
         """Return the differences that the changes may have caused. ``changes`` has the earliest first."""
-        owners = owners_of(changes)
-        concerned = (side for side in self._sides if self._is_concerned(side, changes, owners))
+        concerned = (side for side in self._sides if self._is_concerned(side, changes, calls))
 
         needs: dict[_Need, _Missing] = {}
         for record in self._read(concerned):
@@ -214,27 +216,19 @@ class SlotComparison:
         self._count_renumbered()
         return dict(self._totals)
 
-    def _is_concerned(self, side: RecordedSide, changes: Sequence[TrunkChange], owners: frozenset[str] | None) -> bool:
-        """Return whether a record's CDR has to be read and compared.
-
-        owners: the partners whose trunks have changed; None if any may have.
-        """
+    def _is_concerned(self, side: RecordedSide, changes: Sequence[TrunkChange], calls: CallFilter) -> bool:
+        """Return whether a record's CDR has to be read and compared."""
         if side.setup_ms not in self._slot:
             return False
         if not any(change.may_concern(side.partner, side.setup_ms) for change in changes):
             return False
-        if self._is_between_others(side, owners):
+        # Without a Call-ID, records with the same times may be of different calls.
+        sides = [side] if side.call_id is None else self._by_call[side.call]
+        ends = frozenset(CallEnd(other.partner, other.direction, other.trunk) for other in sides)
+        if not calls.selects(ends, self._slot.start):
             return False
         # A record that has moved out is no longer billed, but its new partner may still lack the call.
         return bool(side.seconds) or self._has_moved_out(side)
-
-    def _is_between_others(self, side: RecordedSide, owners: frozenset[str] | None) -> bool:
-        """Return whether both sides of a record's call are with partners whose trunks have not changed."""
-        if owners is None or side.call_id is None:
-            return False
-        sides = self._by_call[side.call]
-        has_both_sides = len({other.direction for other in sides}) > 1
-        return has_both_sides and owners.isdisjoint(other.partner for other in sides)
 
     def _read(self, sides: Iterable[RecordedSide]) -> Iterator[_Record]:
         """Read the CDR of each record from its chain's vault, and match it with the present trunks."""
@@ -482,6 +476,7 @@ class SlotComparison:
         # An account reports its own damaged rates.
         with suppress(LedgerError):
             return quote_calls(self._service, calls)
+        self.has_unreadable_rates = True
         return without_rates(calls)
 
 

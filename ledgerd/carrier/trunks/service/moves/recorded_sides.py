@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from decimal import Decimal
 from itertools import chain
 from operator import attrgetter
+from sys import intern
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -25,6 +26,7 @@ from ledgerd.carrier.installation.reconciliation import Size
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.recorded_calls import locate_records, query_calls
 from ledgerd.carrier.statements.own_calls import OwnCalls
+from ledgerd.carrier.trunks.service.moves.call_filter import CallEnd, CallFilter
 from ledgerd.intake.agent.call_counts import DELIVERED, CallCount
 from ledgerd.intake.cdr.call_routes import CallRoute, decode_routes
 from ledgerd.rating.periods import runs_of
@@ -49,25 +51,32 @@ _ANSWERED: Final = """(SELECT * REPLACE (coalesce(talk_ms, 0) AS talk_ms, coales
         coalesce(trunk, '') AS trunk, coalesce(product, '') AS product)
     FROM ({sides}) WHERE (talk_ms > 0 OR seconds > 0) AND setup_ms >= $from_ms AND setup_ms < $until_ms)"""
 _ROWS: Final = "SELECT * FROM {answered}"
-_SUMMARIES: Final = f"""WITH sides AS MATERIALIZED (FROM {{answered}}), others_calls AS (
-        SELECT call_id, talk_ms, true AS is_others FROM sides GROUP BY ALL
-        HAVING min(direction) <> max(direction)
-            AND NOT bool_or(coalesce(list_contains($owners::VARCHAR[], partner), true))
+_SUMMARY_RECORDS_MAX: Final = 100_000
+"""Records that the database groups into calls at once, unless one day has more."""
+_DAY_SIZES: Final = f"SELECT start_ms // {DAY_MS}, count(*) FROM {{answered}} GROUP BY 1 ORDER BY 1"  # noqa: S608 - a constant
+_SUMMARIES: Final = f"""WITH calls AS (
+        SELECT start_ms // {DAY_MS} AS day, setup_ms // {QUARTER_HOUR_MS} * {QUARTER_HOUR_MS} AS slot_ms,
+            string_agg(concat_ws(' ', partner, coalesce(direction, ''), hex(trunk)), ',') AS ends, count(*) AS records,
+            bit_xor(hash(partner, place, start_ms, seconds, direction, trunk, product, price)) AS checksum
+        FROM {{answered}} GROUP BY day, setup_ms, talk_ms, call_id, if(call_id IS NULL, place, '')
+    ), alike AS (
+        SELECT day, ends, slot_ms, bit_xor(checksum) AS checksum, sum(records)::BIGINT AS records
+        FROM calls GROUP BY ALL
     )
-    SELECT start_ms // {DAY_MS}, setup_ms // {QUARTER_HOUR_MS} * {QUARTER_HOUR_MS},
-        bit_xor(hash(partner, place, start_ms, seconds, direction, product, price)), count(*),
-        coalesce(list(DISTINCT partner) FILTER (is_others IS NULL), [])
-    FROM sides LEFT JOIN others_calls USING (call_id, talk_ms) GROUP BY 1, 2"""  # noqa: S608 - a constant
+    SELECT day, ends, list((slot_ms, checksum, records)) FROM alike GROUP BY ALL"""  # noqa: S608 - a constant
+"""For each day and each combination of trunks, the slots that have such calls."""
 
 
-class SlotSummary(NamedTuple):
+class SlotSummary(msgspec.Struct):
     """Answered records that were set up in one quarter of an hour."""
 
     slot_ms: int
-    checksum: int
-    records: int
-    partners: list[str]
-    """Those with a record of a call that may have used a changed trunk."""
+    checksum: int = 0
+    records: int = 0
+    selected: int = 0
+    """The number of records whose calls may have used a changed trunk."""
+    partners: set[str] = set()
+    """The partners of the selected records."""
 
 
 class RecordedSide(NamedTuple):
@@ -122,12 +131,11 @@ def _read_sides(runner: ChainRunner, from_ms: int, until_ms: int) -> list[Any]:
 class SlotSummaries:
     """Summarises the records of one chain, and keeps the result for each day until its calls change."""
 
-    def __init__(self, owners: Collection[str] | None) -> None:
-        """owners: the partners whose trunks have changed; None if any may have."""
-        self._owners = None if owners is None else sorted(owners)
+    def __init__(self, calls: CallFilter) -> None:
+        self._calls = calls
         self._edition: object = None
         self._versions: dict[int, int] = {}
-        self._by_day: dict[int, list[SlotSummary]] = {}
+        self._by_day: dict[int, dict[int, SlotSummary]] = {}
 
     def read(self, runner: ChainRunner, from_ms: int, until_ms: int) -> list[SlotSummary]:
         """Return the summaries of a span, several for a slot with shifted calls. Blocks; raises StoreError."""
@@ -143,15 +151,49 @@ class SlotSummaries:
         for first, last in runs_of([day for day in days if self._versions.get(day) != versions[day]]):
             self._read_days(runner, range(first, last + 1))
             self._versions.update((day, versions[day]) for day in range(first, last + 1))
-        summaries = chain.from_iterable(self._by_day.values())
+        summaries = chain.from_iterable(by_slot.values() for by_slot in self._by_day.values())
         return [summary for summary in summaries if from_ms - QUARTER_HOUR_MS < summary.slot_ms < until_ms]
 
     def _read_days(self, runner: ChainRunner, days: range) -> None:
-        span = {"from_ms": 0, "until_ms": FOREVER_MS, "low": days.start * DAY_MS, "high": days.stop * DAY_MS - 1}
-        rows = _query(runner, _SUMMARIES, span | {"owners": self._owners})
         self._by_day = {day: summaries for day, summaries in self._by_day.items() if day not in days}
-        for day, *summary in rows:
-            self._by_day.setdefault(day, []).append(SlotSummary(*summary))
+        for batch in _split_days(runner, days):
+            for day, encoded_ends, slots in _query(runner, _SUMMARIES, _span_of(batch)):
+                ends = _decode_ends(encoded_ends)
+                partners = {end.partner for end in ends}
+                by_slot = self._by_day.setdefault(day, {})
+                for slot_ms, checksum, records in slots:
+                    summary = by_slot.get(slot_ms) or by_slot.setdefault(slot_ms, SlotSummary(slot_ms))
+                    summary.checksum ^= checksum
+                    summary.records += records
+                    if self._calls.selects(ends, slot_ms):
+                        summary.selected += records
+                        summary.partners |= partners
+
+
+def _span_of(days: range) -> dict[str, int]:
+    return {"from_ms": 0, "until_ms": FOREVER_MS, "low": days.start * DAY_MS, "high": days.stop * DAY_MS - 1}
+
+
+def _split_days(runner: ChainRunner, days: range) -> Iterator[range]:
+    """Yield runs of days that are small enough for one query, and together have all records of ``days``."""
+    first = days.start
+    size = 0
+    for day, records in _query(runner, _DAY_SIZES, _span_of(days)):
+        if size and size + records > _SUMMARY_RECORDS_MAX:
+            yield range(first, day)
+            first = day
+            size = 0
+        size += records
+    if size:
+        yield range(first, days.stop)
+
+
+def _decode_ends(text: str) -> frozenset[CallEnd]:
+    """Read a call's records from ``_SUMMARIES``. A trunk's name may have any character, so it is in hexadecimal."""
+    ends = (end.split(" ") for end in text.split(","))
+    return frozenset(
+        CallEnd(intern(partner), direction, bytes.fromhex(trunk).decode()) for partner, direction, trunk in ends
+    )
 
 
 def read_slots(

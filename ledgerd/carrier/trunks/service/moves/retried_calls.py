@@ -27,6 +27,11 @@ class RetriedCalls:
         for count in (count for calls in found for count in calls.closed if count.outcome == RETRIED):
             self._last_ms[count.day] = max(self._last_ms.get(count.day, 0), count.changed_ms)
 
+    @property
+    def days(self) -> frozenset[int]:
+        """The days of the calls whose dead letters were retried."""
+        return frozenset(self._last_ms)
+
     def may_follow(self, change: TrunkChange) -> bool:
         """Return whether a retry may still record a call that a change concerns."""
         return any(change.may_concern(partner, setup_ms) for partner, setup_ms in self._open)

@@ -2,14 +2,14 @@
 
 A call keeps the partner that it was recorded with. When the trunks change, a person has to say whether that corrects
 earlier calls or is only for new ones. Until then, the calls concerned are a ``Finding``, which the pages show as a
-task, and which can stop a statement. ``misrouted_calls`` compares the calls. This module chooses which to compare,
-caches the results, and drops those that need no decision.
+task, and which can stop a statement. ``comparison`` compares the calls. This module chooses for which of them
+a request waits, and drops those that need no decision.
 
 Example. On 10 March, supplier B's trunk is assigned to C, and the router stores a ``TrunkChange``. Someone then
 prepares B's statement, which calls ``find_misrouted``:
 
-1. ``_compare`` compares each *slot*, a quarter of an hour, that has calls which may have used the trunk. It finds that
-   B has calls which C lacks.
+1. ``Comparison`` compares each *slot*, a quarter of an hour, that has calls which may have used the trunk. It finds
+   that B has calls which C lacks.
 2. ``_find_undecided`` keeps those findings on which nobody has decided. They stop the statements of B and C.
 3. ``_without_explained`` drops those that another open item already reports.
 
@@ -26,8 +26,7 @@ Invariants:
 - A statement never passes on an unfinished comparison: it gets a ``waiting`` finding instead.
 - A change is forgotten only after a complete comparison for all partners.
 
-The changes are stored in the router's vault, but the results are only in memory. After a crash or a restart, the
-comparison begins again.
+The changes and the results are stored in the router's vault. A crash loses only the last few seconds of work.
 
 ``TrunkChange.trunks`` is None if the former trunks are unknown, as after an upgrade. Any trunk may then have changed.
 
@@ -38,9 +37,8 @@ from __future__ import annotations
 
 import asyncio
 import threading
-import time
-from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cache, partial
 from itertools import chain, starmap
@@ -51,23 +49,26 @@ from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS, HOUR_MS, QUARTER_HOUR_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log
+from ledgerd.base.runtime.ticks import poll_until
 from ledgerd.carrier.billing.formats.account_parts import SHIFT_DAYS
 from ledgerd.carrier.billing.sums.account_calls import read_calendar
 from ledgerd.carrier.installation.reconciliation import Size
 from ledgerd.carrier.reconciliation.call_flow import SYNC_WAIT_S
-from ledgerd.carrier.reconciliation.findings import Finding
+from ledgerd.carrier.reconciliation.findings import Advice, Finding
 from ledgerd.carrier.routed_calls.quotes import Quote
 from ledgerd.carrier.routed_calls.table import RoutingTable
 from ledgerd.carrier.router.router import Router
-from ledgerd.carrier.router.trunk_changes import TrunkChange, owners_of
+from ledgerd.carrier.router.trunk_changes import TrunkChange, TrunkState, owners_of
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.recorded_calls import has_caught_up
-from ledgerd.carrier.trunks.service.moves.misrouted_calls import MARGIN_MS, Difference, SlotComparison, Total
-from ledgerd.carrier.trunks.service.moves.recorded_sides import SlotSummaries, SlotSummary, read_slots
+from ledgerd.carrier.trunks.service.moves.comparison import Comparison, Period
+from ledgerd.carrier.trunks.service.moves.misrouted_calls import Difference, Total
 from ledgerd.carrier.trunks.service.moves.retried_calls import RetriedCalls
+from ledgerd.carrier.trunks.service.moves.slot_results import SlotResult
 from ledgerd.carrier.trunks.service.moves.unread_calls import find_uncounted, find_unread
-from ledgerd.intake.agent.call_counts import DELIVERED, DELIVERED_AGAIN, DUPLICATE, CallCount, read_counts_since
+from ledgerd.intake.agent.call_counts import DELIVERED, CallCount, read_counts_since
+from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
 
 CLOSING_WAIT_S: Final = 10.0
 """How long a statement waits for the comparison, which then continues in the background."""
@@ -77,8 +78,8 @@ ALWAYS_COMPARED_MS: Final = 62 * DAY_MS
 """If the former trunks are unknown, calls up to this age are compared even if no partner has an open period."""
 _ON_THEIR_WAY: Final = frozenset({"waiting", "moving", "no_agreement", "number_format"})
 """The kinds of open item whose calls have yet to reach their account, which explains why it lacks them."""
-_NEIGHBOURS_MS: Final = (-QUARTER_HOUR_MS, 0, QUARTER_HOUR_MS)
-"""The offsets of the slots on whose records the result of a slot depends."""
+_EVERYTHING: Final = Period("", 0, TIME_MS_MAX)
+_START_POLL_S: Final = 1.0
 
 
 class _ClosedPeriod(NamedTuple):
@@ -88,15 +89,6 @@ class _ClosedPeriod(NamedTuple):
     until_ms: int
     signed_ms: int
     """When the statement was sent; 0 if that is unknown."""
-
-
-class Period(NamedTuple):
-    """The calls of one partner in a span of time, such as those of a statement."""
-
-    partner: str
-    """In the scope of a comparison, an empty name stands for all partners."""
-    from_ms: int
-    until_ms: int
 
 
 class _Doubt(NamedTuple):
@@ -115,34 +107,31 @@ class _Result(NamedTuple):
     """The calls on which nobody has decided yet."""
     settled: list[TrunkChange]
     """The changes that can be forgotten, provided that the check was complete and for all partners."""
-    is_complete: bool
-    """Whether every slot in the scope was compared before the deadline."""
+    percent_done: int
+    """As in ``Compared``."""
 
-
-class _SlotResult(NamedTuple):
-    """The cached comparison of one slot."""
-
-    inputs: Hashable
-    """A summary of the records that ``totals`` was computed from. The result is outdated once this changes."""
-    totals: dict[Difference, Total]
-    terms_version: int | None
-    """How often the terms had changed when ``totals`` was computed; None if it does not depend on the rates."""
+    @property
+    def is_complete(self) -> bool:
+        """Whether every slot in the scope was compared in time."""
+        return self.percent_done == 100
 
 
 class _Comparisons:
-    """The cache of one service's comparisons."""
+    """What the requests to one service share."""
 
     def __init__(self) -> None:
-        self.lock = threading.Lock()
-        """The thread that compares slots holds this lock."""
         self.due = asyncio.Event()
         """Setting this event makes ``keep_comparing`` continue an unfinished comparison."""
-        self.version: Hashable = None
-        """Identifies the trunks, routes and changes for which the cached results hold."""
-        self.by_slot: dict[int, _SlotResult] = {}
-        """The results so far, by the start of their slot."""
-        self.summaries: dict[str, SlotSummaries] = {}
-        """The checksums and partners of the slots, by the name of their chain."""
+        self.latest: Comparison | None = None
+        self._lock = threading.Lock()
+
+    def open(self, service: CarrierService, state: TrunkState, retried_days: Collection[int]) -> Comparison:
+        """Return the comparison for a state of the trunks. Blocks; raises StoreError."""
+        with self._lock:
+            comparison = self.latest
+            if comparison is None or not comparison.is_for(service, state, retried_days):
+                comparison = self.latest = Comparison(service, state, retried_days)
+            return comparison
 
 
 _COMPARISONS: Final = WeakKeyDictionary[CarrierService, _Comparisons]()
@@ -152,22 +141,27 @@ def _comparisons_of(service: CarrierService) -> _Comparisons:
     return _COMPARISONS.setdefault(service, _Comparisons())
 
 
-async def find_misrouted(service: CarrierService, known: Sequence[Finding], period: Period | None) -> list[Finding]:
-    """Return the calls that need a decision, and notices for those whose trunk was removed. Raises StoreError.
+async def find_misrouted(
+    service: CarrierService, known: Sequence[Finding], period: Period, *, is_statement: bool
+) -> list[Finding]:
+    """Return the calls that need a decision, notices for those whose trunk was removed, and any unfinished comparison.
 
     known: the other open items, which may already explain why an account lacks a call.
-    period: the calls of the statement that is being prepared, which must wait until those that concern it are
-        compared; None if the result is not for a statement.
+    period: the calls that are asked about.
+    is_statement: whether they are those of a statement, which must wait until all that concern it are compared.
     """
+    waiting = Finding("waiting", "", 0, now_ms(), Size(1), wording="comparing_trunks")
     try:
-        result = await _check(service, CLOSING_WAIT_S if period else SYNC_WAIT_S, period)
+        result = await _check(service, CLOSING_WAIT_S if is_statement else SYNC_WAIT_S, period)
     except LedgerError as error:
         get_log("service").warning("moving calls failed", error=error.sentence())
-        result = _Result([], [], is_complete=False)
+        text = f"earlier calls that still have to be compared with the changed trunks ({error.what})"
+        advice = Advice(text, "Retry in a few minutes", "ledgerctl doctor")
+        return [waiting._replace(advice=advice, percent_done=0)] if is_statement else []
 
     findings = list(_without_explained(result.undecided, known))
-    if period and not result.is_complete:
-        findings.append(Finding("waiting", "", 0, now_ms(), Size(1), wording="comparing_trunks"))
+    if not result.is_complete:
+        findings.append(waiting._replace(percent_done=result.percent_done))
     return findings
 
 
@@ -197,52 +191,63 @@ def _without_explained(doubts: Sequence[_Doubt], known: Sequence[Finding]) -> It
 
 
 async def keep_comparing(service: CarrierService) -> None:
-    """Continue each comparison that a request has left unfinished, until cancelled."""
+    """Continue each comparison that a request or the last run has left unfinished, until cancelled."""
     due = _comparisons_of(service).due
+
+    def may_resume() -> bool:
+        runners = [runner for name, runner in service.chains.items() if name not in service.closed]
+        return due.is_set() or (bool(runners) and all(map(_has_started, runners)))
+
+    await poll_until(may_resume, _START_POLL_S)
     while True:
-        await due.wait()
         due.clear()
         # The next request reports the error.
         with suppress(LedgerError):
-            await _check(service, SYNC_WAIT_S)
+            await _check(service, SYNC_WAIT_S, _EVERYTHING)
+        await due.wait()
 
 
-async def _check(service: CarrierService, wait_s: float, period: Period | None = None) -> _Result:
+def _has_started(runner: ChainRunner) -> bool:
+    follower = runner.settlement.follower
+    return runner.agent is not None and follower is not None and follower.caught_up.is_set()
+
+
+async def _check(service: CarrierService, wait_s: float, period: Period) -> _Result:
     """Compare for about ``wait_s`` at most, leave the rest to the background, and forget the settled changes."""
     comparisons = _comparisons_of(service)
-    changes = await service.read_trunk_changes()
-    if not changes:
-        comparisons.by_slot = {}
-        comparisons.summaries = {}
-        return _Result([], [], is_complete=True)
+    state = await service.read_trunk_state()
+    if not state.changes:
+        comparisons.latest = None
+        return _Result([], [], percent_done=100)
 
-    owners = owners_of(changes)
-    may_have_changed_trunks = owners is None or (period and period.partner in owners)
-    if may_have_changed_trunks:
-        # Such a partner may gain or lose calls of any age, and these stop its next statement.
-        period = None
-
-    deadline_s = time.monotonic() + wait_s
-    result = await asyncio.to_thread(_find_undecided, service, comparisons, changes, period, deadline_s)
+    period = _widen(period, state)
+    result = await asyncio.to_thread(_find_undecided, service, comparisons, state, period, wait_s)
     if not result.is_complete:
         comparisons.due.set()
-    elif result.settled and period is None:
+    elif result.settled and period == _EVERYTHING:
         with suppress(LedgerError):
             await service.read_router(partial(service.trunk_changes.finish, result.settled))
     return result
 
 
-def _find_undecided(
-    service: CarrierService,
-    comparisons: _Comparisons,
-    changes: Sequence[TrunkChange],
-    period: Period | None,
-    deadline_s: float,
-) -> _Result:
-    """Compare the calls, and return those on which nobody has decided. This blocks, and raises LedgerError.
+def _widen(period: Period, state: TrunkState) -> Period:
+    """Return the records on which the findings about a period depend."""
+    owners = owners_of(state.changes)
+    gaining = {name for change in state.changes for name in change.trunks or ()}
+    takers = {trunk.partner for trunk in state.present if trunk.name in gaining}
+    takers.update(takeover.partner for change in state.changes for takeover in change.takeovers)
+    # The calls that a partner lacks are in the accounts of others.
+    if not period.partner or owners is None or period.partner in takers:
+        return _EVERYTHING
+    # An owner may lose calls of any age, and these stop its next statement.
+    return _EVERYTHING._replace(partner=period.partner) if period.partner in owners else period
 
-    period: limits the comparison to a statement of a partner whose own trunks have not changed.
-    """
+
+def _find_undecided(
+    service: CarrierService, comparisons: _Comparisons, state: TrunkState, period: Period, wait_s: float
+) -> _Result:
+    """Compare the calls of a period, and return those on which nobody has decided. Blocks; raises LedgerError."""
+    changes = state.changes
     # A chain that does not run must not stop the statements of all others.
     chains = {name: runner for name, runner in dict(service.chains).items() if name not in service.closed}
     runners = {name: runner for name, runner in chains.items() if runner.agent and runner.settlement.follower}
@@ -260,10 +265,9 @@ def _find_undecided(
     has_unknown_trunks = any(change.trunks is None for change in changes)
     open_ms = _find_first_open(service.router.table, closed_periods) if has_unknown_trunks else 0
     first_ms = min(_first_compared_ms(change, open_ms, retried) for change in changes)
-    with comparisons.lock:
-        scope = _find_scope(comparisons, changes, first_ms, period)
-        is_complete = _compare(service, comparisons, runners, changes, scope=scope, deadline_s=deadline_s)
-        doubts = list(_list_doubts(comparisons.by_slot.values(), changes))
+    comparison = comparisons.open(service, state, retried.days)
+    compared = comparison.advance(service, runners, _find_scope(comparison, changes, first_ms, period), wait_s)
+    doubts = list(_list_doubts(compared.results, changes))
     # *Unread* calls are known only by their daily counts: their chain is stopped or closed, or they were dropped.
     doubts += starmap(_Doubt, find_unread(service, runners, changes, stopped_chains))
     # *Uncounted* calls have lost those counts too, so even their number is unknown.
@@ -286,7 +290,7 @@ def _find_undecided(
 
     unsettled = {doubt.change for doubt in undecided}
     settled = [change for change in old_changes if change not in unsettled]
-    return _Result(undecided, settled, is_complete)
+    return _Result(undecided, settled, compared.percent_done)
 
 
 def _last_delivery_times(counts: Iterable[CallCount]) -> defaultdict[tuple[str, int], int]:
@@ -325,118 +329,20 @@ def _first_compared_ms(change: TrunkChange, open_ms: int, retried: RetriedCalls)
     return first_ms // QUARTER_HOUR_MS * QUARTER_HOUR_MS
 
 
-def _find_scope(
-    comparisons: _Comparisons, changes: Sequence[TrunkChange], first_ms: int, period: Period | None
-) -> Period:
-    """Return which calls to compare: all that the changes may concern, or only those that matter to ``period``."""
+def _find_scope(comparison: Comparison, changes: Sequence[TrunkChange], first_ms: int, period: Period) -> Period:
+    """Return which calls to compare: those that the changes may concern, and that matter to ``period``."""
     until_ms = max(change.until_ms for change in changes)
-    if period is None:
-        return Period("", first_ms, until_ms)
-
     # A shifted call is billed at another time than it was set up.
     period_from_ms = period.from_ms - SHIFT_DAYS * DAY_MS
     period_until_ms = period.until_ms + SHIFT_DAYS * DAY_MS
     # What was found earlier in the partner's other periods may have been corrected since.
-    for slot_ms, result in comparisons.by_slot.items():
-        if any(difference.partner == period.partner for difference in result.totals):
-            period_from_ms = min(period_from_ms, slot_ms)
-            period_until_ms = max(period_until_ms, slot_ms + QUARTER_HOUR_MS)
+    for slot_ms in comparison.slots_with_differences(period.partner):
+        period_from_ms = min(period_from_ms, slot_ms)
+        period_until_ms = max(period_until_ms, slot_ms + QUARTER_HOUR_MS)
     return Period(period.partner, max(period_from_ms, first_ms), min(period_until_ms, until_ms))
 
 
-def _compare(
-    service: CarrierService,
-    comparisons: _Comparisons,
-    runners: Mapping[str, ChainRunner],
-    changes: Sequence[TrunkChange],
-    *,
-    scope: Period,
-    deadline_s: float,
-) -> bool:
-    """Bring the results of a scope up to date; return False if there was not enough time. Raises LedgerError."""
-    # 1. Other trunks, corrected routes or other changes make every cached result worthless.
-    version = service.router.table.assignments, service.trunk_changes.corrected_routes, tuple(changes)
-    if version != comparisons.version:
-        comparisons.version = version
-        comparisons.by_slot = {}
-        comparisons.summaries = {}
-
-    # 2. Summarise the records of each slot over all chains, and find the slots that a change may concern.
-    checksums = defaultdict[int, int](int)
-    counts = Counter[int]()
-    wanted = set[int]()
-    for name, runner in runners.items():
-        summaries = comparisons.summaries.setdefault(name, SlotSummaries(owners_of(changes)))
-        # With the slots on either side, whose calls may pair with those in the scope.
-        for summary in summaries.read(runner, scope.from_ms - QUARTER_HOUR_MS, scope.until_ms + QUARTER_HOUR_MS):
-            checksums[summary.slot_ms] ^= summary.checksum
-            counts[summary.slot_ms] += summary.records
-            if _is_wanted(summary, scope, changes):
-                wanted.add(summary.slot_ms)
-    resent = _count_resent(service.router, runners, scope.from_ms)
-
-    def inputs_of(slot_ms: int, totals: Mapping[Difference, Total]) -> Hashable:
-        """Return a value that changes whenever the result of a slot may."""
-        # A CDR that is sent again may fill a gap in the vault, which changes no account.
-        lacks_cdrs = any(difference.kind == "uncomparable" for difference in totals)
-        checksums_around = tuple(checksums.get(slot_ms + step_ms) for step_ms in _NEIGHBOURS_MS)
-        resent_calls = resent[slot_ms // DAY_MS] if lacks_cdrs else 0
-        return checksums_around, resent_calls
-
-    # 3. Drop the cached results that no longer hold.
-    followers = filter(None, (runner.settlement.follower for runner in runners.values()))
-    terms_version = sum(follower.terms_change_count for follower in followers)
-    results = comparisons.by_slot
-    for slot_ms, result in list(results.items()):
-        is_outdated = _has_slot(scope, slot_ms) and result.inputs != inputs_of(slot_ms, result.totals)
-        # Only a comparison for all partners shows that none of them needs a result.
-        is_needless = not scope.partner and slot_ms not in wanted
-        has_old_rates = result.terms_version not in {None, terms_version}
-        if is_outdated or is_needless or has_old_rates:
-            del results[slot_ms]
-
-    # 4. Compare the slots that have no result. The deadline is checked last, so that every call makes progress.
-    for slot_ms, sides in read_slots(runners, wanted - results.keys(), counts, MARGIN_MS):
-        comparison = SlotComparison(service, runners, slot_ms, sides)
-        totals = comparison.compare(changes)
-        used_version = terms_version if comparison.has_used_rates else None
-        results[slot_ms] = _SlotResult(inputs_of(slot_ms, totals), totals, used_version)
-        if time.monotonic() >= deadline_s:
-            break
-    return wanted <= results.keys()
-
-
-def _has_slot(scope: Period, slot_ms: int) -> bool:
-    """Return whether the slot that begins at ``slot_ms`` overlaps a scope."""
-    return scope.from_ms - QUARTER_HOUR_MS < slot_ms < scope.until_ms
-
-
-def _is_wanted(summary: SlotSummary, scope: Period, changes: Sequence[TrunkChange]) -> bool:
-    """Return whether a change may concern a record of the scope in a slot."""
-    partners = [partner for partner in summary.partners if not scope.partner or partner == scope.partner]
-    if not partners or not _has_slot(scope, summary.slot_ms):
-        return False
-    return any(_may_concern(change, summary.slot_ms, partners) for change in changes)
-
-
-def _count_resent(router: Router, runners: Mapping[str, ChainRunner], from_ms: int) -> Counter[int]:
-    """Return by day how many calls the chains have received again."""
-    resent = Counter[int]()
-    for count in read_counts_since(router.vault, from_ms // DAY_MS, (DELIVERED_AGAIN,)):
-        resent[count.day] += count.calls
-    for agent in filter(None, (runner.agent for runner in runners.values())):
-        for count in read_counts_since(agent.vault, from_ms // DAY_MS, (DUPLICATE,)):
-            resent[count.day] += count.calls
-    return resent
-
-
-def _may_concern(change: TrunkChange, slot_ms: int, partners: Sequence[str]) -> bool:
-    """Return whether a change may concern the records that any of the given partners has in a slot."""
-    has_partner = change.partners is None or not change.partners.isdisjoint(partners)
-    return has_partner and change.from_ms - QUARTER_HOUR_MS < slot_ms < change.until_ms
-
-
-def _list_doubts(results: Iterable[_SlotResult], changes: Sequence[TrunkChange]) -> Iterator[_Doubt]:
+def _list_doubts(results: Iterable[SlotResult], changes: Sequence[TrunkChange]) -> Iterator[_Doubt]:
     """Yield the differences that were found, and the calls that were not stored because they counted as our own."""
     for result in results:
         for difference, total in result.totals.items():
