@@ -295,6 +295,9 @@ class CarrierService:
 
     async def _before_step(self, router: Router) -> None:
         await self.apply_trunks()
+        await self._note_trunks(router)
+
+    async def _note_trunks(self, router: Router) -> None:
         if not self.trunk_changes.is_current(router):
             with contextlib.suppress(StoreError):
                 await asyncio.to_thread(self.trunk_changes.note_between_steps, router)
@@ -302,6 +305,10 @@ class CarrierService:
     async def read_trunk_state(self) -> TrunkState:
         """Return the trunks, with the changes whose calls may need a decision. Raises StoreError."""
         await self.apply_trunks()
+        if not self.trunk_changes.is_current(self.router):
+            # Otherwise, a request right after a change would wait for calls that are about to be ruled out.
+            async with self.paused_router() as router:
+                await self._note_trunks(router)
         return await self.read_router(self.trunk_changes.note)
 
     async def _apply_file(self, file: Path) -> None:

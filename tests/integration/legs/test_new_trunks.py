@@ -54,6 +54,7 @@ def test_a_named_trunk_compares_only_the_calls_that_had_no_other_name(alpha, rea
     alpha.wait_until_idle()
     declare(alpha, "oak", "oak", "incoming")
     alpha.wait_until_idle()
+    assert set(read.values()) <= {1}
     read.clear()
     replace(alpha, "oak", number_format="00")
     assert alpha.close_day("beta") == {"beta": amounts_of(CALLS[1:])["beta"]}
@@ -66,7 +67,6 @@ def test_imported_calls_without_call_ids_are_ruled_out_too(alpha, read):
     # Without an address, this trunk overlaps all others.
     declare(alpha, "spare", "gamma", "outgoing")
     declare(alpha, "oak", "oak", "incoming", address=["203.0.113.9"])
-    alpha.advance(2)
     assert tasks(alpha) == {}
     assert alpha.close_day() == amounts_of(CALLS)
     assert not read

@@ -20,6 +20,7 @@ ADDRESSES = ["192.0.2.1", "192.0.2.2", "192.0.2.9"]
 FIELDS = ["src_trunk", "dst_trunk", "gateway", "channel", "account"]
 VALUES = ["A", "A1", "B", "B-01", "C" * 101]
 PATTERNS = [*VALUES, "A*", "B-*", "C*", "*1", "D", "D-*"]
+ANY_USE = (TrunkUse(1, 0),)
 
 
 def make_rule(dice, name):
@@ -41,7 +42,7 @@ def make_call(dice):
     return CallSides(dice.choice(ADDRESSES), json.dumps(cdr), dice.choice(["", "77"]) + "442079460000")
 
 
-def state_with(new, present, removed=(), uses=(TrunkUse(1, 0),)):
+def state_with(new, present, removed=(), uses=ANY_USE):
     added = TrunkOutline.of(new, str)
     return TrunkState(
         present=[*(TrunkOutline.of(rule, str) for rule in present), added],
