@@ -305,7 +305,18 @@ def make_open_items(
         else:
             worth = _estimate(size, [calls for calls in priced if case.partner in {"", calls.partner}])
         items.append(
-            OpenItem(case.kind, case.partner, size, first_ms, worth, *advice, case.needs_rates, group[0].percent_done)
+            OpenItem(
+                kind=case.kind,
+                partner=case.partner,
+                size=size,
+                first_ms=first_ms,
+                worth=worth,
+                text=advice.text,
+                remedy=advice.remedy,
+                command=advice.command,
+                needs_rates=case.needs_rates,
+                percent_done=group[0].percent_done,
+            )
         )
     return sorted(items, key=lambda item: (-item.size.seconds, item.kind, item.partner))
 
