@@ -38,7 +38,7 @@ from ledgerd.carrier.partners.own_partners import found_own_chain
 from ledgerd.carrier.reconciliation.dead_calls import DeadCallFinder
 from ledgerd.carrier.routed_calls.table import HISTORY_MS
 from ledgerd.carrier.router.router import Router
-from ledgerd.carrier.router.trunk_changes import TrunkChange, TrunkChanges
+from ledgerd.carrier.router.trunk_changes import TrunkChanges, TrunkState
 from ledgerd.carrier.service.account import RunningAccount
 from ledgerd.carrier.service.account_lag import AccountLag
 from ledgerd.carrier.service.chain_runner import ChainRunner
@@ -295,13 +295,20 @@ class CarrierService:
 
     async def _before_step(self, router: Router) -> None:
         await self.apply_trunks()
+        await self._note_trunks(router)
+
+    async def _note_trunks(self, router: Router) -> None:
         if not self.trunk_changes.is_current(router):
             with contextlib.suppress(StoreError):
-                await asyncio.to_thread(self.trunk_changes.note, router)
+                await asyncio.to_thread(self.trunk_changes.note_between_steps, router)
 
-    async def read_trunk_changes(self) -> list[TrunkChange]:
-        """Return the changes of the trunks whose calls may need a decision. Raises StoreError."""
+    async def read_trunk_state(self) -> TrunkState:
+        """Return the trunks, with the changes whose calls may need a decision. Raises StoreError."""
         await self.apply_trunks()
+        if not self.trunk_changes.is_current(self.router):
+            # Otherwise, a request right after a change would wait for calls that are about to be ruled out.
+            async with self.paused_router() as router:
+                await self._note_trunks(router)
         return await self.read_router(self.trunk_changes.note)
 
     async def _apply_file(self, file: Path) -> None:
