@@ -37,7 +37,8 @@ class Group(NamedTuple):
 GROUPS: Final = {
     "rating": Group(
         "ledgerd/rating",
-        "money currencies periods rate_layers schedule/pricer schedule/met_conditions decks/sql_charges",
+        "money currencies periods rate_layers schedule/pricer schedule/met_conditions decks/sql_charges "
+        "schedule/billed_duration",
         "test_rounding.py test_rate_layers.py test_charges.py test_periods.py schedule/test_met_conditions.py",
     ),
     "accounts": Group(

@@ -15,6 +15,7 @@ from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.decks.price_conditions import CALLERS_FROM
 from ledgerd.rating.decks.rate_table import RateTerms
 from ledgerd.rating.money import CALL_PLACES, RATE_PLACES
+from ledgerd.rating.schedule.billed_duration import billed_seconds
 from ledgerd.rating.schedule.met_conditions import MetConditions, PriceError, condition_test
 from ledgerd.rating.schedule.rates import Rate
 
@@ -29,12 +30,11 @@ def charge_for(rate: Rate, talk_ms: int, rounding: CallRounding) -> int | None:
     duration_s = (talk_ms + 999) // 1000
     if duration_s < rate.grace_s:
         return 0
-    after_minimum_s = max(duration_s - rate.included_s - rate.minimum_s, 0)
-    increments = (after_minimum_s + rate.increment_s - 1) // rate.increment_s
-    first_rate = rate.rate if rate.first_rate is None else rate.first_rate
-    is_all_included = rate.included_s > 0 and duration_s <= rate.included_s
+    billed_s = billed_seconds(rate, duration_s)
     # Amounts are in units of the deck times 60 seconds, and are divided once, so that they are rounded once.
-    usage = 0 if is_all_included else first_rate * rate.minimum_s + rate.rate * increments * rate.increment_s
+    usage = rate.rate * billed_s
+    if billed_s and rate.first_rate is not None:
+        usage += (rate.first_rate - rate.rate) * rate.minimum_s
     amount = max(usage + rate.fee * _MINUTE_S, rate.least * _MINUTE_S)
     divisor: int = _MINUTE_S * 10 ** (RATE_PLACES - rounding.places)
     bias = divisor - 1 if rounding.is_up else divisor // 2

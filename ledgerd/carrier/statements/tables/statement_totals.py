@@ -17,6 +17,7 @@ import msgspec
 from ledgerd.audit.statements import files
 from ledgerd.base.tables.workbooks import unescape_formula
 from ledgerd.rating.money import format_price, to_call_units
+from ledgerd.rating.schedule.billed_duration import Durations, billed_seconds
 
 
 class ChargeKey(NamedTuple):
@@ -58,15 +59,6 @@ class RowGroup(NamedTuple):
     rate_ids: str
     is_call: bool
     """False for an adjustment."""
-
-
-class Durations(NamedTuple):
-    """The fields of a ``Rate`` that decide how many seconds it bills."""
-
-    minimum_s: int
-    increment_s: int
-    grace_s: int
-    included_s: int
 
 
 class StatementTotals(msgspec.Struct, frozen=True):
@@ -128,12 +120,4 @@ def durations_of(rate: files.Row) -> Durations | None:
 
 def added_seconds(durations: Durations | None, seconds: int) -> int:
     """Return the seconds that a rate bills for a call, less its duration. durations: None if the rate is unknown."""
-    if durations is None:
-        return 0
-    minimum_s, increment_s, grace_s, included_s = durations
-    if seconds < grace_s or (included_s and seconds <= included_s):
-        return -seconds
-    rest_s = seconds - included_s - minimum_s
-    if rest_s <= 0:
-        return minimum_s - seconds
-    return minimum_s + rest_s + -rest_s % increment_s - seconds
+    return 0 if durations is None else billed_seconds(durations, seconds) - seconds

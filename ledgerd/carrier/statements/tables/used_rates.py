@@ -18,10 +18,10 @@ from ledger.util.time_units import HOUR_MS
 from ledgerd.audit.statements.files import format_utc
 from ledgerd.base.tables.workbooks import escape_formula
 from ledgerd.carrier.billing.sums.account_calls import OwnCall
-from ledgerd.carrier.statements.tables.statement_totals import Durations
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.money import RATE_PLACES
 from ledgerd.rating.rate_layers import FOREVER_MS
+from ledgerd.rating.schedule.billed_duration import Durations
 from ledgerd.rating.schedule.met_conditions import PriceError
 from ledgerd.rating.schedule.pricer import charge_for
 from ledgerd.rating.schedule.rates import INCOMING, OUTGOING, Rate, Tariff

@@ -32,8 +32,9 @@ from ledgerd.file_checks.verdict.assumptions import MATERIAL_SHARE
 from ledgerd.intake.agent.inputs.file_summary import CallDoubt, ChargeFigures, NoteSubject
 from ledgerd.rating.decks.deck_choices import BY_LRN
 from ledgerd.rating.money import CALL_PLACES, format_total
+from ledgerd.rating.schedule.billed_duration import billed_seconds
 from ledgerd.rating.schedule.met_conditions import PriceError
-from ledgerd.rating.schedule.rates import Rate, Tariff
+from ledgerd.rating.schedule.rates import Tariff
 
 ROUNDING_S: Final = 1
 """A switch may round a duration down where we round it up."""
@@ -202,16 +203,8 @@ def _billed_seconds(service: ChainHost, calls: Sequence[QuotedCall]) -> dict[Quo
             with suppress(PriceError):
                 dialled = call.called.removeprefix("+")
                 if rate := pricer.find(digits, caller_prefix(call.caller), call.answer_ms, dialled=dialled):
-                    billed[call] = _after_increments(rate, (call.talk_ms + 999) // 1000)
+                    billed[call] = billed_seconds(rate, (call.talk_ms + 999) // 1000)
     return billed
-
-
-def _after_increments(rate: Rate, duration_s: int) -> int:
-    """Return a billed duration: 61 seconds at 30/6 are 66."""
-    if duration_s < rate.grace_s or (rate.included_s > 0 and duration_s <= rate.included_s):
-        return 0
-    after_minimum_s = max(duration_s - rate.included_s - rate.minimum_s, 0)
-    return rate.minimum_s + -(-after_minimum_s // rate.increment_s) * rate.increment_s
 
 
 def _describe_account(key: tuple[str, str, str, tuple[str, ...]], calls: Sequence[_ComparedCall]) -> ComparedAccount:
