@@ -12,7 +12,7 @@ from ledgerd.base.tables.amount_grammar import (
     amount_pattern,
     number_pattern,
 )
-from ledgerd.base.tables.cell_lookup import quote_sql
+from ledgerd.base.tables.sql import quote_sql
 
 AMOUNT_TYPE: Final = "DECIMAL(18, 8)"
 

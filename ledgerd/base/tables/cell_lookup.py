@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
+from ledgerd.base.tables.sql import quote_sql
+
 DISTINCT_CELLS_MAX: Final = 200_000
 """The most cells of a column that are parsed in Python. Rarer ones count as unreadable."""
 NO_VALUE: Final = r"[-?]*|null|nil|none|nan|#?n/?a|\\N"
@@ -12,11 +14,6 @@ NO_VALUE: Final = r"[-?]*|null|nil|none|nan|#?n/?a|\\N"
 
 DistinctValues = Callable[[str], Iterable[str]]
 """Returns the distinct values that an SQL expression has in a table."""
-
-
-def quote_sql(text: str) -> str:
-    """Return a text as an SQL literal."""
-    return "'" + text.replace("'", "''").replace("\0", "") + "'"
 
 
 def lookup_sql(key: str, values: Mapping[str, int | None]) -> str:

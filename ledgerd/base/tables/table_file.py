@@ -27,6 +27,7 @@ from ledgerd.base.tables.headers import (
     filled_rows,
     find_header,
 )
+from ledgerd.base.tables.sql import quote_sql
 
 _LONG_LINE: Final = re.compile(r" on Line: (\d+)\n.*Maximum line size of (\d+) bytes .*\n  file = ([^\n]+)", re.DOTALL)
 """Matches DuckDB's error for a line that is too long."""
@@ -148,7 +149,8 @@ def _read_csv_sql(sheet: TableFile) -> str:
     """Return the SQL that reads the rows of one file."""
     columns = ", ".join(f"'c{place}': 'VARCHAR'" for place in range(len(sheet.names)))
     quote = "'\"'" if sheet.has_quotes else "''"
-    path, delimiter = ("'" + text.replace("'", "''") + "'" for text in (str(sheet.path), sheet.delimiter))
+    path = quote_sql(sheet.path)
+    delimiter = quote_sql(sheet.delimiter)
     return f"""read_csv({path}, auto_detect = false, header = false, skip = {sheet.head_lines}, delim = {delimiter},
         quote = {quote}, escape = {quote}, columns = {{{columns}}}, null_padding = true, strict_mode = false)"""
 

@@ -17,9 +17,10 @@ from zoneinfo import ZoneInfo
 from ledger.errors import FieldError, InputError
 from ledger.texts import Setting, Text
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
-from ledgerd.base.tables.cell_lookup import NO_VALUE, DistinctValues, lookup_sql, quote_sql
+from ledgerd.base.tables.cell_lookup import NO_VALUE, DistinctValues, lookup_sql
 from ledgerd.base.tables.cell_values import clean_cell
 from ledgerd.base.tables.dates import ParsedTime, is_year_first, normalize_date, parse_date, split_zone_name
+from ledgerd.base.tables.sql import quote_sql
 
 DAY_FIRST: Final = "day-first"
 MONTH_FIRST: Final = "month-first"

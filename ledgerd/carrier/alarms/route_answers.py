@@ -13,13 +13,13 @@ from typing import Any, Final, NamedTuple
 
 from ledger.util.time_units import HOUR_MS, MINUTE_MS
 from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.tables.sql import quote_sql
 from ledgerd.carrier.alarms.blame import ATTEMPTS_MIN, CONFIRMED_SURPRISE_MIN, Blame, Cell, judge
 from ledgerd.carrier.alarms.findings import AlarmFinding, Amounts, Calls, describe_customer
 from ledgerd.carrier.alarms.history import Period
 from ledgerd.carrier.alarms.history_sums import OUTCOME_COUNTS, OUTCOMES
 from ledgerd.carrier.alarms.route_quality import KNOWN_CALLS_MIN, Route
 from ledgerd.carrier.alarms.symptoms import ASR_DROP, SYMPTOMS, Symptom, Tally
-from ledgerd.carrier.billing.sums.account_calls import text_sql
 
 WINDOWS_MS: Final = (30 * MINUTE_MS, HOUR_MS, 2 * HOUR_MS, 4 * HOUR_MS, 8 * HOUR_MS)
 SCREENING_LEVEL_FACTOR: Final = 1.15
@@ -174,7 +174,7 @@ class AnswerDetector:
         """Return the attempts by window and destination. A customer that surges in one window does so in all."""
         shortest = f"{calls.shortest_window_sql(WINDOWS_MS)} AS shortest"
         wanted = f"""call WHERE {calls.ended_within(max(WINDOWS_MS))} AND {comparable}
-            AND destination IN ({", ".join(map(text_sql, destinations))})"""
+            AND destination IN ({", ".join(map(quote_sql, destinations))})"""
         windows = f"(VALUES {', '.join(map(str, enumerate(WINDOWS_MS)))}) windows (index, window_ms)"
         rows = calls.query(
             f"""SELECT window_ms, customer, supplier, destination, sum(attempts), sum(unrefused),

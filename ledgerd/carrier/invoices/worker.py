@@ -14,6 +14,7 @@ import msgspec
 
 from ledger.errors import LedgerError
 from ledger.util.time_units import HOUR_MS
+from ledgerd.base.tables.sql import open_duckdb
 from ledgerd.carrier.installation.invoice_checks import FileKind
 from ledgerd.carrier.service.uploads.job_process import serve_job
 from ledgerd.file_checks.calls.call_file import CallFile
@@ -82,8 +83,7 @@ def find_days(job: Job) -> JobResult:
     import duckdb
 
     if not is_pdf(Path(job.file)):
-        with duckdb.connect() as db, tempfile.TemporaryDirectory() as folder, suppress(LedgerError, duckdb.Error):
-            db.execute("SET TimeZone = 'UTC'")
+        with open_duckdb() as db, tempfile.TemporaryDirectory() as folder, suppress(LedgerError, duckdb.Error):
             file = CallFile(db, "theirs", Path(job.file), Path(folder), job.choices)
             first_ms, last_ms = file.time_range()
             # The lines of an invoice may have dates too, but no times of day.

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 from ledger.util.time_units import HOUR_MS
 from ledgerd.audit.statements.files import format_utc
 from ledgerd.audit.statements.record_tree import record_id
+from ledgerd.base.tables.sql import open_duckdb
 from ledgerd.carrier.billing.journal.logged_steps import log_of_account
 from ledgerd.carrier.billing.journal.own_journal import OwnJournal
 from ledgerd.carrier.billing.legs.called_numbers import UNKNOWN_NUMBER, HashedCalledNumber
@@ -288,9 +289,7 @@ class ChainLegs:
 
     @cached_property
     def _billed_prices(self) -> BilledPrices:
-        import duckdb
-
-        db = self._stack.enter_context(duckdb.connect(config={"threads": 1, "temp_directory": ""}))
+        db = self._stack.enter_context(open_duckdb(threads=1, spill_directory=""))
         return BilledPrices(self._account.members[self._account.own], lambda _: self._journal, db)
 
 

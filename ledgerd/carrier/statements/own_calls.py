@@ -14,11 +14,12 @@ from typing import NamedTuple
 import msgspec
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.base.tables.sql import quote_sql
 from ledgerd.carrier.billing.formats.account_parts import SHIFT_DAYS
 from ledgerd.carrier.billing.legs.call_database import CallDatabase, DatabaseReader
 from ledgerd.carrier.billing.postings.books import Books
 from ledgerd.carrier.billing.postings.entries import member_index
-from ledgerd.carrier.billing.sums.account_calls import calls_sql, days_sql, text_sql, units_sql
+from ledgerd.carrier.billing.sums.account_calls import calls_sql, days_sql, units_sql
 from ledgerd.carrier.billing.terms.partner_terms import PartnerTerms, TermsChange
 from ledgerd.carrier.installation.reconciliation import Outcome, Size
 from ledgerd.carrier.statements.account_log import AccountLog
@@ -212,7 +213,7 @@ class OwnCallCounter:
     ) -> dict[str, dict[int, list[_CallGroup]]]:
         """Return the calls that the database has of a run of days, by partner and day."""
         first_day, last_day = run
-        cut_off_rows = [f"({text_sql(name)}, {_cut_off_of(self._accounts[name].books)})" for name in partners]
+        cut_off_rows = [f"({quote_sql(name)}, {_cut_off_of(self._accounts[name].books)})" for name in partners]
         height = "greatest(height_ours, height_theirs, 0)"
         rows = tables.fetch_rows(
             f"""SELECT {height} <= cut_off, partner, start_ms // {DAY_MS}, {days_sql(tables, partners, last_day + 1)},

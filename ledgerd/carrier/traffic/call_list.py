@@ -8,8 +8,8 @@ from typing import Any, Final
 
 import msgspec
 
+from ledgerd.base.tables.sql import quote_sql
 from ledgerd.carrier.billing.legs.leg_table import SPLIT_PLACE
-from ledgerd.carrier.billing.sums.account_calls import text_sql
 from ledgerd.carrier.traffic.figures import MJ_PER_WH, UG_PER_G
 from ledgerd.carrier.traffic.leg_reader import SLOT_MS, Span
 from ledgerd.carrier.traffic.selection import Extent, Selection
@@ -82,7 +82,7 @@ def find_calls(table: TrafficTable, selection: Selection, records: Collection[st
     if not records:
         return []
     selection = selection.as_spelt_in(table)
-    wanted = f"(SELECT unnest(string_split({text_sql(' '.join(records))}, ' ')) AS place)"
+    wanted = f"(SELECT unnest(string_split({quote_sql(' '.join(records))}, ' ')) AS place)"
     seed = f"(tx, index) IN (SELECT {SPLIT_PLACE} FROM {wanted})"
     parts = table.legs.latest_first(Span.of_days(selection.days), seed)
     condition = f"{selection.condition} AND (customer_record IN {wanted} OR supplier_record IN {wanted})"
@@ -91,7 +91,7 @@ def find_calls(table: TrafficTable, selection: Selection, records: Collection[st
 
 def find_attempts(table: TrafficTable, selection: Selection, record: str) -> list[TrafficCall]:
     """Return the attempt that has a record, and the others of its call that share its start and number."""
-    wanted = f"(SELECT {text_sql(record)} AS place)"
+    wanted = f"(SELECT {quote_sql(record)} AS place)"
     seed = f"(tx, index) IN (SELECT {SPLIT_PLACE} FROM {wanted})"
     for part in table.legs.latest_first(Span.of_days(selection.days), seed):
         query = f"""SELECT attempts.* FROM {part} attempts SEMI JOIN (

@@ -10,27 +10,22 @@ from threading import Lock
 from typing import TYPE_CHECKING, Final
 
 from ledger.errors import StoreError
+from ledgerd.base.tables.sql import RETURN_FREED_MEMORY, open_duckdb
 from ledgerd.carrier.billing.legs.damaged_database import first_line
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
 MEMORY_MIB: Final = 384
-_SETTINGS: Final[dict[str, str | bool]] = {
-    "memory_limit": f"{MEMORY_MIB}MiB",
-    "autoinstall_known_extensions": False,
-    # By default, each thread keeps up to 128 MiB that it has freed, and temporary files stay in a cache.
-    "allocator_flush_threshold": "4MiB",
-    "allocator_bulk_deallocation_flush_threshold": "4MiB",
-    "enable_external_file_cache": False,
-}
 
 
 def connect(spill_directory: str, *, threads: int) -> DuckDBPyConnection:
     """Return a new instance in memory."""
     import duckdb
 
-    db = duckdb.connect(config={**_SETTINGS, "threads": threads, "temp_directory": spill_directory})
+    db = open_duckdb(
+        memory_mib=MEMORY_MIB, threads=threads, spill_directory=spill_directory, settings=RETURN_FREED_MEMORY
+    )
     # Since 2.0, DuckDB starts further threads to read remote files.
     with suppress(duckdb.CatalogException):
         db.execute("SET async_threads = 0")

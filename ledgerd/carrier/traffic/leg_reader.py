@@ -17,10 +17,10 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from ledger.errors import StoreError
 from ledger.util.time_units import DAY_MS, MINUTE_MS
+from ledgerd.base.tables.sql import quote_sql
 from ledgerd.carrier.billing.legs.bulk_insert import create_table
 from ledgerd.carrier.billing.legs.call_database import FOREVER_MS, DatabaseReader
 from ledgerd.carrier.billing.legs.damaged_database import first_line
-from ledgerd.carrier.billing.sums.account_calls import text_sql
 from ledgerd.carrier.traffic.instances import Workspace
 from ledgerd.carrier.traffic.legs import ATTEMPTS, LEG_COLUMNS, NO_CALLS
 from ledgerd.carrier.traffic.spellings import Spellings
@@ -232,7 +232,7 @@ class LegReader:
         result = self._new_path()
 
         def legs_of(chain: str, legs: str) -> str:
-            record = f"{text_sql(chain)} AS chain, place AS record" if with_records else "'' AS chain, '' AS record"
+            record = f"{quote_sql(chain)} AS chain, place AS record" if with_records else "'' AS chain, '' AS record"
             return f"SELECT {record}, {LEG_COLUMNS} FROM {legs} WHERE {chosen}"
 
         with _PAIRING:
@@ -323,9 +323,9 @@ def _ranges_of(slots: Sequence[int]) -> list[Span]:
 
 def copy_sql(query: str, file: Path) -> str:
     """Return the statement that writes the result of a query to a temporary file."""
-    return f"COPY ({query}) TO {text_sql(str(file))} ({_FILE_OPTIONS})"
+    return f"COPY ({query}) TO {quote_sql(str(file))} ({_FILE_OPTIONS})"
 
 
 def files_sql(files: Sequence[Path]) -> str:
     """Return the SQL for the rows of such files."""
-    return f"read_parquet([{', '.join(text_sql(str(file)) for file in files)}], hive_partitioning = false)"
+    return f"read_parquet([{', '.join(quote_sql(str(file)) for file in files)}], hive_partitioning = false)"

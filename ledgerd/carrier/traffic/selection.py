@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.carrier.billing.sums.account_calls import text_sql
+from ledgerd.base.tables.sql import quote_sql
 from ledgerd.carrier.traffic.leg_reader import Span
 from ledgerd.carrier.traffic.legs import NAME, NO_CALLS
 from ledgerd.carrier.traffic.sums import DIMENSIONS, KEPT_APART, OF_A_CALL, PREFIX_DIGITS, SIDES, table_for
@@ -107,11 +107,11 @@ class Selection(NamedTuple):
         """Return a condition that one of the legs of each of these calls meets, as ``LegReader`` takes it."""
         values = {name: value for name, value in self.values.items() if value}
         if prefix := values.get("prefix"):
-            return f"starts_with(prefix, {text_sql(prefix)})"
+            return f"starts_with(prefix, {quote_sql(prefix)})"
         customer, supplier = (_side_seed(side, values) for side in _DIRECTIONS)
         # A destination without a name is shown as its code.
         if (destination := values.get("destination")) and not destination.startswith("+"):
-            named = f"{NAME} IN ({', '.join(map(text_sql, table.legs.spellings.variants(destination)))})"
+            named = f"{NAME} IN ({', '.join(map(quote_sql, table.legs.spellings.variants(destination)))})"
             # If the customer's deck has no name, the supplier's is shown.
             return f"{customer} AND coalesce({named}, true)" if customer else named
         return customer or supplier
@@ -119,6 +119,6 @@ class Selection(NamedTuple):
 
 def _side_seed(side: str, values: Mapping[str, str]) -> str:
     partner, trunk, product = map(values.get, SIDES[side])
-    tests = [f"{name} = {text_sql(value)}" for name, value in (("partner", partner), ("product", product)) if value]
-    tests += [f"contains(trunk, {text_sql(trunk)})"] if trunk else []
+    tests = [f"{name} = {quote_sql(value)}" for name, value in (("partner", partner), ("product", product)) if value]
+    tests += [f"contains(trunk, {quote_sql(trunk)})"] if trunk else []
     return " AND ".join((f"direction = '{_DIRECTIONS[side]}'", *tests)) if tests else ""

@@ -22,10 +22,10 @@ from zlib import crc32
 from ledger.errors import StoreError
 from ledger.storage.durable_files import disk_errors
 from ledger.util.time_units import DAY_MS
+from ledgerd.base.tables.sql import quote_sql
 from ledgerd.carrier.alarms.history_sums import HISTORY_SUMS, history_sql
 from ledgerd.carrier.billing.legs.call_database import BLOCK_BYTES
 from ledgerd.carrier.billing.legs.damaged_database import first_line, is_damage
-from ledgerd.carrier.billing.sums.account_calls import text_sql
 from ledgerd.carrier.traffic.instances import MEMORY_MIB, Workspace, connect
 from ledgerd.carrier.traffic.leg_reader import LegReader, Sources
 from ledgerd.carrier.traffic.legs import ATTEMPTS, NO_CALLS
@@ -103,7 +103,7 @@ class TrafficDatabase:
         self.is_damaged = False
         self._db = connect(f"{path}.spill", threads=THREADS)
         self._workspace = Workspace(Path(f"{path}.tmp-"))
-        attach = f"ATTACH {text_sql(str(path))} AS traffic (BLOCK_SIZE {BLOCK_BYTES})"
+        attach = f"ATTACH {quote_sql(str(path))} AS traffic (BLOCK_SIZE {BLOCK_BYTES})"
         with suppress(duckdb.Error):
             if self._db.execute(f"{attach}; FROM traffic.about").fetchall() == [(_FORMAT,)]:
                 names = self._db.execute("SELECT name FROM traffic.spelling ORDER BY position").fetchall()

@@ -19,10 +19,10 @@ from typing import Any, Final
 from urllib.parse import urlencode
 
 import msgspec
-from duckdb import DuckDBPyConnection
 
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import replace_file
+from ledgerd.base.tables.sql import open_duckdb, quote_sql
 from ledgerd.remote import Client
 
 FORMATS: Final = {"parquet": "FORMAT parquet", "csv": "FORMAT csv, HEADER true", "jsonl": "FORMAT json"}
@@ -105,12 +105,8 @@ class ExportFolder:
             except OSError:
                 self._remove_if_empty()
                 raise
-        import duckdb
-
-        self.db: DuckDBPyConnection = duckdb.connect()
         # Threads would each hold a group of rows, and the machine may be a node's.
-        self.db.execute(f"""SET memory_limit = '{MEMORY_MIB}MiB'; SET threads = 1; SET TimeZone = 'UTC';
-            SET temp_directory = {quote_path_for_sql(folder / "spill")}""")
+        self.db = open_duckdb(memory_mib=MEMORY_MIB, threads=1, spill_directory=folder / "spill")
 
     def fetch(
         self, client: Client, query: Mapping[str, str], on_part: Callable[[ExportPart], None]
@@ -152,7 +148,7 @@ class ExportFolder:
         return parts
 
     def _read_part(self, path: Path) -> ExportPart:
-        sql = f"SELECT decode(key), decode(value) FROM parquet_kv_metadata({quote_path_for_sql(path)})"
+        sql = f"SELECT decode(key), decode(value) FROM parquet_kv_metadata({quote_sql(path)})"
         facts = dict(self.db.execute(sql).fetchall())
         return ExportPart(
             path,
@@ -165,23 +161,23 @@ class ExportFolder:
 
     def write_file(self, parts: list[ExportPart], kind: str, path: Path, *, day: str = "") -> int:
         """Write the records of all parts, or of one day, as one file; return how many. Raises ConfigError."""
-        source = f"read_parquet([{', '.join(quote_path_for_sql(part.path) for part in parts)}])"
+        source = f"read_parquet([{', '.join(quote_sql(part.path) for part in parts)}])"
         where = f"WHERE setup_utc >= '{day}' AND setup_utc < DATE '{day}' + 1" if day else ""
         ((count,),) = self.db.execute(f"SELECT count(*) FROM {source} {where}").fetchall()
         columns = f"* REPLACE ({', '.join(formula_escaping_sql(name) for name in TEXTS)})" if kind == "csv" else "*"
         form = FORMATS[kind]
         if kind == "parquet":
             info = ExportInfo(parts[-1].chain_id, self._query, self.from_height, parts[-1].to_height, day)
-            form += f", KV_METADATA {{{INFO_KEY}: {_quote(msgspec.json.encode(info).decode())}}}"
+            form += f", KV_METADATA {{{INFO_KEY}: {quote_sql(msgspec.json.encode(info).decode())}}}"
         with convert_disk_errors(path):
-            self.db.execute(f"COPY (SELECT {columns} FROM {source} {where}) TO {quote_path_for_sql(path)} ({form})")
+            self.db.execute(f"COPY (SELECT {columns} FROM {source} {where}) TO {quote_sql(path)} ({form})")
             with path.open("rb") as file:
                 os.fsync(file.fileno())
         return int(count)
 
     def list_days(self, parts: list[ExportPart]) -> list[str]:
         """Return the days (UTC) of the calls."""
-        source = f"read_parquet([{', '.join(quote_path_for_sql(part.path) for part in parts)}])"
+        source = f"read_parquet([{', '.join(quote_sql(part.path) for part in parts)}])"
         rows = self.db.execute(f"SELECT DISTINCT setup_utc::DATE::VARCHAR AS day FROM {source} ORDER BY day").fetchall()
         return [day for (day,) in rows]
 
@@ -214,15 +210,6 @@ def convert_disk_errors(path: Path) -> Iterator[None]:
     except duckdb.IOException as error:
         reason = str(error).partition("\n")[0].removeprefix("IO Error: ")
         raise ConfigError(f"cannot be written: {reason}", where=str(path), hint=hint) from None
-
-
-def quote_path_for_sql(path: Path) -> str:
-    """Return a path as a text literal in SQL."""
-    return _quote(str(path))
-
-
-def _quote(text: str) -> str:
-    return "'" + text.replace("'", "''") + "'"
 
 
 def formula_escaping_sql(column: str) -> str:

@@ -20,13 +20,13 @@ from ledger.codec import decode
 from ledger.errors import ConfigError, LedgerError
 from ledger.util.closable import Closable
 from ledger.util.time_units import DAY_MS
+from ledgerd.base.tables.sql import open_duckdb, quote_sql
 from ledgerd.cli.common.export_files import (
     FORMATS,
     INFO_KEY,
     TEXTS,
     ExportInfo,
     formula_escaping_sql,
-    quote_path_for_sql,
 )
 from ledgerd.cli.verify.target_detection import NOT_OK, OK
 from ledgerd.node.api.records.columns import BLOCK_BITS, COLUMNS, EXPORTED_COLUMNS, make_types_sql
@@ -61,12 +61,12 @@ class ExportComparison(Closable):
             raise ConfigError(
                 "unsupported export file type", where=self.name, expected=" or ".join(f"*.{kind}" for kind in FORMATS)
             )
-        self._given = READERS[self._kind].format(quote_path_for_sql(path))
+        self._given = READERS[self._kind].format(quote_sql(path))
         self._folder = Path(tempfile.mkdtemp(prefix="ledger-verify-"))
         self._rows = (self._folder / "rows.csv").open("wb")
-        self._db = duckdb.connect(str(self._folder / "records.duckdb"))
+        self._db = open_duckdb(self._folder / "records.duckdb", memory_mib=MEMORY_MIB)
         try:
-            self._db.execute(f"""SET memory_limit = '{MEMORY_MIB}MiB'; SET TimeZone = 'UTC'; {make_types_sql()}
+            self._db.execute(f"""{make_types_sql()}
                 CREATE TABLE record ({", ".join(f'"{name}" {kind}' for name, kind in COLUMNS.items())})""")
             self.info = self._read_info(path)
             columns = [name for name, *_ in self._db.execute(f"DESCRIBE SELECT * FROM {self._given}").fetchall()]
@@ -95,7 +95,7 @@ class ExportComparison(Closable):
     def _read_info(self, path: Path) -> ExportInfo | None:
         if self._kind != "parquet":
             return None
-        metadata = f"parquet_kv_metadata({quote_path_for_sql(path)})"
+        metadata = f"parquet_kv_metadata({quote_sql(path)})"
         sql = f"SELECT decode(value) FROM {metadata} WHERE decode(key) = '{INFO_KEY}'"
         found = self._db.execute(sql).fetchall()
         with suppress(msgspec.DecodeError):
@@ -171,11 +171,11 @@ class ExportComparison(Closable):
         shown = f"* REPLACE ({', '.join(formula_escaping_sql(name) for name in TEXTS)})" if self._kind == "csv" else "*"
         self._db.execute(
             f"""COPY (SELECT {shown} FROM (SELECT {columns} FROM record LEFT JOIN codec USING (codec) WHERE {where}))
-                TO {quote_path_for_sql(path)} ({FORMATS[self._kind]})""",
+                TO {quote_sql(path)} ({FORMATS[self._kind]})""",
             parameters,
         )
         self._db.execute(f"""CREATE VIEW given AS FROM {self._given};
-            CREATE VIEW expected AS FROM {READERS[self._kind].format(quote_path_for_sql(path))}""")
+            CREATE VIEW expected AS FROM {READERS[self._kind].format(quote_sql(path))}""")
 
     def _first_difference(self, report: dict[str, Any]) -> str:
         if report["wrong"]:

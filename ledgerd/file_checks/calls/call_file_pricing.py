@@ -18,10 +18,10 @@ from ledger.errors import ConfigError
 from ledger.texts import Setting, Text
 from ledger.util.closable import Closable
 from ledgerd.base.runtime.count_format import format_count
-from ledgerd.base.tables.cell_lookup import quote_sql
 from ledgerd.base.tables.column_names import column_hint
 from ledgerd.base.tables.guesses import Alternative, Guess
 from ledgerd.base.tables.phone_numbers import EXTENSION_DIGITS_MAX
+from ledgerd.base.tables.sql import open_duckdb
 from ledgerd.base.tables.table_file import Files, as_file_list, refuse_long_lines
 from ledgerd.base.tables.time_columns import format_utc
 from ledgerd.file_checks.calls.call_file import CallFile
@@ -55,8 +55,6 @@ from ledgerd.rating.decks.rate_table import RateTable
 from ledgerd.rating.decks.sql_rating import price_calls
 
 if TYPE_CHECKING:
-    from duckdb import DuckDBPyConnection
-
     from ledgerd.base.tables.file_reading import FileReading
 
 RATING_BY_LRN: Final = "rating by LRN"
@@ -107,7 +105,11 @@ class PricedFiles(Closable):
         self._agreed_conditions: PriceListConditions | None = None
         self._zone_offset_ms = 0
         self._folder = Path(tempfile.mkdtemp(prefix="ledger-settle-"))
-        self.db: DuckDBPyConnection = duckdb.connect()
+        self.db = open_duckdb(
+            memory_mib=self.choices.memory_mib or _default_memory_mib(),
+            threads=os.cpu_count() or 1,
+            spill_directory=self._folder / "spill",
+        )
         try:
             with refuse_long_lines():
                 self._load_and_price(files, price_list)
@@ -133,8 +135,6 @@ class PricedFiles(Closable):
 
     def _load_and_price(self, files: Mapping[str, Files], price_list: Files | None) -> None:
         choices = self.choices
-        self.db.execute(f"""SET memory_limit = '{choices.memory_mib or _default_memory_mib()}MiB'; SET TimeZone = 'UTC';
-            SET threads = {os.cpu_count() or 1}; SET temp_directory = {quote_sql(str(self._folder / "spill"))}""")
         report_progress("Detecting the columns")
         opened = {}
         for name, paths in files.items():

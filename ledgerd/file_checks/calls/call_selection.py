@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from ledger.errors import ConfigError
 from ledger.texts import Setting, Text
 from ledgerd.base.runtime.count_format import format_count
-from ledgerd.base.tables.cell_lookup import quote_sql
 from ledgerd.base.tables.column_names import normalize_column_name
 from ledgerd.base.tables.guesses import Alternative, Guess
 from ledgerd.base.tables.phone_numbers import CALLER_DIGITS
+from ledgerd.base.tables.sql import quote_sql
 from ledgerd.file_checks.calls.call_labels import AMBIGUOUS_DIRECTION, INBOUND_CONTEXT, OUTBOUND
 from ledgerd.file_checks.calls.column_roles import LABELS_MAX
 from ledgerd.file_checks.calls.direction_columns import VALUES_MAX, find_open_values

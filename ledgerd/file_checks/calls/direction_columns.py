@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Final
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
-from ledgerd.base.tables.cell_lookup import quote_sql
 from ledgerd.base.tables.column_names import normalize_column_name, split_column_name
+from ledgerd.base.tables.sql import quote_sql
 from ledgerd.file_checks.calls.call_labels import OUTBOUND, direction_of, direction_sql
 from ledgerd.file_checks.calls.side_columns import columns_by_side
 from ledgerd.file_checks.verdict.choices import Condition, parse_condition

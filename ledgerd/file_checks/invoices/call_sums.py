@@ -8,6 +8,7 @@ from operator import add
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from ledgerd.base.tables.sql import open_duckdb
 from ledgerd.base.tables.table_file import TableFile
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles, columns_of_role
 from ledgerd.file_checks.calls.comparison import Comparison
@@ -217,13 +218,11 @@ def _party_sql(files: PricedFiles, lines: Sequence[InvoiceLine]) -> str:
 
 def _load_prefixes(files: PricedFiles, cells: Sequence[str], where: str) -> list[int]:
     """Create the table ``invoiced_prefix`` with each prefix on the invoice and its cell; return their lengths."""
-    import duckdb
-
     pairs: list[tuple[int, str]] = []
     if cells:
         # Invoices write prefixes, lists and ranges as rate decks do.
         sheet = TableFile(where, Path(), ",", ("prefix", "rate"), -1, has_quotes=True)
-        with duckdb.connect() as db, columns_of_role("invoice"):
+        with open_duckdb() as db, columns_of_role("invoice"):
             db.execute(
                 "CREATE TABLE price_list_text AS SELECT unnest(string_split(?, chr(10))) AS c0, '1' AS c1",
                 ["\n".join(cells)],

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 from ledger.errors import InputError
 from ledgerd.base.tables.files import rewrite_lines
 from ledgerd.base.tables.sparse_sheets import read_chunks
+from ledgerd.base.tables.sql import open_duckdb
 from ledgerd.base.tables.table_file import TableFile, refuse_long_lines
 
 if TYPE_CHECKING:
@@ -31,10 +32,10 @@ def deck_database(folder: Path) -> Iterator[DuckDBPyConnection]:
 
     with (
         tempfile.TemporaryDirectory(dir=folder) as own,
-        duckdb.connect(Path(own) / "scratch.duckdb", config={"memory_limit": f"{MEMORY_MIB}MiB", "threads": 2}) as db,
+        open_duckdb(Path(own) / "scratch.duckdb", memory_mib=MEMORY_MIB, threads=2) as db,
         refuse_long_lines(),
     ):
-        db.execute("SET TimeZone = 'UTC'; SET enable_progress_bar = false; PRAGMA disable_checkpoint_on_shutdown")
+        db.execute("PRAGMA disable_checkpoint_on_shutdown")
         try:
             yield db
         except duckdb.OutOfMemoryException:

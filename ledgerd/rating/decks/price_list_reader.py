@@ -16,6 +16,7 @@ from ledgerd.base.tables.amount_sql import amount_sql
 from ledgerd.base.tables.amounts import CURRENCY_SIGNS
 from ledgerd.base.tables.column_names import column_hint, normalize_column_name, split_column_name
 from ledgerd.base.tables.file_reading import ColumnReading
+from ledgerd.base.tables.sql import quote_sql
 from ledgerd.rating.decks.column_names import FOLLOW_FIELDS, NEW_WORDS, closest_names, describe_field, is_follow_name
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.deck_rows import has_deck_rows
@@ -383,7 +384,7 @@ class PriceListReader:
         values = self._db.execute(f"SELECT {ends} FROM price_list_text").fetchone() or ()
         columns = zip(places, values[::3], values[1::3], values[2::3], strict=True)
         return {
-            place: f"CAST('{least.replace(chr(39), 2 * chr(39))}' AS VARCHAR)"
+            place: f"CAST({quote_sql(least)} AS VARCHAR)"
             for place, least, most, is_full in columns
             if is_full and least is not None and least == most
         }
@@ -576,12 +577,12 @@ class PriceListReader:
         terms = {}
         for text, texts, row in rows:
             try:
-                terms[text.replace("'", "''")] = self._read_terms(*texts)
+                terms[text] = self._read_terms(*texts)
             except ValueError as error:
                 where = describe_lines(self._db, self.sheet, row + self.sheet.head_lines + 1)
                 raise InputError("invalid increment", where=where, expected="e.g. 60 or 30/6", actual=error) from None
         default = next(iter(terms.values())) if terms else self._read_terms("", "", "", "")
-        cases = " ".join(f"WHEN '{text}' THEN {values}" for text, values in terms.items() if values != default)
+        cases = " ".join(f"WHEN {quote_sql(text)} THEN {values}" for text, values in terms.items() if values != default)
         return f"CASE {key} {cases} ELSE {default} END" if cases else str(default)
 
     def _read_terms(self, minimum: str, step: str, grace: str, unit: str) -> list[int]:
@@ -663,9 +664,7 @@ class PriceListReader:
         """Return the SQL of the texts in a row that may name the callers' region."""
         places = dict.fromkeys([*self._found.get("destination", ())[:1], *self._found.get("origin", ())])
         texts = [
-            f"{chr(39)}from {chr(39)} || c{place}"
-            if split_column_name(self.sheet.names[place]).startswith("origin")
-            else f"c{place}"
+            f"'from ' || c{place}" if split_column_name(self.sheet.names[place]).startswith("origin") else f"c{place}"
             for place in places
         ]
         return f"lower(concat_ws(' ', '', {', '.join(texts)}))" if texts else "''"

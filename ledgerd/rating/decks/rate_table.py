@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from ledgerd.base.tables.cell_lookup import quote_sql
+from ledgerd.base.tables.sql import quote_sql
 from ledgerd.rating.decks.deck_choices import BY_LRN, BY_NUMBER
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.decks.price_conditions import CallerRules, PriceListConditions

@@ -20,6 +20,7 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.audit.statements.record_tree import record_id
 from ledgerd.base.runtime.limited_worker import read_within_limits
 from ledgerd.base.tables.column_names import ColumnVocabulary, find_columns, parse_column_names, split_column_name
+from ledgerd.base.tables.sql import open_duckdb
 from ledgerd.base.tables.table_file import open_table
 from ledgerd.carrier.billing.formats.account_parts import (
     CORRECTED_RECORDS_MAX,
@@ -79,7 +80,7 @@ def _read_changes(path: Path, kind: str) -> list[RecordChange]:
 
     needed = (("record", "call_id"), ("seconds",)) if kind == "correct" else (("record", "call_id"),)
     vocabulary = ColumnVocabulary("corrections", _NAMES, needed, {})
-    with tempfile.TemporaryDirectory(prefix="ledger-settle-") as folder, duckdb.connect() as db:
+    with tempfile.TemporaryDirectory(prefix="ledger-settle-") as folder, open_duckdb() as db:
         table = open_table(path, vocabulary, Path(folder))
         columns = {name: places[0] for name, places in find_columns(table.names, vocabulary, {}, table.name).items()}
         if kind != "correct":

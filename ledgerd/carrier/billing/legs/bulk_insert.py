@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
+from ledgerd.base.tables.sql import quote_sql
+
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
@@ -28,8 +30,7 @@ def json_rows(columns: Mapping[str, str], rows: Rows) -> Iterator[str]:
     with tempfile.NamedTemporaryFile(prefix="ledger-settle-", suffix=".json") as file:
         file.write(msgspec.json.Encoder().encode_lines(rows))
         file.flush()
-        path = file.name.replace("'", "''")
-        yield f"read_json('{path}', format = 'newline_delimited', columns = {{{kinds}}})"
+        yield f"read_json({quote_sql(file.name)}, format = 'newline_delimited', columns = {{{kinds}}})"
 
 
 def create_table(db: DuckDBPyConnection, table: str, columns: Mapping[str, str], rows: Rows) -> None:

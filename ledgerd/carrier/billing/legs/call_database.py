@@ -53,6 +53,7 @@ from ledger.errors import ConfigError, StoreError, StoreLocked
 from ledger.storage.durable_files import sync_directory
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.tables.sql import open_duckdb, quote_sql
 from ledgerd.carrier.billing.legs import leg_table
 from ledgerd.carrier.billing.legs.damaged_database import DAMAGED_SUFFIX, first_line, is_damage, is_locked
 from ledgerd.carrier.billing.legs.database_schema import (
@@ -335,7 +336,7 @@ class LocalReader(DatabaseReader):
             try:
                 self._copy_cursors[path] = cursor
                 self._create_empty_copy(path)
-                cursor.execute(f"ATTACH '{_quote(str(path))}' AS copied")
+                cursor.execute(f"ATTACH {quote_sql(path)} AS copied")
                 # DETACH leaves the rows in the write-ahead log while any transaction has listed the copy's tables.
                 cursor.execute("COPY FROM DATABASE book TO copied (DATA); CHECKPOINT copied")
             except duckdb.Error as error:
@@ -368,7 +369,7 @@ class LocalReader(DatabaseReader):
         # The copy's storage version lacks the compression of record references.
         tables = "".join(definition.replace(COMPRESSION, "") for (definition,) in self.fetch_rows(_DEFINITIONS_SQL))
         with _connect(f"{path}.spill") as db:
-            db.execute(f"ATTACH '{_quote(str(path))}' AS copied (STORAGE_VERSION '{COPY_STORAGE_VERSION}')")
+            db.execute(f"ATTACH {quote_sql(path)} AS copied (STORAGE_VERSION '{COPY_STORAGE_VERSION}')")
             path.chmod(0o600)
             try:
                 db.execute(f"USE copied; BEGIN; {tables} {leg_views} {VIEWS}; COMMIT")
@@ -407,7 +408,7 @@ def open_read_only(path: Path) -> Iterator[LocalReader]:
 
     with tempfile.TemporaryDirectory(prefix="ledger-settle-") as spill, _connect(spill) as db:
         try:
-            db.execute(f"ATTACH '{_quote(str(path))}' AS book (READ_ONLY)")
+            db.execute(f"ATTACH {quote_sql(path)} AS book (READ_ONLY)")
             # A file that was created just before a crash has no tables.
             db.execute("FROM book.about")
         except duckdb.Error as error:
@@ -427,12 +428,12 @@ def open_to_erase(path: Path) -> Iterator[DuckDBPyConnection]:
     try:
         # Move the write-ahead log into the file, so that the copy is complete. A crashed erasure may have left a log.
         with _connect(f"{path}.spill") as db:
-            db.execute(f"ATTACH '{_quote(str(path))}' AS book; CHECKPOINT book")
+            db.execute(f"ATTACH {quote_sql(path)} AS book; CHECKPOINT book")
         changed.with_name(f"{changed.name}.wal").unlink(missing_ok=True)
         shutil.copy(path, changed)
 
         with _connect(f"{path}.spill") as db:
-            yield db.execute(f"ATTACH '{_quote(str(changed))}' AS book")
+            yield db.execute(f"ATTACH {quote_sql(changed)} AS book")
 
         _compact(changed)
         # A damaged database that was set aside may have the data too.
@@ -500,7 +501,7 @@ class CallDatabase(LocalReader):
                 _compact(path)
                 self._deleted.unlink()
             options = "" if path is None or path.exists() else f"(BLOCK_SIZE {BLOCK_BYTES})"
-            self.db.execute(f"ATTACH '{_quote(where)}' AS book {options}")
+            self.db.execute(f"ATTACH {quote_sql(where)} AS book {options}")
             self._create_or_check_tables(where, chain_id.hex(), member_id)
             self.db.execute(f"{DROPPED_DAYS}; {PORTED_CALLS}")
             self.db.execute("UPDATE book.about SET wait_ms = ?", [wait_ms])
@@ -856,12 +857,7 @@ class CallDatabase(LocalReader):
 
 def _connect(spill_directory: str) -> DuckDBPyConnection:
     """Return a connection to a new instance of DuckDB with one thread and limited memory."""
-    import duckdb
-
-    limits = {"threads": "1", "memory_limit": f"{MEMORY_MIB}MiB", "temp_directory": spill_directory}
-    db = duckdb.connect(config={**limits, "autoinstall_known_extensions": False})
-    db.execute("SET GLOBAL TimeZone = 'UTC'; SET enable_progress_bar = false")
-    return db
+    return open_duckdb(memory_mib=MEMORY_MIB, threads=1, spill_directory=spill_directory)
 
 
 def _set_checkpoint_threshold(cursor: DuckDBPyConnection, size: str) -> None:
@@ -878,8 +874,8 @@ def _compact(path: Path) -> None:
     # A crash before the last line leaves the original in place, and perhaps an unfinished copy.
     copy.unlink(missing_ok=True)
     with _connect(f"{path}.spill") as db:
-        db.execute(f"ATTACH '{_quote(str(path))}' AS old; CHECKPOINT old")
-        db.execute(f"ATTACH '{_quote(str(copy))}' AS made (BLOCK_SIZE {BLOCK_BYTES})")
+        db.execute(f"ATTACH {quote_sql(path)} AS old; CHECKPOINT old")
+        db.execute(f"ATTACH {quote_sql(copy)} AS made (BLOCK_SIZE {BLOCK_BYTES})")
         db.execute("COPY FROM DATABASE old TO made; DETACH made; DETACH old")
     copy.chmod(0o600)
     copy.replace(path)
@@ -889,8 +885,3 @@ def _compact(path: Path) -> None:
 def _with_zone(value: Any) -> Any:
     """Mark a timestamp as UTC, and return any other value unchanged."""
     return value.replace(tzinfo=UTC) if isinstance(value, datetime) else value
-
-
-def _quote(text: str) -> str:
-    """Escape a text for use between single quotes in SQL."""
-    return text.replace("'", "''")

@@ -15,6 +15,7 @@ from typing import Any, Final
 import msgspec
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.base.tables.sql import quote_sql
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.legs.leg_pairs import PAIRING_COLUMNS, pairs_sql
 from ledgerd.rating.money import format_total, to_call_units
@@ -86,8 +87,7 @@ def _read_rows(chains: Sequence[DatabaseReader], days: Days) -> list[Any]:
     with TemporaryDirectory(prefix="ledgerd-transit-") as folder:
         files = [str(Path(folder, f"{index}.parquet")) for index in range(len(chains))]
         for tables, file in zip(chains, files, strict=True):
-            quoted = file.replace("'", "''")
-            tables.fetch_rows(f"COPY ({legs_in(tables)}) TO '{quoted}'")
+            tables.fetch_rows(f"COPY ({legs_in(tables)}) TO {quote_sql(file)}")
         return chains[0].fetch_rows(_ROUTES.format(legs="FROM read_parquet(?)"), [files])
 
 

@@ -20,6 +20,7 @@ from typing import Any, Final, Literal, NamedTuple
 import msgspec
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
+from ledgerd.base.tables.sql import quote_sql
 from ledgerd.carrier.billing.legs.call_database import FOREVER_MS, CallDatabase, DatabaseReader, StoredDay
 from ledgerd.carrier.billing.legs.record_queries import SHIFT_MS_MAX
 from ledgerd.carrier.billing.postings.books import NOTHING, Basis, CallGroup, Sums
@@ -36,7 +37,6 @@ from ledgerd.carrier.billing.sums.account_calls import (
     ChargedCalls,
     days_sql,
     is_answered_sql,
-    text_sql,
     units_sql,
 )
 from ledgerd.rating.periods import Days, runs_of, split_days
@@ -127,7 +127,7 @@ def _has_calls(tables: DatabaseReader, partner: str, days: Days) -> bool:
     """Return False if some days in UTC have no call. Most open runs have none, and planning their sums is slow."""
     first_day, last_day = days
     span = f"start_ms >= {first_day * DAY_MS} AND start_ms < {(last_day + 1) * DAY_MS}"
-    condition = f"partner = {text_sql(partner)} AND {span}"
+    condition = f"partner = {quote_sql(partner)} AND {span}"
     # These are the two parts of ``call_row``, which itself takes several times as long to plan.
     query = (
         f"SELECT 1 FROM book.settled WHERE {condition} UNION ALL SELECT 1 FROM book.record WHERE {condition} LIMIT 1"
@@ -385,7 +385,7 @@ def _read_stored_sums(tables: DatabaseReader, partners: Collection[str]) -> dict
         return {}
     stored: dict[str, dict[int, bytes]] = {}
     query = f"""SELECT partner, day, sums FROM book.closed_day
-        WHERE partner IN ({", ".join(map(text_sql, partners))}) ORDER BY day"""
+        WHERE partner IN ({", ".join(map(quote_sql, partners))}) ORDER BY day"""
     for partner, day, encoded in tables.fetch_rows(query):
         stored.setdefault(partner, {})[day] = encoded
     return stored
@@ -462,7 +462,7 @@ def _fetch_sums(tables: DatabaseReader, breakdowns: Sequence[Breakdown], days: D
             SELECT *, {our_record} AS our_record, {their_record} AS their_record,
                 coalesce(height_ours, 0) AS block_ours, coalesce(height_theirs, 0) AS block_theirs
             FROM book.call_row WHERE start_ms >= {first_day * DAY_MS} AND start_ms < {(last_day + 1) * DAY_MS}
-                AND partner IN ({", ".join(map(text_sql, partners))})
+                AND partner IN ({", ".join(map(quote_sql, partners))})
                 -- Withdrawn calls stay, so that their adjustment has its cause.
                 AND outcome <> 'duplicate' AND ({IS_ANSWERED} OR is_corrected)
         )

@@ -18,10 +18,11 @@ from typing import Any, Final, NamedTuple
 
 from ledgerd.audit.statements import files
 from ledgerd.audit.statements.record_tree import ID_DIGITS
+from ledgerd.base.tables.sql import quote_sql
 from ledgerd.base.tables.workbooks import escape_formula
 from ledgerd.carrier.billing.legs.leg_table import PLACE
 from ledgerd.carrier.billing.postings.entries import Entry
-from ledgerd.carrier.billing.sums.account_calls import IS_INCOMING, NAME_SQL, read_calendar, split_period, text_sql
+from ledgerd.carrier.billing.sums.account_calls import IS_INCOMING, NAME_SQL, read_calendar, split_period
 from ledgerd.carrier.statements.account_state import AccountState
 from ledgerd.carrier.statements.tables.statement_totals import ChargeSums, RowGroup, added_seconds
 from ledgerd.carrier.statements.tables.used_rates import ROUTES_MAX, RateUse, Route, UsedRates
@@ -118,7 +119,7 @@ class StatementLines:
         after = max((statement.height for statement in self._account.books.statements_for(period[0])), default=-1)
         names = dict[RateUse, str]()
         sums = dict[RateUse, ChargeSums]()
-        for batch in self._read_calls(period, after, _CALL_TEXTS.format(kind=text_sql(kind))):
+        for batch in self._read_calls(period, after, _CALL_TEXTS.format(kind=quote_sql(kind))):
             for use in set(batch.uses).difference(names):
                 group = self._group_of(period, use)
                 names[use] = _format_names(group)

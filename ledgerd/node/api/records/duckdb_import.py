@@ -15,6 +15,7 @@ from ledger.block import BodyItem
 from ledger.errors import StoreDamaged
 from ledger.genesis import VERSION_NEWEST
 from ledger.rules import record_checks_in_c
+from ledgerd.base.tables.sql import quote_sql
 from ledgerd.node.api.records.columns import BLOCK_BITS, COLUMNS, NATIVE_NAMES, transaction_rows
 
 ROW_BATCH_SIZE: Final = 100
@@ -27,17 +28,12 @@ BUFFER_BYTES: Final = 1_000_000
 _TYPES: Final = ", ".join(f"'{name}': '{kind}'" for name, kind in COLUMNS.items())
 
 
-def escape_path_for_sql(path: Path) -> str:
-    """Return a path escaped for a quoted SQL string."""
-    return str(path).replace("'", "''")
-
-
 def read_rows_sql(path: Path) -> str:
     """Return the SQL expression that reads a file with rows from ``encode_rows``.
 
     The expression contains the path itself: if the path were a parameter, DuckDB would plan the query twice.
     """
-    return f"""read_csv('{escape_path_for_sql(path)}', auto_detect = false, header = false, quote = '"', nullstr = '',
+    return f"""read_csv({quote_sql(path)}, auto_detect = false, header = false, quote = '"', nullstr = '',
         allow_quoted_nulls = false, buffer_size = {BUFFER_BYTES}, columns = {{{_TYPES}}})"""
 
 

@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from ledger.storage.store import Store
+from ledgerd.base.tables.sql import RETURN_FREED_MEMORY, open_duckdb, quote_sql
 from ledgerd.node.api.records.columns import COLUMNS, ENUMERATIONS, make_types_sql
-from ledgerd.node.api.records.duckdb_import import escape_path_for_sql
 from ledgerd.node.api.records.table.catalogue import Catalogue
 from ledgerd.node.api.records.table.snapshot import FileIdentity, Snapshot, TableFile
 
@@ -95,7 +95,7 @@ class Session:
     def copy(self, select: str, options: str, parameters: Sequence[Any] = ()) -> Path:
         """Write the result of a query to a temporary file. Raises TimeLimitExceeded, duckdb.Error."""
         path = self.draft(".tmp")
-        self.rows(f"COPY ({select}) TO '{escape_path_for_sql(path)}' ({options})", parameters)
+        self.rows(f"COPY ({select}) TO {quote_sql(path)} ({options})", parameters)
         return path
 
     def place(self, draft: Path, name: str) -> FileIdentity:
@@ -197,24 +197,16 @@ class Connections:
 
 def read_files_sql(paths: Sequence[Path]) -> str:
     """Return the SQL that reads Parquet files in this order."""
-    listed = ", ".join(f"'{escape_path_for_sql(path)}'" for path in paths)
+    listed = ", ".join(map(quote_sql, paths))
     return f"read_parquet([{listed}], hive_partitioning = false)"
 
 
 def _connect(scratch: Path) -> DuckDBPyConnection:
-    import duckdb
-
-    db = duckdb.connect(
-        config={
-            "threads": 1,
-            "memory_limit": f"{MEMORY_MIB}MiB",
-            "temp_directory": str(scratch / secrets.token_hex(8)),
-            "allocator_flush_threshold": "4MiB",
-            "allocator_bulk_deallocation_flush_threshold": "4MiB",
-            "enable_external_file_cache": False,
-            "autoinstall_known_extensions": False,
-            "autoload_known_extensions": False,
-        }
+    db = open_duckdb(
+        memory_mib=MEMORY_MIB,
+        threads=1,
+        spill_directory=scratch / secrets.token_hex(8),
+        settings={**RETURN_FREED_MEMORY, "autoload_known_extensions": False},
     )
-    db.execute(f"SET enable_progress_bar = false; {make_types_sql()}")
+    db.execute(make_types_sql())
     return db
