@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from decimal import ROUND_HALF_UP, Decimal
+from functools import lru_cache
 from typing import Final
 
 from ledger.errors import InvalidProof
@@ -23,6 +24,8 @@ Charges = Mapping[tuple[str, str], Decimal]
 """Sums of prices, by the party that charges and the currency."""
 
 
+# Each call parses the nine numbers of its rate, and most rates have the same increments and fees.
+@lru_cache(maxsize=4_096)
 def parse_units(text: str, places: int = 0) -> int:
     """Return a plain decimal number times 10^places. Raises ValueError, also if it has more decimals."""
     match = _NUMBER.fullmatch(text)

@@ -6,8 +6,9 @@ transaction's records by their hashes.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from typing import NamedTuple
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -26,6 +27,9 @@ from ledgerd.audit.statements.files import (
     records_timestamp_file,
 )
 from ledgerd.audit.statements.record_tree import RecordGroup, StampedRoute, follow_path, root_of_set
+
+TREE_CHUNK: Final = 2**12
+"""A power of two, so that each chunk of leaves is a subtree."""
 
 
 class ProvenCall(NamedTuple):
@@ -48,6 +52,8 @@ class ProvenGroup(NamedTuple):
     """Each with its record."""
     stamp: tuple[str, bytes] | None
     """The file with the time stamp of these calls, and the message that it must be for."""
+    leaves: Sequence[bytes] = ()
+    """Of these calls in the statement's tree; none before format 3."""
 
 
 class _Envelope(msgspec.Struct):
@@ -61,13 +67,11 @@ class _ReceiptPaths(msgspec.Struct):
 
 
 def read_tree_proof(lines: Iterable[str], statement: ClosedStatement) -> Iterator[ProvenGroup]:
-    """Yield the calls of each line. They are proven only once all are read. Raises LedgerError."""
-    all_leaves = list[bytes]()
+    """Yield the calls of each line. They are proven only if all leaves give ``records_root``. Raises LedgerError."""
     for line in lines:
         group = msgspec.json.decode(line, type=RecordGroup)
         stamp = None
         leaves = [record.leaf() for record in group.records]
-        all_leaves += leaves
         if group.stamped is not None:
             root = follow_path(root_of_set([*leaves, *group.stamped.others]), group.stamped.path)
             stamp = records_timestamp_file(group.stamped.day), root
@@ -78,9 +82,15 @@ def read_tree_proof(lines: Iterable[str], statement: ClosedStatement) -> Iterato
             if [root_of_set([*route_leaves, *group.stamped.other_routes])] != group.stamped.path[:1]:
                 raise InvalidProof("the destinations are not those that were time-stamped", where=PROOF_FILE)
             calls = [(record, call._replace(route=route)) for (record, call), route in routes]
-        yield ProvenGroup(statement.issuer, statement.closed_utc, calls, stamp)
-    if root_of_set(all_leaves).hex() != statement.records_root:
-        raise InvalidProof("the records were changed after the period was closed", where=PROOF_FILE)
+        yield ProvenGroup(statement.issuer, statement.closed_utc, calls, stamp, leaves)
+
+
+def root_of_stream(leaves: Iterator[bytes]) -> bytes:
+    """Return the root over leaves in their order, which need not fit into memory."""
+    tree = merkle.Frontier()
+    while chunk := list(islice(leaves, TREE_CHUNK)):
+        tree = tree.append(merkle.root(chunk))
+    return tree.root()
 
 
 def read_receipt_proof(lines: Iterable[str], genesis: Genesis) -> Iterator[ProvenGroup]:

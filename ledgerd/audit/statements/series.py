@@ -5,13 +5,15 @@ Source: docs/spec/statement-file.md, "Earlier statements".
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import heapq
+from collections.abc import Iterator, Sequence
 from datetime import timedelta
 from itertools import pairwise
 from typing import NamedTuple
 
 from ledger.errors import InvalidProof
 from ledgerd.audit.statements.files import ClosedStatement
+from ledgerd.audit.statements.tables import reporting_disk_errors
 from ledgerd.audit.statements.verify import StatementFacts, VerifiedStatement
 
 
@@ -25,20 +27,35 @@ class SeriesFacts(NamedTuple):
     """How many calls of earlier statements the last one has as corrections."""
 
 
+@reporting_disk_errors()
 def check_series(latest: VerifiedStatement, earlier: Sequence[VerifiedStatement]) -> SeriesFacts:
-    """Compare a statement with earlier ones, which may be in any order. Raises InvalidProof."""
+    """Compare a statement with earlier ones, which may be in any order. Raises InvalidProof, StoreError."""
     series = [*sorted(earlier, key=lambda verified: _position(verified.facts)), latest]
     for before, after in pairwise(series):
         _check_link(before.facts, after.facts)
-    seen = set[str]()
-    repeated = set[str]()
-    for verified in series:
-        repeated = seen.intersection(verified.billed)
-        if twice := [record for record in repeated if not verified.billed[record]]:
-            raise InvalidProof("a call is billed on two statements", where=f"record {min(twice)}")
-        seen.update(verified.billed)
+    billed_again = _count_billed_again(series) if earlier else 0
     signed = [verified.facts.statement for verified in series if verified.facts.statement]
-    return SeriesFacts(len(earlier), _find_uncovered_days(signed), len(repeated))
+    return SeriesFacts(len(earlier), _find_uncovered_days(signed), billed_again)
+
+
+def _count_billed_again(series: Sequence[VerifiedStatement]) -> int:
+    """Return how many earlier calls the last statement corrects. Raises InvalidProof if any other call recurs."""
+
+    def read_calls(position: int) -> Iterator[tuple[str, int, int]]:
+        facts, tables = series[position]
+        for record, is_correction in tables.calls_by_id(has_places=not facts.has_record_tree):
+            yield record, position, is_correction
+
+    count = 0
+    previous = ""
+    # The calls with one record follow each other, in the order of their statements.
+    for record, position, is_correction in heapq.merge(*map(read_calls, range(len(series)))):
+        if record == previous:
+            if not is_correction:
+                raise InvalidProof("a call is billed on two statements", where=f"record {record}")
+            count += position == len(series) - 1
+        previous = record
+    return count
 
 
 def _position(facts: StatementFacts) -> tuple[int, str]:

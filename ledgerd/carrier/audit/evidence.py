@@ -18,7 +18,7 @@ import msgspec
 from ledger import merkle
 from ledger.block import SealedHeader, block_id_of
 from ledger.codec import decode
-from ledger.errors import ConfigError, LedgerError
+from ledger.errors import ConfigError, LedgerError, StoreError
 from ledger.genesis import chain_id_of
 from ledgerd.audit.light.client import checkpoint_from_json
 from ledgerd.audit.statements.timestamp_responses import decode_response
@@ -95,7 +95,7 @@ _Item = _Report | _DailyStamp | _KeptStatement | _Response
 
 
 def _read_item(path: Path) -> _Item:
-    """Recognise a file by its contents. Raises ConfigError, OSError."""
+    """Recognise a file by its contents. Raises ConfigError, StoreError, OSError."""
     if is_zipfile(path):
         return _read_statement(path)
     with path.open("rb") as file:
@@ -126,6 +126,8 @@ def _read_statement(path: Path) -> _KeptStatement:
     try:
         with ZipFile(path) as archive:
             facts = verify_statement(archive).facts
+    except StoreError:
+        raise
     except (LedgerError, *ARCHIVE_ERRORS) as error:
         raise ConfigError("the statement is invalid", where=str(path), actual=str(error)) from None
     if (statement := facts.statement) is None:
@@ -159,7 +161,7 @@ class Evidence:
     """The files that the auditor has supplied."""
 
     def __init__(self, paths: Sequence[Path], authorities: Sequence[Certificate]) -> None:
-        """authorities: the root certificates for time stamps. Raises ConfigError, OSError."""
+        """authorities: the root certificates for time stamps. Raises ConfigError, StoreError, OSError."""
         self._items = {str(path): _read_item(path) for path in paths}
         self._authorities = authorities
         self._heights = defaultdict[str, set[int]](set)

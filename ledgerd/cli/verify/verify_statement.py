@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ledger.errors import ConfigError, InvalidProof, LedgerError
+from ledger.errors import ConfigError, InvalidProof, LedgerError, StoreError
 from ledgerd.cli.verify.subcommands import GenesisFile, JsonFile, print_verdict
 from ledgerd.cli.verify.target_detection import NOT_OK, OK, load_genesis
 
@@ -65,6 +65,9 @@ def statement(
             is_signed = latest.facts.statement is not None
             if signed_only and not is_signed:
                 raise InvalidProof("the statement is not signed")
+        except StoreError:
+            # A full disk says nothing about the statement.
+            raise
         except LedgerError as error:
             report = {"ok": False, "file": current, "field": error.where, "what": error.what}
             line = f"NOT OK: {current}: {error.sentence()}"
