@@ -50,6 +50,16 @@ class _Version(NamedTuple):
     version: TermsVersion
 
 
+class _Beginning:
+    """A file that keeps only the first bytes that are written to it."""
+
+    def __init__(self) -> None:
+        self.data = b""
+
+    def write(self, data: bytes) -> None:
+        self.data += data[: _CHUNK_BYTES - len(self.data)]
+
+
 @lru_cache(maxsize=16_384)
 def midnight_ms(day: int, zone: str) -> int:
     """Return when a day begins in a time zone."""
@@ -104,12 +114,20 @@ class Account:
         return sorted(file.name for file in self.path.glob(f"{prefix}*") if "." not in file.name)
 
     def read(self, name: str) -> bytes:
-        """Return the decrypted contents of a file."""
+        """Return the decrypted contents of a file that fits into memory."""
         self.copy(name, contents := BytesIO())
         return contents.getvalue()
 
+    def read_beginning(self, name: str) -> bytes:
+        """Return the first bytes of a file, after authenticating all of it."""
+        self.copy(name, beginning := _Beginning())
+        return beginning.data
+
     def copy(self, name: str, target: SupportsWrite[bytes]) -> None:
-        """Write the decrypted contents of a file, which need not fit into memory."""
+        """Write the decrypted contents of a file, which need not fit into memory.
+
+        They are authenticated only once this returns, so the target must not use them before.
+        """
         try:
             with (self.path / name).open("rb") as file:
                 if self._key is None:

@@ -8,8 +8,8 @@ import csv
 import gzip
 from collections.abc import Iterable, Sequence
 from functools import cache, partial
-from io import BytesIO
 from itertools import chain, groupby
+from tempfile import TemporaryFile
 from typing import Final, NamedTuple
 
 from ledgerd.carrier.audit.pricing.prices import rated_digits
@@ -61,7 +61,7 @@ WHERE found IS NOT NULL OR NOT c.has_leg OR c.dialled = '' OR b.currency <> c.cu
 
 _BILLED_TWICE: Final = """
 WITH listed AS (
-    FROM billed JOIN span USING (statement, period) WHERE kind IS NOT NULL AND key IN (
+    FROM billed JOIN span USING (statement, period) WHERE kind IS NOT NULL AND {part} AND key IN (
         SELECT key FROM billed WHERE kind IS NOT NULL AND {part} GROUP BY key HAVING count(*) > 1)
 ), again AS (
     SELECT key, partner, step, terms_step, lag(step) OVER steps AS step_before,
@@ -70,7 +70,7 @@ WITH listed AS (
 )
 SELECT key, partner, fault('the call is billed twice, without a logged change in between') AS found FROM again
 WHERE step_before IS NOT NULL AND NOT (has_moved AND terms_step > step_before) AND NOT EXISTS (
-    FROM change WHERE change.key = again.key AND from_step > step_before AND from_step < step)"""
+    FROM change WHERE {part} AND change.key = again.key AND from_step > step_before AND from_step < step)"""
 
 
 class _Row(NamedTuple):
@@ -110,7 +110,7 @@ def _price_again(work: Workspace, statement: StoredStatement, schedule: Schedule
     step = statement.closed.step
     unknown = 0
     tariff_of = cache(partial(schedule.tariff, account.rate_steps(step)))
-    codes = _read_codes(statement)
+    read_codes = cache(partial(_read_codes, work, statement))
     has_schedule = account.has_schedule(step)
     for row in rows:
         direction = INCOMING if row.is_incoming else OUTGOING
@@ -119,7 +119,7 @@ def _price_again(work: Workspace, statement: StoredStatement, schedule: Schedule
             prices |= _price_by_number(tariff_of(direction, row.product), row)
         for rate_id in () if prices else (row.rate_ids or "").split():
             # A statement names the first rate that gives the price while the call rang.
-            product, prefix, condition = codes.get(rate_id, ("", "", ""))
+            product, prefix, condition = read_codes().get(rate_id, ("", "", ""))
             quote = partial(tariff_of(direction, product).quote_code, prefix, condition, seconds=row.seconds)
             prices |= {quote(time_ms).units for time_ms in (row.start_ms, row.answer_ms)}
         currency = account.currency_at(row.start_ms, is_incoming=row.is_incoming, step=step)
@@ -141,11 +141,13 @@ def _price_by_number(tariff: Tariff, row: _Row) -> set[int | None]:
     return {quote.units}
 
 
-def _read_codes(statement: StoredStatement) -> dict[str, tuple[str, str, str]]:
+def _read_codes(work: Workspace, statement: StoredStatement) -> dict[str, tuple[str, str, str]]:
     """Return the product, prefix and condition of each rate that a statement names, by ID."""
     if "rates" not in statement.tables:
         return {}
-    data = BytesIO(statement.account.read(statement.name_of("rates")))
-    with gzip.open(data, "rt", encoding="utf-8", newline="") as text:
-        rows = csv.DictReader(text, restval="")
-        return {row["id"]: (row["product"].removeprefix("'"), row["prefix"], row["condition"]) for row in rows}
+    with TemporaryFile(dir=work.folder) as file:
+        statement.account.copy(statement.name_of("rates"), file)
+        file.seek(0)
+        with gzip.open(file, "rt", encoding="utf-8", newline="") as text:
+            rows = csv.DictReader(text, restval="")
+            return {row["id"]: (row["product"].removeprefix("'"), row["prefix"], row["condition"]) for row in rows}

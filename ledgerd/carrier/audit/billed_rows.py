@@ -23,6 +23,7 @@ import msgspec
 
 from ledger import merkle
 from ledger.errors import ConfigError, StoreDamaged
+from ledgerd.audit.statements.records import root_of_stream
 from ledgerd.carrier.audit.chains import ShowProgress
 from ledgerd.carrier.audit.statement_files import GZIP_ERRORS, StoredStatement
 from ledgerd.carrier.audit.units import Days, format_amount, format_days, overlaps, parse_period
@@ -30,8 +31,6 @@ from ledgerd.carrier.audit.workspace import Workspace, sql_text
 
 BATCH_BYTES: Final = 16 << 20
 """The compressed size of the statements that are read together."""
-TREE_CHUNK: Final = 2**16
-"""A power of two, so that each chunk of leaves is a subtree."""
 _COLUMNS: Final = {
     "calls": "kind start_utc period charged_by destination seconds price currency record rate_ids",
     "records": "place start_ms answer_ms talk_ms",
@@ -42,13 +41,18 @@ _BILLED: Final = """CREATE TABLE billed (key UBIGINT, partner VARCHAR, place VAR
     start_s BIGINT, start_ms BIGINT, answer_ms BIGINT, talk_ms BIGINT)"""
 _COMMON: Final = """key_of(partner, place), partner, place, id, step, period, charged_by <> partner, seconds::BIGINT,
     units_of(price), rate_ids"""
-_INSERT: Final = f"""
+_RECORD_IDS: Final = {"calls": "record", "records": "left(sha256(place), 32)", "prices": "NULL"}
+"""In the tables of the files, ``key`` is a hash of this, because a call does not name its place."""
+_INSERT_CALLS: Final = f"""
 INSERT INTO billed SELECT {_COMMON}, kind, currency, epoch(start_utc::TIMESTAMP)::BIGINT,
         start_ms::BIGINT, answer_ms::BIGINT, talk_ms::BIGINT
     FROM (
-        SELECT * REPLACE (coalesce(place, record) AS place) FROM (FROM file_calls WHERE kind <> 'adjustment')
-            LEFT JOIN (SELECT *, left(sha256(place), 32) AS record FROM file_records) USING (id, record)
-    ) JOIN statement USING (id);
+        SELECT * REPLACE (coalesce(place, record) AS place)
+        FROM (FROM file_calls WHERE kind <> 'adjustment' AND {{part}})
+            LEFT JOIN (SELECT *, {_RECORD_IDS["records"]} AS record FROM file_records WHERE {{part}})
+            USING (key, id, record)
+    ) JOIN statement USING (id)"""
+_INSERT_PRICES: Final = f"""
 INSERT INTO billed SELECT {_COMMON}, NULL, NULL, NULL, NULL, NULL, NULL FROM file_prices JOIN statement USING (id)"""
 _LEAVES: Final = """SELECT id, unhex(sha256(chr(0) || concat_ws(',', left(sha256(place), 32), start_ms, answer_ms,
     talk_ms))) AS leaf FROM file_records ORDER BY id, leaf"""
@@ -132,30 +136,32 @@ def _load_batch(work: Workspace, batch: Mapping[int, StoredStatement], folder: P
     try:
         for kind, names in _COLUMNS.items():
             columns = dict.fromkeys(names.split(), "VARCHAR")
-            work.db.execute(f"CREATE OR REPLACE TABLE file_{kind} (id INTEGER, {' VARCHAR, '.join(columns)} VARCHAR)")
+            texts = ", ".join(f"{name} VARCHAR" for name in columns)
+            work.db.execute(f"CREATE TABLE file_{kind} (id INTEGER, key UBIGINT, {texts})")
             if (folder / kind).exists():
                 # Release 1.2.0 did not write the last column of the calls.
                 work.db.execute(f"""INSERT INTO file_{kind}
-                    SELECT split_part(parse_filename(filename), '.', 1), {", ".join(columns)}
+                    SELECT split_part(parse_filename(filename), '.', 1), hash({_RECORD_IDS[kind]}), {", ".join(columns)}
                     FROM read_csv({sql_text(folder / kind / "*")}, header = true, auto_detect = false, filename = true,
                         columns = {columns}, null_padding = true, parallel = false, buffer_size = 2100000)""")
-        work.db.execute(_INSERT)
+        work.sort_by_key("file_calls")
+        work.sort_by_key("file_records")
+        for part in work.parts("file_calls", "file_records"):
+            work.db.execute(_INSERT_CALLS.format(part=part))
+        work.db.execute(_INSERT_PRICES)
         _check_sums(work, batch)
     except (duckdb.InvalidInputException, duckdb.ConversionException, ConfigError) as error:
         where = "; ".join(statement.title for statement in islice(batch.values(), 3))
         raise StoreDamaged("a statement has an invalid row", where, actual=str(error).splitlines()[0]) from None
     roots = {
-        number: _root_of(leaf for _, leaf in rows)
+        number: root_of_stream(leaf for _, leaf in rows)
         for number, rows in groupby(chain.from_iterable(work.stream(_LEAVES)), itemgetter(0))
     }
     for number, statement in batch.items():
         root = roots.get(number, merkle.EMPTY_ROOT).hex()
         if statement.file and statement.has_tree and root != statement.file.records_root:
             work.findings.fail("statements", statement.title, "its records are not those that it names")
-
-
-def _root_of(leaves: Iterator[bytes]) -> bytes:
-    return merkle.root([merkle.root(chunk) for chunk in iter(lambda: list(islice(leaves, TREE_CHUNK)), [])])
+    work.db.execute("DROP TABLE file_calls; DROP TABLE file_records; DROP TABLE file_prices")
 
 
 def _check_sums(work: Workspace, batch: Mapping[int, StoredStatement]) -> None:

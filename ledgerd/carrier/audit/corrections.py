@@ -46,7 +46,7 @@ class _Shift(msgspec.Struct, gc=False):
     only_place: str | None
 
 
-_CHANGES: Final = f"""CREATE TABLE change AS
+_EVENTS: Final = f"""CREATE TABLE event AS
 WITH covered AS (
     SELECT record.key, record.start_ms, record.height AS record_height, shift.*
         FROM record JOIN shift ON only_place IS NULL AND shift.partner = record.partner
@@ -55,17 +55,21 @@ WITH covered AS (
     SELECT record.key, record.start_ms, record.height, shift.*
         FROM record JOIN shift ON record.key = key_of(shift.partner, only_place)
         WHERE record.start_ms >= from_ms AND record.start_ms < until_ms
-), event AS (
+), unsorted AS (
     SELECT key, step, {{'ms': if(start_ms + shift_ms < first_ms, 0, shift_ms), 'height': height}} AS shifted
         FROM covered WHERE record_height <= last_height
     UNION ALL BY NAME
     SELECT key, step,
             {{'talk_ms': amendment.talk_ms, 'direction': amendment.direction, 'height': amendment.height}} AS amended
         FROM amendment JOIN record USING (key) WHERE start_ms // {DAY_MS} BETWEEN first_day AND last_day
-), state AS (
+)
+FROM unsorted ORDER BY key"""
+_CHANGES: Final = f"""
+WITH state AS (
     SELECT key, step AS from_step, lead(step, 1, {NOW}) OVER steps AS until_step,
         last_value(shifted IGNORE NULLS) OVER steps AS shifted, last_value(amended IGNORE NULLS) OVER steps AS amended
-    FROM (SELECT key, step, any_value(shifted) AS shifted, any_value(amended) AS amended FROM event GROUP BY ALL)
+    FROM (SELECT key, step, any_value(shifted) AS shifted, any_value(amended) AS amended
+        FROM event WHERE {{part}} GROUP BY ALL)
     WINDOW steps AS (PARTITION BY key ORDER BY step)
 )
 SELECT key, from_step, until_step, shifted.ms AS shift_ms, shifted.height AS shift_height,
@@ -76,7 +80,11 @@ def load_changes(work: Workspace, accounts: Sequence[Account]) -> None:
     """Create the table. ``record`` must be complete."""
     work.load("amendment", _Amendment, (row for account in accounts for row in _amendments(account)))
     work.load("shift", _Shift, (row for account in accounts for row in _shifts(account)))
-    work.db.execute(_CHANGES)
+    work.db.execute(_EVENTS)
+    # One time shift can change every call of a month.
+    for part in work.parts("event"):
+        work.fill("change", _CHANGES.format(part=part))
+    work.db.execute("DROP TABLE event")
 
 
 def amend(before: _State, kind: CorrectionKind, value: int) -> _State:

@@ -47,7 +47,7 @@ from ledgerd.carrier.audit.sources import (
     open_source,
 )
 from ledgerd.carrier.audit.units import ALL_DAYS
-from ledgerd.carrier.audit.workspace import MEMORY_LIMIT, sql_text
+from ledgerd.carrier.audit.workspace import MEMORY_MB, sql_text
 from ledgerd.carrier.installation.own_chains import PARTNER_FILE
 from ledgerd.node.backup.installation import SCHEDULE_FILE
 
@@ -198,7 +198,7 @@ def _export_account(account: Account, target: Path) -> None:
 
 def _copy_database(source: Path, target: Path) -> None:
     try:
-        with duckdb.connect(target, config={"memory_limit": MEMORY_LIMIT}) as db:
+        with duckdb.connect(target, config={"memory_limit": f"{MEMORY_MB}MB"}) as db:
             db.execute(f"SET enable_progress_bar = false; ATTACH {sql_text(source)} AS book (READ_ONLY)")
             query = "SELECT table_name FROM duckdb_tables() WHERE database_name = 'book'"
             ((form,),) = db.execute("SELECT min(format) FROM book.about").fetchall()

@@ -66,9 +66,7 @@ _LEGS: Final = f"""CREATE TABLE leg AS
 CREATE TABLE assigned AS
     SELECT * EXCLUDE (place, mos_scale, is_further, unknown_tag) FROM record
     WHERE partner <> '' AND {IS_OTHER_RECORD} ORDER BY key;
-CREATE TABLE ported AS
-    SELECT key_of(partner, place) AS key, any_value(dialled) AS dialled, any_value(lrn) AS lrn
-    FROM book.ported GROUP BY ALL"""
+CREATE TABLE ported AS SELECT key_of(partner, place) AS key, dialled, lrn FROM book.ported"""
 
 _PAIRS: Final = f"""
 SELECT key, coalesce(r.partner, l.partner) AS partner, r.key IS NOT NULL AS has_record, l.key IS NOT NULL AS has_leg,
@@ -77,8 +75,10 @@ SELECT key, coalesce(r.partner, l.partner) AS partner, r.key IS NOT NULL AS has_
 FROM (FROM assigned WHERE {{part}}) r
     FULL JOIN (FROM leg WHERE {{part}}) l USING (key)
     LEFT JOIN (FROM change WHERE until_step = {NOW} AND {{part}}) c USING (key)
-    LEFT JOIN kept k USING (key)
-    LEFT JOIN ported p USING (key)
+    LEFT JOIN (FROM kept WHERE {{part}}) k USING (key)
+    LEFT JOIN (
+        SELECT key, any_value(dialled) AS dialled, any_value(lrn) AS lrn FROM ported WHERE {{part}} GROUP BY key
+    ) p USING (key)
     LEFT JOIN (
         SELECT key, arg_max(struct_pack(seconds, units, is_incoming), step) AS billed
         FROM billed WHERE {{part}} GROUP BY key
@@ -213,16 +213,18 @@ def check_legs(work: Workspace, accounts: Sequence[Account], states: Sequence[Ac
     work.load("account", AccountState, states)
     compare_failed_calls(work, is_read := within_sql("start_ms", scope.checked))
     work.db.execute(_LEGS.format(is_read=is_read))
+    work.sort_by_key("ported")
     work.load("kept", KeptNumber, (kept for account in accounts for kept in read_kept_numbers(account)))
+    work.sort_by_key("kept")
     work.load("day", _Day, _list_days(work, {account.partner: account for account in accounts}))
     products = work.rows("SELECT DISTINCT product FROM leg")
     routes = ((direction, product) for (product,) in products for direction in (INCOMING, OUTGOING))
     work.load("marked", _MarkedRoute, (_MarkedRoute(*route, mark_route(*route)) for route in routes))
     is_checked = within_sql("pair.start_ms", scope.checked)
-    for part in work.parts("assigned", "leg"):
+    for part in work.parts("assigned", "leg", "billed", "ported"):
         work.fill("call", _CALLS.replace("{part}", part).replace("{is_checked}", is_checked))
         work.report("legs", _REPEATED.format(part=part))
-    work.db.execute("DROP TABLE assigned; DROP TABLE leg")
+    work.db.execute("DROP TABLE assigned; DROP TABLE leg; DROP TABLE ported")
     work.report("legs", "SELECT key, partner, found FROM call")
     check_duplicates(work, _RECORDS, scope)
     in_period = f"FROM call WHERE {within_sql('start_ms', scope.period)}"

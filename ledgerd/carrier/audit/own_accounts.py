@@ -1,10 +1,7 @@
 """Audits a chain whose only member is the carrier, with the accounts that are based on its records alone."""
 
-# ruff: noqa: S608 - the SQL is made of constants
-
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
@@ -23,7 +20,7 @@ from ledgerd.carrier.audit.chains import ChainSummary, FinalTransaction
 from ledgerd.carrier.audit.checkpoints import check_named_data
 from ledgerd.carrier.audit.context import AuditContext
 from ledgerd.carrier.audit.corrections import load_changes
-from ledgerd.carrier.audit.duplicates import DUPLICATE_MS
+from ledgerd.carrier.audit.duplicates import DuplicateTimes
 from ledgerd.carrier.audit.figures import list_account_changes, reconcile, sum_accounts, sum_records
 from ledgerd.carrier.audit.legs import LEG_PLACES, AccountState, check_legs, check_lost_numbers, check_unread_calls
 from ledgerd.carrier.audit.period_totals import check_period_totals
@@ -146,10 +143,6 @@ class OwnChainAudit:
             self._first_unread_ms = block.time_ms
 
     def _read_chain(self, chain: ChainFiles, *users: Callable[[FinalTransaction], None]) -> ChainSummary | None:
-        slots = defaultdict[str, set[int]](set)
-        query = f"SELECT partner, (start_ms - coalesce(shift_ms, 0)) // {DUPLICATE_MS} FROM book.leg"
-        for partner, slot in self._work.rows(f"{query} WHERE outcome = 'duplicate' AND start_ms IS NOT NULL"):
-            slots[partner].update((slot - 1, slot, slot + 1))
         by_caller = {
             partner
             for partner, uploads in self._own.uploads.items()
@@ -167,7 +160,7 @@ class OwnChainAudit:
                 read_ms=self._scope.read_ms(),
                 references=self._references,
                 by_caller=by_caller,
-                duplicate_slots=dict(slots),
+                duplicates=DuplicateTimes(self._work, self._scope.read_ms()),
                 vault=vault and stack.enter_context(closing(vault)),
             )
             summary = self._context.read_chain(chain, loader.add, *users)
@@ -191,6 +184,7 @@ class OwnChainAudit:
             self._findings.fail("chains", context.files.name_of(self._chain.database), what)
         self._findings.outdated = set(self._find_outdated())
         self._check_unassigned()
+        work.allow_sorting("record")
         load_changes(work, accounts)
         load_billed(work, self._own.statements, context.period, context.show)
         work.named_in += ["FROM record", "FROM billed", LEG_PLACES]

@@ -18,7 +18,7 @@ from ledger.transaction import Kind
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.audit.accounts import Account
 from ledgerd.carrier.audit.chains import LINKED_VERSIONS, STREAM_VERSION, ChainRecord, FinalTransaction
-from ledgerd.carrier.audit.duplicates import DUPLICATE_MS
+from ledgerd.carrier.audit.duplicates import DuplicateTimes
 from ledgerd.carrier.audit.pricing.destinations import VaultReader
 from ledgerd.carrier.audit.record_rows import RecordRow
 from ledgerd.carrier.audit.references import References
@@ -59,7 +59,6 @@ class RecordLoader:
         is_former: that account has moved to the carrier's chain since.
         read_ms: the start times of the records to load.
         by_caller: the partners whose prices depend on the caller.
-        duplicate_slots: by partner, when the legs that are marked as duplicates began, in steps of DUPLICATE_MS.
     """
 
     work: Workspace
@@ -69,7 +68,7 @@ class RecordLoader:
     read_ms: range
     references: References
     by_caller: Collection[str]
-    duplicate_slots: Mapping[str, Collection[int]]
+    duplicates: DuplicateTimes
     vault: VaultReader | None
     _rows: list[RecordRow] = field(default_factory=list)
 
@@ -150,15 +149,15 @@ class RecordLoader:
         """Read the references that decide a price or a duplicate; with the vault, those of all answered calls."""
         opens_answered = self.vault is not None
         by_caller = self.by_caller
-        slots = self.duplicate_slots
-        if not self.references.has_keys or not (opens_answered or by_caller or slots):
+        has_duplicates = bool(self.duplicates)
+        if not self.references.has_keys or not (opens_answered or by_caller or has_duplicates):
             return
         wanted = defaultdict[str, list[_Pair]](list)
         for pair in pairs:
             row = pair[0]
             is_billable = row.answer_ms or row.place in self._corrected
             if (is_billable and (opens_answered or row.partner in by_caller)) or (
-                slots and row.start_ms // DUPLICATE_MS in slots.get(row.partner, ())
+                has_duplicates and self.duplicates.is_near(row.partner, row.start_ms)
             ):
                 wanted[row.partner].append(pair)
         wanted.pop("", None)

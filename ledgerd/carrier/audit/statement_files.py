@@ -104,7 +104,7 @@ def _was_signed(statement: StoredStatement) -> bool:
     if not account.steps[statement.closed.step - 1].messages or account.has_schedule(statement.closed.step):
         return True
     try:
-        return b"rate_ids" in gzip.GzipFile(fileobj=BytesIO(account.read(name))).readline()
+        return b"rate_ids" in gzip.GzipFile(fileobj=BytesIO(account.read_beginning(name))).readline()
     except GZIP_ERRORS:
         raise StoreDamaged("the file cannot be read", where=str(account.path / name)) from None
 

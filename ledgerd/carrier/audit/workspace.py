@@ -1,6 +1,9 @@
-"""A temporary database in which the audit compares one chain with its settlement database, in bounded memory.
+"""A temporary database in which the audit compares one chain with its settlement database.
 
 Every table about calls has the column ``key``, a hash of the partner and the record's place.
+
+DuckDB moves tables and sorts to disk, but runs out of memory in a join of two tables that are many times its limit.
+Such tables are therefore sorted first, and joined in ``parts``.
 """
 
 # ruff: noqa: S608 - the SQL is made of constants
@@ -11,7 +14,8 @@ import shutil
 import tempfile
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from itertools import islice
+from itertools import islice, pairwise
+from math import isqrt
 from pathlib import Path
 from types import NoneType
 from typing import Any, Final, get_args
@@ -21,7 +25,9 @@ import msgspec
 
 from ledgerd.carrier.audit.findings import LISTED_MAX, Check, Findings
 
-MEMORY_LIMIT: Final = "400MB"
+MEMORY_MB: Final = 400
+SORTED_ROWS: Final = 25_000_000
+"""How many rows can be sorted in that memory, with a margin."""
 THREADS: Final = 2
 """Each needs buffers within the limit."""
 LOADED_ROWS: Final = 50_000
@@ -65,13 +71,14 @@ class Workspace:
     def __init__(self, scratch: Path, findings: Findings) -> None:
         self.folder = Path(tempfile.mkdtemp(dir=scratch))
         self.findings = findings
-        settings: dict[str, Any] = {"memory_limit": MEMORY_LIMIT, "threads": THREADS}
+        settings: dict[str, Any] = {"memory_limit": f"{MEMORY_MB}MB", "threads": THREADS}
         # The audited file must not make DuckDB load code.
         settings |= {"autoinstall_known_extensions": False, "autoload_known_extensions": False}
         # Tables in memory are not logged or compressed, and move to this directory beyond the limit.
         self.db = duckdb.connect(config=settings | {"temp_directory": str(self.folder / "tmp")})
         self.db.execute(f"SET enable_progress_bar = false; {_MACROS}")
         self.named_in = list[str]()
+        self._memory_mb = MEMORY_MB
         self._filled = set[str]()
         self._encoder = msgspec.json.Encoder()
         self._loader = ThreadPoolExecutor(1)
@@ -129,9 +136,19 @@ class Workspace:
                 source = f"read_json({sql_text(file)}, format = 'newline_delimited', columns = {columns})"
                 cursor.execute(f"INSERT INTO {table} SELECT *{key} FROM {source}")
 
+    def allow_sorting(self, table: str) -> None:
+        """Raise the memory limit if it is too low to sort as many rows as a table has."""
+        # A sort writes runs as large as its memory, and then needs a buffer for each run at once. So twice the memory
+        # is enough for four times the rows.
+        needed_mb = isqrt(MEMORY_MB**2 * self.value(f"SELECT count(*) FROM {table}") // SORTED_ROWS)
+        if needed_mb > self._memory_mb:
+            self.db.execute(f"SET memory_limit = '{needed_mb}MB'")
+            self._memory_mb = needed_mb
+
     def sort_by_key(self, table: str) -> None:
         """Order a large table, so that each of its ``parts`` reads only its own rows."""
         if self.value(f"SELECT count(*) FROM {table}") >= PART_ROWS:
+            self.allow_sorting(table)
             self.db.execute(f"CREATE OR REPLACE TABLE {table} AS FROM {table} ORDER BY key")
 
     def parts(self, *tables: str) -> Iterator[str]:
@@ -139,6 +156,12 @@ class Workspace:
         count = max(self.value(f"SELECT count(*) FROM {table}") for table in tables) // PART_ROWS + 1
         for part in range(count):
             yield f"key BETWEEN {_KEYS * part // count}::UBIGINT AND {_KEYS * (part + 1) // count - 1}::UBIGINT"
+
+    def time_spans(self, table: str) -> Iterator[tuple[int, int]]:
+        """Yield the start and the exclusive end of each part of a new table that is sorted by ``start_ms``."""
+        query = f"""SELECT start_ms FROM {table} WHERE rowid % {PART_ROWS} = 0
+            UNION SELECT unnest([min(start_ms), max(start_ms) + 1]) FROM {table} ORDER BY 1"""
+        return pairwise(time_ms for (time_ms,) in self.rows(query) if time_ms is not None)
 
     def fill(self, table: str, query: str) -> None:
         """Add the result of a query to a table, which is created if necessary."""

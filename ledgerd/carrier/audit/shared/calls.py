@@ -56,13 +56,12 @@ SELECT * EXCLUDE (first_place), key_of('', place) AS key, key_of('', first_place
 FROM every WHERE {{is_read}} ORDER BY key;
 CREATE TABLE chain_record AS SELECT * REPLACE (key_of('', place) AS key) FROM record ORDER BY key;
 CREATE TABLE shifted AS
-    SELECT r.key, shift.partner, arg_max(struct_pack(
-        ms := if(start_ms + shift_ms < first_ms, 0, shift_ms), height := confirmed_height
-    ), (last_height, tx_id)) AS last
+    SELECT r.key, shift.partner, if(start_ms + shift_ms < first_ms, 0, shift_ms) AS ms, confirmed_height AS height,
+        last_height, tx_id
     FROM chain_record r JOIN shift ON is_ours = (is_further IS NULL) AND r.height <= last_height
         AND start_ms >= from_ms AND start_ms < until_ms
         JOIN account ON account.partner = shift.partner
-    GROUP BY ALL"""
+    ORDER BY r.key"""
 _DIFFERENCE: Final = f"""CASE
     WHEN NOT has_record THEN fault('the call has no record on the chain')
     WHEN NOT has_side THEN if(r.start_ms >= greatest(first_ms, keys_from_ms) AND r.height <= {{height}},
@@ -98,7 +97,10 @@ WITH joined AS (
     FROM (FROM chain_record WHERE {{part}}) r FULL JOIN (FROM side WHERE {{part}}) s ON r.key = s.key
         LEFT JOIN amendment c ON c.partner = s.partner AND c.place = s.place AND c.is_ours = s.is_ours
             AND r.start_ms // {DAY_MS} BETWEEN c.first_day AND c.last_day
-        LEFT JOIN (FROM shifted WHERE {{part}}) shifted ON shifted.key = s.key AND shifted.partner = s.partner
+        LEFT JOIN (
+            SELECT key, partner, arg_max(struct_pack(ms, height), (last_height, tx_id)) AS last
+            FROM shifted WHERE {{part}} GROUP BY ALL
+        ) shifted ON shifted.key = s.key AND shifted.partner = s.partner
     WHERE {{is_checked}}
 )
 SELECT coalesce(s.call, side_key) AS key, side_key, partner, has_record, is_opened, {_DIFFERENCE} AS found,
@@ -147,6 +149,7 @@ WHERE side.is_answered AND is_wrong IS NOT TRUE AND side.start_ms >= keys_from_m
 def compare_records(work: Workspace, chain_name: str, scope: Scope) -> None:
     """Create ``side`` and ``call`` from ``record``, ``account``, ``amendment`` and ``shift``; report differences."""
     read_ms = scope.read_ms(shifts=2)
+    work.allow_sorting("record")
     work.db.execute(_SIDES.format(is_read=f"start_ms >= {read_ms.start} AND start_ms < {read_ms.stop}"))
     work.named_in += ["FROM chain_record", "FROM side"]
     height = work.value("SELECT coalesce(min(height), 0) FROM book.about")

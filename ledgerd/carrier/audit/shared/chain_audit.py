@@ -94,7 +94,7 @@ class SharedChainAudit:
         if context.uses_vault and files.has_vault:
             self._vault = VaultReader(files, work.folder / "vault", self._references, self._findings)
         with closing(self._vault) if self._vault else nullcontext():
-            summary = context.read_chain(files, self._add, self.mail.add)
+            summary = context.read_chain(files, self._add, self._add_mail)
         work.load("record", RecordRow, self._rows)
         if summary is None:
             return
@@ -145,6 +145,12 @@ class SharedChainAudit:
         if len(self._rows) >= LOADED_ROWS:
             self._work.load_in_background("record", RecordRow, self._rows)
             self._rows.clear()
+
+    def _add_mail(self, transaction: FinalTransaction) -> None:
+        self.mail.add(transaction)
+        if len(self.mail.reported) >= LOADED_ROWS:
+            self._work.load_in_background("reported", ReportedPrice, self.mail.reported)
+            self.mail.reported.clear()
 
     def _load_accounts(self) -> dict[str, SharedAccount]:
         """Fill the tables with what the messages say; return the accounts whose agreements can be read."""

@@ -119,7 +119,7 @@ class Mail:
     Attributes:
         letters: by partner, the earliest first.
         accepted: the offers that became agreements, by partner.
-        reported: the prices in the partners' claims and lists of calls.
+        reported: the prices in the partners' claims and lists of calls. The reader removes those that it has stored.
         unreadable: the partners with a message that cannot be decrypted, as all are in an export.
     """
 
