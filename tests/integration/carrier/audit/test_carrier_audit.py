@@ -7,6 +7,7 @@ import base64
 import json
 import os
 import random
+import re
 import shutil
 import sqlite3
 from contextlib import closing
@@ -20,7 +21,7 @@ from ledger import merkle
 from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.keyfile import read_key
-from ledgerd.carrier.audit import own_accounts
+from ledgerd.carrier.audit import own_accounts, workspace
 from ledgerd.carrier.audit.accounts import Account
 from ledgerd.carrier.audit.audit import audit_carrier
 from ledgerd.carrier.audit.books import Books
@@ -38,6 +39,7 @@ from tests.integration.carrier.audit import kit
 from tests.integration.carrier.audit.kit import CHANGES, CLOSED_DAY, DAYS, DROPPED_DAY, OPEN_DAY
 from tests.integration.carrier.statements.authority import running_authority
 from tests.integration.carrier.statements.forgeries import unzip
+from tests.integration.documented_commands import ROOT
 from tests.integration.legs.kit import amounts_of
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError
@@ -106,6 +108,29 @@ def test_a_period_has_only_its_own_calls_and_problems(alpha, home):
     assert report.ok, report.problems
     assert (Decimal(report.accounts[0].revenue), report.changes) == (alpha.revenue(DROPPED_DAY), [])
     assert not audit_carrier(home, parse_period(str(OPEN_DAY.year))).ok
+
+
+def test_the_manuals_monthly_audits_confirm_the_last_report(alpha, home, tmp_path, monkeypatch):
+    """The days of this carrier stand for the manual's months."""
+    page = (ROOT / "docs/audit/carrier-audit.md").read_text()
+    page = page.replace("2026-09", str(CLOSED_DAY)).replace("2026-10", str(OPEN_DAY))
+    first, second = (line.split() for line in re.findall(r"^\$ ledger-verify carrier (.*)", page, re.MULTILINE))
+    monkeypatch.chdir(tmp_path)
+    shutil.copyfile(alpha.folder / "earlier.backup", first[0])
+    assert audit(*first)[0] == 0
+    assert CliRunner().invoke(ledgerctl.app, ["backup", second[0], "--home", str(home)]).exit_code == 0
+    status, output = audit(*second)
+    assert (status, "Verified against the holder of the keys" in output) == (0, True), output
+    report = json.loads((tmp_path / second[-1]).read_bytes())
+    assert Decimal(report["accounts"][0]["revenue"]) == alpha.revenue(OPEN_DAY)
+
+
+def test_an_audit_in_many_parts_gives_the_same_report(home, monkeypatch):
+    kit.change_destination_and_price(home, None)
+    whole = audit_carrier(home)
+    monkeypatch.setattr(workspace, "PART_ROWS", 5)
+    monkeypatch.setattr(workspace, "SORTED_ROWS", 10)
+    assert (whole.verdict, audit_carrier(home)) == ("failed", whole)
 
 
 def test_an_export_passes_without_keys_and_numbers_and_says_what_it_lacks(alpha, export):
