@@ -74,6 +74,8 @@ class Workspace:
         settings: dict[str, Any] = {"memory_limit": f"{MEMORY_MB}MB", "threads": THREADS}
         # The audited file must not make DuckDB load code.
         settings |= {"autoinstall_known_extensions": False, "autoload_known_extensions": False}
+        # A checkpoint would rewrite the tables, although nothing has to survive a crash.
+        settings["checkpoint_threshold"] = "1000TB"
         # Tables in memory are not logged or compressed, and move to this directory beyond the limit.
         self.db = duckdb.connect(config=settings | {"temp_directory": str(self.folder / "tmp")})
         self.db.execute(f"SET enable_progress_bar = false; {_MACROS}")
