@@ -1,7 +1,46 @@
-"""Chooses the columns of a table on an invoice by their names, their cells, and how they agree with each other.
+"""Decides which column of a table on a supplier's invoice has the amounts, the minutes, the destinations and so on.
 
-Minutes times rate gives the amount, net plus tax gives gross, and a prefix begins with the code of the country that is
-named beside it. Which column has the minutes, and in which unit, may stay open: the calls then decide.
+Names are not enough: a header may be missing or in any language, and ``Price`` may be a rate or an amount. So columns
+are also judged by their cells, and by how they agree with each other. ``InvoiceTable`` then reads the rows.
+
+Terms:
+
+- A *column* is named by its index. A *field* is what it can mean: ``amount`` (what a line charges), ``rate`` (the price
+  of a minute), ``talk`` (the duration), ``calls`` (their number), ``destination`` (Germany Mobile), ``prefix`` (the
+  first digits of that destination's numbers, 4917), ``number``, ``currency``, ``valid_from`` or ``valid_to``.
+- A field is *given* if the user has chosen its column. A column is *named* if it is given or its header suggests a
+  field, and *free* while no field has it.
+- A *reading* is one column taken as durations in one unit. ``10:00`` has two: ten minutes, and ten hours.
+- *Actual* minutes are how long the calls lasted. *Billed* minutes are their sum after each call was rounded up.
+- A *time band* is a part of the week with its own rate, such as peak hours.
+
+The constructor takes these steps, each among the columns that are still free:
+
+1. ``_apply_names`` assigns the given columns, and looks up the other headers.
+2. ``_choose_texts`` finds the currency, the dates, the telephone number and the destination.
+3. ``_choose_prefix`` finds digits that begin with the code of the country beside them.
+4. ``_choose_figures`` looks for minutes times rate equal to an amount. Failing that, it goes by name and position.
+5. ``_add_band_amounts`` adds the amounts of other time bands.
+
+Example, from an invoice without a header::
+
+    1;Germany;4,50;0,30;0:15:00
+    2;France;8,20;0,40;0:20:30
+
+Column 0 only counts the rows, and column 1 names countries. 15 minutes at 0.30 cost 4.50, so column 2 has the amounts,
+column 3 the rates and column 4 the durations.
+
+Invariants:
+
+- There is a column of amounts, or the constructor raises. Every other field is optional.
+- Arithmetic has to hold only in most rows, because the check exists to find the supplier's mistakes.
+- Only the invoice is consulted. If several readings remain in ``minutes``, ``LineCheck`` decides by the calls.
+
+Tests:
+
+- tests/ledgerd/file_checks/invoices/test_invoice_file.py has small layouts, including the example.
+- tests/ledgerd/file_checks/invoices/test_misleading_layouts.py has time bands, fees and discounts.
+- tests/ledgerd/file_checks/invoices/test_generated_invoices.py combines conventions at random.
 """
 
 from __future__ import annotations
@@ -10,7 +49,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from functools import cache, partial
-from itertools import pairwise, permutations, product
+from itertools import chain, pairwise, permutations, product
 from statistics import median
 from typing import Final, NamedTuple
 
@@ -35,6 +74,9 @@ CLOSE_SHARE: Final = 0.05
 NUMBER_COLUMNS_MAX: Final = 8
 """Number of unnamed columns that are tried as minutes, rate and amount."""
 UNITS_S: Final = {"minutes": 60, "seconds": 1, "hours": 3_600}
+"""The number of seconds in each unit, in the order in which the units are tried."""
+SUM_TOLERANCE: Final = Decimal("0.011")
+"""Two rounded amounts may differ from their rounded sum by a cent."""
 
 _UNIT_NAMES: Final = {
     "minutes": re.compile(r"min(?:s|ut\w*)?\b|мин|perc\b"),
@@ -55,6 +97,19 @@ _FEES: Final = re.compile(r"set[ -]?up|connect|flagfall|verbindungs(?:geb|entg)|
 _OPERATOR: Final = re.compile(r"(\+| - )")
 _WITH_TAX: Final = re.compile(r"\b(?:in[ck]l?\w*(?: (?:vat|tax|gst|mwst|ust|btw|iva)|$)|gross|brutto|ttc)")
 _NOT_NET: Final = re.compile(r"\b(?:in[ck]l\w*|gross|brutto\w*|ttc)\b")
+_MONEY: Final = re.compile(r"[.,][0-9]{1,2}\b|[.,][0-9]{4}|\b0[.,][0-9]|[€$£]")
+"""Matches a currency sign, or decimals that cannot be a group of thousands."""
+_DECIMALS: Final = re.compile(r"[.,][0-9]")
+_DECIMALS_WITH_UNIT: Final = re.compile(r"[0-9][.,][0-9]+ ?[^\W\d]")
+_ENDS_IN_CENTS: Final = re.compile(r"[0-9][.,][0-9]{2}\W*$")
+
+
+class AmountTerm(NamedTuple):
+    """A column that is part of a line's amount, as in ``Usage+Fees - Discount``."""
+
+    name: str
+    sign: int
+    """This is 1 if the column is added, and -1 if it is subtracted."""
 
 
 class MinutesReading(NamedTuple):
@@ -63,9 +118,9 @@ class MinutesReading(NamedTuple):
     column: int
     unit: str
     seconds: Sequence[Decimal | None]
-    """For each row."""
+    """The duration in each row of the table, or None where the cell has none."""
     step_s: Decimal
-    """The precision of the figures."""
+    """The precision of the figures in seconds: 6 for minutes with one decimal."""
     is_certain: bool
     """The name, the cells or the rates show that these are durations in this unit."""
 
@@ -87,29 +142,29 @@ class InvoiceColumns:
     def __init__(
         self, names: Sequence[str], rows: Sequence[Sequence[str]], given: Mapping[str, str], where: str
     ) -> None:
-        """Choose the columns. given: those that the user named. Raises ConfigError if there are no amounts."""
+        """Choose the columns. Raises InputError if there are no amounts.
+
+        Args:
+            names: the header of each column.
+            rows: the cells, with one for each column in every row.
+            given: the header that the user chose for a field, or ``NO_COLUMN`` to leave the field unread.
+            where: the invoice's name, for errors.
+        """
         self.names = names
         self._rows = rows
         self._given = given
-        named = {field: name for field, name in given.items() if name.lower() != NO_COLUMN}
-        terms = _split_sum(named.get("amount", ""), names)
-        named |= {"amount": terms[0][0]} if terms else {}
-        find = partial(
-            find_columns, names, INVOICE_COLUMNS, where=where, hint=Text("Check ", Setting("invoice_columns"))
-        )
-        further = [(find({"amount": name})["amount"][0], sign) for name, sign in terms[1:]]
-        self.added_amounts = [column for column, sign in further if sign > 0]
-        self.deducted_amounts = [column for column, sign in further if sign < 0]
-        self._named = find(named)
-        self._named |= {field: [] for field in given.keys() - named.keys()}
+        self._apply_names(where)
+
         items = [at for at, row in enumerate(rows) if sum(map(bool, row)) > 1 and not any(map(is_total, row))]
         self._sample = (items or list(range(len(rows))))[:: len(items) // SAMPLE_ROWS + 1]
-        self.chosen = {field: self._named[field][0] for field in named if field != "talk"}
+        """The indexes of the rows by which columns are judged. Headings and totals are left out if possible."""
         self.numbers = cache(self._read_numbers)
         self.rate_factor = Decimal(1)
         self.rival_amounts = list[int]()
         self.is_product = False
         self._minutes_if_no_calls: list[MinutesReading] = []
+        """The readings of the column that was taken for the number of calls, which ``drop_calls`` restores."""
+
         self._choose_texts()
         self._choose_prefix()
         self.minutes = self._choose_figures()
@@ -119,27 +174,53 @@ class InvoiceColumns:
         self._add_band_amounts()
         self.labels = self._free(_has_words)
 
-    def amounts(self) -> list[Decimal | None]:
-        """Return the amount of each row."""
-        columns = [self.numbers(column) for column in (self.chosen["amount"], *self.added_amounts)]
-        columns += [[value and -value for value in self.numbers(column)] for column in self.deducted_amounts]
-        rows = ([value for value in row if value is not None] for row in zip(*columns, strict=True))
-        return [sum(values, Decimal(0)) if values else None for values in rows]
+    def _apply_names(self, where: str) -> None:
+        """Assign the columns that the user gave, and note which fields the other headers suggest."""
+        hint = Text("Check ", Setting("invoice_columns"))
+        find = partial(find_columns, self.names, INVOICE_COLUMNS, where=where, hint=hint)
+        headers = {field: name for field, name in self._given.items() if name.lower() != NO_COLUMN}
 
-    def amount_terms(self) -> list[tuple[str, int]]:
-        """Return the names of the columns that make up the amounts, each with its sign."""
-        added = [(self.names[column], 1) for column in (self.chosen["amount"], *self.added_amounts)]
-        return added + [(self.names[column], -1) for column in self.deducted_amounts]
+        # If the amount is given as a sum, its first term counts as the column of amounts.
+        terms = _split_sum(headers.get("amount", ""), self.names)
+        if terms:
+            headers["amount"] = terms[0].name
+        self.added_amounts: list[int] = []
+        self.deducted_amounts: list[int] = []
+        for term in terms[1:]:
+            column = find({"amount": term.name})["amount"][0]
+            if term.sign > 0:
+                self.added_amounts.append(column)
+            else:
+                self.deducted_amounts.append(column)
+
+        switched_off = self._given.keys() - headers.keys()
+        self._named: dict[str, list[int]] = find(headers) | {field: [] for field in switched_off}
+        """The named columns of each field, the most likely first."""
+        self.chosen: dict[str, int] = {field: self._named[field][0] for field in headers if field != "talk"}
+
+    def amounts(self) -> list[Decimal | None]:
+        """Return the amount of each row, summed over all its terms; None where no term has a figure."""
+        columns = [self.numbers(column) for column in (self.chosen["amount"], *self.added_amounts)]
+        for column in self.deducted_amounts:
+            negated = [value and -value for value in self.numbers(column)]
+            columns.append(negated)
+        amounts = []
+        for row in zip(*columns, strict=True):
+            figures = [value for value in row if value is not None]
+            amounts.append(sum(figures, Decimal(0)) if figures else None)
+        return amounts
+
+    def amount_terms(self) -> list[AmountTerm]:
+        """Return the columns that make up the amounts."""
+        added = [AmountTerm(self.names[column], 1) for column in (self.chosen["amount"], *self.added_amounts)]
+        return added + [AmountTerm(self.names[column], -1) for column in self.deducted_amounts]
 
     def unused_amounts(self) -> list[int]:
-        """Return the columns that look like money and are not read; none if the user has named the amounts."""
-        return [
-            column
-            for column in (() if "amount" in self._given else self._free())
-            if self._is_numeric(column)
-            and self._share(column, re.compile(r"[.,][0-9]{1,2}\b|[.,][0-9]{4}|\b0[.,][0-9]|[€$£]").search)
-            and (self.is_named("amount", column) or not any(column in named for named in self._named.values()))
-        ]
+        """Return the columns that look like money and are not read, such as ``Origin levy`` beside ``Amount``."""
+        if "amount" in self._given:
+            return []
+        money = [column for column in self._free() if self._is_numeric(column) and self._share(column, _MONEY.search)]
+        return [column for column in money if self.is_named("amount", column) or self._is_unnamed(column)]
 
     def find_gross_amounts(self) -> int | None:
         """Return the column whose name and figures show the amounts with tax, if there is one."""
@@ -153,9 +234,11 @@ class InvoiceColumns:
     # -- cells ---------------------------------------------------------------------------------------------------------
 
     def _cells(self, column: int) -> list[str]:
+        """Return a column's cells in the sample, except those that are empty or only a dash."""
         return [self._rows[at][column] for at in self._sample if self._rows[at][column].strip("-\u2013")]
 
     def _share(self, column: int, fits: Callable[[str], object]) -> float:
+        """Return the share of a column's sampled cells that pass a test, from 0 to 1."""
         cells = self._cells(column)
         return sum(map(bool, map(fits, cells))) / len(cells) if cells else 0.0
 
@@ -165,17 +248,17 @@ class InvoiceColumns:
         separator = detect_decimal_separator(cells)
         if not any(re.search(r"[.,](?![0-9]{3}(?![0-9]))", cell) for cell in cells):
             # 1,234 alone is ambiguous, and the other columns show the convention.
-            figures = [
-                cell for at in self._sample for cell in self._rows[at] if re.search(r"[0-9][.,][0-9]{2}\W*$", cell)
-            ]
-            figures = [cell for cell in figures if not find_dates(cell)]
+            sampled_cells = chain.from_iterable(self._rows[at] for at in self._sample)
+            figures = [cell for cell in sampled_cells if _ENDS_IN_CENTS.search(cell) and not find_dates(cell)]
             separator = detect_decimal_separator(figures) if figures else separator
         return read_amounts(cells, separator)
 
     def _values(self, column: int) -> list[Decimal]:
+        """Return a column's numbers in the sample."""
         return [value for at in self._sample if (value := self.numbers(column)[at]) is not None]
 
     def _is_numeric(self, column: int) -> bool:
+        """Return whether most cells of a column are numbers, and not percentages."""
         if self.names[column].endswith("%") and column not in self._named.get("amount", ()):
             return False
         # A label such as "VAT 20 %" may stand among the amounts.
@@ -191,37 +274,53 @@ class InvoiceColumns:
         ]
 
     def _keys(self, fits: Callable[[str], object]) -> list[int]:
-        """Return the free columns whose cells fit, apart from the names of other charges that stand among them."""
+        """Return the free columns that may say what a line is for, by its date, prefix or telephone number.
+
+        Few cells need to fit, because labels such as ``Number rental`` and ``VAT 20%`` stand in the same column.
+        """
         return [
             column
             for column in self._free(lambda cell: fits(cell) or _has_words(cell))
             if self._share(column, fits) > 1 / 4
         ]
 
+    def _is_unnamed(self, column: int) -> bool:
+        return not any(column in columns for columns in self._named.values())
+
+    def _unchosen(self, columns: Sequence[int]) -> list[int]:
+        return [column for column in columns if column not in self.chosen.values()]
+
     def _candidates(self, field: str, free: Sequence[int]) -> list[int]:
         """Return those of the columns ``free`` whose name suggests a field."""
         return [column for column in self._named.get(field, ()) if column in free]
 
     def _choose(self, field: str, columns: Sequence[int]) -> None:
+        """Give a field the first of some columns, unless the user or an earlier step has decided it."""
         if columns and field not in self._given:
             self.chosen.setdefault(field, columns[0])
 
     # -- words, dates and prefixes -------------------------------------------------------------------------------------
 
     def _choose_texts(self) -> None:
+        """Choose the currency, the first and last day, the telephone number and the destination."""
         self._choose("currency", self._free(lambda cell: CURRENCY.fullmatch(cell) or cell in CURRENCY_SIGNS))
+
+        # Only the dates of the calls count. Without names, the first is the start, and its right neighbour the end.
         dates = self._keys(_is_date)
         dates = [column for column in dates if not re.search("invoice|due|issue|rechnung", self.names[column].lower())]
         self._choose("valid_to", self._candidates("valid_to", dates))
-        self._choose(
-            "valid_from", self._candidates("valid_from", dates) or [c for c in dates if c not in self.chosen.values()]
-        )
-        self._choose("valid_to", [column for column in dates if column == self.chosen.get("valid_from", -2) + 1])
+        self._choose("valid_from", self._candidates("valid_from", dates) or self._unchosen(dates))
+        if "valid_from" in self.chosen:
+            self._choose("valid_to", [column for column in dates if column == self.chosen["valid_from"] + 1])
+
+        # A telephone number is of use only if it tells the lines apart.
         numbers = [
             column for column in self._keys(_PHONE_NUMBER.fullmatch) if column not in self._named.get("talk", ())
         ]
         parties = [*self._candidates("number", self._keys(str.isdecimal)), *numbers]
         self._choose("number", [column for column in parties if len(set(self._cells(column))) > 1])
+
+        # Cells that name countries outweigh a header. Of several columns, the most varied is the most specific.
         words = self._free(_has_words)
         named = self._candidates("destination", words)
         if not any(self._share(column, country_codes_of) for column in named):
@@ -229,83 +328,101 @@ class InvoiceColumns:
         self._choose("destination", sorted(named, key=lambda column: -len(set(self._cells(column)))))
 
     def _choose_prefix(self) -> None:
+        """Choose the column of prefixes, whose cells alone look like numbers of calls or of rows."""
         free = self._keys(_PREFIXES.fullmatch)
         named = self._candidates("prefix", free)
-        rows = [self._rows[at] for at in self._sample]
-        codes = [tuple(code for cell in row if _has_words(cell) for code in country_codes_of(cell)) for row in rows]
-        known = [(row, code) for row, code in zip(rows, codes, strict=True) if code]
+        codes_by_row = {at: codes for at in self._sample if (codes := _country_codes_in(self._rows[at]))}
+        has_several_countries = len(set(codes_by_row.values())) > 1
         for column in (*named, *free):
-            agreeing = sum(row[column].lstrip("+0").startswith(code) for row, code in known)
-            is_alone = column == 0 and self.chosen.keys().isdisjoint({"destination", "number", "valid_from"})
-            is_unclaimed = not any(column in columns for columns in self._named.values())
-            if (
-                known
-                and agreeing >= AGREEING_SHARE * len(known)
-                and (column in named or (is_unclaimed and len({code for _, code in known}) > 1))
-            ) or (not known and (column in named or (is_alone and is_unclaimed and not self._is_counter(column)))):
+            if codes_by_row:
+                # 4917 agrees with "Germany Mobile", because Germany's code is 49. One country may agree by chance.
+                agreeing = sum(
+                    self._rows[at][column].lstrip("+0").startswith(codes) for at, codes in codes_by_row.items()
+                )
+                if agreeing < AGREEING_SHARE * len(codes_by_row):
+                    continue
+                is_evident = self._is_unnamed(column) and has_several_countries
+            else:
+                # If nothing else says what the lines are for, the first column probably does.
+                is_only_key = column == 0 and self.chosen.keys().isdisjoint({"destination", "number", "valid_from"})
+                is_evident = is_only_key and self._is_unnamed(column) and not self._is_counter(column)
+            if column in named or is_evident:
                 self._choose("prefix", [column])
 
     def _is_counter(self, column: int) -> bool:
+        """Return whether a column only numbers the rows."""
         values = self._values(column)
-        return (
-            len(values) > 1
-            and values[0] <= 1
-            and all(b > a for a, b in pairwise(values))
-            and values[-1] <= len(self._rows)
-        )
+        stays_within_rows = len(values) > 1 and values[0] <= 1 and values[-1] <= len(self._rows)
+        return stays_within_rows and all(below > above for above, below in pairwise(values))
 
     # -- amounts, rates and minutes ------------------------------------------------------------------------------------
 
     def _choose_figures(self) -> list[MinutesReading]:
         """Choose the amount, the rate and the number of calls, and return the possible readings of the minutes."""
+        # Collect the candidates. A column without a known name is one for every field.
         numeric = [column for column in self._free() if self._is_numeric(column)]
-        claimed = {
-            column for field in ("amount", "rate", "talk", "calls", "prefix") for column in self._named.get(field, ())
-        }
+        claimed = set[int]()
+        for field in ("amount", "rate", "talk", "calls", "prefix"):
+            claimed.update(self._named.get(field, ()))
         unnamed = [column for column in numeric if column not in claimed and not self._is_counter(column)]
         unnamed = unnamed[-NUMBER_COLUMNS_MAX:]
-        # "Total (dur.)" is named like an amount, but its cells are durations.
-        clocks = [c for c in self._free(_clock_seconds) if not self.is_named("talk", c) and c not in numeric]
-        named_talks = [column for column in self._named.get("talk", ()) if column not in self.chosen.values()]
-        talks = named_talks if "talk" in self._given else [*named_talks, *clocks, *unnamed]
-        readings = [reading for column in talks for reading in self._read_minutes(column)]
-        durations = [reading for reading in readings if not self._is_time_of_day(reading.column)]
-        readings = self._add_time_bands(durations if durations and "talk" not in self._given else readings)
+        named_talks = self._unchosen(self._named.get("talk", ()))
+        readings = self._minutes_candidates(named_talks, numeric, unnamed)
         amounts = self._amount_candidates(numeric, unnamed)
-        rates = [self.chosen["rate"]] if "rate" in self.chosen else [*self._candidates("rate", numeric), *unnamed]
-        # "Usage" may be the charge for the minutes, and not the minutes.
-        usage = [c for c in named_talks if c in numeric and "usage" in self.names[c].lower()]
+        named_rates = self._candidates("rate", numeric)
+        rates = [self.chosen["rate"]] if "rate" in self.chosen else [*named_rates, *unnamed]
+
+        # Let arithmetic decide. "Usage" is named like the minutes, but may be the charge for them.
+        usage = [column for column in named_talks if column in numeric and "usage" in self.names[column].lower()]
         products = amounts if "amount" in self._given else [*amounts, *usage]
-        confirmed = self._find_product(products, [] if self._named.get("rate") == [] else rates, readings)
+        is_rate_switched_off = self._named.get("rate") == []
+        confirmed = self._find_product(products, [] if is_rate_switched_off else rates, readings)
+
+        # What is still open goes to its likeliest candidate. "Peak cost" is a rate only if it gave the amount.
         self._choose("amount", amounts)
-        # "Peak cost" is a rate only if it gives the amount.
-        unconfirmed = [
-            c for c in self._candidates("rate", numeric) if not _COST.search(split_column_name(self.names[c]))
-        ]
-        self._choose("rate", [column for column in unconfirmed if column != self.chosen.get("amount")])
+        clear_rates = [column for column in named_rates if not _COST.search(split_column_name(self.names[column]))]
+        self._choose("rate", [column for column in clear_rates if column != self.chosen.get("amount")])
         if confirmed is None and "rate" in self.chosen:
             self.rate_factor = self._rate_factors(self.chosen["rate"])[0]
-        whole = [
-            c
-            for c in numeric
-            if all(value == int(value) for value in self._values(c)) and c not in self.chosen.values()
-        ]
-        whole = [column for column in whole if not (confirmed and column == confirmed.column)]
-        others = [
-            column
-            for column in whole
-            if column in unnamed and any(r.column != column for r in readings if r.column not in self.chosen.values())
-        ]
-        self._choose(
-            "calls", self._candidates("calls", whole) or [c for c in others if _decimals(self._values(c)) <= 0]
-        )
-        self._minutes_if_no_calls = [r for r in readings if r.column == self.chosen.get("calls") and not confirmed]
-        readings = [reading for reading in readings if reading.column not in self.chosen.values()]
-        if confirmed is None and "amount" not in self._given:
+        counts = [column for column in numeric if confirmed is None or column != confirmed.column]
+        self._choose_calls(counts, unnamed, readings)
+
+        # Keep the alternatives, for the calls or the user to decide.
+        if confirmed:
+            if "amount" not in self._given:
+                self._consider_later_amounts(numeric, confirmed)
+            return [confirmed._replace(is_certain=True)]
+        if "amount" not in self._given:
             self.rival_amounts = [column for column in amounts[1:3] if self._is_rival_amount(column)]
-        elif confirmed and "amount" not in self._given:
-            self._consider_later_amounts(numeric, confirmed)
-        return [confirmed._replace(is_certain=True)] if confirmed else self._sort_minutes(readings)
+        self._minutes_if_no_calls = [reading for reading in readings if reading.column == self.chosen.get("calls")]
+        return self._sort_minutes([reading for reading in readings if reading.column not in self.chosen.values()])
+
+    def _minutes_candidates(
+        self, named: Sequence[int], numeric: Sequence[int], unnamed: Sequence[int]
+    ) -> list[MinutesReading]:
+        """Return every reading of every column that may have the durations."""
+        # "Total (dur.)" is named like an amount, but its cells are durations.
+        clocks = [
+            column
+            for column in self._free(_clock_seconds)
+            if not self.is_named("talk", column) and column not in numeric
+        ]
+        columns = named if "talk" in self._given else [*named, *clocks, *unnamed]
+        readings = list(chain.from_iterable(map(self._read_minutes, columns)))
+        # Under "Date,Time,Number,Length", the time 14:10 looks as much like a duration as the length 10:00.
+        durations = [reading for reading in readings if not self._is_time_of_day(reading.column)]
+        return self._add_time_bands(durations if durations and "talk" not in self._given else readings)
+
+    def _choose_calls(self, numeric: Sequence[int], unnamed: Sequence[int], readings: Sequence[MinutesReading]) -> None:
+        """Choose a column of whole numbers as the number of calls, preferably a named one."""
+        whole = [column for column in self._unchosen(numeric) if _are_whole(self._values(column))]
+        self._choose("calls", self._candidates("calls", whole))
+        possible_minutes = set(self._unchosen([reading.column for reading in readings]))
+        for column in whole:
+            leaves_column_for_minutes = bool(possible_minutes - {column})
+            # 15.00 is whole, but a count is not written with decimals.
+            if column in unnamed and leaves_column_for_minutes and _decimals(self._values(column)) <= 0:
+                self._choose("calls", [column])
 
     def _is_time_of_day(self, column: int) -> bool:
         """Return whether a column has the times that belong to the dates on its left."""
@@ -314,8 +431,13 @@ class InvoiceColumns:
         return is_after_date and not is_named_so and self._share(column, _TIME_OF_DAY.fullmatch) == 1
 
     def _consider_later_amounts(self, numeric: Sequence[int], minutes: MinutesReading) -> None:
-        """Deal with the amounts to the right of minutes times rate: connection fees, or the amount after a discount."""
-        later = [c for c in numeric if c > self.chosen["amount"] and c != minutes.column and self._is_rival_amount(c)]
+        """Deal with the amounts to the right of the one that is minutes times rate.
+
+        ``Setup charge`` after ``Usage charge`` has the fees for connecting the calls, and is added. ``Net amount``
+        after ``Amount,Discount`` may be what is really owed, and becomes a rival about which the user is asked.
+        """
+        to_the_right = [column for column in numeric if column > self.chosen["amount"] and column != minutes.column]
+        later = list(filter(self._is_rival_amount, to_the_right))
         fees = [column for column in later if _FEES.search(self.names[column]) and self._grows_with_calls(column)]
         self.added_amounts = fees[:1]
         self.is_product = True
@@ -330,8 +452,10 @@ class InvoiceColumns:
         if "calls" not in self.chosen:
             return False
         pairs = [(self.numbers(column)[at], self.numbers(self.chosen["calls"])[at]) for at in self._sample]
-        each = {fee / calls for fee, calls in pairs if fee and calls}
-        return len(each) < len({fee for fee, calls in pairs if fee and calls})
+        # Fees of 0.05, 0.10 and 0.15 for 1, 2 and 3 calls vary less per call than per line.
+        fees_per_call = {fee / calls for fee, calls in pairs if fee and calls}
+        fees_per_line = {fee for fee, calls in pairs if fee and calls}
+        return len(fees_per_call) < len(fees_per_line)
 
     def _amount_candidates(self, numeric: Sequence[int], unnamed: Sequence[int]) -> list[int]:
         """Return the columns that may have the amounts without tax, the most likely first."""
@@ -342,52 +466,52 @@ class InvoiceColumns:
             # "Price" may be a rate; an unnamed column to its right is then the amount.
             later = [column for column in unnamed if named[0] in rates and column > named[0]]
             return sorted([*named, *later], key=lambda column: bool(_FEES.search(self.names[column])))
-        decimals = [c for c in reversed(unnamed) if self._share(c, re.compile(r"[.,][0-9]").search)] or unnamed[::-1]
-        taxed = {
-            column
-            for net, tax, gross in permutations(decimals, 3)
-            if net < tax and self._is_sum(net, tax, gross)
-            for column in (tax, gross)
-        }
-        taxed |= {gross for net, gross in permutations(decimals, 2) if self._has_tax(net, gross)}
-        return [column for column in decimals if column not in taxed]
+
+        # Without a name, prefer the rightmost column with decimals. But of 4.50, 0.90 and 5.40 under
+        # "Veroton,Vero,Verollinen", the last two are the tax and the gross amount.
+        from_right = unnamed[::-1]
+        candidates = [column for column in from_right if self._share(column, _DECIMALS.search)] or from_right
+        taxed = set[int]()
+        for net, tax, gross in permutations(candidates, 3):
+            if net < tax and self._is_sum(net, tax, gross):
+                taxed |= {tax, gross}
+        taxed |= {gross for net, gross in permutations(candidates, 2) if self._has_tax(net, gross)}
+        return [column for column in candidates if column not in taxed]
 
     def _agree(self, columns: Sequence[Sequence[Decimal | None]], holds: Callable[..., bool]) -> bool:
-        """Return whether a relation holds in most rows that have a figure in all of the columns."""
-        rows = [values for at in self._sample if all(values := [column[at] for column in columns])]
-        return bool(rows) and sum(holds(*values) for values in rows) >= AGREEING_SHARE * len(rows)
+        """Return whether a relation holds in most rows that have a figure other than 0 in all of the columns."""
+        outcomes = []
+        for at in self._sample:
+            figures = [column[at] for column in columns]
+            if all(figures):
+                outcomes.append(holds(*figures))
+        return bool(outcomes) and sum(outcomes) >= AGREEING_SHARE * len(outcomes)
 
     def _is_sum(self, *columns: int) -> bool:
-        return self._agree(
-            [self.numbers(column) for column in columns], lambda a, b, c: abs(a + b - c) <= Decimal("0.011")
-        )
+        """Return whether the last of three columns is the sum of the other two."""
+        figures = [self.numbers(column) for column in columns]
+        return self._agree(figures, lambda first, second, total: abs(first + second - total) <= SUM_TOLERANCE)
 
     def _has_tax(self, net: int, gross: int) -> bool:
-        """Return whether a column is the one to its left with a percentage added."""
+        """Return whether ``gross`` is to the right of ``net``, and adds one percentage, between 2 and 30, to it."""
         ratio = sum(self._values(gross), Decimal(0)) / (sum(self._values(net)) or 1)
-        columns = [self.numbers(net), self.numbers(gross)]
-        return (
-            net < gross
-            and 1.02 < ratio < 1.3
-            and self._agree(columns, lambda a, b: abs(a * ratio - b) < Decimal("0.015"))
-        )
+        may_be_tax = net < gross and 1.02 < ratio < 1.3
+        figures = [self.numbers(net), self.numbers(gross)]
+        return may_be_tax and self._agree(figures, lambda before, after: abs(before * ratio - after) < Decimal("0.015"))
 
     def _is_rival_amount(self, column: int) -> bool:
+        """Return whether a column may have the net amounts instead of the chosen one, and would change the result."""
         amount = self.chosen["amount"]
-        if (
-            column in self.chosen.values()
-            or self._values(column) == self._values(amount)
-            or self._has_tax(amount, column)
-        ):
+        if column in self.chosen.values():
             return False
+        restates_amount = self._values(column) == self._values(amount) or self._has_tax(amount, column)
         name = split_column_name(self.names[column])
-        return (
-            not re.search(r"vat|tax|mwst|tva|iva|btw", name)
-            and not _NOT_NET.search(name)
-            and "total" not in self.names[amount].lower()
-        )
+        mentions_tax = re.search(r"vat|tax|mwst|tva|iva|btw", name) or _NOT_NET.search(name)
+        is_amount_final = "total" in self.names[amount].lower()
+        return not (restates_amount or mentions_tax or is_amount_final)
 
     def _rate_factors(self, column: int) -> list[Decimal]:
+        """Return the possible values of ``rate_factor``. Rates that state no other unit may still be in cents."""
         unit = detect_rate_unit(self.names[column], self._cells(column))
         stated = Decimal(60) / (unit.seconds or 60) / (100 if unit.is_in_cents else 1)
         return [stated] if stated != 1 else [stated, Decimal("0.01")]
@@ -398,31 +522,40 @@ class InvoiceColumns:
         """Choose the amount and the rate if they agree with some minutes, and return these minutes."""
         # Actual minutes that are nearly the billed ones give the amounts nearly as well.
         ordered = sorted(
-            self._sort_minutes(readings), key=lambda one: self.find_rounded_up(one, readings, CLOSE_SHARE) is not None
+            self._sort_minutes(readings),
+            key=lambda reading: self.find_rounded_up(reading, readings, CLOSE_SHARE) is not None,
         )
         for amount, rate, reading in product(amounts, rates, ordered):
             if len({amount, rate, reading.column}) < 3 or self._is_swapped(rate, reading):
                 continue
             for factor in self._rate_factors(rate):
-                scale = factor / 60 * self.amount_divisor(amount)
-                columns = [reading.seconds, self.numbers(rate), self.numbers(amount)]
-                total = sum((s * r * scale for s, r in zip(*columns[:2], strict=True) if s and r), Decimal(0))
-                if total > Decimal("0.05") and self._agree(
-                    columns,
-                    lambda s, r, a, scale=scale: abs(abs(s * r * scale) - abs(a)) <= abs(a) / 100 + Decimal("0.006"),
-                ):
+                if self._gives_amounts(reading, rate, factor, amount):
                     self.chosen |= {"amount": amount, "rate": rate}
                     self.rate_factor = factor
                     return reading
         return None
 
+    def _gives_amounts(self, reading: MinutesReading, rate_column: int, factor: Decimal, amount_column: int) -> bool:
+        """Return whether minutes times rate is the amount, to within 1 % and the rounding to cents."""
+        scale = factor / 60 * self.amount_divisor(amount_column)
+
+        def is_product(seconds: Decimal, rate: Decimal, amount: Decimal) -> bool:
+            return abs(abs(seconds * rate * scale) - abs(amount)) <= abs(amount) / 100 + Decimal("0.006")
+
+        rates = self.numbers(rate_column)
+        rows = zip(reading.seconds, rates, strict=True)
+        total = sum((seconds * rate * scale for seconds, rate in rows if seconds and rate), Decimal(0))
+        # Tiny products would agree through the tolerance alone.
+        is_significant = total > Decimal("0.05")
+        return is_significant and self._agree([reading.seconds, rates, self.numbers(amount_column)], is_product)
+
     def _is_swapped(self, rate: int, reading: MinutesReading) -> bool:
-        """Return whether two unnamed columns are taken the wrong way round: a rate is smaller, or has more decimals."""
-        if (
-            rate in self._named.get("rate", ())
-            or reading.column in self._named.get("talk", ())
-            or not self._is_numeric(reading.column)
-        ):
+        """Return whether two unnamed columns are taken the wrong way round, which their product cannot show.
+
+        Of 15.0 and 0.30, the rate is the one with more decimals, or else the smaller one.
+        """
+        is_either_named = self.is_named("rate", rate) or self.is_named("talk", reading.column)
+        if is_either_named or not self._is_numeric(reading.column):
             return False
         rates = self._values(rate)
         minutes = self._values(reading.column)
@@ -433,25 +566,22 @@ class InvoiceColumns:
         return 100 if detect_rate_unit(self.names[column], self._cells(column)).is_in_cents else 1
 
     def _read_minutes(self, column: int) -> Iterator[MinutesReading]:
+        """Yield a reading for each unit in which a column may have durations."""
         cells = [row[column] for row in self._rows]
         name = split_column_name(self.names[column])
-        if self._share(column, _clock_seconds) > 1 / 2 and not self._share(
-            column, re.compile(r"[0-9][.,][0-9]+ ?[^\W\d]").search
-        ):
+        is_clock = self._share(column, _clock_seconds) > 1 / 2 and not self._share(column, _DECIMALS_WITH_UNIT.search)
+        if is_clock:
             seconds = [_clock_seconds(cell) for cell in cells]
-            is_short = all(cell.count(":") == 1 for cell in self._cells(column))
-            yield MinutesReading(
-                column,
-                "minutes:seconds" if is_short else "hours:minutes:seconds",
-                seconds,
-                Decimal(60 if not any(":" in cell or "s" in cell for cell in cells) else 1),
-                not is_short,
-            )
-            if is_short:
-                yield MinutesReading(
-                    column, "hours:minutes", [s and s * 60 for s in seconds], Decimal(60), is_certain=False
-                )
+            shows_seconds = any(":" in cell or "s" in cell for cell in cells)
+            step_s = Decimal(1 if shows_seconds else 60)
+            if all(cell.count(":") == 1 for cell in self._cells(column)):
+                yield MinutesReading(column, "minutes:seconds", seconds, step_s, is_certain=False)
+                as_hours = [value and value * 60 for value in seconds]
+                yield MinutesReading(column, "hours:minutes", as_hours, Decimal(60), is_certain=False)
+            else:
+                yield MinutesReading(column, "hours:minutes:seconds", seconds, step_s, is_certain=True)
         elif self._is_numeric(column):
+            # The unit may be stated in the header, or after the first figure.
             text = f"{name} {self._cells(column)[0].lower().lstrip('0123456789., ')}".strip()
             stated = [unit for unit, pattern in _UNIT_NAMES.items() if pattern.search(text)][:1]
             step = Decimal(1).scaleb(-max(_decimals(self._values(column)), 0))
@@ -460,15 +590,13 @@ class InvoiceColumns:
                 yield MinutesReading(column, unit, seconds, max(step * UNITS_S[unit], Decimal(1)), bool(stated))
 
     def _add_time_bands(self, readings: list[MinutesReading]) -> list[MinutesReading]:
-        """Return the readings, with the sums in place of separate columns for peak and off-peak hours."""
-        bands = [
-            one
-            for one in readings
-            if _TIME_BAND.search(self.names[one.column].lower()) and self.is_named("talk", one.column)
-        ]
+        """Return the readings, with sums in place of columns such as ``Peak minutes`` and ``Off-peak minutes``."""
+        named = [reading for reading in readings if self.is_named("talk", reading.column)]
+        bands = [reading for reading in named if _TIME_BAND.search(self.names[reading.column].lower())]
         if len({band.column for band in bands}) < 2:
             return readings
         sums = []
+        # The first band has a reading for each possible unit, and each of these gets a sum.
         for first in (band for band in bands if band.column == bands[0].column):
             rows = zip(*(band.seconds for band in bands if band.unit == first.unit), strict=True)
             seconds = [sum(filter(None, row), Decimal(0)) or None for row in rows]
@@ -495,6 +623,7 @@ class InvoiceColumns:
         ]
         if self.added_amounts:
             self.rival_amounts = [column for column in self.rival_amounts if column not in self.added_amounts]
+            # The rate and the calls of one band do not describe the sum.
             self.chosen.pop("rate", None)
             if "calls" in self.chosen and _TIME_BAND.search(self.names[self.chosen["calls"]].lower()):
                 del self.chosen["calls"]
@@ -527,21 +656,23 @@ class InvoiceColumns:
     ) -> MinutesReading | None:
         """Return a reading whose durations are never shorter than ``actual``, and at most a share longer in total."""
         for other in readings:
-            rows = [(a, b) for at in self._sample if (a := actual.seconds[at]) and (b := other.seconds[at])]
-            excess = float(sum(b - a for a, b in rows))
-            total = float(sum(a for a, _ in rows))
-            if other.unit == actual.unit and all(abs(b) >= abs(a) for a, b in rows) and 0 < excess <= share * total:
+            rows = [
+                (talk, billed) for at in self._sample if (talk := actual.seconds[at]) and (billed := other.seconds[at])
+            ]
+            excess = float(sum(billed - talk for talk, billed in rows))
+            total = float(sum(talk for talk, _ in rows))
+            is_slightly_longer = other.unit == actual.unit and 0 < excess <= share * total
+            if is_slightly_longer and all(abs(billed) >= abs(talk) for talk, billed in rows):
                 return other
         return None
 
     def is_quantity(self, column: int) -> bool:
-        """Return whether a column may count anything: minutes in one line, messages or numbers in the next."""
-        return not any(
-            reading.column == column and _UNIT_NAMES["minutes"].search(self.names[column].lower())
-            for reading in self.minutes
-        ) and (
-            bool(_QUANTITY.search(split_column_name(self.names[column]))) or column not in self._named.get("talk", ())
-        )
+        """Return whether a column may count anything, as ``Qty`` has minutes in one line and rentals in the next."""
+        name = self.names[column]
+        has_reading = any(reading.column == column for reading in self.minutes)
+        if has_reading and _UNIT_NAMES["minutes"].search(name.lower()):
+            return False
+        return bool(_QUANTITY.search(split_column_name(name))) or not self.is_named("talk", column)
 
     def is_named(self, field: str, column: int) -> bool:
         """Return whether the name of a column suggests a field."""
@@ -558,12 +689,17 @@ def join_names(terms: Sequence[tuple[str, int]]) -> str:
     return "".join(f"{'+' if sign > 0 else ' - '}{_OPERATOR.sub(' ', name)}" for name, sign in terms)[1:]
 
 
-def _split_sum(text: str, names: Sequence[str]) -> list[tuple[str, int]]:
+def _split_sum(text: str, names: Sequence[str]) -> list[AmountTerm]:
     """Return the names and signs in a sum such as ``Usage+Fees - Discount``; none if the text names one column."""
     if not text or normalize_column_name(text) in map(normalize_column_name, names):
         return []
     parts = ["+", *_OPERATOR.split(text)]
-    return [(name, 1 if sign == "+" else -1) for sign, name in zip(parts[::2], parts[1::2], strict=True)]
+    return [AmountTerm(name, 1 if sign == "+" else -1) for sign, name in zip(parts[::2], parts[1::2], strict=True)]
+
+
+def _country_codes_in(row: Sequence[str]) -> tuple[str, ...]:
+    """Return the calling codes of the countries that a row names."""
+    return tuple(chain.from_iterable(country_codes_of(cell) for cell in row if _has_words(cell)))
 
 
 def _is_date(cell: str) -> bool:
@@ -589,5 +725,10 @@ def _clock_seconds(cell: str) -> Decimal | None:
     return None if milliseconds is None else Decimal(-milliseconds if cell.startswith("-") else milliseconds) / 1000
 
 
+def _are_whole(values: Sequence[Decimal]) -> bool:
+    return all(value == int(value) for value in values)
+
+
 def _decimals(values: Sequence[Decimal]) -> int:
+    """Return the most decimal places with which any of the values is written."""
     return max((-int(value.as_tuple().exponent) for value in values), default=0)

@@ -1,4 +1,46 @@
-"""Reads the lines of an invoice, and decides which of them are for calls."""
+"""Turns the rows of a table on a supplier's invoice into lines, and decides which of them are for calls.
+
+Only charges for calls can be compared with our records, but the same table also has rentals, messages, tax and totals.
+``InvoiceColumns`` says which column has what, ``line_kinds`` knows the words, and ``InvoiceFile`` combines the tables.
+
+Terms:
+
+- A *row* is cells of text. A *line* is a row that has an amount, or should have one. Other rows may be *headings*.
+- A line's *kind* is what it charges for. ``CALLS`` are normally the outbound calls, which we sent to the supplier.
+- A line is *placed* if it says where its calls went: by a country, or by a *prefix*, the first digits of the numbers.
+- A *connection fee* is charged once for each call, on top of its minutes.
+- A line is *doubtful* if its kind is only a guess, about which the user may be asked.
+
+``read_lines`` parses each row, follows the headings, and gives each readable line the first kind that applies:
+
+1. It is a total, by its name or because it is a country's sum of the lines below.
+2. The user has excluded or included it.
+3. It is a connection fee, and steps 4 and 5 say nothing more specific than "other charges".
+4. A cell gives another direction or unit, such as ``In`` or ``MB`` (``_kind_by_cells``).
+5. Its words or its heading name something else, such as ``SMS`` or ``Incoming calls`` (``_kind_by_words``).
+6. Its figures look like those of calls, or do not (``_kind_by_figures``).
+
+Example::
+
+    Item,Qty,Amount
+    France,20.5,8.20
+    Italy local number,10,9.00
+
+``Qty`` is read as minutes, but may count anything. The first line is placed, and is for calls. The second is placed
+too, but its words and its whole quantity show that it rents out ten telephone numbers.
+
+Invariants:
+
+- An amount with digits that cannot be read gives an ``UNREADABLE`` line, unless it is a date. It is not dropped.
+- ``_rows``, ``_cells`` and the figures of every column share one index. A line has its row's ``part`` and ``number``.
+- ``read_lines`` stores nothing, because ``LineCheck`` may change ``minutes`` and call it again.
+
+Tests:
+
+- tests/ledgerd/file_checks/invoices/test_invoice_file.py has the kinds and names of lines, including the example.
+- tests/ledgerd/file_checks/invoices/test_fees_and_tax.py has connection fees and columns of tax.
+- tests/ledgerd/file_checks/invoices/test_whole_invoices.py has damaged figures and the days of lines.
+"""
 
 from __future__ import annotations
 
@@ -8,13 +50,14 @@ from collections.abc import Iterator, Sequence
 from datetime import date
 from decimal import ROUND_HALF_UP, Decimal
 from functools import cache
+from itertools import chain
 from typing import Final, NamedTuple
 
 from ledger.errors import InputError
 from ledgerd.base.tables.amounts import CURRENCY, find_currency
 from ledgerd.base.tables.file_reading import ColumnReading
 from ledgerd.file_checks.invoices import line_kinds
-from ledgerd.file_checks.invoices.billing_period import Period, excludes_last_day, find_dates
+from ledgerd.file_checks.invoices.billing_period import Period, WrittenDate, excludes_last_day, find_dates
 from ledgerd.file_checks.invoices.columns import InvoiceColumns, MinutesReading
 from ledgerd.file_checks.invoices.document import Row, Section
 from ledgerd.file_checks.invoices.line_kinds import CALLS, INBOUND, OTHER, TOTAL, UNREADABLE
@@ -25,18 +68,33 @@ from ledgerd.rating.money import CALL_PLACES, RATE_PLACES
 
 HEADING_WORDS_MAX: Final = 8
 """A longer line without figures is a sentence, and no heading."""
+COUNTRY_ROWS_MAX: Final = 30
+"""A country's total and the lines that it sums are looked for within this many rows."""
+HALF_CENT: Final = 50
+"""Rounding may have changed a line's amount by this much, in 10^-4 of the currency."""
 _TIME_UNIT: Final = re.compile(r"min(?:s|ut\w*)?\.?|se[ck](?:s|onds?|unden)?\.?", re.IGNORECASE)
 _STRAY_LETTER: Final = re.compile(r"[-(€$£0-9.,:]*([^\W\d_])(?!\$)[-0-9.,:]*[ )€$£]*")
+"""Matches a figure with exactly one letter, and captures the letter."""
 _UNIT_LETTERS: Final = "hmspc"
+"""These letters may stand for hours, minutes, seconds, pence and cents."""
 _INBOUND_CELLS: Final = frozenset({"in", "i"})
 _LABELS: Final = {"valid_from": "from", "valid_to": "to", "number": "telephone number"}
+
+
+class _Headings(NamedTuple):
+    """What the headings above a line say about it. A field is empty if they say nothing."""
+
+    country: str = ""
+    """The heading ``Germany`` gives this country to the lines ``Fixed`` and ``Mobile`` below it."""
+    kind: str = ""
+    """The heading ``Incoming calls`` gives this kind to the lines below it."""
 
 
 class InvoiceLine(NamedTuple):
     """A line of an invoice. Amounts are in 10^-4 of the currency, and rates per minute in 10^-8."""
 
     number: int
-    """As ``Row.number``."""
+    """The row's position in its file or sheet, from 1. See ``Row.number``."""
     kind: str
     """One of the kinds in ``line_kinds``."""
     name: str
@@ -48,11 +106,11 @@ class InvoiceLine(NamedTuple):
     amount: int
     currency: str
     days: tuple[date, date] | None = None
-    """First and last day of the line's calls; None: those of the whole invoice."""
+    """The first and last day of the line's calls, or None if they are those of the whole invoice."""
     party: str = ""
     """The telephone number from or to which the calls were made."""
     part: str = ""
-    """As ``Row.part``."""
+    """The page, sheet or file that has the line, if the invoice has several."""
     is_doubtful: bool = False
     """Nothing on the line shows for certain whether it is for calls."""
     is_fee: bool = False
@@ -70,6 +128,7 @@ def as_fee_line(line: InvoiceLine, text: str, quantity: int | None) -> InvoiceLi
     if not line_kinds.names_connection_fee(text):
         return None
     is_placed = bool(line.prefixes or parse_destination_name(line.name).countries)
+    # "Germany - connection fee" and "Call set-up charges" are for calls, but "Trunk set-up fee" is not.
     is_certain = is_placed or (line.calls or 0) > 1 or line_kinds.is_fee_per_call(text)
     is_repeated = (quantity or 0) > 1
     fee = line._replace(is_fee=True, seconds=None, rate=None, calls=line.calls or quantity)
@@ -97,6 +156,9 @@ class InvoiceTable:
         self._calls = calls
         self._rows = [row for section in sections for row in section.rows]
         self._titles = {id(section.rows[0]): section.title for section in sections}
+        """The title above each section, by the ``id`` of the section's first row."""
+
+        # Pad the header and all rows to one width.
         width = max(len(sections[0].names), *(len(row.cells) for row in self._rows))
         names = [*sections[0].names, *[""] * width][:width]
         self.names = tuple(name or f"column {number}" for number, name in enumerate(names, 1))
@@ -105,42 +167,65 @@ class InvoiceTable:
         self.columns = InvoiceColumns(self.names, self._cells, choices.invoice_columns, where)
         self._align_totals()
         self.minutes: MinutesReading | None = next(iter(self.columns.minutes), None)
+
+        # Find the sign, the unit and the precision of the amounts.
         amounts = [amount.normalize() for amount in self._numbers("amount") if amount]
         # An account statement writes charges as negative amounts; a credit note says what it is.
         is_credit_note = any(line_kinds.mentions_credit(row.text) for row in self._rows[:1]) or any(
             map(line_kinds.mentions_credit, self._titles.values())
         )
-        self.is_negated = (
-            len(amounts) > 2 and sum(amount < 0 for amount in amounts) > 0.8 * len(amounts) and not is_credit_note
-        )
+        is_mostly_negative = len(amounts) > 2 and sum(amount < 0 for amount in amounts) > 0.8 * len(amounts)
+        self.is_negated = is_mostly_negative and not is_credit_note
         self._divisor = self.columns.amount_divisor(self.columns.chosen["amount"]) * (-1 if self.is_negated else 1)
         decimals = max((-int(amount.as_tuple().exponent) for amount in amounts), default=0)
-        self.places = min(max(decimals + 2 * (abs(self._divisor) > 1), 2), CALL_PLACES)
+        is_in_cents = abs(self._divisor) > 1
+        if is_in_cents:
+            decimals += 2
+        self.places = min(max(decimals, 2), CALL_PLACES)
         self.money_rows = {
             row.number for at, row in enumerate(self._rows) if re.search(r"[.,][0-9]", self._cell(at, "amount"))
         }
-        # A column that is the same in all rows, such as the customer's name, says nothing about any of them.
-        self._labels = [at for at in self.columns.labels if len({row[at] for row in self._cells if row[at]}) > 1]
-        self._units = [at for at in self._labels if any(_TIME_UNIT.fullmatch(row[at]) for row in self._cells)]
-        self._directions = [
-            at for at in self._labels if any(row[at].lower() in {"out", "o", "outbound"} for row in self._cells)
-        ]
         self._counts_outbound_only = choices.direction not in {"inbound", "all"}
+        self._find_label_columns()
+
+    def _find_label_columns(self) -> None:
+        """Find the columns whose words may show a line's kind, and among them those of units and of directions."""
+        self._labels: list[int] = []
+        self._units: list[int] = []
+        self._directions: list[int] = []
+        for column in self.columns.labels:
+            values = {cells[column] for cells in self._cells if cells[column]}
+            # A column that is the same in all rows, such as the customer's name, says nothing about any of them.
+            if len(values) <= 1:
+                continue
+            self._labels.append(column)
+            if any(map(_TIME_UNIT.fullmatch, values)):
+                self._units.append(column)
+            if any(value.lower() in {"out", "o", "outbound"} for value in values):
+                self._directions.append(column)
 
     def _align_totals(self) -> None:
-        """Move the amount of a total or a tax to the column of amounts if it stands under one without figures."""
-        amount = self.columns.chosen["amount"]
+        """Move the amount of a total or a tax to the column of amounts if it stands under one without figures.
+
+        Below ``Destination,Minutes,Unit price,Amount,VAT``, the row ``Total,,,,16.80`` has it among the tax rates.
+        """
+        amount_column = self.columns.chosen["amount"]
         has_figures = cache(self.columns.has_figures)
         for row, cells in zip(self._rows, self._cells, strict=True):
             filled = [at for at, cell in enumerate(cells) if cell]
-            if len(filled) != 2 or filled[1] <= amount or filled[1] not in row.numbers or has_figures(filled[1]):
+            if len(filled) != 2:
                 continue
-            label, figure = (cells[at] for at in filled)
+            label_column, figure_column = filled
+            is_figure_further_right = figure_column > amount_column and figure_column in row.numbers
+            if not is_figure_further_right or has_figures(figure_column):
+                continue
+            label = cells[label_column]
+            figure = cells[figure_column]
             is_sum = line_kinds.is_total(label) or line_kinds.kind_by_words(label) == line_kinds.TAX
-            if is_sum and "%" not in figure and amount:
+            if is_sum and "%" not in figure and amount_column > 0:
                 cells[:] = [""] * len(cells)
                 cells[self.columns.chosen.get("destination", 0)] = label
-                cells[amount] = figure
+                cells[amount_column] = figure
         self.columns.numbers.cache_clear()
 
     def _numbers(self, field: str) -> Sequence[Decimal | None]:
@@ -203,7 +288,8 @@ class InvoiceTable:
         fields = ("amount", "rate", "calls", "talk")
         columns = {column for field, column in self.columns.chosen.items() if field in fields}
         columns |= {reading.column for reading in self.columns.minutes}
-        columns |= {at for at in range(len(self.names)) if any(self.columns.is_named(field, at) for field in fields)}
+        for field in fields:
+            columns.update(column for column in range(len(self.names)) if self.columns.is_named(field, column))
         damaged = []
         for column in sorted(columns):
             figures = [(row, cells[column]) for row, cells in zip(self._rows, self._cells, strict=True)]
@@ -242,33 +328,23 @@ class InvoiceTable:
     def read_lines(self) -> list[InvoiceLine]:
         """Return the lines that have an amount, or should have one."""
         lines = list[InvoiceLine]()
-        country = ""
-        section = ""
+        headings = _Headings()
         parsed = list(self._parse_rows())
-        for index, (row, line) in enumerate(parsed):
+        for index, (row, line) in enumerate(zip(self._rows, parsed, strict=True)):
             if id(row) in self._titles:
-                # The header is repeated on each page; a title above it begins something new.
-                section = self._heading_kind(self._titles[id(row)]) or (
-                    section if row.part.startswith("page") and not self._titles[id(row)] else ""
-                )
-                country = self._titles[id(row)] if _is_country(self._titles[id(row)]) else country
+                headings = self._headings_at_section(row, headings)
             if line is None:
-                if _is_country(row.text):
-                    country = row.text
-                elif len(row.text.split()) <= HEADING_WORDS_MAX and (
-                    self._heading_kind(row.text) or line_kinds.mentions_calls(row.text)
-                ):
-                    country = ""
-                    section = self._heading_kind(row.text)
-                continue
-            if _is_country(line.name) and _is_heading_with_total(
-                line, [below for _, below in parsed[index + 1 : index + 30]]
-            ):
-                country = line.name
+                headings = self._headings_after_text(row.text, headings)
+            elif _is_country(line.name) and _is_heading_with_total(line, parsed[index + 1 : index + COUNTRY_ROWS_MAX]):
+                headings = headings._replace(country=line.name)
                 lines.append(line._replace(kind=TOTAL))
-                continue
-            lines.append(line if line.kind else self._classify(line, self._cells[index], country, section))
-            section = "" if lines[-1].kind == TOTAL and not country else section
+            else:
+                classified = line if line.kind else self._classify(line, self._cells[index], headings)
+                lines.append(classified)
+                # A total ends what a heading began, unless it may be the total of only one country.
+                if classified.kind == TOTAL and not headings.country:
+                    headings = _Headings()
+
         if self.minutes is None and any(line.kind == CALLS and not line.is_doubtful for line in lines):
             # Beside lines that are clearly for calls, those that say nothing of calls probably are not.
             return [
@@ -277,17 +353,34 @@ class InvoiceTable:
             ]
         return lines
 
+    def _headings_at_section(self, first_row: Row, above: _Headings) -> _Headings:
+        """Return the headings that apply below a header."""
+        title = self._titles[id(first_row)]
+        # The header is repeated on each page; a title above it begins something new.
+        is_continued = first_row.part.startswith("page") and not title
+        kind = self._heading_kind(title) or (above.kind if is_continued else "")
+        return _Headings(country=title if _is_country(title) else above.country, kind=kind)
+
+    def _headings_after_text(self, text: str, above: _Headings) -> _Headings:
+        """Return the headings that apply below a row without an amount."""
+        if _is_country(text):
+            return above._replace(country=text)
+        kind = self._heading_kind(text)
+        is_heading = len(text.split()) <= HEADING_WORDS_MAX and (kind or line_kinds.mentions_calls(text))
+        return _Headings(kind=kind) if is_heading else above
+
     def _heading_kind(self, text: str) -> str:
+        """Return the kind that a heading gives to all lines below it; empty if some may be for outbound calls."""
         kind = line_kinds.kind_by_words(text) if len(text.split()) <= HEADING_WORDS_MAX and ":" not in text[:-1] else ""
         is_mixed = re.search(r"outbound|outgoing|\band\b|&", text, re.IGNORECASE)
         is_for_calls = kind == OTHER and line_kinds.mentions_calls(text)
         return kind if kind in {INBOUND, line_kinds.MESSAGES, OTHER} and not is_mixed and not is_for_calls else ""
 
-    def _parse_rows(self) -> Iterator[tuple[Row, InvoiceLine | None]]:
-        """Yield each row with its line, whose kind is still empty unless it is unreadable; None for text."""
+    def _parse_rows(self) -> Iterator[InvoiceLine | None]:
+        """Yield the line of each row, or None if it is only text. The kind is still empty, or ``UNREADABLE``."""
         amounts, rates, calls = (self._numbers(field) for field in ("amount", "rate", "calls"))
         seconds = self.minutes.seconds if self.minutes else [None] * len(self._rows)
-        heading = find_currency(self.names[self.columns.chosen["amount"]])
+        header_currency = find_currency(self.names[self.columns.chosen["amount"]])
         days = self._read_days()
         divisor = self._divisor
         country = ""
@@ -302,28 +395,35 @@ class InvoiceTable:
                 bool(seconds[index]) and not (cell or line_kinds.is_total(name) or _is_labelled_amount(row))
             )
             if amount is None and (not has_figures or find_dates(cell)):
-                yield row, None
+                yield None
                 continue
-            yield row, InvoiceLine(
+            prefixes = self._cell(index, "prefix")
+            party = self._cell(index, "number")
+            yield InvoiceLine(
                 number=row.number,
                 kind=UNREADABLE if amount is None else "",
                 name=name,
-                prefixes=prefixes if re.search("[0-9]", prefixes := self._cell(index, "prefix")) else "",
+                prefixes=prefixes if re.search("[0-9]", prefixes) else "",
                 calls=None if count is None else int(count),
                 seconds=seconds[index],
                 rate=None if rate is None else _to_units(rate * self.columns.rate_factor, RATE_PLACES),
                 amount=_to_units((amount or Decimal(0)) / divisor, CALL_PLACES),
-                currency=find_currency(self._cell(index, "currency") or cell) or heading,
+                currency=find_currency(self._cell(index, "currency") or cell) or header_currency,
                 days=days[index],
-                party=party if re.search("[0-9]", party := self._cell(index, "number")) else "",
+                party=party if re.search("[0-9]", party) else "",
                 part=row.part,
-            )  # fmt: skip
+            )
 
     def _line_name(self, index: int, country_above: str) -> tuple[str, str]:
-        """Return the name of a line with its country and network, which may be in other columns, and this country."""
+        """Return the full name of a line, and the country that the next line may inherit.
+
+        A name may be spread over columns: ``Mobile`` under Network and ``Germany`` under Country are Germany Mobile.
+        """
         name = self._cell(index, "destination")
         cells = self._cells[index]
-        name = (re.fullmatch("[A-Z]{2}", name) and country_of_code(name)) or name
+        if re.fullmatch("[A-Z]{2}", name):
+            # DE stands for Germany.
+            name = country_of_code(name) or name
         labels = [(self.names[column], cells[column]) for column in self.columns.labels]
         if not name:
             # The label of a total or a tax may stand in any column.
@@ -340,29 +440,34 @@ class InvoiceTable:
             for title, cell in labels
         ]
         # A country may be named only in the first of its lines.
-        country = next(filter(_is_country, countries), country_above if any(not cell for _, cell in labels) else "")
+        has_empty_label = any(not cell for _, cell in labels)
+        country = next(filter(_is_country, countries), country_above if has_empty_label else "")
+
         parsed = parse_destination_name(name)
         if not parsed.is_mobile:
-            name += next(
-                (
-                    f" {cell}"
-                    for _, cell in labels
-                    if parse_destination_name(cell).words == {MOBILE} and not parse_destination_name(cell).countries
-                ),
-                "",
-            )
-        is_other = line_kinds.is_total(name) or (country not in countries and not line_kinds.mentions_calls(name))
-        return (name if parsed.countries or is_other else f"{country} {name}".strip()), country
+            for _, cell in labels:
+                network = parse_destination_name(cell)
+                if network.words == {MOBILE} and not network.countries:
+                    name += f" {cell}"
+                    break
 
-    def _classify(self, line: InvoiceLine, cells: Sequence[str], country: str, section: str) -> InvoiceLine:
-        """Return a line with its kind. country, section: what the headings above it say."""
+        is_inherited = country not in countries
+        is_unrelated = line_kinds.is_total(name) or (is_inherited and not line_kinds.mentions_calls(name))
+        if parsed.countries or is_unrelated:
+            return name, country
+        return f"{country} {name}".strip(), country
+
+    def _classify(self, line: InvoiceLine, cells: Sequence[str], headings: _Headings) -> InvoiceLine:
+        """Return a line with its kind, by the order of precedence in the module's docstring."""
         if line_kinds.is_total(line.name):
             return line._replace(kind=TOTAL)
         text = " | ".join([line.name, *(cells[column] for column in self._labels)])
-        kind = self._kind_by_cells(cells) or self._kind_by_words(line, text, section)
+        kind = self._kind_by_cells(cells) or self._kind_by_words(line, text, headings.kind)
+
+        # Complete the name first, because the user's choices refer to it.
         is_usage = line.seconds or line.calls or line_kinds.mentions_calls(line.name)
-        if country and is_usage and not kind and not parse_destination_name(line.name).countries:
-            line = line._replace(name=f"{country} {line.name}".strip())
+        if headings.country and is_usage and not kind and not parse_destination_name(line.name).countries:
+            line = line._replace(name=f"{headings.country} {line.name}".strip())
         fee = self._as_fee(line, text)
         line = fee or line
         for texts, chosen in ((self._choices.exclude_lines, OTHER), (self._choices.include_lines, CALLS)):
@@ -375,6 +480,7 @@ class InvoiceTable:
         return line._replace(kind=kind, is_doubtful=is_doubtful)
 
     def _as_fee(self, line: InvoiceLine, text: str) -> InvoiceLine | None:
+        """Return a line as one for connection fees; None if it has a duration or names something else."""
         # A column of quantities is read as minutes, but counts calls in such a line.
         quantity, rest_s = divmod(line.seconds or 0, 60)
         if self._has_minutes(line) or rest_s or line_kinds.kind_by_words(text):
@@ -388,18 +494,21 @@ class InvoiceTable:
         is_other = any(cells[at] and not _TIME_UNIT.fullmatch(cells[at]) for at in self._units)
         return (line_kinds.kind_by_words(" ".join(cells)) or OTHER) if is_other else ""
 
-    def _kind_by_words(self, line: InvoiceLine, text: str, section: str) -> str:
-        """Return the kind that the words of a line state, if it is not outbound calls."""
-        kind = line_kinds.kind_by_words(line.name) or line_kinds.kind_by_words(text) or section
+    def _kind_by_words(self, line: InvoiceLine, text: str, heading_kind: str) -> str:
+        """Return the kind that the words of a line or its heading state, if it is not outbound calls."""
+        kind = line_kinds.kind_by_words(line.name) or line_kinds.kind_by_words(text) or heading_kind
         if kind in {INBOUND, line_kinds.MESSAGES}:
             return kind if kind != INBOUND or self._counts_outbound_only else ""
         # A department may be called Support: its minutes show that the line is for calls.
+        # Exactly one minute shows nothing, because it may be a quantity of 1.
         if self._has_minutes(line) and line.seconds != 60 and not line_kinds.mentions_calls(line.name):
             return ""
+        # "Italy local number" with a quantity of 10 is a rental.
         is_whole = not self._has_minutes(line) and (line.seconds or 0) % 60 == 0
         return kind or (OTHER if is_whole and line_kinds.names_numbers(text) else "")
 
     def _has_minutes(self, line: InvoiceLine) -> bool:
+        """Return whether a line has a duration that cannot be a quantity of something else."""
         return bool(line.seconds and self.minutes and not self.columns.is_quantity(self.minutes.column))
 
     def _kind_by_figures(self, line: InvoiceLine, text: str) -> tuple[str, bool]:
@@ -408,6 +517,7 @@ class InvoiceTable:
         has_calls = (
             line.calls and (line.seconds or self.minutes is None) and (line.calls > 1 or line.seconds or is_placed)
         )
+        # "Credit Germany" corrects the charge for calls there, whereas "Discount" belongs to no calls.
         if self._has_minutes(line) or has_calls or (is_placed and line.amount <= 0):
             return CALLS, False
         if line_kinds.mentions_credit(line.name):
@@ -416,13 +526,18 @@ class InvoiceTable:
             is_placed or line_kinds.mentions_calls(text) or (not line.name and bool(line.days or line.party))
         )
         if self.minutes is None and (line.calls or "calls" not in self.columns.chosen):
-            return CALLS if line.name or looks_like_calls else OTHER, not looks_like_calls
+            # A table such as "Destination,Amount" has no figure that could rule out calls.
+            kind = CALLS if line.name or looks_like_calls else OTHER
+            return kind, not looks_like_calls
         if not line.seconds:
+            # The table has minutes or numbers of calls, which this line lacks.
             return OTHER, looks_like_calls and bool(line.amount)
         # A quantity with decimals is one of minutes.
         is_whole = line.seconds % 60 == 0
-        is_calls = looks_like_calls or not is_whole
-        return CALLS if is_calls else OTHER, not is_calls and line.seconds > 60
+        if looks_like_calls or not is_whole:
+            return CALLS, False
+        # A quantity of 1, which was read as 60 s, is a single item. A larger one may still be minutes.
+        return OTHER, line.seconds > 60
 
     # -- days ----------------------------------------------------------------------------------------------------------
 
@@ -434,43 +549,53 @@ class InvoiceTable:
             [*find_dates(self._cell(at, "valid_from")), *find_dates(self._cell(at, "valid_to"))]
             for at in range(len(self._rows))
         ]
-        written = [one for row in dates for one in row]
-        orders = [
-            order
-            for order in ("day-first", "month-first", "year-first")
-            if all(order in one.readings for one in written)
-        ]
+        order = self._choose_date_order(list(chain.from_iterable(dates)))
+        days: list[tuple[date, date] | None] = []
+        for index, row_dates in enumerate(dates):
+            if row_dates:
+                days.append(_days_between(row_dates[0], row_dates[-1], order))
+            else:
+                # A day may be named only in the first of its lines.
+                is_continued = days and not self._cell(index, "valid_from") and "valid_to" not in self.columns.chosen
+                days.append(days[-1] if is_continued else None)
+
+        # The same day in all lines is the date of the invoice, unless the calls are all of about that day.
+        spans = {span for span in days if span}
+        is_one_date = len(spans) == 1 and all(first == last for first, last in spans)
+        is_invoice_date = is_one_date and (self._calls.end - self._calls.start).days > 3
+        return [None] * len(days) if is_invoice_date else days
+
+    def _choose_date_order(self, dates: Sequence[WrittenDate]) -> str:
+        """Return how to read dates such as 01.12.2026: as the user says, or so that most fall among our calls."""
+
+        def fits_all(order: str) -> bool:
+            return all(order in written.readings for written in dates)
+
+        def count_among_calls(order: str) -> int:
+            return sum(self._calls.overlap(written.readings[order]).total_seconds() > 0 for written in dates)
+
+        orders = list(filter(fits_all, ("day-first", "month-first", "year-first")))
         if not orders:
             raise InputError(
                 "the dates have inconsistent day and month order",
                 where=f"{self._where}, column {self.names[self.columns.chosen['valid_from']]}",
             )
-        order = (
-            self._choices.dates
-            if self._choices.dates in orders
-            else max(
-                orders,
-                key=lambda order: sum(self._calls.overlap(one.readings[order]).total_seconds() > 0 for one in written),
-            )
-        )
-        days: list[tuple[date, date] | None] = []
-        for index, row in enumerate(dates):
-            if not row:
-                # A day may be named only in the first of its lines.
-                days.append(
-                    days[-1]
-                    if days and not self._cell(index, "valid_from") and "valid_to" not in self.columns.chosen
-                    else None
-                )
-                continue
-            first = row[0].readings[order].days[0]
-            last = row[-1].readings[order].days[1]
-            is_whole_months = last > first and last.day == first.day == 1 and not row[-1].is_month
-            is_exclusive = is_whole_months or excludes_last_day(first, last, row[-1].time)
-            days.append((first, date.fromordinal(last.toordinal() - is_exclusive)) if first <= last else None)
-        is_one_date = len({span for span in days if span}) == 1 and all(span[0] == span[1] for span in days if span)
-        # The same day in all lines is the date of the invoice, unless the calls are all of that day.
-        return [None] * len(days) if is_one_date and (self._calls.end - self._calls.start).days > 3 else days
+        return self._choices.dates if self._choices.dates in orders else max(orders, key=count_among_calls)
+
+
+def _days_between(start: WrittenDate, end: WrittenDate, order: str) -> tuple[date, date] | None:
+    """Return the first and the last day that two dates include; None if they are reversed.
+
+    The end may be exclusive: from 2026-11-02 00:00:00 to 2026-11-09 00:00:00, the last day is the 8th.
+    """
+    first, _ = start.readings[order].days
+    _, last = end.readings[order].days
+    if first > last:
+        return None
+    is_whole_months = last > first and last.day == first.day == 1 and not end.is_month
+    if is_whole_months or excludes_last_day(first, last, end.time):
+        return first, date.fromordinal(last.toordinal() - 1)
+    return first, last
 
 
 def _is_labelled_amount(row: Row) -> bool:
@@ -497,10 +622,12 @@ def _is_heading_with_total(line: InvoiceLine, below: Sequence[InvoiceLine | None
         ):
             break
         parts.append(other.amount)
-        if line.rate is None and abs(sum(parts) - line.amount) <= 50 * len(parts) * (len(parts) > 1) and line.amount:
+        tolerance = HALF_CENT * len(parts) if len(parts) > 1 else 0
+        if line.rate is None and line.amount and abs(sum(parts) - line.amount) <= tolerance:
             return True
     return False
 
 
 def _to_units(value: Decimal, decimals: int) -> int:
+    """Return a value as a whole number of 10^-decimals, rounded half up."""
     return int(value.scaleb(decimals).quantize(Decimal(1), ROUND_HALF_UP))

@@ -1,4 +1,42 @@
-"""Compares the lines of an invoice with our rated calls, for one way of reading the files."""
+"""Compares the lines of a supplier's invoice with what our calls should cost, for one way of reading the files.
+
+Files can often be read in several ways. ``invoice_check`` therefore makes a ``LineCheck`` for each set of choices that
+it wants to try, and compares the results.
+
+Terms:
+
+- The *rate deck* is the supplier's price list, by *destination*, such as Germany Mobile. To *rate* a call is to price
+  it by the deck, after rounding its duration up to the deck's *increment*. That gives its *billed* seconds.
+- A *side* is a file of calls: ``ours``, or the supplier's, ``theirs``, which is optional.
+- A *group* (``LineGroup``) is some lines with the calls that they charge for. It may lack either.
+- A *reason* is a cause of a group's difference, with the amount that it explains.
+- A *guess* is a choice between readings that the user did not make. It can make the result provisional.
+
+The constructor rates the calls, and ``_pair_lines`` then takes these steps:
+
+1. Read the invoice's lines, and keep those for calls in the deck's currency.
+2. Choose the invoice's period and time zone, and leave out the calls outside it.
+3. Group the lines with their calls. If the calls show that a column was misread, read and group the lines again.
+4. Add up both, and find the invoice's *style*: how the supplier rounds.
+
+``explain`` then finds the reasons. With the supplier's calls, it does so in two parts: between the invoice and their
+calls, and between their calls and ours.
+
+Example. We made ten calls of 90 s to Germany, at 0.30 a minute by the second, which is 4.50. The invoice has ten calls,
+20 minutes and 6.00. Rounding each call up to whole minutes gives just that, so 1.50 has the reason "rounding rule".
+
+Invariants:
+
+- A group's reasons add up to its difference.
+- The results of ``explain`` add up to ``amount`` and ``amount_ours``. A last entry has what rounding leaves over.
+- Amounts are integers in 10^-4 of the currency, and are never converted to another currency.
+
+Tests:
+
+- tests/ledgerd/file_checks/invoices/test_invoice_check.py has the reasons, including the example.
+- tests/ledgerd/file_checks/invoices/test_firm_verdicts.py has currencies, and lines that contradict themselves.
+- tests/ledgerd/file_checks/invoices/test_generated_invoices.py checks the sums on random invoices.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +55,7 @@ from ledgerd.base.tables.table_file import Files
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles, rate_calls
 from ledgerd.file_checks.calls.comparison import Comparison
 from ledgerd.file_checks.invoices.call_sums import CallGroup, day_sql, sum_calls
-from ledgerd.file_checks.invoices.columns import join_names
+from ledgerd.file_checks.invoices.columns import MinutesReading, join_names
 from ledgerd.file_checks.invoices.document import Document
 from ledgerd.file_checks.invoices.electronic.documents import ElectronicDocuments, ElectronicInvoiceFile
 from ledgerd.file_checks.invoices.explanation import (
@@ -54,7 +92,12 @@ BETTER_FIT_FACTOR: Final = 3
 """Another reading of the invoice's durations replaces the likeliest one if it is this many times closer."""
 ROUNDING_S_MAX: Final = 60
 """Billing increments add at most this to a call."""
+MINUTES_GAP_MAX: Final = 0.7
+"""Figures that differ from the calls' minutes by this share or more are probably not durations."""
+COUNT_FACTOR_MAX: Final = 1.5
+"""Figures that differ from the number of calls by more than this factor are probably not counts of calls."""
 _DOLLARS: Final = frozenset({"AUD", "CAD", "NZD", "SGD", "HKD", "MXN"})
+"""These currencies are also written with ``$``, which is otherwise read as USD."""
 
 CALL_REASONS: Final = {
     "only_theirs": ("calls you do not have", "{} that only the supplier recorded"),
@@ -66,6 +109,7 @@ CALL_REASONS: Final = {
     "origin": ("origin", "{} with a different caller origin in the supplier's records"),
     "matched": ("talk", "durations that differ within the tolerance"),
 }
+"""The kind and the text of the reason for each outcome of matching a call. ``{}`` stands for the number of calls."""
 
 
 class InvoiceFiles(NamedTuple):
@@ -83,14 +127,14 @@ class CheckedLines(NamedTuple):
     """Lines of an invoice, compared with our calls. Amounts are in 10^-4 of the currency."""
 
     lines: tuple[InvoiceLine, ...]
-    """Empty: calls that are not on the invoice, or the difference that rounding the lines leaves."""
+    """This is empty for calls that are not on the invoice, and for the difference that rounding leaves."""
     name: str
     calls: int | None
     """Number of calls on the invoice; None if it has no such number."""
     calls_ours: int
     seconds: int | None
     seconds_ours: int
-    """Billed seconds by the rate deck."""
+    """The duration of our calls, after each was rounded up as the rate deck says."""
     amount: int
     amount_ours: int
     reasons: tuple[Reason, ...]
@@ -109,7 +153,7 @@ class LineCheck:
 
     Attributes:
         files: our rated calls, or the comparison of both carriers' calls.
-        period: first and last day of the calls that are compared; None: all calls.
+        period: the first and last day of the calls that are compared, or None if all are.
         zone: the time zone of the invoice's days.
         invoice_lines: all lines of the invoice.
         pairs: the totals of each group of lines, and of its calls.
@@ -126,6 +170,7 @@ class LineCheck:
             else rate_calls(inputs.ours, inputs.decks, choices, countries=inputs.countries)
         )
         self._base = "theirs" if inputs.theirs else "ours"
+        """The side with which the lines are compared. The supplier's calls are what the invoice was made from."""
         try:
             self._pair_lines(inputs.invoice)
         except BaseException:
@@ -133,8 +178,11 @@ class LineCheck:
             raise
 
     def _pair_lines(self, document: Document | ElectronicDocuments) -> None:
+        """Take the four steps that the module's docstring lists, and set the attributes."""
         files = self.files
         our_file = self.files.sides["ours"].sheet.name
+
+        # 1. Read the lines. Our calls, summed by the hour, show what ambiguous dates on the invoice mean.
         rows = files.db.execute(f"""SELECT answer_ms // {HOUR_MS} * {HOUR_MS}, count(*), sum(coalesce(billed, seconds)),
             coalesce(sum(price), 0) FROM ours_price JOIN ours USING (row) GROUP BY 1 ORDER BY 1""").fetchall()
         if not rows:
@@ -148,6 +196,8 @@ class LineCheck:
         # Only the columns of a table can be misread.
         self._table = self.invoice.table if isinstance(self.invoice, InvoiceFile) else None
         lines = self._read_lines(document.name)
+
+        # 2. Keep only the calls of the invoice's period.
         period, self.zone, self._period_guesses = choose_period(
             self.invoice.text_lines(), lines, hours, self.choices, currency=self.currency
         )
@@ -159,12 +209,21 @@ class LineCheck:
         if self.days[0] is None:
             hint = OTHER_PERIOD_HINT
             raise InputError("no calls in the invoice period", our_file, period, span_of(hours), hint)
+
+        # 3. Group the lines with their calls.
         calls = sum_calls(files, lines, self.zone, document.name)
         self._listed = self._read_listed_prices()
         destinations = list(filter(None, self._listed))
         self._groups, self._fee_groups = group_usage_and_fees(lines, calls, destinations)
-        if self._table and self._drop_unlikely_counts(self._table) | self._choose_minutes(self._table, calls):
-            self._groups, self._fee_groups = group_usage_and_fees(self._read_lines(document.name), calls, destinations)
+        if self._table:
+            # The order matters: a column that does not count calls becomes a candidate for the minutes.
+            has_dropped_counts = self._drop_unlikely_counts(self._table)
+            has_changed_minutes = self._choose_minutes(self._table, calls)
+            if has_dropped_counts or has_changed_minutes:
+                lines = self._read_lines(document.name)
+                self._groups, self._fee_groups = group_usage_and_fees(lines, calls, destinations)
+
+        # 4. Add up the lines and the calls.
         self.pairs = [(LineSums.from_lines(usage_lines(group.lines)), group.sums(self._base)) for group in self._groups]
         invoiced_pairs = [(billed, ours) for billed, ours in self.pairs if billed.lines]
         self.style: InvoiceStyle = find_style(invoiced_pairs, Fraction(self.invoice.step_s), self.invoice.places)
@@ -178,6 +237,8 @@ class LineCheck:
         wanted = self.files.price_list.currency
         if wanted in _DOLLARS and self._table and not any("US" in name for name in self._table.names):
             lines = [line._replace(currency=wanted) if line.currency == "USD" else line for line in lines]
+
+        # The lines for calls decide the invoice's currency. Other lines count only if those name none.
         named = sorted({line.currency for line in lines if line.kind == CALLS and line.currency})
         named = named or sorted({line.currency for line in lines if line.currency})[:1]
         if wanted and named and wanted not in named:
@@ -202,28 +263,31 @@ class LineCheck:
         return [line for line in self.invoice_lines if line.kind == CALLS]
 
     def _choose_minutes(self, table: InvoiceTable, calls: Sequence[CallGroup]) -> bool:
-        """Choose the reading of the invoice's durations that agrees with the calls; return whether it changed."""
+        """Choose the reading of the invoice's durations that agrees with the calls; return whether it changed.
+
+        On an invoice without rates, only the calls show whether 15 under ``Usage`` is minutes, seconds or hours.
+        """
         readings = table.columns.minutes
         first = table.minutes
         if first is None or (len(readings) == 1 and first.is_certain):
             return False
-        paired = [(group, group.sums(self._base)) for group in self._groups if group.lines and group.calls]
-        gaps = []
-        for reading in readings:
-            seconds = table.seconds_by_row(reading)
-            invoiced = [sum(seconds.get((line.part, line.number), 0.0) for line in group.lines) for group, _ in paired]
-            gap = sum(abs(total - sums.billed) for total, (_, sums) in zip(invoiced, paired, strict=True))
-            gaps.append(float(gap / max(sum(invoiced), sum(sums.billed for _, sums in paired), 1)))
-        best = min(gaps)
-        chosen = readings[gaps.index(best)] if best * BETTER_FIT_FACTOR < gaps[0] else first
+        paired = [group for group in self._groups if group.lines and group.calls]
+        call_sums = [group.sums(self._base) for group in paired]
+        billed_seconds = [sums.billed for sums in call_sums]
+        gaps = [_relative_gap(table, reading, paired, billed_seconds) for reading in readings]
+        smallest_gap = min(gaps)
+        is_another_much_closer = smallest_gap * BETTER_FIT_FACTOR < gaps[0]
+        chosen = readings[gaps.index(smallest_gap)] if is_another_much_closer else first
+
         is_trusted = chosen.is_certain or (
             table.columns.is_named("talk", chosen.column) and not table.columns.is_quantity(chosen.column)
         )
-        # Figures that are nowhere near our minutes are probably something else.
-        table.minutes = chosen if is_trusted or gaps[readings.index(chosen)] < 0.7 or not calls else None
-        if table.minutes and (seconds_ours := sum(sums.seconds for _, sums in paired)):
+        may_be_minutes = is_trusted or gaps[readings.index(chosen)] < MINUTES_GAP_MAX or not calls
+        table.minutes = chosen if may_be_minutes else None
+        if table.minutes and (seconds_ours := sum(sums.seconds for sums in call_sums)):
             # If the supplier rounds up more than the deck says, its actual minutes are closer to ours than the billed.
-            share = ROUNDING_S_MAX * sum(sums.calls for _, sums in paired) / seconds_ours
+            # The billed ones give the amounts, so prefer a column that is longer by no more than rounding can add.
+            share = ROUNDING_S_MAX * sum(sums.calls for sums in call_sums) / seconds_ours
             table.minutes = table.columns.find_rounded_up(chosen, readings, share) or chosen
         return table.minutes is not first
 
@@ -235,7 +299,7 @@ class LineCheck:
         paired = [group for group in self._groups if group.lines and group.calls]
         invoiced = sum(line.calls or 0 for group in paired for line in group.lines)
         ours = sum(group.sums(self._base).calls for group in paired)
-        if ours / 1.5 <= invoiced <= ours * 1.5:
+        if ours / COUNT_FACTOR_MAX <= invoiced <= ours * COUNT_FACTOR_MAX:
             return False
         columns.drop_calls()
         return True
@@ -245,10 +309,13 @@ class LineCheck:
         price = "[rate::VARCHAR, condition, minimum_s::VARCHAR, increment_s::VARCHAR]"
         rows = self.files.db.execute(f"""SELECT destination, list(DISTINCT {price})[:{LISTED_PRICES_MAX}]
             FROM price_list WHERE rate IS NOT NULL GROUP BY destination""").fetchall()
-        return {
-            name: [ListedPrice(int(rate), condition, int(least), int(step)) for rate, condition, least, step in prices]
-            for name, prices in rows
-        }
+        listed = {}
+        for destination, prices in rows:
+            listed[destination] = [
+                ListedPrice(int(rate), condition, int(minimum_s), int(increment_s))
+                for rate, condition, minimum_s, increment_s in prices
+            ]
+        return listed
 
     def guesses(self) -> list[Guess]:
         """Return the choices between plausible readings that were made, in any of the files."""
@@ -262,20 +329,22 @@ class LineCheck:
         ]
 
     def _inconsistent_line_guesses(self) -> list[Guess]:
-        """Return a doubt about lines whose amount is not minutes times rate, even with the deck's fees."""
+        """Return a doubt about lines whose amount is not minutes times rate, even with the deck's fees.
+
+        If 60 minutes at 0.10 are charged as 7.00, either the supplier miscalculated or we misread a column.
+        """
         # In an electronic invoice, nothing can be misread: the line's difference is the supplier's.
         if self._table is None or "amount" in self.choices.invoice_columns:
             return []
-        numbers = [
-            str(line.number)
-            for group in self._groups
-            if (lines := [line for line in group.lines if not is_consistent(line, self.style)])
-            and (not group.calls or any(why.kind == "sum" for why in self._explain_group(group, self._listed).reasons))
-            for line in lines
-        ]
+        numbers = list[str]()
+        for group in self._groups:
+            inconsistent = [line for line in group.lines if not is_consistent(line, self.style)]
+            if inconsistent and (not group.calls or self._has_wrong_sum(group)):
+                numbers += [str(line.number) for line in inconsistent]
         if not numbers:
             return []
-        where = f"line{'s' * (len(numbers) > 1)} {shorten_list(numbers, ', ')}"
+        noun = "lines" if len(numbers) > 1 else "line"
+        where = f"{noun} {shorten_list(numbers, ', ')}"
         reading = f"{self.invoice.name}, {where}: the amount does not equal the minutes times the rate"
         terms = self._table.columns.amount_terms()
         amount = join_names(terms) if len(terms) > 1 else self._table.names[self._table.columns.chosen["amount"]]
@@ -287,17 +356,27 @@ class LineCheck:
         )
         return [Guess(LINE_ARITHMETIC, reading, confirm={"invoice_columns": {"amount": amount}}, advice=advice)]
 
+    def _has_wrong_sum(self, group: LineGroup) -> bool:
+        """Return whether a part of a group's difference can only be put down to the supplier's arithmetic."""
+        return any(reason.kind == "sum" for reason in self._explain_group(group, self._listed).reasons)
+
     def _unplaced_line_guesses(self) -> list[Guess]:
-        """Return a doubt about lines that name neither a country nor a destination of the deck, and have no calls."""
+        """Return a doubt about lines that name neither a country nor a destination of the deck, and have no calls.
+
+        ``Bejövő hívások`` has minutes like any destination, but is Hungarian for inbound calls.
+        """
         included = [text.lower() for text in self.choices.include_lines]
-        labels = dict.fromkeys(
-            line.label
-            for group in self._groups
-            if not (group.is_listed or group.calls)
-            for line in group.lines
-            if line.amount and line.name and not (line.is_doubtful or parse_destination_name(line.name).countries)
-        )
-        names = tuple(label for label in labels if not any(text in label.lower() for text in included))[:NAMED_MAX]
+        labels = []
+        for group in self._groups:
+            if group.is_listed or group.calls:
+                continue
+            for line in group.lines:
+                # ``InvoiceFile`` already asks about doubtful lines.
+                is_named_charge = line.amount and line.name and not line.is_doubtful
+                is_unplaced = is_named_charge and not parse_destination_name(line.name).countries
+                if is_unplaced and not any(text in line.label.lower() for text in included):
+                    labels.append(line.label)
+        names = tuple(dict.fromkeys(labels))[:NAMED_MAX]
         if not names:
             return []
         named = ", ".join(f'"{name}"' for name in names)
@@ -315,12 +394,15 @@ class LineCheck:
         """Return each group of lines with the reasons for its difference, the largest first."""
         checked = [self._explain_group(group, self._listed) for group in self._groups]
         checked += map(self._explain_fee_group, self._fee_groups)
-        checked = sorted((one for one in checked if one.lines or one.calls_ours), key=lambda one: -abs(one.difference))
-        amount = self.amount - sum(one.amount for one in checked)
-        amount_ours = self.amount_ours - sum(one.amount_ours for one in checked)
+        checked = [group for group in checked if group.lines or group.calls_ours]
+        checked.sort(key=lambda group: -abs(group.difference))
+
+        # Add what the rounded groups leave of the totals.
+        amount = self.amount - sum(group.amount for group in checked)
+        amount_ours = self.amount_ours - sum(group.amount_ours for group in checked)
         if amount or amount_ours:
-            reasons = (
-                Reason("rounding", amount - amount_ours, "the total and the individual lines are rounded separately"),
+            reason = Reason(
+                "rounding", amount - amount_ours, "the total and the individual lines are rounded separately"
             )
             checked.append(
                 CheckedLines(
@@ -332,40 +414,40 @@ class LineCheck:
                     seconds_ours=0,
                     amount=amount,
                     amount_ours=amount_ours,
-                    reasons=reasons * (amount != amount_ours),
+                    reasons=(reason,) if amount != amount_ours else (),
                 )
             )
         return checked
 
     def _explain_group(self, group: LineGroup, listed: Mapping[str, list[ListedPrice]]) -> CheckedLines:
+        """Return a group's totals, and the reasons why its lines differ from what our calls cost."""
         lines = group.lines
         places = self.style.decimals
         ours = group.sums("ours")
-        known = group.sums(self._base)
+        base = group.sums(self._base)
         destinations = shorten_list(sorted({call.destination for call in group.calls}), ", ")
         labels = dict.fromkeys(
             f"{line.label}: {destinations}" if line.prefixes and not line.name and destinations else line.label
             for line in lines
         )
-        amount, price = (round_amount(units, places) for units in (sum(line.amount for line in lines), ours.price))
+        amount = round_amount(sum(line.amount for line in lines), places)
+        price = round_amount(ours.price, places)
+
         if not lines:
-            reasons = [
-                Reason(
-                    "not on the invoice",
-                    -known.price,
-                    f"{format_count(known.calls, 'call')} not on the invoice",
-                )
-            ]
+            text = f"{format_count(base.calls, 'call')} not on the invoice"
+            reasons = [Reason("not on the invoice", -base.price, text)]
         elif not group.is_listed and any(line.name for line in lines):
             reasons = [Reason("no price", amount, "the rate deck has no destination with this name")]
         elif group.by_rate:
+            # A price increase that was applied early moves minutes from the old rate's line to the new one's. That is a
+            # difference in price, and not extra calls on one line and missing ones on the other.
             reasons, calls = find_moved_minutes(group.by_rate)
             for part, sums in zip(group.by_rate, calls, strict=True):
                 reasons += explain_lines(
                     part.lines, sums, _prices_of(part if part.calls else group, listed), self.style
                 )
         else:
-            reasons = explain_lines(lines, known, _prices_of(group, listed), self.style)
+            reasons = explain_lines(lines, base, _prices_of(group, listed), self.style)
         if self._base == "theirs":
             reasons += _explain_calls(group)
         return CheckedLines(
@@ -408,19 +490,34 @@ class LineCheck:
         self.files.close()
 
 
+def _relative_gap(
+    table: InvoiceTable, reading: MinutesReading, groups: Sequence[LineGroup], billed_seconds: Sequence[int]
+) -> float:
+    """Return how far a reading's durations are from each group's billed seconds, as a share of the larger total."""
+    seconds_by_row = table.seconds_by_row(reading)
+
+    def seconds_of(group: LineGroup) -> float:
+        return sum(seconds_by_row.get((line.part, line.number), 0.0) for line in group.lines)
+
+    invoiced_seconds = list(map(seconds_of, groups))
+    gap = sum(abs(invoiced - billed) for invoiced, billed in zip(invoiced_seconds, billed_seconds, strict=True))
+    return float(gap / max(sum(invoiced_seconds), sum(billed_seconds), 1))
+
+
 def _prices_of(group: LineGroup, listed: Mapping[str, list[ListedPrice]]) -> list[ListedPrice]:
     """Return the prices that the calls of a group may have."""
     rates: defaultdict[str, set[int]] = defaultdict(set)
     for call in group.calls:
         rates[call.destination].update(() if call.rate is None else (call.rate,))
-    # Without a name, the deck's other prices cannot be told from those of other destinations.
-    return [
-        price
-        for name, own in rates.items()
-        for price in listed.get(name)
-        or [price for price in listed.get("", ()) if price.rate in own]
-        or [ListedPrice(rate, "", 1, 1) for rate in own]
-    ]
+    prices = list[ListedPrice]()
+    for destination, used_rates in rates.items():
+        if named := listed.get(destination):
+            prices += named
+        else:
+            # Without a name, the deck's other prices cannot be told from those of other destinations.
+            unnamed = [price for price in listed.get("", ()) if price.rate in used_rates]
+            prices += unnamed or [ListedPrice(rate, condition="", minimum_s=1, increment_s=1) for rate in used_rates]
+    return prices
 
 
 def _explain_calls(group: LineGroup) -> list[Reason]:
@@ -431,11 +528,8 @@ def _explain_calls(group: LineGroup) -> list[Reason]:
         theirs = group.sums("theirs", outcome)
         if theirs.price != ours.price:
             kind, text = CALL_REASONS.get(outcome, ("unexplained", "{} recorded differently in the two files"))
-            reasons.append(
-                Reason(
-                    kind, theirs.price - ours.price, text.format(format_count(max(ours.calls, theirs.calls), "call"))
-                )
-            )
+            calls = format_count(max(ours.calls, theirs.calls), "call")
+            reasons.append(Reason(kind, theirs.price - ours.price, text.format(calls)))
     return reasons
 
 
