@@ -1,6 +1,42 @@
-"""Opens one carrier's call file, decides how to read it, and provides the SQL for each field of a call.
+"""Opens one carrier's file of calls, decides how to read it, and provides the SQL for a call's times and duration.
 
-``column_roles`` and ``talk_sources`` decide what the file alone shows. ``column_choice`` then compares both files.
+Such files have no standard for their columns, dates, units or numbers. ``CallFile`` holds all these decisions for one
+file. They are made in Python, mostly from a sample, and ``call_table`` then loads every row with SQL.
+
+Terms:
+
+- A *field* is what a column means, such as ``answer`` or ``called``; ``column_roles`` explains them.
+- The *talk time* runs from answer to end, and is what is charged for. A *talk source* is one way to obtain it.
+- A *switch* is the equipment that wrote the file. A *profile* declares the layout of a known switch, so that its
+  columns are not guessed. The file of a known *platform* is first turned into a table by an *adapter*.
+- A *date order* says whether 10/12/26 begins with the day, the month or the year.
+- A ``Guess`` reports a choice between readings. With *evidence*, it is settled. Otherwise, its alternatives are priced,
+  and the user is asked if they matter. Its ``confirm`` has the options that accept the choice.
+
+A file goes through these steps:
+
+1. The constructor decides what the file alone shows: the columns, then the date order, then the talk sources.
+2. If there is a second file, ``column_choice`` may revise these decisions, and notes why in ``evidence``.
+3. ``choose_numbering`` decides how the numbers were dialled.
+4. ``time_sql`` and ``talk_sql`` give the expressions with which the rows are loaded.
+5. ``guesses`` and ``reading`` report what was decided.
+
+Example. Under ``connect,end,called,seconds``, every call ends 30 s after it connects, but half have 0 seconds. The two
+times are the first talk source, so all calls last 30 s. But some platforms write a connect time for failed calls too,
+so ``guesses`` offers the column ``seconds`` instead.
+
+Invariants:
+
+- The file has a called number, a time and a talk source, or the constructor raises.
+- The first of ``talk_sources`` and of ``date_orders`` is in use. Change the date order only with ``use_date_order``,
+  which also discards the cached SQL.
+- ``columns`` is the same dictionary as ``roles.chosen``, so a change to either is seen in both.
+
+Tests:
+
+- tests/ledgerd/file_checks/calls/test_call_file_formats.py has formats, and the errors for unusable files.
+- tests/ledgerd/file_checks/calls/test_guesses.py has the guesses, including the example.
+- tests/ledgerd/file_checks/exports/test_switches.py has the profiles.
 """
 
 from __future__ import annotations
@@ -45,6 +81,7 @@ FULL_MINUTES_MIN: Final = 5
 CONSECUTIVE_DAYS_MIN: Final = 3
 """So many different dates within a month or two show the order of day and month."""
 BILLING_DAYS_MAX: Final = 62
+"""The calls of one file are expected to lie within this many days."""
 ALTERNATIVES_MAX: Final = 5
 LABELS: Final = {
     "start": "start", "answer": "answer", "end": "end", "called": "called number", "lrn": "LRN", "caller": "caller",
@@ -59,6 +96,11 @@ class CallFile:
     Attributes:
         name: ``ours`` or ``theirs``.
         file: the file's name, for messages.
+        choices: the user's options for the whole check.
+        own: the options for this file alone, with those that its profile or adapter adds.
+        sheet: the file as a table of text.
+        sample: its first rows, by column.
+        columns: the column of each field that has one.
         switch: the profile with which it is read, if any.
         offered_switch: a profile that it fits, but that the user's choices rule out.
         roles: its columns by field.
@@ -66,6 +108,8 @@ class CallFile:
         date_orders: for dates such as 10/12/26, the days in each possible order; the first one is used.
         evidence: what the other file has shown, by ``called``, ``talk`` and ``dates``.
         numbering: how the called numbers were dialled.
+        callers_plan: how the callers' numbers are read.
+        callers_country: the calling code of most callers, or empty if it is unknown.
     """
 
     def __init__(self, db: DuckDBPyConnection, name: str, files: Files, folder: Path, choices: Choices) -> None:
@@ -80,6 +124,8 @@ class CallFile:
         self.file = Path(self.sheet.name).name
         self.sample = Sample(db, self.sheet, f"{name}_head")
         self.own = self.switch.apply(self.own, self.sample.columns) if self.switch else self.own
+
+        # Assign the columns.
         named = self._find_named_columns()
         if not self.sample.size:
             raise InputError(NO_CALLS, where=self.sheet.name, expected="rows below the header")
@@ -89,24 +135,35 @@ class CallFile:
         self.evidence: dict[str, str] = {}
         self._time_sql: dict[str, str] = {}
         self._numbers: dict[Column, list[str]] = {}
+
+        # The dates come before the durations, which are compared with the times.
         self.date_orders = self._find_date_orders()
         self.use_date_order(next(iter(self.date_orders), ""))
-        spans = spans_ms(self.roles) if self.switch else []
-        self.talk_sources = find_talk_sources(
-            self.roles, self.own.duration_unit, is_given="talk" in self.own.columns, is_by_minute=self.is_by_minute
-        )
-        if not self.talk_sources and self.switch and {"answer", "end"} <= self.columns.keys():
-            # Some switches leave the duration empty for unanswered calls, and a file may have no others.
-            self.talk_sources = [TalkSource(begun="answer", evidence="the file contains answer and end times")]
-        if self.switch is None:
-            refuse_transactions(self.sheet.name, self.roles, self.talk_sources)
-        if not self.talk_sources:
-            raise self._missing("no duration or end time column found", "talk")
-        if self.switch and (talk := self.talk_sources[0]).column is not None:
-            self.switch.check_durations(self.sheet.name, talk.column.name, spans, talk.durations_ms)
+        self.talk_sources = self._find_talk_sources()
+
+        # Until ``choose_numbering`` is called, numbers are read as written.
         self.numbering = Numbering(DialPlan())
         self.callers_plan = DialPlan()
         self.callers_country = ""
+
+    def _find_talk_sources(self) -> list[TalkSource]:
+        """Return at least one talk source, the most likely first. Raises ConfigError if none is usable."""
+        # Measure these first, because ``find_talk_sources`` may discard an end that contradicts the durations.
+        spans = spans_ms(self.roles) if self.switch else []
+        sources = find_talk_sources(
+            self.roles, self.own.duration_unit, is_given="talk" in self.own.columns, is_by_minute=self.is_by_minute
+        )
+        if not sources and self.switch and {"answer", "end"} <= self.columns.keys():
+            # Some switches leave the duration empty for unanswered calls, and a file may have no others.
+            sources = [TalkSource(begun="answer", evidence="the file contains answer and end times")]
+        if self.switch is None:
+            # A log with one row for a call's set-up (INVITE) and one for its hang-up (BYE) would give two calls of 0 s.
+            refuse_transactions(self.sheet.name, self.roles, sources)
+        if not sources:
+            raise self._missing("no duration or end time column found", "talk")
+        if self.switch and (talk := sources[0]).column is not None:
+            self.switch.check_durations(self.sheet.name, talk.column.name, spans, talk.durations_ms)
+        return sources
 
     @property
     def is_from_platform(self) -> bool:
@@ -145,7 +202,8 @@ class CallFile:
         if "called" not in self.columns:
             raise self._missing("no called number column found", "called")
         for field in CALL_TIMES:
-            if field in self.own.columns and field not in self.columns and (cells := self.roles.named(field)[0].filled):
+            is_given_but_unfit = field in self.own.columns and field not in self.columns
+            if is_given_but_unfit and (cells := self.roles.named(field)[0].filled):
                 where = f"{self.sheet.name}, column {self.own.columns[field]}"
                 raise InputError("invalid time", where=where, expected="e.g. 2026-12-10 10:00:00", actual=cells[0])
         if not any(field in self.columns and self.columns[field].is_time for field in CALL_TIMES):
@@ -155,14 +213,15 @@ class CallFile:
 
     @property
     def _main_time(self) -> Column:
+        """The column that dates a call: its start, or else its answer, or else its end."""
         return next(self.columns[field] for field in CALL_TIMES if field in self.columns)
 
     @cached_property
     def is_by_minute(self) -> bool:
         """Return whether the file has the times of its calls only in whole minutes."""
         moments = self._main_time.moments()
-        is_plenty = len(moments) >= FULL_MINUTES_MIN or all(moment.step_ms >= MINUTE_MS for moment in moments)
-        return is_plenty and all(moment.ms % MINUTE_MS == 0 for moment in moments)
+        rules_out_chance = len(moments) >= FULL_MINUTES_MIN or all(moment.step_ms >= MINUTE_MS for moment in moments)
+        return rules_out_chance and all(moment.ms % MINUTE_MS == 0 for moment in moments)
 
     @property
     def is_zoned(self) -> bool:
@@ -176,13 +235,15 @@ class CallFile:
         return self.switch is not None and self.switch.minutes_west is not None and not self.own.timezone
 
     def _find_date_orders(self) -> dict[str, list[date]]:
+        """Return the file's days in each possible date order. The order that keeps them closest together is first."""
         column = self._main_time
         orders = find_date_orders(column.time_cells[:FIRST_CELLS], self.own.dates)
         if orders:
             # The first twelve days of a month do not show whether the month comes first: look at all days.
             dates = self.sample.distinct(f"regexp_extract({column.sql}, '{NUMERIC_DATE}')")
             orders = find_date_orders((text.strip(" T,") for text in dates), self.own.dates) or orders
-        return dict(sorted(orders.items(), key=lambda order: max(order[1]) - min(order[1])))
+        closest_first = sorted(orders, key=lambda order: _spread_days(orders[order]))
+        return {order: orders[order] for order in closest_first}
 
     def use_date_order(self, order: str) -> None:
         """Read dates such as 10/12/26 in one of ``date_orders``."""
@@ -202,15 +263,24 @@ class CallFile:
             zone = "UTC" if is_named_utc(column) else self.own.timezone
             time = time_column_sql(column.sql, column.time_cells, self.sample.distinct, column.date_order, zone)
             if self.switch and self.uses_stated_zone and not any(moment.is_zoned for moment in column.moments()):
+                # Local time plus the minutes west of Greenwich is UTC. A row without them uses the file's value.
                 west = self.sample.columns[self.sheet.names.index(ZONE_COLUMN)].sql
                 time = f"({time} + coalesce(CAST({west} AS BIGINT), {self.switch.minutes_west}) * {MINUTE_MS})"
             self._time_sql[field] = time
         return self._time_sql[field]
 
     def learn_other_time_formats(self) -> bool:
-        """Look for times in formats that the first rows do not have; return whether there are any."""
+        """Look for times in formats that the first rows do not have; return whether there are any.
+
+        Hundreds of rows like ``2026-11-10 10:00:00`` may be followed by ``11/13/2026 10:00:00 AM``. If so, ``time_sql``
+        reads both from now on, and the caller has to load the file again.
+        """
+        if self.sample.is_whole:
+            return False
         has_any = False
-        for field in (field for field in CALL_TIMES if field in self.columns and not self.sample.is_whole):
+        for field in CALL_TIMES:
+            if field not in self.columns:
+                continue
             column = self.columns[field]
             unread = self.sample.distinct(f"CASE WHEN ({self.time_sql(field)}) IS NULL THEN {column.sql} END", 100)
             orders = find_date_orders(unread, self.own.dates)
@@ -239,7 +309,10 @@ class CallFile:
     # -- durations and numbers ---------------------------------------------------------------------------------------
 
     def talk_sql(self, source: TalkSource, *, is_whole_file: bool = False) -> str:
-        """Return the SQL of a source's milliseconds. is_whole_file: for any row, not only those like the first."""
+        """Return the SQL of a source's talk time in milliseconds.
+
+        With ``is_whole_file``, durations such as ``5m 3s`` are collected from all rows, and not only from the sample.
+        """
         if source.column is None or source.format is None:
             return f"({self.time_sql('end')}) - ({self.time_sql(source.begun)})"
         text = f"trim({source.column.sql})"
@@ -250,8 +323,8 @@ class CallFile:
 
     def has_only_longer_durations(self) -> bool:
         """Return whether the file has other columns of durations, all of which may include ringing or rounding."""
-        others = [is_longer for _, is_longer in other_columns(self.talk_sources)]
-        return bool(others) and all(others)
+        rivals = list(other_columns(self.talk_sources))
+        return bool(rivals) and all(rival.is_longer for rival in rivals)
 
     def sample_durations_ms(self) -> list[int | None]:
         """Return the duration of each call in the sample."""
@@ -264,12 +337,18 @@ class CallFile:
             return []
         if column in self._numbers:
             return self._numbers[column]
+        # The hash shuffles them repeatably, so that the first few are a fair sample.
         query = f"""SELECT DISTINCT {dialled_digits_sql(column.sql)} AS digits FROM {self.sample.head}
             WHERE regexp_full_match(digits, '\\+?[0-9]{{1,24}}') ORDER BY hash(digits)"""
         return self._numbers.setdefault(column, [digits for (digits,) in self._db.execute(query).fetchall()])
 
     def choose_numbering(self, other: CallFile | None, expected: Callable[[], list[str]]) -> None:
-        """Work out how the numbers were dialled. other: the other carrier's file. expected: the likely countries."""
+        """Work out how the numbers were dialled.
+
+        Args:
+            other: the other carrier's file, if there is one.
+            expected: returns the calling codes of the likely countries.
+        """
         evidence = NumberEvidence(
             self.file,
             called=self.dialled_numbers(self.columns["called"]),
@@ -299,28 +378,33 @@ class CallFile:
         yield from self.numbering.guesses
 
     def _date_guesses(self) -> Iterator[Guess]:
+        """Yield a guess if several date orders fit. 02/11 to 04/11 are three days in a row, or span two months."""
         if len(self.date_orders) < 2:
             return
         (order, days), *others = self.date_orders.items()
-        spans = [(max(days) - min(days)).days for days in self.date_orders.values()]
+        spread, *other_spreads = map(_spread_days, self.date_orders.values())
+        is_much_closer = spread <= min(BILLING_DAYS_MAX, min(other_spreads) // 4)
         evidence = self.evidence.get("dates", "")
-        if len(set(days)) >= CONSECUTIVE_DAYS_MIN and spans[0] <= min(BILLING_DAYS_MAX, min(spans[1:]) // 4):
+        if len(set(days)) >= CONSECUTIVE_DAYS_MIN and is_much_closer:
             evidence = evidence or "any other order would spread them over several months"
         reading = f"dates in {self.file} are read {order.replace('-', ' ')}, starting on {min(days)}"
         alternatives = tuple(Alternative(f"they start on {min(days)}", {"dates": name}) for name, days in others)
         yield Guess(DATE_ORDER, reading, alternatives, evidence, {"dates": order})
 
-    def _called_guesses(self) -> Iterator[Guess]:
+    def _is_rival_for_called(self, column: Column) -> bool:
+        """Return whether a candidate is about as likely to have the called numbers as the chosen one, and differs."""
         called = self.columns["called"]
-        is_unnamed = "called" in self.roles.by_content
-        rivals = [
-            column
-            for column in self.roles.candidates["called"]
-            if column is not called
-            and (is_unnamed or column in self.roles.named_columns("called"))
-            and column.long_number_share >= called.long_number_share / 2
-            and not (column.cells == called.cells or (have_same_numbers(column, called) and not is_unnamed))
-        ]
+        if column is called or column.long_number_share < called.long_number_share / 2 or column.cells == called.cells:
+            return False
+        if "called" in self.roles.by_content:
+            return True
+        # A column that was chosen by its name is challenged only by another name.
+        return column in self.roles.named_columns("called") and not have_same_numbers(column, called)
+
+    def _called_guesses(self) -> Iterator[Guess]:
+        """Yield a guess if another column may have the called numbers."""
+        called = self.columns["called"]
+        rivals = list(filter(self._is_rival_for_called, self.roles.candidates["called"]))
         fuller = self._fuller_columns
         if rivals := list(dict.fromkeys([*fuller, *rivals])):
             alternatives = tuple(
@@ -334,26 +418,31 @@ class CallFile:
 
     @cached_property
     def _fuller_columns(self) -> list[Column]:
-        """The undeclared columns that have the called numbers in full, and contradict how they are read."""
+        """The undeclared columns that have the called numbers in full, and contradict how they are read.
+
+        ``Terminating number`` may mix Mexican and French numbers without the country codes that ``Full Terminating
+        number`` has. That column is only offered: choosing it would change the identity of rows already imported.
+        """
         if self.switch is not None or "called" in self.own.columns:
             return []
         called = self.columns["called"]
         read = self.numbering.plan.read
-        return [
-            column
-            for column in self.roles.free()
-            if column not in self.columns.values()
-            and any(read(digits) != number for digits, number in find_completed(called, column).items())
-        ]
+
+        def contradicts_plan(column: Column) -> bool:
+            return any(read(digits) != number for digits, number in find_completed(called, column).items())
+
+        unused = (column for column in self.roles.free() if column not in self.columns.values())
+        return list(filter(contradicts_plan, unused))
 
     def _talk_column_guesses(self) -> Iterator[Guess]:
+        """Yield a guess if several columns have durations, as ``duration`` and ``connect_duration`` do."""
         is_unnamed = "talk" in self.roles.by_content
         column = self.talk_sources[0].column
         rivals = list(other_columns(self.talk_sources, is_unnamed=is_unnamed))
         if column is None or not rivals:
             return
         evidence = self.evidence.get("talk", "")
-        if all(is_longer for _, is_longer in rivals):
+        if all(rival.is_longer for rival in rivals):
             evidence = evidence or "the other duration columns are never shorter, so they include ringing or rounding"
         alternatives = tuple(
             Alternative(f"they are in {source.column.name}", self.column_option("talk", source.column))
@@ -365,19 +454,23 @@ class CallFile:
 
     def _answer_time_guesses(self) -> Iterator[Guess]:
         """Doubt the time from answer to end if a column has shorter durations, as when failed calls have an answer."""
-        spans = spans_ms(self.roles)
-        for source in self.talk_sources[1:2]:
-            pairs = [(span, talk or 0) for span, talk in zip(spans, source.durations_ms, strict=True) if span]
-            shorter = sum(talk < span - 2000 for span, talk in pairs)
-            is_named = source.evidence and "talk" not in self.roles.by_content
-            is_duration = is_named or sum(abs(talk - span) <= 1000 for span, talk in pairs) > len(pairs) / 2
-            if source.column is not None and is_duration and shorter > len(pairs) // 50:
-                other = Alternative(f"they are in {source.column.name}", self.column_option("talk", source.column))
-                reading = f"durations in {self.file} are calculated from the answer and end times"
-                end = self.columns["end"]
-                yield Guess(COLUMN, reading, (other,), confirm={} if end.is_joined else self.column_option("end", end))
+        if len(self.talk_sources) < 2:
+            return
+        source = self.talk_sources[1]
+        rows = zip(spans_ms(self.roles), source.durations_ms, strict=True)
+        shortfalls_ms = [span - (talk or 0) for span, talk in rows if span]
+        # Rounding explains a second or two, and one row in fifty may be odd.
+        is_often_shorter = sum(shortfall > 2000 for shortfall in shortfalls_ms) > len(shortfalls_ms) // 50
+        mostly_agrees = sum(abs(shortfall) <= 1000 for shortfall in shortfalls_ms) > len(shortfalls_ms) / 2
+        is_named_and_proven = source.evidence and "talk" not in self.roles.by_content
+        if source.column is not None and (is_named_and_proven or mostly_agrees) and is_often_shorter:
+            other = Alternative(f"they are in {source.column.name}", self.column_option("talk", source.column))
+            reading = f"durations in {self.file} are calculated from the answer and end times"
+            end = self.columns["end"]
+            yield Guess(COLUMN, reading, (other,), confirm={} if end.is_joined else self.column_option("end", end))
 
     def _unit_guesses(self) -> Iterator[Guess]:
+        """Ask about the unit of the durations if it is open, and report it if it is settled but not obvious."""
         source = self.talk_sources[0]
         if self.own.duration_unit or (source.has_known_unit and not source.evidence):
             return
@@ -396,17 +489,14 @@ class CallFile:
     def reading(self) -> FileReading:
         """Return which column was taken for what."""
         order = next(iter(self.date_orders), "").replace("-", " ")
-        columns = [
-            ColumnReading(
-                field,
-                label,
-                self.columns[field].name,
-                order if self.columns[field] is self._main_time else "",
-                tuple(c.name for c in self.roles.candidates.get(field, ()) if c is not self.columns[field]),
-            )
-            for field, label in LABELS.items()
-            if field in self.columns
-        ]
+        columns = []
+        for field, label in LABELS.items():
+            if field in self.columns:
+                chosen = self.columns[field]
+                rivals = tuple(rival.name for rival in self.roles.candidates.get(field, ()) if rival is not chosen)
+                note = order if chosen is self._main_time else ""
+                columns.append(ColumnReading(field, label, chosen.name, note, rivals))
+
         source = self.talk_sources[0]
         others = (
             other.column.name for other in self.talk_sources if other.column and other.column is not source.column
@@ -416,6 +506,11 @@ class CallFile:
         if self._platform is None:
             remarks = (*([self.switch.remark] if self.switch else []), *self.sheet.describe_parts())
             return FileReading(self.name, self.file, self.sheet.names, tuple(columns), remarks)
-        own_names = tuple(name for name in self.sheet.names if name not in COLUMNS.values())
-        own_columns = tuple(column for column in columns if column.field not in COLUMNS)
-        return FileReading(self.name, self.file, own_names, own_columns, (self._platform.remark,))
+        # The columns that the adapter made are not in the user's file, so they are not reported.
+        original_names = tuple(name for name in self.sheet.names if name not in COLUMNS.values())
+        original_columns = tuple(column for column in columns if column.field not in COLUMNS)
+        return FileReading(self.name, self.file, original_names, original_columns, (self._platform.remark,))
+
+
+def _spread_days(days: Sequence[date]) -> int:
+    return (max(days) - min(days)).days

@@ -1,6 +1,40 @@
-"""Leaves out the calls that are not the supplier's: inbound calls, those on other trunks, and other periods.
+"""Leaves out the calls that the supplier does not bill: inbound calls, and those that went to other suppliers.
 
-Each is moved to the table ``ours_excluded`` or ``theirs_excluded`` with its heading in the reconciliation.
+Our switch exports all its calls, but a check concerns one supplier. Any other call would raise what we seem to owe, and
+could hide an overcharge.
+
+Terms:
+
+- A *side* is a file of calls: ``ours``, or the supplier's, ``theirs``. ``call_table`` describes their SQL tables. After
+  matching, ``pair`` has the calls of both files, and ``alone_ours`` and ``alone_theirs`` have the rest.
+- An *outbound* call is one that we send, and an *inbound* call one that we receive.
+- A *trunk* is a connection to another carrier, so it shows who bills a call.
+- A *group* is the answered calls with one value in a column. It is *absent* if the other file has almost none of them.
+- A column is *open* while the user has not selected by it, with an option such as ``--where trunk=alpha``.
+- A ``Guess`` with evidence tells the user what was decided. One without is a question.
+- The *reconciliation* is the part of the report that counts every row of a file under one heading.
+
+Calls are selected in these steps:
+
+1. ``selection_sql`` turns the user's ``--where`` options into conditions, which apply when the files are loaded.
+2. With one file, ``select_own_calls`` excludes the calls that are marked as inbound. About trunks, and about calls that
+   only look inbound, it can only ask.
+3. With two files, ``select_matched_calls`` runs instead, and uses the matches as evidence for direction and trunk.
+
+Example. Our file has 40 calls on the trunk alpha and 8 on bravo. Read alone, all are priced, and the user is asked
+which trunk is the supplier's. If the supplier's file has alpha's calls and none of bravo's, bravo's are excluded.
+
+Invariants:
+
+- No row is lost. ``exclude_calls`` moves it to ``ours_excluded`` or ``theirs_excluded``, with its heading.
+- After matching, a call leaves both files or neither, so that an exclusion creates no mismatch.
+- A trunk or account in the supplier's file is never excluded unasked: its calls may be the overcharge.
+
+Tests:
+
+- tests/ledgerd/file_checks/calls/test_guesses.py has the reconciliation, trunks, and calls to our own numbers.
+- tests/ledgerd/file_checks/calls/test_conventions.py mixes in inbound calls and a second trunk, as in the example.
+- tests/ledgerd/file_checks/exports/test_directions.py has directions in unknown words.
 """
 
 from __future__ import annotations
@@ -31,6 +65,7 @@ if TYPE_CHECKING:
 TRUNK: Final = "trunk"
 DIRECTION: Final = "direction"
 DIRECTIONS_MAX: Final = 3
+"""A column with no more values than this may mean inbound, outbound and internal."""
 TRUNKS_MAX: Final = 4
 """Number of trunks that are named, and priced, as alternatives."""
 ABSENT_CALLS_MIN: Final = 3
@@ -38,8 +73,17 @@ ABSENT_CALLS_MIN: Final = 3
 CHANCE_MATCH_SHARE: Final = 0.02
 """This share of another supplier's calls may be matched by chance."""
 EXCLUDED_VALUES_MAX: Final = 20
+"""An error lists, and a question offers to exclude, at most this many values."""
 OWN_NUMBER_SHARE: Final = 0.03
 """A number that makes this share of the calls is taken for one of our own."""
+
+
+class _Filter(NamedTuple):
+    """What the ``--where`` conditions that are combined into one test have in common."""
+
+    column: str
+    """The column's normalised name."""
+    is_negated: bool
 
 
 def selection_sql(files: Sequence[CallFile], where: Sequence[str]) -> dict[str, str]:
@@ -47,22 +91,25 @@ def selection_sql(files: Sequence[CallFile], where: Sequence[str]) -> dict[str, 
 
     Several values of one column are alternatives. A condition applies to each file that has its column and its value.
     """
-    by_column: dict[tuple[str, bool], list[Condition]] = {}
+    conditions_by_filter: dict[_Filter, list[Condition]] = {}
     for condition in map(parse_condition, where):
-        by_column.setdefault((normalize_column_name(condition.column), condition.is_negated), []).append(condition)
+        key = _Filter(normalize_column_name(condition.column), condition.is_negated)
+        conditions_by_filter.setdefault(key, []).append(condition)
+
     selected: dict[str, list[str]] = {}
-    for (key, is_negated), conditions in by_column.items():
-        columns = {
-            file: column
-            for file in files
-            for column in file.sample.columns
-            if normalize_column_name(column.name) == key
-        }
+    for (column_name, is_negated), conditions in conditions_by_filter.items():
+        columns = {}
+        for file in files:
+            for column in file.sample.columns:
+                if normalize_column_name(column.name) == column_name:
+                    columns[file] = column
         if not columns:
             names = ", ".join(files[0].sheet.names)[:400]
             raise ConfigError(
                 "no such column", where=Setting("where"), expected=names, actual=conditions[0].column, reason="conflict"
             )
+
+        # Both files may have a column "trunk", each with its own names. A file without the value is left whole.
         tests = {file: _matches_sql(column.sql, conditions) for file, column in columns.items()}
         tests = {file: test for file, test in tests.items() if file.sample.distinct(f"CASE WHEN {test} THEN 'y' END")}
         if not tests and not is_negated:
@@ -81,6 +128,7 @@ def selection_sql(files: Sequence[CallFile], where: Sequence[str]) -> dict[str, 
 
 
 def _matches_sql(text: str, conditions: Sequence[Condition]) -> str:
+    """Return SQL that tests a text for any of the values. Case is ignored, and only ``*`` is a wildcard."""
     escapes = str.maketrans({"!": "!!", "%": "!%", "_": "!_", "*": "%"})
     patterns = (quote_sql(condition.value.translate(escapes)) for condition in conditions)
     return "(" + " OR ".join(f"coalesce(trim({text}), '') ILIKE {pattern} ESCAPE '!'" for pattern in patterns) + ")"
@@ -105,8 +153,9 @@ def exclude_calls(db: DuckDBPyConnection, side: str, kind: str, rows: str, *, is
     for name in (side, other) if is_matched else (side,):
         db.execute(f"""INSERT INTO {name}_excluded (row, kind, seconds)
             SELECT row, '{kind}', (talk_ms + 999) // 1000 FROM {name} WHERE row IN (FROM leaving_{name})""")
-        for table in (name, *([f"alone_{name}"] if is_matched else [])):
-            db.execute(f"DELETE FROM {table} WHERE row IN (FROM leaving_{name})")
+        db.execute(f"DELETE FROM {name} WHERE row IN (FROM leaving_{name})")
+        if is_matched:
+            db.execute(f"DELETE FROM alone_{name} WHERE row IN (FROM leaving_{name})")
 
 
 class _Group(NamedTuple):
@@ -115,6 +164,7 @@ class _Group(NamedTuple):
     value: str
     calls: int
     matched: int
+    """How many of the calls the other file has too. It is 0 if the files were not matched."""
 
     @property
     def is_absent(self) -> bool:
@@ -122,6 +172,7 @@ class _Group(NamedTuple):
 
 
 def _count_groups(db: DuckDBPyConnection, side: str, column: str, *, is_matched: bool) -> list[_Group]:
+    """Return the groups of a column of ``ours_text`` or ``theirs_text``, the largest first."""
     matched = f"count(*) FILTER (row NOT IN (SELECT row FROM alone_{side}))" if is_matched else "0"
     query = f"""SELECT texts.{column}, count(*), {matched} FROM {side} JOIN {side}_text texts ON texts.rowid = row
         WHERE texts.{column} IS NOT NULL AND answer_ms IS NOT NULL GROUP BY 1 ORDER BY 2 DESC, 1"""
@@ -136,18 +187,27 @@ def _rows_with(side: str, column: str, values: Sequence[str]) -> str:
 
 
 def select_own_calls(db: DuckDBPyConnection, side: CallTable, direction: str, where: Sequence[str]) -> list[Guess]:
-    """Leave out the inbound calls of a file that is read alone; return the guesses about direction and trunk."""
+    """Leave out the inbound calls of a file that is read alone; return the guesses about direction and trunk.
+
+    Args:
+        db: the database.
+        side: the loaded file.
+        direction: the calls that the user wants priced: ``inbound``, ``outbound`` or ``all``. It may be empty.
+        where: the user's ``--where`` options.
+    """
     name = side.file.name
     guesses = list(unknown_direction_guesses(db, side))
     if (column := side.file.columns.get("direction")) and direction != "all":
         query = f"SELECT DISTINCT direction FROM {name} JOIN {name}_text texts ON texts.rowid = row"
         if not direction and db.execute(query).fetchall() == [(INBOUND,)]:
+            # Excluding them would leave nothing to check.
             advice = Text("if the supplier bills them, confirm with ", Setting("direction", "inbound"))
             return [
                 Guess(DIRECTION, f"all calls in {side.file.file} are marked as inbound but were rated", advice=advice)
             ]
         _exclude_direction(db, name, OUTBOUND if direction == INBOUND else INBOUND, is_matched=False)
         if not direction and any(map(AMBIGUOUS_DIRECTION.fullmatch, column.values)):
+            # "Terminating" means inbound to a mobile network, but outbound to a wholesale carrier.
             other = Alternative("they are the supplier's calls", {"direction": INBOUND})
             reading = f"terminating calls in {side.file.file} are excluded as inbound"
             guesses.append(Guess(DIRECTION, reading, (other,), confirm={"direction": OUTBOUND}))
@@ -157,10 +217,15 @@ def select_own_calls(db: DuckDBPyConnection, side: CallTable, direction: str, wh
 
 
 def unknown_direction_guesses(db: DuckDBPyConnection, side: CallTable, *, is_matched: bool = False) -> Iterator[Guess]:
-    """Yield a question for each column whose values may mark inbound calls. is_matched: both files were matched."""
+    """Yield a question for each column, such as ``CallType``, whose unknown values may mark inbound calls.
+
+    ``is_matched`` says whether both files have been matched.
+    """
     file = side.file
     filtered = {normalize_column_name(parse_condition(text).column) for text in file.choices.where}
-    for place, column in enumerate(side.kinds if file.choices.direction != "all" else ()):
+    if file.choices.direction == "all":
+        return
+    for place, column in enumerate(side.kinds):
         groups = _count_groups(db, file.name, f"kind_{place}", is_matched=is_matched)
         if len(groups) > VALUES_MAX or normalize_column_name(column.name) in filtered:
             continue
@@ -169,6 +234,7 @@ def unknown_direction_guesses(db: DuckDBPyConnection, side: CallTable, *, is_mat
         groups = [group for group in groups if group.value in values and group.is_absent]
         if not groups:
             continue
+        # In the setting "inbound", COLUMN=VALUE declares a value inbound, and COLUMN!=VALUE declares it outbound.
         outbound = {group.value: f"{column.name}!={group.value}" for group in groups}
         alternatives = []
         for value in islice(outbound, LABELS_MAX):
@@ -187,6 +253,7 @@ def inbound_guesses(db: DuckDBPyConnection, side: CallTable, where: Sequence[str
     confirm = {"direction": OUTBOUND}
     for column, name in _open_groups(side, where).items():
         groups = _count_groups(db, file.name, column, is_matched=False)
+        # An office's exchange labels the calls that it receives with a context such as "from-pstn".
         inbound = [group for group in groups if INBOUND_CONTEXT.fullmatch(group.value)]
         if 0 < len(inbound) < len(groups):
             other = Alternative("they are inbound", {"where": tuple(f"{name}!={group.value}" for group in inbound)})
@@ -194,11 +261,16 @@ def inbound_guesses(db: DuckDBPyConnection, side: CallTable, where: Sequence[str
             yield Guess(DIRECTION, reading, (other,), confirm=confirm)
         elif "caller" not in file.columns and 1 < len(groups) <= DIRECTIONS_MAX and not _is_named(side, name, "trunk"):
             # A file with one number in each row has the other party there, whichever way the call went.
-            only = (Alternative(f"only {g.value} is outbound", {"where": (f"{name}={g.value}",)}) for g in groups)
+            only = (
+                Alternative(f"only {group.value} is outbound", {"where": (f"{name}={group.value}",)})
+                for group in groups
+            )
             reading = f"all calls in {file.file} are rated, regardless of {name} ({_list_groups(groups)})"
             yield Guess(DIRECTION, reading, tuple(only), confirm=confirm)
+
     called = file.columns["called"].name
-    if not any(parse_condition(text).column == called for text in where) and (endings := _own_endings(db, file.name)):
+    is_called_filtered = any(parse_condition(text).column == called for text in where)
+    if not is_called_filtered and (endings := _own_endings(db, file.name)):
         other = Alternative("they are inbound", {"where": tuple(f"{called}!=*{ending}" for ending in endings)})
         reading = (
             f"calls in {file.file} to numbers that may be your own (frequent callers such as ...{endings[0]}) "
@@ -208,7 +280,11 @@ def inbound_guesses(db: DuckDBPyConnection, side: CallTable, where: Sequence[str
 
 
 def _own_endings(db: DuckDBPyConnection, side: str) -> list[str]:
-    """Return the last digits of numbers that make many of the calls, and that are called by strangers."""
+    """Return the last digits of numbers that make many of the calls, and that are called by strangers.
+
+    If +442079460900 makes six calls and receives one from +493023125101, that one is probably inbound. ``caller`` has
+    the last eight digits of a number. A caller that shares the first four with one of ours is taken for a colleague.
+    """
     rows = db.execute(f"""
         WITH own AS (SELECT caller FROM {side} WHERE length(caller) = {CALLER_DIGITS} GROUP BY caller
             HAVING count(*) >= greatest({ABSENT_CALLS_MIN}, (SELECT count(*) FROM {side}) * {OWN_NUMBER_SHARE}))
@@ -219,6 +295,8 @@ def _own_endings(db: DuckDBPyConnection, side: str) -> list[str]:
 
 
 def _exclude_direction(db: DuckDBPyConnection, side: str, direction: str, *, is_matched: bool) -> None:
+    """Exclude the calls that a file marks with a direction."""
+    # Headings are from our point of view. If our outbound calls are not this supplier's, they are another one's.
     kind = OTHER_TRUNK if side == "ours" and direction == OUTBOUND else INBOUND
     exclude_calls(db, side, kind, _rows_with(side, "direction", [direction]), is_matched=is_matched)
 
@@ -231,17 +309,17 @@ def _open_groups(side: CallTable, where: Sequence[str]) -> dict[str, str]:
 
 
 def _is_named(side: CallTable, name: str, *fields: str) -> bool:
+    """Return whether the header ``name`` suggests one of the fields."""
     return any(column.name == name for field in fields for column in side.file.roles.named_columns(field))
 
 
 def _trunk_guesses(db: DuckDBPyConnection, side: CallTable, where: Sequence[str]) -> Iterator[Guess]:
-    if any(
-        _is_named(side, column.name, "trunk")
-        for column in side.groups
-        if column.name not in _open_groups(side, where).values()
-    ):
+    """Yield at most one question about which trunk is the supplier's, unless the user has selected by a trunk."""
+    open_columns = _open_groups(side, where)
+    selected_by = [column.name for column in side.groups if column.name not in open_columns.values()]
+    if any(_is_named(side, name, "trunk") for name in selected_by):
         return
-    for column, name in _open_groups(side, where).items():
+    for column, name in open_columns.items():
         groups = _count_groups(db, side.file.name, column, is_matched=False) if _is_named(side, name, "trunk") else []
         if len(groups) > 1:
             alternatives = tuple(
@@ -270,25 +348,36 @@ def select_matched_calls(
     """Leave out the directions and trunks that the other file shows to be somebody else's; return the guesses."""
     for name, side in sides.items():
         if "direction" in side.file.columns and direction != "all":
-            groups = {group.value: group for group in _count_groups(db, name, "direction", is_matched=True)}
-            present = [value for value, group in groups.items() if not group.is_absent]
-            # What is outbound for us may be inbound in their file, so there only the matches can decide.
-            kept = direction if name == "ours" and direction else present[0] if len(present) == 1 else ""
-            kept = kept or (OUTBOUND if name == "ours" and OUTBOUND in groups else "")
-            if kept:
+            groups = _count_groups(db, name, "direction", is_matched=True)
+            if kept := _billed_direction(name, groups, direction):
                 _exclude_direction(db, name, INBOUND if kept == OUTBOUND else OUTBOUND, is_matched=True)
     guesses = [guess for side in sides.values() for guess in _select_trunks(db, side, where)]
     return [*unknown_direction_guesses(db, sides["ours"], is_matched=True), *guesses]
 
 
+def _billed_direction(side: str, groups: Sequence[_Group], given: str) -> str:
+    """Return the direction with which a file marks the supplier's calls; empty if nothing shows it."""
+    # What is outbound for us may be inbound in their file, so there only the matches can decide.
+    if side == "ours" and given:
+        return given
+    present = [group.value for group in groups if not group.is_absent]
+    if len(present) == 1 and present[0]:
+        return present[0]
+    has_outbound = any(group.value == OUTBOUND for group in groups)
+    return OUTBOUND if side == "ours" and has_outbound else ""
+
+
 def _select_trunks(db: DuckDBPyConnection, side: CallTable, where: Sequence[str]) -> Iterator[Guess]:
+    """Exclude our absent trunks and accounts, and ask about other absent groups. This happens as it is iterated."""
     file = side.file
     for column, name in _open_groups(side, where).items():
         groups = _count_groups(db, file.name, column, is_matched=True)
         absent = [group for group in groups if group.is_absent]
         present = [group for group in groups if not group.is_absent]
-        is_divided = present and 2 * sum(group.matched for group in present) > sum(group.calls for group in present)
-        if not is_divided or max((group.calls for group in absent), default=0) < ABSENT_CALLS_MIN:
+        # A column tells suppliers apart if some groups mostly match, and another of some size does not match at all.
+        do_present_match = 2 * sum(group.matched for group in present) > sum(group.calls for group in present)
+        separates_suppliers = do_present_match and any(group.calls >= ABSENT_CALLS_MIN for group in absent)
+        if not separates_suppliers:
             if len(present) > 1 and _is_named(side, name, "trunk"):
                 reading = f"all calls in {file.file} are included, regardless of {name} ({_list_groups(groups)})"
                 yield Guess(TRUNK, reading, evidence="they also appear in the other file")

@@ -1,7 +1,43 @@
-"""Assigns the columns of a call file to fields, such as ``start`` and ``called``.
+"""Decides which column of a call file has the start, the called number, the status and so on.
 
-A column's cells must fit its field. Among those that do, a known name wins; without one, the field goes to the column
-that agrees with the others, as an answer lies between start and end. ``talk_sources`` deals with durations.
+A call file has a row for each call, but its header may be missing or in any language. So a column's cells must fit its
+field. Among the columns that fit, a known name wins. Without one, the field goes to the column that agrees with the
+others. ``CallFile`` supplies a sample of the rows, and ``talk_sources`` finds the durations afterwards.
+
+Terms:
+
+- A *field* is what a column can mean. A call has a ``start``, rings until its ``answer``, if there is one, and is
+  charged from then to its ``end``. That duration is ``talk``. The call goes from ``caller`` to ``called``. The ``lrn``
+  is the number by which it is routed if the called one has moved to another carrier.
+- A field is *given* if the user has chosen its column. A column is *named* if it is given or its header suggests the
+  field, and *free* while no field has taken it.
+- A *day* is a column with only dates, and a *clock* one with only times of day. Joined, they make a time.
+- The *labels* are ``call_id``, ``direction`` (inbound or outbound) and ``status`` (answered or not).
+- A *trunk* is a connection to another carrier. A *PBX* is an office's exchange, with short *extension* numbers.
+
+The constructor takes these steps, each among the columns that are still free:
+
+1. Assign the named times, and then the named numbers.
+2. Assign the missing times by their order within a call, and the missing numbers by their variety.
+3. Assign the named labels.
+4. Assign the missing labels by their values.
+
+Example. A Finnish file has times under ``Aloitusaika``, ``Vastausaika`` and ``Lopetusaika``. The first and the last are
+in every row, and the earlier of them is the start. ``Vastausaika`` follows it by seconds and precedes the third, so
+these are the answer and the end. ``Soittaja`` has a few numbers of one office, and ``Kohde`` numbers all over the
+world, so ``Kohde`` is the called number.
+
+Invariants:
+
+- A given column is reserved before step 1, so that no other field can guess it.
+- A field that step 2 or 4 assigns is listed in ``by_content``, so that the user can be asked about it.
+- A missing field is not an error here. ``CallFile`` decides whether the file is usable.
+
+Tests:
+
+- tests/ledgerd/file_checks/calls/test_conventions.py has shuffled columns, with the example's headers or none.
+- tests/ledgerd/file_checks/calls/test_call_file_formats.py has the formats of times and numbers.
+- tests/ledgerd/file_checks/exports/test_answers_and_numbers.py has statuses, and rival columns of numbers.
 """
 
 from __future__ import annotations
@@ -19,6 +55,7 @@ from ledgerd.file_checks.calls.column_contents import FITTING_SHARE, Column
 
 CALL_TIMES: Final = ("start", "answer", "end")
 RINGING_MS_MAX: Final = 180_000
+"""A call is assumed to be answered within this time, or not at all."""
 ZONE_STEP_MS: Final = 900_000
 """Time zones differ by multiples of this."""
 LONG_NUMBER_SHARE: Final = 0.3
@@ -27,7 +64,9 @@ LABELS_MAX: Final = 8
 """A column without a known name may name trunks if it has no more values than this."""
 GROUP_COLUMNS_MAX: Final = 5
 _UTC: Final = re.compile(r"\b(utc|gmt)\b")
+_HOST_OR_NON_DIGIT: Final = re.compile(r"@.*|\D")
 _IDENTIFIER: Final = re.compile(r"(?=.*[0-9])(?=.*[a-zA-Z@])\S{12,}")
+"""Matches what may be a Call-ID: a long word with a digit, and with a letter or an @."""
 
 
 def is_named_utc(column: Column) -> bool:
@@ -36,9 +75,19 @@ def is_named_utc(column: Column) -> bool:
 
 
 def typical_gap_ms(first: Column, second: Column) -> float | None:
-    """Return by how much the times of one column are usually later than another's; None if no row has both."""
-    gaps = [b - a for a, b in zip(first.times_ms(), second.times_ms(), strict=True) if a and b]
-    return median([gap for gap in gaps if gap] if sum(map(bool, gaps)) > len(gaps) / 5 else gaps) if gaps else None
+    """Return by how much the times of ``second`` are usually later than those of ``first``; None if no row has both."""
+    gaps = _gaps_ms(first, second)
+    if not gaps:
+        return None
+    # Rows in which both times are equal say nothing about the order, so they count only if nearly all are like that.
+    nonzero = [gap for gap in gaps if gap]
+    return median(nonzero if len(nonzero) > len(gaps) / 5 else gaps)
+
+
+def _gaps_ms(first: Column, second: Column) -> list[int]:
+    """Return the time from one column to another in each row that has both."""
+    rows = zip(first.times_ms(), second.times_ms(), strict=True)
+    return [second_ms - first_ms for first_ms, second_ms in rows if first_ms and second_ms]
 
 
 class ColumnRoles:
@@ -55,18 +104,23 @@ class ColumnRoles:
     ) -> None:
         """Assign the columns.
 
-        named: by field, those whose names suggest it. given: the fields that the user named. may_guess: also assign
-        columns by their contents alone.
+        Args:
+            columns: all columns of the file, in its order.
+            named: the indexes of each field's named columns, the most likely first.
+            given: the fields whose columns the user has chosen.
+            may_guess: whether to assign columns by their contents alone. It is false if the layout is known.
         """
         self._columns = columns
         self._given = set(given)
-        self._named = {field: [columns[place] for place in places] for field, places in named.items()}
+        self._named: dict[str, list[Column]] = {}
+        for field, places in named.items():
+            self._named[field] = [columns[place] for place in places]
         self._taken = {self._named[field][0] for field in self._given}
         self.chosen: dict[str, Column] = {}
         self.candidates: dict[str, list[Column]] = {}
         self.by_content: set[str] = set()
         self._assign_named_times()
-        self._assign_numbers()
+        self._assign_named_numbers()
         if may_guess:
             self._assign_unnamed_times()
             self._assign_unnamed_numbers()
@@ -91,6 +145,7 @@ class ColumnRoles:
         return any(column in columns for columns in self._named.values())
 
     def _assign(self, field: str, candidates: Iterable[Column], *, is_by_content: bool = False) -> None:
+        """Give a field the first of its candidates, if there are any. The others stay free."""
         if fitting := list(dict.fromkeys(candidates)):
             self.chosen[field] = fitting[0]
             self.candidates[field] = fitting
@@ -108,6 +163,7 @@ class ColumnRoles:
             fitting = [column for column in self.named(field) if column.is_time]
             if field != "start" and field not in self._given:
                 fitting = [column for column in fitting if not column.is_day or len(column.filled) == 1]
+            # A column in UTC is preferred, because its time zone need not be guessed.
             self._assign(field, sorted(fitting, key=lambda column: not is_named_utc(column)))
         start = self.chosen.get("start")
         if start is not None and start.is_day:
@@ -124,9 +180,9 @@ class ColumnRoles:
             return not column.is_time and bool(column.time_cells) and day.joined_with(column).is_time
 
         clocks = [column for column in self.named("start_time") if is_clock(column)]
-        whole = [column for column in self.named("start") if column.is_time and not column.is_day]
-        if whole and not clocks and "start" not in self._given:
-            self._assign("start", whole)
+        full_times = [column for column in self.named("start") if column.is_time and not column.is_day]
+        if full_times and not clocks and "start" not in self._given:
+            self._assign("start", full_times)
             return
         if not clocks:
             unnamed = (column for column in self.free() if ":" in column.filled[0] and column not in self.named("talk"))
@@ -136,36 +192,40 @@ class ColumnRoles:
             return
         self._taken.add(clocks[0])
         self.chosen["start"] = day.joined_with(clocks[0])
+        # The one date also serves the clocks of the answer and the end.
         for field in ("answer", "end"):
             if field not in self.chosen and (later := [column for column in self.named(field) if is_clock(column)]):
                 self._taken.add(later[0])
                 self.chosen[field] = day.joined_with(later[0])
 
     def _assign_unnamed_times(self) -> None:
+        """Find the start if no time is named, and then the answer and the end among the later times."""
         times = [column for column in self.free() if column.is_evident_time]
         # A number that could be a time, such as Asterisk's unique id, is only a last resort.
         if any(not column.is_counted_time for column in (*times, *self.chosen.values()) if column.is_time):
             times = [column for column in times if not column.is_counted_time]
-        whole = [column for column in times if not column.is_day]
+        full_times = [column for column in times if not column.is_day]
         if times and not any(field in self.chosen for field in CALL_TIMES):
-            fullest = max(whole or times, key=lambda column: len(column.time_cells))
-            complete = [column for column in whole if len(column.time_cells) >= len(fullest.time_cells) - 1]
-            near = [column for column in complete if _is_same_zone(column, fullest)] or [fullest]
-            self._assign(
-                "start", sorted(near, key=lambda other: typical_gap_ms(fullest, other) or 0), is_by_content=True
-            )
-            if not whole:
+            # Every call has a start, so it is the earliest of the times that all rows have, allowing for one odd row.
+            fullest = max(full_times or times, key=lambda column: len(column.time_cells))
+            in_all_rows = [column for column in full_times if len(column.time_cells) >= len(fullest.time_cells) - 1]
+            starts = [column for column in in_all_rows if _is_same_zone(column, fullest)] or [fullest]
+            starts.sort(key=lambda column: typical_gap_ms(fullest, column) or 0)
+            self._assign("start", starts, is_by_content=True)
+            if not full_times:
                 self._complete_day(fullest)
-                whole = self._days_with_clocks(times)
+                full_times = self._days_with_clocks(times)
         if "start" in self.chosen:
-            self._assign_later_times(self.chosen["start"], [column for column in whole if column not in self._taken])
+            remaining = [column for column in full_times if column not in self._taken]
+            self._assign_later_times(self.chosen["start"], remaining)
 
     def _days_with_clocks(self, days: Sequence[Column]) -> list[Column]:
         """Return the times that are written as a date, followed by a column with the time of day."""
         times = []
         for day, clock in pairwise(self._columns):
             is_free = day in days and self._taken.isdisjoint((day, clock)) and bool(clock.filled)
-            if is_free and ":" in clock.filled[0] and not clock.is_time and (time := day.joined_with(clock)).is_time:
+            may_be_clock = is_free and ":" in clock.filled[0] and not clock.is_time
+            if may_be_clock and (time := day.joined_with(clock)).is_time:
                 self._taken.add(clock)
                 times.append(time)
         return times
@@ -188,7 +248,7 @@ class ColumnRoles:
 
         answers = [column for column in later if gaps[column] <= RINGING_MS_MAX and may_be_answer(column)]
         if "answer" not in self.chosen and answers:
-            # An earlier one is when the phone began to ring.
+            # Prefer one that some rows lack, and then the latest: an earlier one is when the phone began to ring.
             self._assign("answer", sorted(answers, key=is_sparse)[::-1], is_by_content=True)
             later = later[later.index(self.chosen["answer"]) + 1 :]
         # Beside a duration, a further time may as well be when the row was written.
@@ -197,18 +257,19 @@ class ColumnRoles:
 
     # -- numbers -----------------------------------------------------------------------------------------------------
 
-    def _assign_numbers(self) -> None:
+    def _assign_named_numbers(self) -> None:
         for field in ("lrn", "called", "caller"):
             if field == "called":
                 for column in self.named(field):
                     column.look_further()
             fitting = [column for column in self.named(field) if column.is_phone]
             # Of two columns such as "destination" and "called", one may have only a prefix.
-            longest = max((column.long_number_share for column in fitting), default=0)
-            fitting = [*(column for column in fitting if 2 * column.long_number_share >= longest), *fitting]
-            self._assign(field, fitting)
+            best_share = max((column.long_number_share for column in fitting), default=0)
+            with_full_numbers = [column for column in fitting if 2 * column.long_number_share >= best_share]
+            self._assign(field, [*with_full_numbers, *fitting])
 
     def _assign_unnamed_numbers(self) -> None:
+        """Find the called number if no named column has more than extensions; otherwise only add rivals for it."""
         numbers = [
             column
             for column in self.free()
@@ -222,7 +283,8 @@ class ColumnRoles:
         called = self.chosen.get("called")
         caller = self.chosen.get("caller")
         if called is not None and caller is not None:
-            # A PBX writes the caller's number twice, the second time with a name.
+            # A PBX writes the caller's number twice. Under "src,clid,dst", clid is not the called number, even if
+            # dst has only extensions.
             numbers = [column for column in numbers if not have_same_numbers(column, caller)]
         if "called" in self._given:
             return
@@ -252,9 +314,11 @@ class ColumnRoles:
         self._assign("call_id", filter(is_identifier, self.named("call_id")))
         self._assign("direction", filter(is_direction, self.named("direction")))
         is_status = partial(has_answer_status, is_named=True, is_given="status" in self._given)
+        # Sippy's "result" is 0 for an answered call. Such a column is used only if there is no clearer one.
         self._assign("status", sorted(filter(is_status, self.named("status")), key=has_zero_for_success))
 
     def _assign_unnamed_labels(self) -> None:
+        """Find the direction and the status among columns with few values, and the Call-ID among those with many."""
         labels = [column for column in self.free() if len(column.values) <= 2 * LABELS_MAX]
         # A few durations such as 200 and 486 look like SIP responses.
         labels = [column for column in labels if not (column in self.named("talk") and column.duration_formats)]
@@ -262,35 +326,45 @@ class ColumnRoles:
             directions = (column for column in labels if column.mostly(direction_of) and len(column.values) > 1)
             self._assign("direction", directions, is_by_content=True)
         if "status" not in self.chosen:
-            self._assign("status", (c for c in labels if has_answer_status(c, is_named=False)), is_by_content=True)
+            statuses = (column for column in labels if has_answer_status(column, is_named=False))
+            self._assign("status", statuses, is_by_content=True)
         if "call_id" not in self.chosen:
             unique = (column for column in self.free() if len(column.values) >= FITTING_SHARE * len(column.filled))
             texts = (
                 column for column in unique if not (self.is_suggested(column) or column.is_time or column.is_phone)
             )
-            self._assign("call_id", (c for c in texts if c.mostly(_IDENTIFIER.fullmatch)), is_by_content=True)
+            identifiers = (column for column in texts if column.mostly(_IDENTIFIER.fullmatch))
+            self._assign("call_id", identifiers, is_by_content=True)
 
     def group_columns(self) -> list[Column]:
         """Return the columns that may say which trunk or account a call used, those named so first."""
-        named = [column for field in ("trunk", "account") for column in self.named(field)]
+        named = [*self.named("trunk"), *self.named("account")]
         labels = [
             column
             for column in self.free()
             if 1 < len(column.values) <= LABELS_MAX and not self.is_suggested(column) and not column.is_phone
         ]
+        # A column that is constant in the sample may still vary further down the file.
         varying = (column for column in (*named, *labels) if len(column.values) > 1 or not column.sample.is_whole)
         return list(dict.fromkeys(column for column in varying if column.filled))[:GROUP_COLUMNS_MAX]
 
 
 def have_same_numbers(first: Column, second: Column) -> bool:
     """Return whether most rows have the same number in two columns, however it is written."""
-    pairs = [[re.sub(r"@.*|\D", "", cell)[-7:] for cell in row] for row in zip(first.cells, second.cells, strict=True)]
-    return 2 * sum(a == b for a, b in pairs) > len(pairs)
+    # The last seven digits are the same with and without a country code.
+    rows = zip(first.cells, second.cells, strict=True)
+    equal_rows = sum(_digits_of(cell)[-7:] == _digits_of(other)[-7:] for cell, other in rows)
+    return 2 * equal_rows > len(first.cells)
+
+
+def _digits_of(cell: str) -> str:
+    """Return the digits of a number, which may be written as an address: ``sip:+442079460110@sbc.example``."""
+    return _HOST_OR_NON_DIGIT.sub("", cell)
 
 
 def _are_ringing_times(start: Column, time: Column) -> bool:
     """Return whether nearly all times of a column are as soon after the start as an answer is."""
-    gaps = [b - a for a, b in zip(start.times_ms(), time.times_ms(), strict=True) if a and b]
+    gaps = _gaps_ms(start, time)
     return sum(gap > RINGING_MS_MAX for gap in gaps) <= len(gaps) / 20
 
 
@@ -300,7 +374,7 @@ def _is_mostly_below_an_hour(column: Column) -> bool:
 
 def _variety(column: Column) -> int:
     """Return how many different beginnings the numbers of a column have, without their last four digits."""
-    return len({re.sub(r"@.*|\D", "", cell)[:-4] for cell in column.values})
+    return len({_digits_of(cell)[:-4] for cell in column.values})
 
 
 def _is_row_number(column: Column) -> bool:

@@ -1,6 +1,42 @@
 """Works out how the numbers of a call file were dialled: in which country, and with which tech prefix.
 
-Each way to read them is scored against the world's numbering plans and against the other carrier's numbers.
+A call is priced by the first digits of its international number, but files often have the digits as they were dialled.
+2125550100 is in New York, yet as written it would be priced as Morocco, whose country code is 212.
+
+Terms:
+
+- A *country* is its calling code, such as ``"44"``. The empty string means that numbers are read *as written*.
+- A *national* number lacks that code: 02079460100 is +442079460100. A *local* number lacks its area code too.
+- A *marked* number begins with a plus. A *bare* one begins with neither a plus nor 0, and may or may not be national.
+- A *tech prefix* is digits that carriers put before a number to select an account or a route. The 9 that an office
+  dials for an outside line is treated as one.
+- A *plan* (``DialPlan``) is one way to read all numbers of a file.
+- A number's *score* under a plan runs from ``IMPOSSIBLE`` (0) to ``CONFIRMED`` (3). It comes from the ``phonenumbers``
+  library and from the *other file*, the other carrier's record of the same calls. A plan's *fit* is the mean score.
+- A *rival* is a country or prefix that fits well enough to be offered to the user in a ``Guess``.
+
+``NumberEvidence.choose`` takes these steps:
+
+1. Start with the user's country, and those of the user's prefixes that this file has.
+2. Choose the country: from the other file, else from the callers' numbers, else by trying countries.
+3. Look for prefixes whose removal repairs invalid numbers, one prefix at a time.
+4. If there are any, choose the country again, because step 2 saw the numbers with their prefixes.
+
+Example. Ten numbers such as 7702442079460100 are too long for any country, so their fit is 0. Each common beginning is
+tried: 7, 77, 770 and so on. Without 7702, they are valid London numbers with a fit of 2, so that is the prefix.
+
+Invariants:
+
+- A country or prefix is searched for only if the user has given none.
+- Marked numbers never suggest a prefix, and a prefix that is plausible but not evident is offered and not removed.
+
+Tests:
+
+- tests/ledgerd/file_checks/calls/test_guesses.py has national numbers and the user's choices.
+- tests/ledgerd/file_checks/calls/test_conventions.py dials from five countries at random.
+- tests/ledgerd/intake/cdr/trunks/test_exported_numbers.py and tests/ledgerd/base/tables/test_whole_numbers.py have
+  numbers that only seem to have a prefix.
+- tests/ledgerd/carrier/sources/service/test_import_worker.py has the example.
 """
 
 from __future__ import annotations
@@ -27,14 +63,24 @@ from ledgerd.rating.decks.deck_choices import NONE
 
 COUNTRY: Final = "number format"
 TECH_PREFIX: Final = "tech prefix"
-IMPOSSIBLE, POSSIBLE, VALID, CONFIRMED = range(4)
-"""Scores: a number has a wrong length for its country, the right length, is in an assigned range, is in both files."""
+IMPOSSIBLE: Final = 0
+"""The score of a number that has no country code, or a wrong length for its country."""
+POSSIBLE: Final = 1
+"""The score of a number that has the right length, but is in no range that its country has assigned."""
+VALID: Final = 2
+"""The score of a number in an assigned range."""
+CONFIRMED: Final = 3
+"""The score of a number that the other file has too."""
 SCORED_NUMBERS: Final = 60
 """Number of numbers with which each reading is scored."""
 CERTAIN_NUMBERS: Final = 5
 """Fewer numbers than this may fit a reading by accident."""
 RIVAL_MARGIN: Final = 0.15
 """A reading whose average score is this close to the best is plausible too."""
+NEARLY_ALL_VALID: Final = VALID - RIVAL_MARGIN
+"""A fit from here up is good, although a few numbers may be misdialled."""
+SOME_VALID: Final = POSSIBLE + RIVAL_MARGIN
+"""A fit from here up shows more than that the numbers have the right length."""
 LONG_MARGIN: Final = 0.3
 """Long numbers are national only if they score this much better that way: in some plans nearly any number is valid."""
 RIVALS_MAX: Final = 3
@@ -106,7 +152,10 @@ def complete_numbers(numbers: Iterable[str]) -> list[int]:
 
 
 def _without_local_numbers(country: str, numbers: Sequence[str]) -> Sequence[str]:
-    """Return the numbers apart from those dialled without their area code, unless nearly all are that short."""
+    """Return the numbers apart from those dialled without their area code, unless nearly all are that short.
+
+    5550100 beside 4155550170 is not valid, but is no evidence against North America.
+    """
     from phonenumbers import PhoneMetadata, region_code_for_country_code
 
     metadata = PhoneMetadata.metadata_for_region(region_code_for_country_code(int(country))) if country else None
@@ -118,6 +167,7 @@ def _without_local_numbers(country: str, numbers: Sequence[str]) -> Sequence[str
 
 
 def _most_common_country(numbers: Iterable[int]) -> str:
+    """Return the country of more than half of the numbers; empty if there is none."""
     counts = Counter(country_of(int(str(number)[:3])) for number in numbers)
     return next((country for country, count in counts.most_common(1) if 2 * count > counts.total()), "")
 
@@ -129,6 +179,13 @@ class Numbering(NamedTuple):
     guesses: tuple[Guess, ...] = ()
     has_unmarked_numbers: bool = False
     """Some numbers do not begin with a plus."""
+
+
+class _CountryTrial(NamedTuple):
+    """The plan that reads some numbers as national ones of a country, and how well it fits them."""
+
+    plan: DialPlan
+    fit: float
 
 
 class NumberEvidence:
@@ -145,8 +202,12 @@ class NumberEvidence:
     ) -> None:
         """Collect the evidence.
 
-        called, callers: distinct numbers as dialled. other: returns those of the other file. expected: returns the
-        calling codes that the invoice, the deck and the currency suggest.
+        Args:
+            file: the file's name, for messages.
+            called: the distinct called numbers, as dialled.
+            callers: the distinct numbers of the callers.
+            other: returns the called numbers of the other file, if there is one.
+            expected: returns the countries that the invoice, the rate deck and the currency suggest.
         """
         self._expected = expected
         self._file = file
@@ -162,6 +223,7 @@ class NumberEvidence:
 
     @cached_property
     def _reference(self) -> Mapping[int, int]:
+        """The other file's complete numbers, by their last seven digits, which are the same however one dials."""
         return {number % LAST_DIGITS: number for number in complete_numbers(self._other())}
 
     def _scores(self, plan: DialPlan, numbers: Iterable[str]) -> list[int]:
@@ -176,7 +238,8 @@ class NumberEvidence:
         given = tuple(prefix.rstrip("#*") for prefix in choices.strip_prefix if prefix != NONE)
         country = "" if choices.country == NONE else choices.country
         plan = DialPlan(country, is_literal=choices.country == NONE)
-        plan = self._with_bare_lengths(plan._replace(prefixes=tuple(p for p in given if self._has_prefix(plan, p))))
+        present = tuple(prefix for prefix in given if self._has_prefix(plan, prefix))
+        plan = self._with_bare_lengths(plan._replace(prefixes=present))
         guesses: list[Guess] = []
         if not choices.country:
             plan = self._choose_country(plan, guesses)
@@ -202,35 +265,46 @@ class NumberEvidence:
         """Return whether a prefix that the user gave is in this file, where 9 may as well begin India's 91."""
         numbers = [digits for digits in (*self._unmarked, *self._marked) if digits.lstrip("+").startswith(prefix)]
         numbers = numbers[:SCORED_NUMBERS]
+        if not numbers:
+            # Later rows may have it. It is safe to remove if it is too long to be a country code.
+            return len(prefix) > 3
         as_written = self._fit(self._with_bare_lengths(plan), numbers)
         countries = (plan.country, *(() if plan.country or plan.is_literal else _countries_after(prefix, numbers)))
         plans = (self._with_bare_lengths(plan._replace(country=country, prefixes=(prefix,))) for country in countries)
-        return any(self._fit(stripped, numbers) >= as_written for stripped in plans) if numbers else len(prefix) > 3
+        return any(self._fit(stripped, numbers) >= as_written for stripped in plans)
 
     def _with_bare_lengths(self, plan: DialPlan, numbers: Sequence[str] | None = None) -> DialPlan:
-        """Return a plan with the lengths at which numbers without any prefix are more likely national than not."""
+        """Return a plan with the lengths at which bare numbers are more likely national than not.
+
+        In North America, 2125550100 with ten digits is national, whereas 212520123400 with twelve is in Morocco.
+        """
         if not plan.country:
             return plan
         bare = [plan.remove_prefix(digits) for digits in (self._unmarked if numbers is None else numbers)]
         lengths = []
         for length in national_lengths(plan.country):
-            same = [digits for digits in bare if len(digits) == length and digits[0] not in "0+"][:SCORED_NUMBERS]
-            national = self._fit(DialPlan(plan.country, (length,)), same)
-            is_short = EXTENSION_DIGITS_MAX < length <= NATIONAL_DIGITS_MAX
-            abroad = self._fit(DialPlan(), same)
-            if length > EXTENSION_DIGITS_MAX and (national >= abroad if is_short else national > abroad + LONG_MARGIN):
+            if length <= EXTENSION_DIGITS_MAX:
+                continue
+            sample = [digits for digits in bare if len(digits) == length and digits[0] not in "0+"][:SCORED_NUMBERS]
+            as_national = self._fit(DialPlan(plan.country, bare_lengths=(length,)), sample)
+            as_written = self._fit(DialPlan(), sample)
+            is_short = length <= NATIONAL_DIGITS_MAX
+            is_national = as_national >= as_written if is_short else as_national > as_written + LONG_MARGIN
+            if is_national:
                 lengths.append(length)
         return plan._replace(bare_lengths=tuple(lengths), has_plain_00=self._has_plain_00(plan.country, bare))
 
     def _has_plain_00(self, country: str, numbers: Sequence[str]) -> bool:
-        """Return whether numbers fit better with 00 as the international prefix than with the country's own ones."""
-        own = DialPlan(country)
+        """Return whether numbers fit better with 00 as the international prefix than with the country's own ones.
+
+        Australia dials abroad with codes such as 0019, which is also how 00 and New York's 1917 begin.
+        """
+        customary = DialPlan(country)
         plain = DialPlan(country, has_plain_00=True)
         abroad = (digits for digits in numbers if digits.startswith("00"))
-        differing = list(
-            islice((digits for digits in abroad if own.read(digits) != plain.read(digits)), SCORED_NUMBERS)
-        )
-        return self._fit(plain, differing) > self._fit(own, differing)
+        differing = (digits for digits in abroad if customary.read(digits) != plain.read(digits))
+        sample = list(islice(differing, SCORED_NUMBERS))
+        return self._fit(plain, sample) > self._fit(customary, sample)
 
     def plan_for_callers(self, plan: DialPlan) -> DialPlan:
         """Return how to read the callers' numbers, given the plan for called numbers."""
@@ -240,77 +314,111 @@ class NumberEvidence:
 
     def _choose_country(self, plan: DialPlan, guesses: list[Guess]) -> DialPlan:
         """Return the plan with the country of numbers in national format, if there are any. Adds to ``guesses``."""
-        every = [digits for digits in map(plan.remove_prefix, self._unmarked) if digits[0] != "+"]
-        bare = [digits for digits in every if digits[0] != "0"]
+        # Sample the numbers that may be national. ``read`` is negative for one that lacks its country code.
+        dialled = [digits for digits in map(plan.remove_prefix, self._unmarked) if digits[0] != "+"]
+        bare = [digits for digits in dialled if digits[0] != "0"]
         short = [digits for digits in bare if len(digits) <= NATIONAL_DIGITS_MAX]
-        zero = [digits for digits in every if digits[0] == "0" and DialPlan().read(digits) < 0]
-        numbers = [*zero[:SCORED_NUMBERS], *short[:SCORED_NUMBERS]]
+        with_zero = [digits for digits in dialled if digits[0] == "0" and DialPlan().read(digits) < 0]
+        numbers = [*with_zero[:SCORED_NUMBERS], *short[:SCORED_NUMBERS]]
         if not numbers or min(self._scores(DialPlan(), numbers)) == CONFIRMED:
             return plan
-        plans = {"": DialPlan()}
 
-        def fit(country: str) -> float:
-            plans[country] = self._with_bare_lengths(DialPlan(country), numbers)
-            return self._fit(plans[country], _without_local_numbers(country, numbers))
+        # Try the two countries for which there is direct evidence.
+        other_country = self._country_in_other_file(numbers)
+        as_written = self._fit_country("", numbers).fit
+        national_callers = self._national_callers()
+        # Calls abroad with 011 were dialled in North America, wherever the callers' numbers are from.
+        has_011 = any(digits.startswith("011") and DialPlan().read(digits) > 0 for digits in dialled)
+        is_dialled_elsewhere = has_011 and self.callers_country != "1"
+        # Beside callers in national format, those with a country code may be the foreign ones.
+        may_callers_mislead = bool(national_callers) or is_dialled_elsewhere
+        suggested = []
+        for country, fit_min, evidence in (
+            (other_country, VALID, "the other file contains the same numbers with that code"),
+            (self.callers_country, POSSIBLE - RIVAL_MARGIN, "they look like numbers of the callers' country"),
+        ):
+            if not country:
+                continue
+            fit = self._fit_country(country, numbers).fit
+            if fit >= fit_min and fit > as_written + RIVAL_MARGIN:
+                if country == other_country or not may_callers_mislead:
+                    guesses.append(Guess(COUNTRY, self._describe(country, numbers[0]), evidence=evidence))
+                    return self._with_bare_lengths(plan._replace(country=country))
+                suggested.append(country)
 
-        pairs = ((digits.lstrip("0"), self._reference.get(int(digits[-7:]), 0)) for digits in numbers)
-        known = [number for digits, number in pairs if str(number).endswith(digits)]
-        other_country = _most_common_country(known) if 2 * len(known) >= len(numbers) else ""
-        as_written = fit("")
-        callers = [
+        if not suggested:
+            if other_country:
+                # Local numbers also lack their area code; matching completes them from the other file.
+                return plan
+            if as_written >= NEARLY_ALL_VALID and self._fit_country("1", numbers).fit < NEARLY_ALL_VALID:
+                # They are valid as written, and not because North American area codes look like country codes.
+                return plan
+
+        # Try other countries. The callers are of the same one, and may rule out some that the called numbers fit.
+        numbers += national_callers[: len(numbers) // 4]
+        # If most numbers have a country code without a plus, the shorter ones are unlikely to lack it.
+        outside_north_america = (digits for digits in bare if digits[0] != "1")
+        is_international = not with_zero and 2 * len(complete_numbers(outside_north_america)) > len(bare)
+        rivals = self._rank_countries(numbers, suggested, is_international=is_international)
+        guesses += self._country_guesses(rivals, numbers)
+        return self._with_bare_lengths(plan._replace(country=rivals[0]))
+
+    def _country_in_other_file(self, numbers: Sequence[str]) -> str:
+        """Return the country that the other file gives these numbers; empty unless it has at least half of them."""
+        completed = []
+        for digits in numbers:
+            counterpart = self._reference.get(int(digits[-7:]), 0)
+            if str(counterpart).endswith(digits.lstrip("0")):
+                completed.append(counterpart)
+        return _most_common_country(completed) if 2 * len(completed) >= len(numbers) else ""
+
+    def _national_callers(self) -> list[str]:
+        """Return a sample of the callers' numbers that are neither extensions nor evidently international."""
+        return [
             digits
             for digits in self._callers[:SCORED_NUMBERS]
             if len(digits.lstrip("0")) > EXTENSION_DIGITS_MAX + 1 and not complete_numbers([digits])
         ]
-        suggested = []
-        # Calls abroad with 011 were dialled in North America, wherever the callers' numbers are from.
-        has_011 = any(digits.startswith("011") and DialPlan().read(digits) > 0 for digits in every)
-        is_dialled_elsewhere = has_011 and self.callers_country != "1"
-        for country, least, evidence in (
-            (other_country, VALID, "the other file contains the same numbers with that code"),
-            (self.callers_country, POSSIBLE - RIVAL_MARGIN, "they look like numbers of the callers' country"),
-        ):
-            if country and fit(country) >= least and fit(country) > as_written + RIVAL_MARGIN:
-                # Beside callers in national format, those with a country code may be the foreign ones.
-                if country == other_country or not (callers or is_dialled_elsewhere):
-                    guesses.append(Guess(COUNTRY, self._describe(country, numbers[0]), evidence=evidence))
-                    return self._with_bare_lengths(plan._replace(country=country))
-                suggested.append(country)
-        # Local numbers also lack their area code; matching completes them from the other file.
-        if not suggested and (other_country or (as_written >= VALID - RIVAL_MARGIN > fit("1"))):
-            return plan
-        # The callers are of the same country, and may rule out some that the called numbers fit.
-        numbers += callers[: len(numbers) // 4]
-        fits = self._fit_countries(fit)
-        rivals = [country for country, score in fits.items() if score >= max(fits.values()) - RIVAL_MARGIN]
-        near = (country for country in fits if country and self._fits_but_for_one_range(plans[country], numbers))
-        suggested += self._expected_rival(fits, rivals)
-        rivals = [rivals[0], *suggested, *rivals, *sorted(near, key=lambda country: -fits[country])]
-        # If most numbers have a country code without a plus, the shorter ones are unlikely to lack it.
-        is_international = not zero and 2 * len(complete_numbers(d for d in bare if d[0] != "1")) > len(bare)
-        if max(fits.values()) < POSSIBLE + RIVAL_MARGIN or is_international:
-            rivals = [*suggested, "", *rivals]
-        guesses += self._country_guesses(list(dict.fromkeys(rivals)), numbers)
-        return self._with_bare_lengths(plan._replace(country=rivals[0]))
 
-    def _fit_countries(self, fit: Callable[[str], float]) -> dict[str, float]:
-        """Return the score of each country, the likeliest first. All are tried unless a usual one fits well."""
+    def _rank_countries(self, numbers: Sequence[str], suggested: Sequence[str], *, is_international: bool) -> list[str]:
+        """Return the country to use, followed by its rivals. 9175550100 is valid in New York, but also elsewhere."""
+        trials = self._fit_countries(numbers)
+        fits = {country: trial.fit for country, trial in trials.items()}
+        best_fit = max(fits.values())
+        best = [country for country, fit in fits.items() if fit >= best_fit - RIVAL_MARGIN]
+        near = [country for country in fits if country and self._fits_but_for_one_range(trials[country].plan, numbers)]
+        near.sort(key=lambda country: -fits[country])
+        suggested = [*suggested, *self._expected_rival(fits, best)]
+
+        # A country that is listed twice keeps its first place.
+        ranked = [best[0], *suggested, *best, *near]
+        if best_fit < SOME_VALID or is_international:
+            ranked = [*suggested, "", *ranked]
+        return list(dict.fromkeys(ranked))
+
+    def _fit_country(self, country: str, numbers: Sequence[str]) -> _CountryTrial:
+        plan = self._with_bare_lengths(DialPlan(country), numbers)
+        return _CountryTrial(plan, self._fit(plan, _without_local_numbers(country, numbers)))
+
+    def _fit_countries(self, numbers: Sequence[str]) -> dict[str, _CountryTrial]:
+        """Try the expected countries, then the usual ones, and all others unless one of those fits convincingly."""
         from phonenumbers import COUNTRY_CODE_TO_REGION_CODE
 
         expected = ("", self.callers_country, *self._expected())
-        fits = {country: fit(country) for country in dict.fromkeys((*expected, *COUNTRIES))}
-        fitting = [country for country, score in fits.items() if score >= VALID - RIVAL_MARGIN]
+        trials = {country: self._fit_country(country, numbers) for country in dict.fromkeys((*expected, *COUNTRIES))}
+        fitting = [country for country, trial in trials.items() if trial.fit >= NEARLY_ALL_VALID]
         if any(country in expected or len(national_lengths(country)) <= USUAL_LENGTHS_MAX for country in fitting):
-            return fits
+            return trials
+        # Codes such as 882 belong to no country, and have the region "001".
         others = (str(code) for code, regions in COUNTRY_CODE_TO_REGION_CODE.items() if regions[0].isalpha())
-        return fits | {country: fit(country) for country in others if country not in fits}
+        return trials | {country: self._fit_country(country, numbers) for country in others if country not in trials}
 
     def _expected_rival(self, fits: Mapping[str, float], rivals: Sequence[str]) -> list[str]:
         """Return the country that the other files suggest, if it is possible and they suggest none of the best."""
         expected = self._expected()
         if "" in rivals or set(expected) & set(rivals):
             return []
-        return [country for country in expected if fits[country] >= POSSIBLE + RIVAL_MARGIN][:1]
+        return [country for country in expected if fits[country] >= SOME_VALID][:1]
 
     def _fits_but_for_one_range(self, plan: DialPlan, numbers: Sequence[str]) -> bool:
         """Return whether only one range speaks against a plan. That range may be newer than our data."""
@@ -323,6 +431,7 @@ class NumberEvidence:
         return f"numbers such as {example} in {self._file} are read as {reading}"
 
     def _country_guesses(self, rivals: Sequence[str], numbers: Sequence[str]) -> list[Guess]:
+        """Return the guess that the first of ``rivals`` is right; none if numbers can only be read as written."""
         reading = self._describe(rivals[0], numbers[0])
         if len(rivals) == 1 and len(numbers) >= CERTAIN_NUMBERS:
             return [Guess(COUNTRY, reading, evidence="they are valid in no other country")] if rivals[0] else []
@@ -341,6 +450,7 @@ class NumberEvidence:
         """Return the plan with the prefixes without which numbers make no sense. Adds to ``guesses``."""
         numbers = self._unmarked[:: len(self._unmarked) // (2 * SCORED_NUMBERS) + 1]
         countries = dict.fromkeys((plan.country, *((self.callers_country, "1") if is_country_open else ())))
+        # Real traffic has numbers that are a digit off. Without their first digits, they are often valid elsewhere.
         unprefixed = find_whole_numbers(set(numbers), lambda digits: _score(int(digits)) == VALID)
         for _ in range(PREFIXES_MAX):
             doubtful = [
@@ -348,22 +458,15 @@ class NumberEvidence:
             ]
             if len(doubtful) < 2:
                 break
-            gains = []
+            gains = list[_Gain]()
             for prefix in _common_prefixes(doubtful):
                 group = [digits for digits in numbers if digits.startswith(prefix)]
-                more = _countries_after(prefix, group) if is_country_open else ()
-                for country in dict.fromkeys((*countries, *more)):
-                    other = self._with_bare_lengths(DialPlan(country, prefixes=(*plan.prefixes, prefix)), group)
-                    other = _without_arbitrary_lengths(other)
-                    before = self._fit(plan, group)
-                    after = self._fit(other, group)
-                    gains.append(_Gain(prefix, other, group, before, after))
+                further_countries = _countries_after(prefix, group) if is_country_open else ()
+                for country in dict.fromkeys((*countries, *further_countries)):
+                    gains.append(self._try_prefix(plan, prefix, country, group))
             gains = [gain for gain in gains if not gain.is_by_chance(doubtful, unprefixed)]
-            whole = [
-                gain
-                for gain in gains
-                if not any(self._is_start_of(gain, other) or self._cuts_country_code(gain, other) for other in gains)
-            ]
+            whole = [gain for gain in gains if self._is_whole_prefix(gain, gains)]
+
             best = max(whole, key=_Gain.rank, default=None)
             if best is None or not (guess := self._prefix_guess(best, gains)):
                 break
@@ -373,10 +476,20 @@ class NumberEvidence:
             plan = self._with_bare_lengths(best.plan)
         return plan
 
+    def _try_prefix(self, plan: DialPlan, prefix: str, country: str, group: list[str]) -> _Gain:
+        """Return what is gained by removing a further prefix, and reading the rest as dialled in a country."""
+        stripped = self._with_bare_lengths(DialPlan(country, prefixes=(*plan.prefixes, prefix)), group)
+        stripped = _without_arbitrary_lengths(stripped)
+        return _Gain(prefix, stripped, group, before=self._fit(plan, group), after=self._fit(stripped, group))
+
+    def _is_whole_prefix(self, gain: _Gain, gains: Sequence[_Gain]) -> bool:
+        """Return whether no other candidate shows that a prefix is too short or too long."""
+        return not any(self._is_start_of(gain, other) or self._cuts_country_code(gain, other) for other in gains)
+
     def _is_start_of(self, gain: _Gain, longer: _Gain) -> bool:
         """Return whether a prefix is only what several have in common, as 770 is for 7701 and 7702."""
         is_subgroup = longer.prefix.startswith(gain.prefix) and CERTAIN_NUMBERS <= len(longer.group) < len(gain.group)
-        if not is_subgroup or longer.after < VALID - RIVAL_MARGIN:
+        if not is_subgroup or longer.after < NEARLY_ALL_VALID:
             return False
         # The numbers of one country may be valid in another by accident.
         countries = {country_of(longer.plan.read(digits)) for digits in longer.group}
@@ -389,16 +502,20 @@ class NumberEvidence:
         return self._fit(DialPlan(prefixes=(shorter.prefix,)), shorter.group) >= max(VALID, gain.after) - RIVAL_MARGIN
 
     def _prefix_guess(self, best: _Gain, gains: Sequence[_Gain]) -> Guess | None:
+        """Return what to tell or ask the user about the best prefix; None if it is too unlikely to mention."""
         example = f"numbers such as {best.group[0]} in {self._file}"
         strip = Alternative(f"{best.prefix} is a tech prefix", {"strip_prefix": (best.prefix,)})
         if not best.is_evident():
-            is_plausible = best.after >= max(VALID - RIVAL_MARGIN, best.before + RIVAL_MARGIN)
-            is_varied = len({best.plan.read(digits) // 10**7 for digits in best.group}) > 1
+            is_plausible = best.after >= max(NEARLY_ALL_VALID, best.before + RIVAL_MARGIN)
+            # Numbers that differ only in their last digits may all fit by the same accident.
+            is_varied = len({best.plan.read(digits) // LAST_DIGITS for digits in best.group}) > 1
             guess = Guess(TECH_PREFIX, f"{example} are read as written", (strip,), confirm={"strip_prefix": (NONE,)})
             return guess if is_plausible and is_varied and len(best.group) >= CERTAIN_NUMBERS else None
         reading = f"the prefix {best.prefix} is removed from {example}"
         if best.after > VALID:
             return Guess(TECH_PREFIX, reading, evidence="the other file contains the same numbers without it")
+
+        # Offer the prefixes that repair the same numbers about as well, but turn them into different ones.
         result = best.plan.read(best.group[0])
         rivals = dict.fromkeys(
             gain.prefix
@@ -420,13 +537,19 @@ class _Gain(NamedTuple):
 
     prefix: str
     plan: DialPlan
+    """The plan that removes the prefix."""
     group: list[str]
+    """The sampled numbers that begin with the prefix."""
     before: float
+    """The fit of the group while it has the prefix."""
     after: float
+    """The fit of the group under ``plan``."""
 
     def is_evident(self) -> bool:
-        is_repaired = self.before < POSSIBLE / 2 and self.after >= POSSIBLE + RIVAL_MARGIN
-        return is_repaired or (self.after > VALID + 2 * RIVAL_MARGIN and self.before <= VALID)
+        """Return whether the gain is large enough to remove the prefix, and not only to offer that."""
+        is_repaired = self.before < POSSIBLE / 2 and self.after >= SOME_VALID
+        is_confirmed_by_other_file = self.after > VALID + 2 * RIVAL_MARGIN and self.before <= VALID
+        return is_repaired or is_confirmed_by_other_file
 
     def is_by_chance(self, doubtful: Sequence[str], unprefixed: set[str]) -> bool:
         """Return whether most numbers that the prefix would repair need none, and no other file confirms it."""
@@ -455,7 +578,10 @@ def _may_be_country_code(prefix: str, numbers: Sequence[str]) -> bool:
 
 
 def _may_be_former_number(digits: str) -> bool:
-    """Return whether digits begin with a country code, and have a length that its numbers may once have had."""
+    """Return whether digits begin with a country code, and have a length that its numbers may once have had.
+
+    22507234567 is from before Côte d'Ivoire (225) lengthened its numbers. Its first 2 is not a tech prefix.
+    """
     country = country_of(int(digits[:3])) if digits[0] != "0" else ""
     if not country:
         return False
@@ -465,7 +591,10 @@ def _may_be_former_number(digits: str) -> bool:
 
 
 def _countries_after(prefix: str, numbers: Sequence[str]) -> Sequence[str]:
-    """Return the countries to try if a prefix may be the digit for an outside line: a zero always follows it."""
+    """Return the countries to try if a prefix may be the digit for an outside line, as 9 is in 902079460100.
+
+    A zero always follows that digit.
+    """
     return COUNTRIES if len(prefix) == 1 and all(digits[1] == "0" for digits in numbers) else ()
 
 

@@ -1,4 +1,45 @@
-"""Reads a call export that no adapter or preset knows, and presents its rows as documents of the preset ``export``."""
+"""Reads a switch's file of calls for import, and turns each row into a JSON document of the preset ``export``.
+
+This serves the files that no adapter or other preset knows. ``ExportFile`` inherits the reader of the file checks, so
+that an import and a check agree on what a file says. Unlike a check, it keeps both directions, all trunks and repeated
+rows, and prices nothing: the *router* later finds each call's partners and duplicates.
+
+Terms:
+
+- A *trunk* is a connection to another carrier. A *transit* call has one on each *side*: it comes in from a customer and
+  goes out to a supplier. A *leg* is one of these halves, written as a row of its own.
+- A *partial record*, or *part*, is one of several rows that a switch writes during a long call.
+- A *failed attempt* is a row for a supplier that did not connect a call, which was then offered to another.
+- A row's *identity* is a hash of its times, its numbers and its *occurrence*, which tells similar rows apart. It stands
+  in for the *Call-ID*, the switch's name for the call, if that is missing or too short to be unique.
+- A *guess* is a choice of how to read the file, about which the user may be asked before the import. A *doubt*
+  (``CallDoubt``) counts calls that may be billed wrongly even so.
+
+An import takes these steps:
+
+1. ``PricedFiles`` loads the tables ``ours``, ``ours_text`` and ``ours_excluded``, which ``call_table`` describes. It
+   calls ``_choose_columns``, ``_prepare_calls`` and ``_price``, which are overridden here.
+2. ``_create_view`` derives each call's times and international numbers.
+3. The caller examines ``guesses`` and ``doubts``. If the user gives an answer, it opens the file again.
+4. ``rows`` marks attempts, parts and repeats, and yields the documents.
+
+Example. A row has ``Connect Time``, ``Duration (sec)``, ``CLI`` (the caller), ``CLD`` (the called number), ``Orig IP``
+and ``Term IP``. Its document has these cells under their headers, and the addresses again as ``src_ip`` and ``dst_ip``,
+by which trunks are recognised. ``as_read`` has the times in milliseconds, the numbers and the identity.
+
+Invariants:
+
+- A row is yielded as a call, yielded with a fault, or counted by ``count_skipped``.
+- A row keeps the identity and the content hash that earlier releases gave it, or a second import could bill it again.
+  The hash is of the document's text, so even the order of its keys matters.
+
+Tests:
+
+- tests/ledgerd/file_checks/exports/test_export_rows.py has identities, and the example as release 1.3 stored it.
+- tests/ledgerd/file_checks/exports/test_answers_and_numbers.py has the doubts.
+- tests/ledgerd/file_checks/exports/test_impossible_durations.py has the questions about durations.
+- tests/ledgerd/file_checks/exports/test_partial_records.py has the parts.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +48,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property
 from hashlib import file_digest
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
@@ -53,16 +94,21 @@ from ledgerd.intake.cdr.rows.export_ids import EXPORT_ID_FIELD, export_number, m
 from ledgerd.intake.cdr.trunks.assigned import IMPORTED
 from ledgerd.intake.cdr.trunks.trunk_fields import NUMBER_FIELD
 
+if TYPE_CHECKING:
+    from duckdb import DuckDBPyConnection
+
 BATCH_ROWS: Final = 2_000
 USUAL_MINIMUM_S: Final = 60
-"""Estimates the value of an answered call without a duration."""
+"""An answered call without a duration is assumed to be billed for this long, to estimate what is at stake."""
 USUAL_RINGING_S: Final = 10
-"""Estimates what is at stake if a duration may include ringing."""
+"""A duration that may include ringing is assumed to be too long by this much."""
 _TRUNK_NAME: Final = re.compile(r"trunk|gateway|carrier|^(?:dst)?channel$", re.IGNORECASE)
 _ONE_SIDE: Final = re.compile(
     r"ingress|egress|incoming|outgoing|bound|^(?:in|out|src|dst|dest|orig|term|source|channel)", re.IGNORECASE
 )
+"""Matches the header of a trunk column that says which side it is for, such as ``egress_trunk``."""
 _ADDED_FIELDS: Final = SIDE_FIELDS | {"trunk", READING_FIELD, "called_as_written", EXPORT_ID_FIELD, DETAILS_FIELD}
+"""These are the keys that a document may have besides the row's own cells."""
 _encode: Final = msgspec.json.Encoder().encode
 
 
@@ -70,12 +116,12 @@ class ExportRow(msgspec.Struct, array_like=True):
     """A row of an export."""
 
     number: int
-    """From 1, without the header."""
+    """The row's position in the file, counted from 1 and without the header."""
     fault: str
     """Why it cannot be read as a call; empty if it can."""
     document: msgspec.Raw
     call: SourceCall | None = None
-    """Without ``raw``, which is the document. None if only parsing the document can tell what becomes of it."""
+    """The parsed call, with ``raw`` left empty. It is None if the receiver has to parse ``document`` itself."""
 
 
 class ExcludedRows(NamedTuple):
@@ -88,13 +134,28 @@ class ExcludedRows(NamedTuple):
 
 
 class _Call(NamedTuple):
+    """A row of the view ``export_call``. Times are Unix milliseconds."""
+
     setup_ms: int
     answer_ms: int | None
     end_ms: int
     called: str
     caller: str
     call_id: str
+    """This is empty if the file has none, or one that is too short to be unique."""
     leg: str | None
+    """This is ``INBOUND_LEG`` for a call that we received, and otherwise None."""
+
+
+class _TrunkHeaders(NamedTuple):
+    """The headers under which the rows of a file name their trunks."""
+
+    recognised: list[str]
+    """These headers have a word such as "trunk" or "gateway", so their cells need no further key."""
+    fallback: str
+    """This column is copied to the key ``trunk`` if a row has none of the recognised ones. It may be empty."""
+    two_way: set[str]
+    """These headers do not say whether a call came in or went out on the trunk."""
 
 
 class ExportFile(PricedFiles):
@@ -117,10 +178,14 @@ class ExportFile(PricedFiles):
         return export_number(_encode({"": "", EXPORT_ID_FIELD: self.export_id}).decode()) or 0
 
     def _choose_columns(self, opened: Mapping[str, CallFile]) -> dict[str, dict[str, str]]:
+        """Return the SQL of the further columns that ``ours_text`` needs for the documents, by their names."""
         file = opened["ours"]
         prefer_incoming_side(file)
         caller = file.columns["caller"].sql if "caller" in file.columns else "''"
-        cells = f"[{', '.join('NULL' if each.name == ZONE_COLUMN else each.sql for each in file.sample.columns)}]"
+        # The column of time zones was added by a switch's profile, and is not one of the row's cells.
+        cell_sql = ["NULL" if column.name == ZONE_COLUMN else column.sql for column in file.sample.columns]
+        cells = f"[{', '.join(cell_sql)}]"
+        # A second column may have the number as the customer sent it, with a prefix such as 7701 that identifies them.
         called = written = file.columns["called"].sql
         if "incoming_called" in file.own.columns:
             written = f"coalesce(nullif(trim({file.roles.named('incoming_called')[0].sql}), ''), {called})"
@@ -153,8 +218,8 @@ class ExportFile(PricedFiles):
     def guesses(self) -> list[Guess]:
         """Return the choices between plausible readings. Which trunk is whose is decided when calls are routed."""
         guesses = [*self.file.guesses(), *self.parts.guesses]
-        column = self.file.columns.get("direction")
         if self.file.switch is not None:
+            # The switch's profile declares all that the questions below would ask.
             return guesses
         durations_ms = self.file.sample_durations_ms()
         if transactions := list(bye_row_guesses(self.file.file, self.file.roles, durations_ms, self.choices.where)):
@@ -166,17 +231,26 @@ class ExportFile(PricedFiles):
         guesses += prefix_column_guesses(
             self.file, {*self.file.columns.values(), *self.details.columns.values(), *declared}
         )
-        unknown = list(unknown_direction_guesses(self.db, self.sides["ours"]))
-        if self.choices.direction or unknown:
-            return guesses + unknown
+        return guesses + self._direction_guesses()
+
+    def _direction_guesses(self) -> list[Guess]:
+        """Return the most specific questions about calls that may be inbound, and would be billed as outbound."""
+        unknown_values = list(unknown_direction_guesses(self.db, self.sides["ours"]))
+        if self.choices.direction or unknown_values:
+            return unknown_values
+        column = self.file.columns.get("direction")
         if column is None:
             inbound = list(inbound_guesses(self.db, self.sides["ours"], self.choices.where))
-            guesses += inbound if inbound or self.is_transit else label_guesses(self.file.file, self.unused_labels)
-        elif any(map(AMBIGUOUS_DIRECTION.fullmatch, column.values)):
+            if inbound or self.is_transit:
+                return inbound
+            # Any column with few values may give the direction, whatever its name.
+            return list(label_guesses(self.file.file, self.unused_labels))
+        if any(map(AMBIGUOUS_DIRECTION.fullmatch, column.values)):
+            # "Terminating" means inbound to a mobile network, but outbound to a wholesale carrier.
             other = Alternative("they went to a supplier", {"direction": INBOUND})
             reading = f"terminating calls in {self.file.file} are read as inbound"
-            guesses.append(Guess(DIRECTION, reading, (other,), confirm={"direction": OUTBOUND}))
-        return guesses
+            return [Guess(DIRECTION, reading, (other,), confirm={"direction": OUTBOUND})]
+        return []
 
     @property
     def is_transit(self) -> bool:
@@ -190,9 +264,11 @@ class ExportFile(PricedFiles):
         side = self.sides["ours"]
         if file.switch is not None or file.is_from_platform:
             return []
-        declared = (column for field in file.own.columns for column in file.roles.named(field)[:1])
-        used = {*file.columns.values(), *self.details.columns.values(), *find_stated_columns(file).values(), *declared}
+        used = {*file.columns.values(), *self.details.columns.values(), *find_stated_columns(file).values()}
+        for declared_field in file.own.columns:
+            used.update(file.roles.named(declared_field)[:1])
         used |= {*side.kinds, *trunk_columns(file)}
+        # The columns that mark partial records are known only by the SQL that reads them.
         part_sql = f"{side.parts.number_sql} {side.parts.flag_sql}"
         used.update(column for column in file.sample.columns if re.search(rf"\b{column.sql}\b", part_sql))
         return find_unused_labels(self.db, file, {*used, file.talk_sources[0].column})
@@ -218,7 +294,7 @@ class ExportFile(PricedFiles):
         return bool(self.first_row(query)[0])
 
     def _unnamed_duration_guesses(self, guesses: Sequence[Guess]) -> Iterator[Guess]:
-        """Yield a doubt if only its values suggest that a column has the durations. It may have charges or delays."""
+        """Ask if only its values suggest that a column has the durations. 2.8571 under ``Kosztorys`` may be a price."""
         file = self.file
         column = self.file.talk_sources[0].column
         if column is None or "talk" not in file.roles.by_content:
@@ -234,7 +310,7 @@ class ExportFile(PricedFiles):
             yield Guess(COLUMN, reading, confirm=confirm, advice=advice)
 
     def _long_duration_guesses(self) -> Iterator[Guess]:
-        """Yield a doubt if the durations cannot be talk times. A user may name such a column, e.g. of billed times."""
+        """Ask if the durations outlast their calls, as a rounded-up ``billsec`` does, unless the user chose them."""
         file = self.file
         source = file.talk_sources[0]
         if source.column is None or not source.exceeds_times or "talk" in file.own.columns:
@@ -247,14 +323,16 @@ class ExportFile(PricedFiles):
         yield Guess(COLUMN, reading, confirm=file.column_option("talk", source.column), advice=advice)
 
     def _ringing_guesses(self) -> Iterator[Guess]:
-        """Yield a doubt if the file may have a better column of durations. Otherwise ringing is one of ``doubts``."""
+        """Ask if the file may have a better column of durations. Otherwise ringing is one of ``doubts``."""
         if self.ringing and self.sides["ours"].has_ringing and "talk" not in self.file.own.columns:
             reading = f"{self.ringing}, so the billed durations would include ringing"
             yield Guess("ringing", reading, confirm={"ringing": "billed"})
 
     def doubts(self) -> list[CallDoubt]:
         """Return the calls that are skipped although they may be billable, or may be billed too long."""
-        # The file itself says that an internal call has no partner.
+        # Each query selects the seconds at stake and the time of the calls in doubt.
+        # - A call to a short number is skipped, but is certainly free only if the file itself calls it internal.
+        # - A call with a duration is billed, although an outcome such as "KO" may mean that it failed.
         queries: dict[DoubtSubject, str] = {
             "short_numbers": f"""SELECT seconds, begun_ms FROM ours_excluded JOIN ours_text ON ours_text.rowid = row
                 WHERE kind IN ('{INTERNAL}', '{INBOUND}') AND direction IS DISTINCT FROM '{INTERNAL}'""",
@@ -262,6 +340,7 @@ class ExportFile(PricedFiles):
                 FROM ours JOIN ours_text ON ours_text.rowid = row WHERE {unknown_outcome_sql(self.db, self.file)}""",
         }
         if "direction" in self.file.columns and not trunk_columns(self.file):
+            # Yate writes an incoming and an outgoing row for one call, and no trunk tells them apart.
             queries["both_legs"] = SECOND_LEGS_SQL
         if self.ringing:
             queries["ringing"] = "SELECT (talk_ms + 999) // 1000, least(start_ms, answer_ms) FROM ours"
@@ -269,6 +348,7 @@ class ExportFile(PricedFiles):
             ringing_s = f"least((talk_ms + 999) // 1000, {USUAL_RINGING_S})"
             queries["talk_time"] = f"SELECT {ringing_s}, least(start_ms, answer_ms) FROM ours"
         doubts = []
+        # Sippy writes a connect time for failed calls too. Without a status, they look like answered calls of 0 s.
         if empty := self.sides["ours"].empty_answers:
             doubts.append(
                 CallDoubt(
@@ -318,22 +398,78 @@ class ExportFile(PricedFiles):
         return () if self.choices.strip_prefix else self.file.numbering.plan.prefixes
 
     def rows(self, source: str) -> Iterator[ExportRow]:
-        """Yield the calls and the unreadable rows. source: the trunk of a row that names none."""
-        fields = ", ".join(f"call.{field}" for field in _Call._fields)
+        """Yield the calls and the unreadable rows. ``source`` is used as the trunk of a row that names none."""
         names = self.file.sheet.names
-        trunk_fields = [name for name in names if _TRUNK_NAME.search(name) and not NUMBER_FIELD.search(name)]
-        named_trunks = [] if self.file.switch else self.file.roles.named_columns("trunk")
-        trunk_column = next((column.name for column in named_trunks), "")
-        guessed = self.guessed_prefixes
-        two_way = {name for name in ("trunk", trunk_column, *trunk_fields) if not _ONE_SIDE.search(name)}
-        needs_trunk = source != IMPORTED or not self.side_columns
+        trunk_fields, trunk_column, two_way = self._trunk_headers()
+        guessed_prefixes = self.guessed_prefixes
+        # An imported row whose sides identify its partners needs no stand-in for a trunk.
+        always_needs_trunk = source != IMPORTED or not self.side_columns or bool(trunk_column)
         step_ms = time_step_ms(self.db, self.file)
         notes = tuple(self.details.notes)
+        cursor = self._select_rows()
+        side_columns = [tuple(column) for column in self.side_columns.values()]
+
+        # This loop runs for every row of an import, so its steps are written inline.
+        while batch := cursor.fetchmany(BATCH_ROWS):
+            for number, fault, cells, called_text, occurrence, is_attempt, is_repeat, part, *call_fields in batch:
+                # Copy the cells, and add the keys by which the router finds the partners.
+                document: dict[str, Any] = {name: cell.strip() for name, cell in zip(names, cells, strict=True) if cell}
+                sides = {field: document[name] for name, field in side_columns if name in document}
+                if not any(map(document.get, trunk_fields)) and (always_needs_trunk or not sides):
+                    document["trunk"] = document.get(trunk_column, source)
+                call = _Call(*call_fields)
+                if call.leg:
+                    # An inbound call must not match the trunk on which a supplier bills outbound ones.
+                    document = {f"incoming_{name}" if name in two_way else name: document[name] for name in document}
+                    sides = {field: value for field, value in sides.items() if field.endswith("_ip")}
+                document |= sides
+
+                # Add how the row was read.
+                reading = document[READING_FIELD] = None if fault else _describe_call(call, occurrence)
+                called_as_written = document["called_as_written"] = (called_text or "").strip()
+                if reading is None:
+                    yield ExportRow(number, f"a row {fault}", msgspec.Raw(_encode(document)))
+                    continue
+
+                # Add the details, which are no part of the row's identity.
+                details = RowDetails(time_step_ms=step_ms, notes=notes, **self.details.read(cells))
+                if details.outgoing_callee == called_as_written:
+                    details.outgoing_callee = ""
+                if guessed_prefixes:
+                    details.has_guessed_prefix = called_as_written.lstrip("+").startswith(guessed_prefixes)
+                if part is None:
+                    details.is_attempt = is_attempt
+                    details.is_repeat = is_repeat
+                else:
+                    part_number, has_more, has_earlier = part
+                    details.may_be_part = True
+                    details.part_durations = self.parts.durations
+                    details.part_number = part_number
+                    details.has_more_parts = bool(has_more)
+                    details.has_earlier_parts = bool(has_earlier)
+                yield self._readable_row(number, document, reading, details)
+
+    def _trunk_headers(self) -> _TrunkHeaders:
+        names = self.file.sheet.names
+        recognised = [name for name in names if _TRUNK_NAME.search(name) and not NUMBER_FIELD.search(name)]
+        named_trunks = [] if self.file.switch else self.file.roles.named_columns("trunk")
+        fallback = next((column.name for column in named_trunks), "")
+        two_way = {name for name in ("trunk", fallback, *recognised) if not _ONE_SIDE.search(name)}
+        return _TrunkHeaders(recognised, fallback, two_way)
+
+    def _select_rows(self) -> DuckDBPyConnection:
+        """Mark attempts, parts and repeats, and return a cursor over what ``rows`` yields.
+
+        The rows are in the file's order, except that a call's last part follows its other parts. Any other query on
+        the database would discard the rows that have not been fetched.
+        """
         attempts = [(row,) for row in failed_attempt_rows(self.db, self.details)]
         insert_integers(self.db, "export_attempt", ("row",), attempts)
         self._create_part_table()
+        # This reads both tables, and creates ``export_occurrence``.
         number_similar_rows(self.db)
-        cursor = self.db.execute(f"""SELECT texts.rowid + 1, why, cells, texts.{self._written_column}, occurrence,
+        fields = ", ".join(f"call.{field}" for field in _Call._fields)
+        return self.db.execute(f"""SELECT texts.rowid + 1, why, cells, texts.{self._written_column}, occurrence,
                 is_attempt, is_repeat,
                 CASE WHEN part.row IS NOT NULL THEN (part.number, has_more, has_earlier) END, {fields}
             FROM ours_text texts LEFT JOIN export_call call ON call.row = texts.rowid
@@ -341,60 +477,28 @@ class ExportFile(PricedFiles):
                 LEFT JOIN ours_excluded excluded ON excluded.row = texts.rowid
             WHERE call.row IS NOT NULL OR (kind = '{UNREADABLE}' AND why <> '{NOT_A_CALL}')
             ORDER BY coalesce(sent_after, texts.rowid), sent_after IS NOT NULL AND NOT has_more::BOOLEAN, 1""")
-        side_columns = [tuple(column) for column in self.side_columns.values()]
-        while batch := cursor.fetchmany(BATCH_ROWS):
-            for number, why, cells, called_text, occurrence, is_attempt, is_repeat, part, *values in batch:
-                document: dict[str, Any] = {name: cell.strip() for name, cell in zip(names, cells, strict=True) if cell}
-                sides = {field: document[name] for name, field in side_columns if name in document}
-                if not any(map(document.get, trunk_fields)) and (needs_trunk or trunk_column or not sides):
-                    document["trunk"] = document.get(trunk_column, source)
-                call = _Call(*values)
-                if call.leg:
-                    # An inbound call must not match the trunk on which a supplier bills outbound ones.
-                    document = {f"incoming_{name}" if name in two_way else name: document[name] for name in document}
-                    sides = {field: value for field, value in sides.items() if field.endswith("_ip")}
-                document |= sides
-                reading = document[READING_FIELD] = None if why else _describe_call(call, occurrence)
-                document["called_as_written"] = (called_text or "").strip()
-                if reading is None:
-                    yield ExportRow(number, f"a row {why}", msgspec.Raw(_encode(document)))
-                    continue
-                details = RowDetails(time_step_ms=step_ms, notes=notes, **self.details.read(cells))
-                if details.outgoing_callee == document["called_as_written"]:
-                    details.outgoing_callee = ""
-                if guessed:
-                    details.has_guessed_prefix = document["called_as_written"].lstrip("+").startswith(guessed)
-                if part is None:
-                    details.is_attempt = is_attempt
-                    details.is_repeat = is_repeat
-                else:
-                    details.may_be_part = True
-                    details.part_durations = self.parts.durations
-                    details.part_number, details.has_more_parts, details.has_earlier_parts = (
-                        part[0],
-                        *map(bool, part[1:]),
-                    )
-                yield self._readable_row(number, document, reading, details)
 
     def _create_part_table(self) -> None:
         """Create the table ``export_part`` with the rows that may be partial records.
 
         A last part is sent after the others of its call, because it may otherwise be taken for the whole call.
         """
-        rows = [
-            (row, part.number, part.has_more, part.has_earlier, row if part.has_more else max(call.rows), is_unnumbered)
-            for call in self.parts.calls
-            for is_unnumbered in [len(call.rows) > 1 and not any(part.number for part in call.parts)]
-            for row, part in zip(call.rows, call.parts, strict=True)
-        ]
+        rows = []
+        for call in self.parts.calls:
+            is_unnumbered = len(call.rows) > 1 and not any(part.number for part in call.parts)
+            for row, part in zip(call.rows, call.parts, strict=True):
+                sent_after = row if part.has_more else max(call.rows)
+                rows.append((row, part.number, part.has_more, part.has_earlier, sent_after, is_unnumbered))
         names = ("row", "number", "has_more", "has_earlier", "sent_after", "is_unnumbered")
         insert_integers(self.db, "export_part", names, rows)
+        # Add the rows whose other parts may be in another file.
         self.db.execute(f"""INSERT INTO export_part SELECT row, coalesce(place, 0), 0, 0, NULL, 0
             FROM ({self.parts.open_rows_sql}) ANTI JOIN export_part USING (row)""")
 
     def _readable_row(
         self, number: int, document: dict[str, Any], reading: RowReading, details: RowDetails
     ) -> ExportRow:
+        """Finish a row's document. Unless it is invalid or too long, attach its call, which saves parsing it."""
         document[EXPORT_ID_FIELD] = self.export_id
         document[DETAILS_FIELD] = details
         raw = _encode(document)
