@@ -16,11 +16,14 @@ from benchmarks.month_truth import LARGEST_CUSTOMER, NEW_TARIFF, NEW_TARIFF_DAY,
 from benchmarks.months import CLOSING_DELAY_MS, MONTH_STARTS, POLL_S, Cost, MonthsService
 from benchmarks.processes import Run, peak_bytes
 from benchmarks.recorded_month import END_MS, MONTH, PARTNERS, draw_warm_up
+from benchmarks.scale import scaled
 from ledger.util.time_units import HOUR_MS
 
 LAST_DAY: Final = MONTH_STARTS[1] - timedelta(1)
 JOBS_MS: Final = END_MS + CLOSING_DELAY_MS + 3 * HOUR_MS
 """After the last block of any recording."""
+DEFERRED_S: Final = scaled(70, 0)
+"""The alarms, the sums and the checkpoint follow a job after a pause, in which the service would pass for quiet."""
 
 
 class MonthJobs:
@@ -47,7 +50,7 @@ class MonthJobs:
         began_s = time.monotonic()
         with service.started():
             start_s = time.monotonic() - began_s
-            service.settle()
+            self._wait_for_deferred_work()
             yield "restart", Cost(service.cpu_s(), peak_bytes(service.pid) / 1e6, start_s)
             yield "pages", service.measure(self._view_pages)
             self._check_accounts(self._truth.recorded)
@@ -55,7 +58,7 @@ class MonthJobs:
             self._check_accounts(self._truth.repriced)
             yield "preview", service.measure(self._preview)
             yield "closing", service.measure(self._close, is_settled=False)
-            yield "afterwards", service.measure(service.settle, is_settled=False)
+            yield "afterwards", service.measure(self._wait_for_deferred_work, is_settled=False)
             self._check_statements()
             yield "pdf", service.measure(lambda: self._download("pdf", self._folder / "statement.pdf"))
             yield "zip", service.measure(lambda: self._download("proof", statement))
@@ -69,6 +72,10 @@ class MonthJobs:
     def count_calls(self, period: Any) -> int:
         """Return the answered calls of a closed period."""
         return self._truth.answered[period["partner"]].get(period["period"], 0)
+
+    def _wait_for_deferred_work(self) -> None:
+        time.sleep(DEFERRED_S)
+        self._service.settle()
 
     def _view_pages(self) -> None:
         api = self._service.api
@@ -87,6 +94,9 @@ class MonthJobs:
         upload_deck(request, NEW_TARIFF, next(NEW_TARIFF.decks())._replace(first_day=NEW_TARIFF_DAY))
         expected = self._truth.repriced[LARGEST_CUSTOMER.name]
         until(lambda: read_balances(request, LARGEST_CUSTOMER) == expected, 5 * POLL_S)
+        # The traffic of the repriced days is summed again.
+        self._service.api.get(f"/v1/traffic?first_day={MONTH}&last_day={LAST_DAY}")
+        self._wait_for_deferred_work()
 
     def _preview(self) -> None:
         self._previewed = self._service.preview(LAST_DAY)
