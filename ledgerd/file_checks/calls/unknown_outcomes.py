@@ -13,9 +13,9 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledgerd.base.runtime.count_format import format_count
-from ledgerd.base.tables.cell_lookup import quote_sql
 from ledgerd.base.tables.column_names import normalize_column_name
 from ledgerd.base.tables.guesses import Alternative, Guess
+from ledgerd.base.tables.sql import quote_sql
 from ledgerd.file_checks.calls.call_labels import is_failure, is_success
 from ledgerd.file_checks.calls.direction_columns import is_class
 
