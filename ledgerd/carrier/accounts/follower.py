@@ -195,7 +195,7 @@ class AccountFollower(ABC):
     def is_idle(self) -> bool:
         """Return whether ``catch_up`` has nothing to do unless there is a new block."""
         is_waiting = self._is_overdue(now_ms()) or self.is_incomplete or self._is_stale or self._read_height is None
-        has_work = self._closer.is_due or self._restored.is_due or self._has_legs_to_reprice
+        has_work = self._closer.is_due or self._restored.is_due or self.is_repricing_due
         if is_waiting or has_work or self.tables.awaited.is_set() or self.tables.damage is not None:
             return False
         with suppress(LedgerError):
@@ -223,9 +223,17 @@ class AccountFollower(ABC):
         return False
 
     @property
-    def _has_legs_to_reprice(self) -> bool:
-        """Whether a changed deck is still being applied."""
+    def is_repricing(self) -> bool:
+        """Whether a changed deck is being applied, without a failure. Any thread can ask."""
         return False
+
+    @property
+    def is_repricing_due(self) -> bool:
+        """Whether ``catch_up`` would continue to apply a changed deck."""
+        return False
+
+    def _reprice(self, client: Client) -> None:  # noqa: B027
+        """Apply changed decks to some more days."""
 
     def _read_resent_ms(self) -> int:
         """Return when a person last confirmed that the CDRs which the vault had lost were resent; 0 if unknown."""
@@ -256,7 +264,7 @@ class AccountFollower(ABC):
         self.progress.final_height = final_height
         self._is_stale |= self._account_log.key_store.read_reference_keys() != self._links
         self._note_new_steps()
-        if self._is_stale or self._has_legs_to_reprice or self._is_overdue(now_ms()):
+        if self._is_stale or self._is_overdue(now_ms()):
             self._read_height = self._position = None
         if final_height != self._read_height:
             position = self._position
@@ -268,6 +276,10 @@ class AccountFollower(ABC):
                 self.quiet_since = None
                 self._process_changes(client, final_height)
             self._read_height = final_height
+        # After the step has ended, so that the readers of other accounts do not wait for it.
+        if self.is_repricing_due:
+            self._read_height = self._position = None
+            self._reprice(client)
         if self._links:
             self.progress.caught_up_ms = now_ms()
         if self._links and self._may_close_days():

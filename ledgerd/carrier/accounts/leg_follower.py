@@ -116,7 +116,13 @@ class LegFollower(AccountFollower):
         self._repricer.plan(terms, agreed.first_days(links), self._moves)
 
     @property
-    def _has_legs_to_reprice(self) -> bool:
+    def is_repricing(self) -> bool:
+        """Whether a changed deck is being applied, without a failure."""
+        return self._repricer.is_busy
+
+    @property
+    def is_repricing_due(self) -> bool:
+        """Whether ``catch_up`` would continue to apply a changed deck."""
         return self._repricer.is_due
 
     def _to_read_again(self, terms: Sequence[PartnerTerms]) -> list[PartnerTerms]:
@@ -124,8 +130,11 @@ class LegFollower(AccountFollower):
 
     def _apply_terms(self, client: Client) -> None:
         super()._apply_terms(client)
-        if not self._repricer.is_due:
-            return
+        # Most decks need only one turn, so a reader that waits for this step gets their prices.
+        if self._repricer.has_new_plan:
+            self._reprice(client)
+
+    def _reprice(self, client: Client) -> None:
         try:
             self._repricer.take_turn(client, self._make_reader(client))
         finally:

@@ -33,6 +33,8 @@ from ledgerd.remote import Client
 
 TURN_S: Final = 5.0
 """After this time, no further commit begins before new calls have been added."""
+REST_S: Final = 5.0
+"""The pause after a turn during which a page or a closing waited for new calls. These read an account several times."""
 RETRY_DELAY_S: Final = 10.0
 _STATUSES_PER_REQUEST: Final = 64
 _LEGS_BY_DAY: Final = (
@@ -51,7 +53,7 @@ class _Plan:
     parts: deque[Days]
     """The days of each remaining commit."""
     retry_s: float = 0.0
-    """After a failure, when to continue."""
+    """When to continue after a failed commit; 0 if the last one succeeded."""
 
 
 class Repricer:
@@ -62,11 +64,19 @@ class Repricer:
         self._writer = writer
         self._plans: dict[str, _Plan] = {}
         self._moves: Mapping[str, Move] = {}
+        self._rest_until_s = 0.0
+        self.has_new_plan = False
+        """Whether a deck has changed since the last turn."""
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a deck is being applied, and its last commit has not failed. Any thread can ask."""
+        return any(not plan.retry_s for plan in self._plans.values())
 
     @property
     def is_due(self) -> bool:
-        """Whether ``take_turn`` has something to do."""
-        return self._next_partner() is not None
+        """Whether it is time for ``take_turn``."""
+        return self._next_partner() is not None and time.monotonic() >= self._rest_until_s
 
     def _next_partner(self) -> str | None:
         return next((partner for partner, plan in self._plans.items() if plan.retry_s <= time.monotonic()), None)
@@ -108,12 +118,14 @@ class Repricer:
         begun = self._plans.get(partner)
         if begun is not None and begun.keys == keys:
             return begun
+        self.has_new_plan = True
         # Legs that are added from now on have the new prices.
         legs_by_day = dict(self._tables.fetch_rows(_LEGS_BY_DAY, [partner, first_day * DAY_MS]))
         return _Plan(keys, deque(split_days(legs_by_day, STEP_RECORDS)))
 
     def take_turn(self, client: Client, reader: RecordsToMatchReader) -> None:
         """Make one commit or more. Accounts alternate, so that a small one does not wait for a large one."""
+        self.has_new_plan = False
         deadline_s = time.monotonic() + TURN_S
         while (partner := self._next_partner()) is not None:
             plan = self._plans[partner]
@@ -127,11 +139,15 @@ class Repricer:
                 get_log("ledger-settle").warning("settlement: reading calls failed", error=error.sentence())
                 plan.retry_s = time.monotonic() + RETRY_DELAY_S
                 return
-            del self._plans[partner]
+            plans = {name: other for name, other in self._plans.items() if name != partner}
             if len(plan.parts) > 1:
                 plan.parts.popleft()
-                self._plans[partner] = plan
+                plans[partner] = replace(plan, retry_s=0.0)
+            # It is replaced at once, because other threads read it.
+            self._plans = plans
             if time.monotonic() >= deadline_s:
+                if self._tables.awaited.is_set():
+                    self._rest_until_s = time.monotonic() + REST_S
                 return
 
     def _note_progress(self, partner: str, plan: _Plan) -> None:

@@ -24,7 +24,7 @@ from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.account_pages.database_socket import serve_socket
 from ledgerd.carrier.account_pages.page_service import PageService
 from ledgerd.carrier.accounts.alerts import AlertSender, send_difference_alerts
-from ledgerd.carrier.accounts.follower import AccountFollower
+from ledgerd.carrier.accounts.follower import PAUSE_S, AccountFollower
 from ledgerd.carrier.accounts.metrics import SettlementMetrics, serve_metrics
 from ledgerd.carrier.accounts.periodic_tasks import PeriodicTask, start_tasks
 from ledgerd.carrier.billing.journal.own_journal import OwnJournal
@@ -253,6 +253,9 @@ def _follow_chain(
                 raise
             log.warning("settlement: reading calls failed", error=error.sentence())
             stopped.wait(RETRY_DELAY_S)
+            continue
+        if following.is_repricing_due:
+            stopped.wait(PAUSE_S)
             continue
         waited_s = 0.0 if waited_s >= TERMS_RETRY_S else waited_s + look_s
         if following.is_incomplete and not waited_s:

@@ -25,13 +25,16 @@ def run_closing(home: Path | None, last_day: date) -> Any:
     """Close the periods up to a day, and return the report. Raises LedgerError."""
     client = connect(home)
     job = post(home, PATH, last_day=last_day)
-    shown_done = -1
+    shown = ""
     shown_s = time.monotonic()
     while job["state"] == "running":
-        if job["partners_done"] != shown_done and time.monotonic() >= shown_s + PROGRESS_INTERVAL_S:
-            shown_done = job["partners_done"]
+        progress = f"{job['partners_done']} of {len(job['partners'])} accounts done"
+        if job.get("is_awaiting_rates"):
+            progress = "waiting until a backdated rate deck has been applied"
+        if progress != shown and time.monotonic() >= shown_s + PROGRESS_INTERVAL_S:
+            shown = progress
             shown_s = time.monotonic()
-            typer.echo(f"Closing: {shown_done} of {len(job['partners'])} accounts done", err=True)
+            typer.echo(f"Closing: {progress}", err=True)
         time.sleep(POLL_INTERVAL_S)
         latest = client.get(PATH)["job"]
         if latest is None or latest["id"] != job["id"]:

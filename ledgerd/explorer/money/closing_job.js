@@ -38,7 +38,10 @@ export async function followJob(started, progress, signal) {
   try {
     while (job.state === "running") {
       const total = job.partners.length;
-      progress.textContent = `Closing account ${Math.min(job.partners_done + 1, total)} of ${total}. The closing continues if you leave this page.`;
+      const step = job.is_awaiting_rates
+        ? "Waiting until a backdated rate deck has been applied"
+        : `Closing account ${Math.min(job.partners_done + 1, total)} of ${total}`;
+      progress.textContent = `${step}. The closing continues if you leave this page.`;
       await new Promise((resolve) => {
         setTimeout(resolve, POLL_INTERVAL_MS);
       });

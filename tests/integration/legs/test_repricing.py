@@ -1,7 +1,9 @@
 """A deck reads only its account's records of its days, and holds up neither new calls nor other accounts."""
 
+import time
 from collections import Counter
 from datetime import timedelta
+from decimal import Decimal
 
 import pytest
 
@@ -84,6 +86,45 @@ def test_other_accounts_take_calls_and_close_while_a_deck_is_half_applied(billed
         billed.restart()
     billed.wait_until_idle()
     assert close_each_day(billed, "beta") == [amounts_of(calls[day], RATES)["beta"] for day in DAYS]
+
+
+def start_slow_deck(alpha, monkeypatch, commit_s):
+    """Upload a deck that takes some seconds for each day; return the list of the times at which commits begin."""
+
+    def replace_slowly(*arguments):
+        commits_s.append(time.monotonic())
+        time.sleep(commit_s)
+        replace_legs(*arguments)
+
+    commits_s, replace_legs = [], repricing.Repricer._replace_legs
+    monkeypatch.setattr(repricing, "STEP_RECORDS", 1)
+    monkeypatch.setattr(repricing.Repricer, "_replace_legs", replace_slowly)
+    upload_deck(alpha, DAYS[0])
+    until(lambda: commits_s)
+    return commits_s
+
+
+def test_another_account_closes_between_the_long_commits_of_a_deck(billed, monkeypatch):
+    commits_s = start_slow_deck(billed, monkeypatch, 15)
+    billed.post_cdrs([make_calls(5, DAY)[4]._replace(serial=99).cdr()])
+    billed.advance(12)
+    billed.day = DAYS[0]
+    assert billed.close_day("gamma")["gamma"] == amounts_of(CALLS[DAYS[0]])["gamma"]
+    assert len(commits_s) < len(DAYS)
+
+
+def test_a_closing_waits_for_a_deck_and_then_closes_every_account(billed, monkeypatch):
+    path = "/v1/books/closing-job"
+    start_slow_deck(billed, monkeypatch, 25)
+    billed.request("POST", path, {"last_day": str(DAY)})
+    until(lambda: billed.request("GET", path)["job"]["is_awaiting_rates"])
+    billed.advance(90)
+    report = until(lambda: billed.request("GET", path)["job"]["report"])
+    assert report["problems"] == []
+    closed = [period for period in report["periods"] if period["state"] == "closed"]
+    assert [Decimal(period["payments"][0]["amount"]) for period in closed] == [
+        amounts_of(CALLS[day], RATES)[partner] for partner in ("beta", "gamma") for day in DAYS
+    ]
 
 
 def test_a_deck_that_cannot_be_applied_stops_only_its_account_until_it_can(billed, monkeypatch):

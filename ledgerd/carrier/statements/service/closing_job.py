@@ -62,6 +62,8 @@ class ClosingJob(msgspec.Struct, frozen=True, kw_only=True):
     """Null unless the job has finished."""
     error: str
     """Why the job failed. The periods that it had closed by then stay closed."""
+    is_awaiting_rates: bool = False
+    """Whether it has not begun yet, because a backdated rate deck is still being applied."""
 
 
 class LatestClosingJob(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -85,6 +87,7 @@ class _Job:
         self._partners = sorted(self._run.partners or {name for runner in runners for name in runner.partners})
         self._report: ClosingReport | None = None
         self._error = ""
+        self._is_awaiting_rates = False
         self.task = asyncio.create_task(self._close(service))
 
     def describe(self) -> ClosingJob:
@@ -102,6 +105,7 @@ class _Job:
             partners_done=len(done),
             report=self._report,
             error=self._error,
+            is_awaiting_rates=self._is_awaiting_rates and state == "running",
         )
 
     async def stop(self) -> None:
@@ -117,6 +121,7 @@ class _Job:
             with disk_errors(marker):
                 await asyncio.to_thread(replace_file, marker, self._last_day.isoformat().encode())
             await self._wait_for_chains(service)
+            await self._wait_for_rates(service)
             self._report = await close_periods(service, ClosingRequest(self._last_day), self._actor, self._run)
         except LedgerError as error:
             self._error = error.what
@@ -132,13 +137,29 @@ class _Job:
         """Wait for the chains that are still starting. The report names any that has failed, or takes too long."""
 
         def have_started() -> bool:
-            runners = [runner for name, runner in service.chains.items() if name not in service.closed]
-            return not any(_is_starting(runner) for runner in runners if any(map(self._run.includes, runner.partners)))
+            return not any(map(_is_starting, self._list_runners(service)))
 
         if not have_started():
             with suppress(TimeoutError):
                 async with asyncio.timeout(START_WAIT_S):
                     await poll_until(have_started, START_POLL_S)
+
+    async def _wait_for_rates(self, service: CarrierService) -> None:
+        """Wait for backdated decks. One of their commits can take longer than a period waits for the latest calls."""
+
+        def are_applied() -> bool:
+            followers = [runner.settlement.follower for runner in self._list_runners(service)]
+            return not any(follower is not None and follower.is_repricing for follower in followers)
+
+        if not are_applied():
+            self._is_awaiting_rates = True
+            await poll_until(are_applied, START_POLL_S)
+            self._is_awaiting_rates = False
+
+    def _list_runners(self, service: CarrierService) -> list[ChainRunner]:
+        """Return the chains of the job's partners."""
+        runners = [runner for name, runner in service.chains.items() if name not in service.closed]
+        return [runner for runner in runners if any(map(self._run.includes, runner.partners))]
 
 
 def _is_starting(runner: ChainRunner) -> bool:
