@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import os
+import sys
 import tempfile
 import weakref
-import zlib
 from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
+
+if sys.version_info >= (3, 14):
+    from compression import zstd
+else:
+    from backports import zstd
 
 from ledger.storage.durable_files import disk_errors, write_all
 
@@ -47,9 +52,9 @@ class HourlyParts:
 
 def pack(data: bytes) -> bytes:
     """Compress data if it is large enough."""
-    return _PLAIN + data if len(data) < COMPRESSED_BYTES_MIN else _COMPRESSED + zlib.compress(data, 1)
+    return _PLAIN + data if len(data) < COMPRESSED_BYTES_MIN else _COMPRESSED + zstd.compress(data, 1)
 
 
 def unpack(packed: bytes) -> bytes:
     """Reverse ``pack``."""
-    return zlib.decompress(packed[1:]) if packed.startswith(_COMPRESSED) else packed[1:]
+    return zstd.decompress(packed[1:]) if packed.startswith(_COMPRESSED) else packed[1:]
