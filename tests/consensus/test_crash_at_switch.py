@@ -1,4 +1,4 @@
-"""A node that crashes at any write while its chain changes the rules goes on from what it has, to the same end."""
+"""A node that crashes at any write during a rule change recovers, and reaches the same result."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""From a second vote to an empty seat, and back: evidence in a block, the next election, governance."""
+"""A producer that signs conflicting votes is accused in a block, ejected at an election, and can be readmitted."""
 
 from __future__ import annotations
 
@@ -57,7 +57,10 @@ def names(*numbers: int) -> list[str]:
 
 
 def test_equivocator_is_ejected_and_readmitted() -> None:
-    """The whole way: told, packed once, struck at the election, out of the voting set, readmitted, elected, votes."""
+    """A producer that votes twice is accused once, and loses its seat and its vote at the next election.
+
+    After the members readmit it, it can be elected and vote again, and a new fault is detected.
+    """
     bench = Bench(5)
     run(bench, range(5))
     vote_twice(bench, 2, 5)
@@ -100,7 +103,7 @@ def test_equivocator_is_ejected_and_readmitted() -> None:
 
 
 def test_at_most_f_are_ejected_in_an_epoch() -> None:
-    """Seven producers bear two: of three liars the third stays one epoch longer, and finality goes on."""
+    """Seven producers tolerate two faults, so a third equivocator is ejected an epoch later. Finality continues."""
     bench = Bench(8, seats=7)
     run(bench, range(3))
     for liar in (1, 2, 3):
@@ -150,7 +153,7 @@ def test_expired_accusation_is_recreated() -> None:
 
 
 def test_future_dated_accusation_does_not_block_other_accusations() -> None:
-    """A friend of the liar's accuses it in a transaction that begins tomorrow."""
+    """An accomplice cannot delay an ejection by submitting an accusation that only becomes valid tomorrow."""
     bench = Bench(4)
     run(bench, range(4))
     vote_twice(bench, 1, 4)
@@ -168,7 +171,7 @@ def test_future_dated_accusation_does_not_block_other_accusations() -> None:
 
 
 def test_accusation_queued_behind_invalid_changes_does_not_block_others() -> None:
-    """A friend of the liar's hands in more that does not fit than a producer tries, and the accusation after that."""
+    """An accomplice cannot delay an ejection by queuing its accusation behind many inapplicable transactions."""
     bench = Bench(4)
     run(bench, range(4))
     vote_twice(bench, 1, 4)

@@ -1,4 +1,4 @@
-"""Who holds a seat."""
+"""An election gives the seats to the candidates with the most delegated weight."""
 
 from __future__ import annotations
 

@@ -86,7 +86,7 @@ def test_ignores_a_block_more_than_one_slot_in_the_future(bench: Bench) -> None:
 
 
 def test_ignores_a_third_block_in_a_slot_unless_others_built_on_it(bench: Bench) -> None:
-    """A liar's third block may be the one that a quorum certified: then its children bring it in."""
+    """A producer's third block in a slot is ignored unless a child refers to it: a quorum may have certified it."""
     bench.submit([1])
     block = bench.seal(1)
     empty = Block(block.sealed, [])
@@ -165,7 +165,7 @@ def test_rejects_a_block_with_a_duplicate_transaction(bench: Bench) -> None:
 def test_rejects_a_final_transaction_that_was_archived_and_dropped(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A liar may put it into a block once more, and the node has nothing left of it but its id."""
+    """A block that repeats a final transaction is invalid, even if the node has only that transaction's id left."""
     old = bench.submit([1])
     for slot in (1, 2, 3):
         bench.run_slot(slot)
@@ -356,7 +356,7 @@ def test_votes_once_for_a_head(bench: Bench) -> None:
 
 
 def test_v1_no_second_vote_at_one_height(bench: Bench) -> None:
-    """A better block of the same height becomes the head, and is not voted for."""
+    """A producer votes once per height (V1), even if a better block of that height becomes its head."""
     bench.submit([1])
     late, early = bench.seal(4), None
     voter = next(n for n in range(4) if n not in {bench.owner_of(4), bench.owner_of(3)})
@@ -520,7 +520,7 @@ def test_an_expired_transaction_is_dropped(bench: Bench) -> None:
 
 
 def test_expired_transaction_is_kept_until_the_node_has_caught_up(bench: Bench) -> None:
-    """Others may have sealed it long ago; and where only the clock is ahead, it has not expired at all."""
+    """The local clock alone does not expire a transaction: a block that has yet to arrive may contain it."""
     tx_id = bench.submit([1], lifetime_ms=2_500)
     block = bench.seal(1)
     bench.observer.handle_timer(now_ms=time_of(1_000))
@@ -538,7 +538,7 @@ def test_expired_transaction_in_an_unfinal_block_is_kept(bench: Bench) -> None:
 
 
 def test_transactions_of_an_abandoned_branch_are_sealed_again(bench: Bench) -> None:
-    """Two blocks in a row go to nobody; their transactions come back on the branch that wins."""
+    """If a block reaches no other node, the next producer seals its transactions again."""
     tx_ids = {bench.submit([1])}
     bench.seal(1)
     tx_ids.add(bench.submit([2]))

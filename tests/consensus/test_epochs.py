@@ -1,4 +1,4 @@
-"""What a block's place does to the state: turns, elections, strikes and the voting sets."""
+"""A block's slot and epoch determine the counts of missed slots, elections, ejections and voting sets."""
 
 from __future__ import annotations
 
@@ -135,7 +135,7 @@ def test_a_change_completes_when_the_block_that_scheduled_it_is_final(final: int
 
 @pytest.mark.parametrize("final", [0, 5])
 def test_no_change_is_scheduled_on_a_parent_with_one_pending(final: int) -> None:
-    """Not even in the block that completes it."""
+    """No change of the voting set is scheduled while one is pending, even in the block that completes it."""
     at = pending_on(position(), 5)
     turns = ProducerSlotCountsEntry([ProducerSlotCounts(1, 0)] * 4)
     at = with_state(at, at.chain.state.changed({("turns",): turns}))
@@ -180,7 +180,7 @@ def test_at_most_f_leave_in_one_epoch_in_order_of_ejection() -> None:
 
 
 def test_ejected_non_producers_take_no_place_in_the_queue() -> None:
-    """Friends of a liar that get themselves struck first do not put off its turn."""
+    """Members without a seat do not count towards the limit on ejections, so they cannot delay a producer's."""
     at = struck(position(members=7), 5, 6, 3)
     state = child(at, EPOCH_SLOTS)
     assert {name for name, entry in state.struck.items() if entry.is_out} == {member_name(n) for n in (3, 5, 6)}

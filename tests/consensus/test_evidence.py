@@ -1,4 +1,4 @@
-"""Faults leave proof: found in any order, never in what an honest producer signs, kept until they are settled."""
+"""Conflicting signatures yield evidence in any order, and honest ones never do. Evidence is kept until settled."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ VOTES = st.lists(
 
 @given(VOTES)
 def test_any_two_conflicting_votes_are_found_in_any_order(votes: list[Vote]) -> None:
-    """Against the dumb twin that compares each with each."""
+    """Evidence is found if and only if a comparison of all pairs of votes finds a conflict."""
     is_fault = any(is_vote_fault(a, b) for i, a in enumerate(votes) for b in votes[:i])
     evidence = found(FaultFinder(), votes)
     assert bool(evidence) == is_fault
@@ -104,7 +104,7 @@ LINKS = st.lists(
 
 @given(LINKS, st.randoms(use_true_random=False))
 def test_an_honest_producer_is_never_accused(links: list[Link], random: object) -> None:
-    """Whatever it is asked to vote for, however its votes arrive, with repetitions."""
+    """Votes that the vote guard allows never yield evidence, even if they are reordered or repeated."""
     guard = VoteGuard()
     votes = []
     for link in links:
@@ -118,7 +118,7 @@ def test_an_honest_producer_is_never_accused(links: list[Link], random: object) 
 
 @given(st.data())
 def test_a_conflict_with_one_of_the_latest_votes_is_found_after_pruning(data: st.DataObject) -> None:
-    """The memory is bounded: only votes for targets lower than all that are remembered are out of reach."""
+    """After old votes are pruned, a conflict with any of the latest VOTES_REMEMBERED votes is still detected."""
     finder = FaultFinder()
     finder.final_height = 10**6
     count = VOTES_REMEMBERED + 50
@@ -209,7 +209,7 @@ def test_double_vote_is_reported_once_and_kept(bench: Bench) -> None:
 
 
 def test_evidence_found_passes_the_check_of_its_transaction() -> None:
-    """With real signatures, as everybody else will check it."""
+    """Evidence with real signatures passes the validation that other nodes apply to an accusation."""
     finder = FaultFinder()
     key = PrivateKey.from_seed(b"one")
     links = [Link(point(2), point(4, tag)) for tag in (0, 1)]
@@ -221,7 +221,7 @@ def test_evidence_found_passes_the_check_of_its_transaction() -> None:
 
 
 def test_vote_that_conflicts_with_a_block_certificate_is_reported(bench: Bench) -> None:
-    """A node that has only the blocks knows who voted for them."""
+    """A double vote is detected even if the node knows the first vote only from a block's certificate."""
     newcomer = Bench(4)
     engine = newcomer.observer
     certificates = []
@@ -259,7 +259,10 @@ def test_a_vote_at_a_final_height_is_looked_at_only_if_it_proves_something(bench
 
 
 def test_a_flood_of_votes_for_blocks_that_nobody_has_is_not_passed_on(bench: Bench) -> None:
-    """Each would cost every node a signature check. What counts is counted all the same, and a contradiction found."""
+    """Beyond a limit, a producer's votes for unknown blocks are ignored without a signature check.
+
+    Its vote for a known block is still accepted, and checked for conflicts.
+    """
     engine = bench.observer
     source = engine.head.link.source
     assert source.height > 0
@@ -285,7 +288,7 @@ def test_a_flood_of_votes_for_blocks_that_nobody_has_is_not_passed_on(bench: Ben
 
 
 def test_a_flood_of_votes_from_sources_that_nobody_has_is_not_passed_on(bench: Bench) -> None:
-    """For a block that everybody has: they count no more than votes for one that nobody has."""
+    """Votes with an unknown source are limited per producer, even if their target is a known block."""
     engine = bench.observer
     target = engine.head.checkpoint
     verdicts = []
@@ -348,7 +351,7 @@ def test_forged_second_block_at_a_final_height_is_invalid(bench: Bench) -> None:
 
 
 def test_evidence_is_settled_when_the_key_has_ended_or_the_member_is_gone_or_struck(bench: Bench) -> None:
-    """What would strike nobody is not kept."""
+    """Evidence is settled once it can no longer eject anyone."""
     state = bench.observer.final.chain.state
     link = bench.observer.head.link
     votes = [make_vote(bench.chain_id, 1, link), other_vote(bench, 1, link)]

@@ -1,4 +1,4 @@
-"""A block that is final is found from the moment it is, and called final once the disk has it as such."""
+"""A final block is always readable, and is reported as final once that is on disk."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def test_blocks_finalised_in_one_batch_are_readable_before_being_written() -> No
 
 
 def test_a_final_block_is_not_lost_while_it_is_written() -> None:
-    """The API answered 404 for it, and a void record was included without a block, until the disk had synced."""
+    """A final block stays readable while it is being written. Otherwise the API would answer 404 until the sync."""
     cluster = Cluster(make_genesis())
     cluster.peers = [Watched(peer.engine, peer.store) for peer in cluster.peers]
     fill(cluster)

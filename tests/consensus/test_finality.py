@@ -1,4 +1,4 @@
-"""What a certificate proves."""
+"""A certificate justifies its target, and makes its source final only if their heights are consecutive."""
 
 from __future__ import annotations
 

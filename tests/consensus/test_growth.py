@@ -1,4 +1,4 @@
-"""From 4 producers to 7 to 21 and back to 7 and 4, by what members decide, while records flow and finality holds."""
+"""Finality continues under load while the members change the number of producers from 4 to 7, 21, 7 and 4."""
 
 from __future__ import annotations
 

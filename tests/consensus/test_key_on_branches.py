@@ -1,4 +1,4 @@
-"""Two branches know one key as different members': what is signed with it is good on each, wherever one's head is."""
+"""A key that belongs to different members on two branches is valid on both, whichever has the node's head."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The highest vote and the latest header of every key, from wherever they were seen."""
+"""A node remembers each key's highest vote and latest header, including the votes in certificates."""
 
 from __future__ import annotations
 

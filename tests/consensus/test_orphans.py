@@ -1,4 +1,4 @@
-"""Blocks that wait for their parents."""
+"""A block with an unknown parent is held until the parent arrives, within limits on number and size."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def test_oldest_orphan_is_evicted_first() -> None:
 
 
 def test_total_size_of_orphans_is_bounded() -> None:
-    """Sixty-four of the largest would be hundreds of megabytes."""
+    """Orphans are limited by total size, because 64 of the largest blocks would take hundreds of megabytes."""
     bench = Bench()
     bench.submit([1])
     block = bench.seal(1)

@@ -1,4 +1,4 @@
-"""What a few headers say of a final block is what a node that has seen every block knows of it."""
+"""The position of a final block, derived from a few headers, equals that stored by a node with all blocks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""After a stop of any kind an engine is what its store says it was."""
+"""After a stop or a crash, an engine resumes from exactly the state in its store."""
 
 from __future__ import annotations
 

@@ -63,7 +63,7 @@ def test_report_of_a_non_producer_does_not_count() -> None:
 
 
 def test_report_counts_for_a_member_whose_key_is_rotating() -> None:
-    """A restart while a voter's key rotates: the peer meets us with the old key, the set to come has the new one."""
+    """A peer's report counts for its member, even if it uses the old key and the next voting set has the new one."""
     rotated = producer_key(9)
     coming = VotingSet(1, (*producers(0, 1).producers, Producer("member-2", rotated.key_id, rotated.public_key)))
     sets = (producers(0, 1, 2), coming)
@@ -75,7 +75,10 @@ def test_report_counts_for_a_member_whose_key_is_rotating() -> None:
 
 
 def test_with_its_record_it_may_seal_in_a_later_slot_before_anybody_told() -> None:
-    """So that records get into blocks where too few are up to vote."""
+    """A key with its signing history may seal in a later slot before any peer reports, but may not vote.
+
+    Records thus get into blocks even when too few producers are running to form a quorum.
+    """
     guard = begin(SigningStatus.AWAITING_REPORTS)
     assert [guard.may_seal(OWN, slot) for slot in (99, 100, 101)] == [False, False, True]
     assert not guard.may_vote(OWN)
@@ -126,7 +129,7 @@ def test_one_without_a_seat_needs_a_quorum_of_others() -> None:
 
 
 def test_signing_waits_until_the_node_reaches_the_reported_height() -> None:
-    """What the chain has of its own signatures is seen on the way."""
+    """A key waits until the node reaches the reported final height, and so has seen its signatures in those blocks."""
     guard = begin(SigningStatus.AWAITING_REPORTS)
     tell(guard, 1, 2, final=60)
     assert guard.update_waits(view(100, head=59)) == []
@@ -236,7 +239,7 @@ def test_new_key_with_a_known_signature_is_marked_record_lost() -> None:
 
 
 def test_each_key_has_its_own_signing_wait() -> None:
-    """One that is rotated in waits; the one it replaces goes on."""
+    """During a key rotation, the new key's wait does not stop the old key from voting."""
     second = producer_key(9).key_id
     guard = begin(SigningStatus.AWAITING_REPORTS)
     guard.add_key(second, SigningStatus.NEW)

@@ -1,4 +1,4 @@
-"""Where members change the rules: who carries a decision out, who waits, and who has to stop."""
+"""A rule change waits for a quorum that supports it. Nodes that do not support it then stop."""
 
 from __future__ import annotations
 
@@ -112,7 +112,7 @@ def test_switch_block_is_not_the_head_until_a_quorum_supports_it() -> None:
 
 
 def test_block_with_an_unusable_transaction_is_rejected_as_invalid(monkeypatch: pytest.MonkeyPatch) -> None:
-    """As where the key of a transaction was only known on a branch that lost."""
+    """A block with an unusable transaction is invalid, e.g. if the signing key exists only on another branch."""
     chain = Chain()
     chain.submit([1])
     block = chain.seal(1)
@@ -180,7 +180,7 @@ def test_an_old_program_stops_once_a_quorum_has_voted(split: tuple[Chain, Block,
 
 
 def test_old_program_does_not_seal_a_decision_it_does_not_support() -> None:
-    """It has the transaction from a block that it ignored, and hears that the others could."""
+    """A producer does not seal a decision that its release does not support, even if the other producers do."""
     chain = Chain(OLD)
     chain.decide()
     chain.tell(0, 1, 2)

@@ -1,4 +1,4 @@
-"""Whose slot it is."""
+"""The schedule gives all producers equally many slots, in an order that depends only on seed and epoch."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def test_the_order_depends_on_seed_and_epoch_alone() -> None:
 
 
 def test_producer_order_matches_the_pinned_value() -> None:
-    """Another implementation must come to the same."""
+    """The order of producers for a given seed is fixed, because every implementation must compute the same one."""
     order = compute_schedule(PRODUCERS, 0, 10, bytes(32)).order
     assert "".join(p.member_id[-1] for p in order) == "0341526"
 

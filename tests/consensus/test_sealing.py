@@ -1,4 +1,4 @@
-"""Empty blocks while the producers are connected, but one that is needed does not vote."""
+"""The head can still be certified after a long time in which a connected producer withheld a necessary vote."""
 
 from types import SimpleNamespace
 

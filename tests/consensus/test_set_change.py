@@ -1,4 +1,4 @@
-"""The voting set changes while records flow: joint quorum, elections, keys that rotate, members that are struck."""
+"""The voting set changes under load by a joint quorum, after elections, key rotations and ejections."""
 
 from __future__ import annotations
 
@@ -104,7 +104,7 @@ def test_a_withdrawal_shrinks_the_set() -> None:
 
 @pytest.mark.parametrize("is_ready", [True, False])
 def test_key_rotation_completes_only_if_the_node_has_the_new_key(is_ready: bool) -> None:
-    """With both keys at hand no slot is lost; with the old one alone the seat is empty, and the old key votes on."""
+    """A rotated key enters the voting set only if the node has it. Otherwise the old key continues to vote."""
     bench = Bench(4)
     change = KeyChange(KeyOperation.ROTATE, producer_key(9).public_key, 0, producer_key(3).key_id)
     if is_ready:
@@ -124,7 +124,7 @@ def test_key_rotation_completes_only_if_the_node_has_the_new_key(is_ready: bool)
 
 
 def test_idle_slots_do_not_count_as_missed() -> None:
-    """Three records, each made final and followed by a rest: nobody was away, so nobody missed a turn."""
+    """Slots in which the chain is idle do not count as missed by their producers."""
     bench = Bench(4)
     for slot in range(EPOCH_SLOTS - 1):
         if slot % 4 == 0:
@@ -137,7 +137,7 @@ def test_idle_slots_do_not_count_as_missed() -> None:
 
 
 def test_rotating_member_counts_towards_the_quorum_by_its_old_key() -> None:
-    """All three must be heard; the third has its new key in the set to come, and its peers know it by the old one."""
+    """A peer that is connected with its old key counts towards the quorum of a voting set that has its new key."""
     bench = Bench(3)
     bench.next_keys[2] = producer_key(9)
     bench.engines[2] = bench.make(2)

@@ -1,4 +1,4 @@
-"""Producers that lose their store, or get an old one back, among peers that tell what they saw: no contradictions."""
+"""With its peers' reports, a producer whose store is lost or rolled back never signs conflicting messages."""
 
 from __future__ import annotations
 
@@ -270,7 +270,7 @@ def test_report_with_a_forged_or_foreign_chain_signature_is_rejected(what: str) 
 
 
 def test_known_signatures_are_not_verified_again() -> None:
-    """Or a peer could keep the node busy with old signatures."""
+    """Known signatures in a report are not verified again, so a peer cannot waste CPU time by repeating them."""
     bench = founded()
     checked = []
     bench.engines[0].signing._is_valid = lambda *signed: bool(checked.append(signed)) or True
@@ -292,7 +292,7 @@ def test_a_key_that_is_rotated_in_waits_while_the_old_one_votes() -> None:
 
 
 def test_reported_signatures_of_other_keys_are_ignored() -> None:
-    """They say nothing about the votes of this node's own key, so they change no promise, valid or not."""
+    """A reported vote of another key, even a forged one, changes neither our vote guard nor our permission to sign."""
     bench = founded()
     guard = bench.engines[0].guard
     link = Link(Checkpoint(1, bytes(32)), Checkpoint(900, bytes(32)))
@@ -312,7 +312,10 @@ def test_engine_without_restart_guard_signs_at_once_and_tracks_no_signatures() -
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_no_node_equivocates_after_random_disk_losses_and_restores(seed: int) -> None:
-    """One node at a time loses its store or gets an old one back, any may restart, one may be cut off at a time."""
+    """No node equivocates, and all finalise the same blocks, under random restarts, partitions and store losses.
+
+    Only one node at a time is cut off, and only one at a time has a lost or rolled-back store.
+    """
     random = Random(seed)
     bench = TellingBench()
     backups = {n: [copy.deepcopy(bench.stores[n])] for n in range(4)}

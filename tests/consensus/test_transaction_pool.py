@@ -1,4 +1,4 @@
-"""Transactions that wait: what is void on a branch that loses is not forgotten."""
+"""The pool selects pending transactions for blocks, and keeps duplicates until their records are final."""
 
 from __future__ import annotations
 
@@ -208,7 +208,7 @@ def test_a_transaction_expires_while_others_come_and_become_final() -> None:
 
 
 def test_members_failing_changes_do_not_block_other_transactions(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each try costs a copy of what it would change: after so many that fail, the others' turn."""
+    """A producer tries only PAYLOAD_FAILURES_MAX failing changes per member, since each attempt copies state."""
     desk = Desk()
     for n in range(PAYLOAD_FAILURES_MAX + 8):
         desk.govern(1, Kind.APPROVE, Approval(bytes([n]) * 32))
@@ -242,7 +242,7 @@ def test_stolen_expired_key_does_not_block_its_member() -> None:
 
 
 def test_stolen_submit_key_cannot_block_governance(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What a submit key signs is counted apart, where transactions wait and where they are tried."""
+    """A submit key has its own limits in the pool and in sealing, so it cannot crowd out the governance key."""
     monkeypatch.setattr(transaction_pool, "POOL_MEMBER_PAYLOADS_MAX", PAYLOAD_FAILURES_MAX)
     desk = Desk()
     desk.world = SimChain(4, version=3)
@@ -288,7 +288,7 @@ def test_a_full_pool_has_room_for_emergency_calls(monkeypatch: pytest.MonkeyPatc
 
 
 def test_members_that_do_not_exist_take_no_memory() -> None:
-    """The pool is asked before a transaction is checked, with whatever name its sender wrote into it."""
+    """Asking the pool about a member allocates nothing, because the name comes from an unverified transaction."""
     pool = Desk().pending.pool
     for number in range(100):
         assert pool.has_room_for_records_of(f"nobody-{number}")

@@ -1,4 +1,4 @@
-"""The tree of unfinal blocks, and the choice between its tips."""
+"""Fork choice prefers the justified branch, then the longest, the earliest slot and the lowest id."""
 
 from __future__ import annotations
 

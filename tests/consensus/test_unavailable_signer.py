@@ -1,4 +1,4 @@
-"""A key that does not sign costs slots and votes, and is never asked twice for the same one."""
+"""An unavailable signer misses slots and votes, and is never asked twice for the same signature."""
 
 import random
 from collections import Counter

@@ -1,4 +1,4 @@
-"""V1 and V2, counting votes, and what a certificate must be."""
+"""Votes obey rules V1 (higher targets) and V2 (no lower sources), and a certificate needs a quorum of them."""
 
 from __future__ import annotations
 

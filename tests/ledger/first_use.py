@@ -1,6 +1,6 @@
-"""Has several threads be the first to use a type of the protocol, again and again; ends with status 0 where that holds.
+"""Makes several threads use a protocol type for the first time at once, and exits with status 0 if that is safe.
 
-A program of its own: where it does not hold, the whole process ends.
+This is a separate program because a failure crashes the process.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Values for the tests of the ledger: samples that hold, and strategies for random values of any protocol type."""
+"""Valid sample values for the ledger's tests, and strategies for random values of any protocol type."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Call records that hold under the released rules, of every method there is, and records next to them."""
+"""Call records of every quality method that are valid under the released rules, and slightly altered ones."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Records of streaming sessions that hold under the released rules, of every kind of delivery and rating there is."""
+"""Records of streaming sessions that are valid under the released rules, for every kind of delivery and rating."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Many values in one call: the native half does what the one in Python does."""
+"""Batch hashing and encryption give the same results in C and in Python."""
 
 from __future__ import annotations
 

@@ -189,7 +189,7 @@ def test_talk_time_runs_from_the_answer_and_is_zero_if_unanswered() -> None:
 
 
 def test_talk_time_is_never_negative_whatever_the_rules() -> None:
-    """Totals with a negative sum could not be decoded: on a chain without rules one record would have stopped it."""
+    """A call answered after its end has no talk time. A negative total could not be decoded, and would halt a chain."""
     record = make_record()
     late = msgspec.structs.replace(record, answer_ms=record.end_ms + 1)
     assert talk_ms(late) == 0

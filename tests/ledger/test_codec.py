@@ -256,7 +256,7 @@ def test_divide_half_up_rounds_to_nearest_with_ties_up(a: int, b: int, expected:
 
 
 def test_every_integer_list_and_string_has_bounds() -> None:
-    """What has no bound in its type could be made to grow by whoever sends it."""
+    """Every integer, list and string of a wire type has bounds, so a sender cannot make it arbitrarily large."""
     unbounded = []
 
     def visit(kind: Any, name: str, bounds: set[str]) -> None:
@@ -297,7 +297,7 @@ def test_bound_visitor_finds_unbounded_fields() -> None:
 
 
 def test_several_threads_may_be_the_first_to_use_a_type() -> None:
-    """Whatever type it is, and wherever threads are begun: none has to be made ready for them."""
+    """Several threads can safely use a protocol type for the first time at once, without any preparation."""
     program = Path(__file__).with_name("first_use.py")
     done = subprocess.run([sys.executable, str(program)], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (0, "")

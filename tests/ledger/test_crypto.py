@@ -85,7 +85,7 @@ def test_signatures_verify_in_the_other_implementation_and_back(seed: bytes, dig
 
 
 def test_signatures_match_the_rfc6979_vectors() -> None:
-    """RFC 6979, A.2.5: P-256 with SHA-256; s is ours where it is low, its negative otherwise."""
+    """Signatures match RFC 6979, A.2.5 (P-256 with SHA-256), with s normalised to the lower half of its range."""
     number = 0xC9AFA9D845BA75166B5C215767B1D6934E50C3DB36E89B127B8A622B120F6721
     key = PrivateKey(ec.derive_private_key(number, ec.SECP256R1()))
     x = 0x60FED4BA255A9D31C961EB74C6356D68C049B8923B61FA6CE669622E60F29FB6

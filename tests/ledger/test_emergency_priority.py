@@ -1,4 +1,4 @@
-"""Which transactions go first."""
+"""Only small transactions that consist entirely of emergency calls have priority."""
 
 from __future__ import annotations
 

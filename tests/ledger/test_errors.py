@@ -1,4 +1,4 @@
-"""Every error of the project survives the way from a worker process, whatever arguments its class takes."""
+"""Every error class survives pickling, whatever its arguments, so that a worker process can return it."""
 
 import importlib
 import pickle

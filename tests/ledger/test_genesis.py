@@ -1,4 +1,4 @@
-"""Genesis: one readable form, one id, and every way in which its parts may not fit together."""
+"""A genesis file round-trips through JSON, determines the chain id, and is rejected if it is inconsistent."""
 
 from __future__ import annotations
 
@@ -237,7 +237,7 @@ def test_a_file_too_large_is_not_read() -> None:
 
 
 def test_a_field_given_twice_is_refused() -> None:
-    """Programs differ in which of the two they take: two nodes would read two chains out of one file."""
+    """A duplicate JSON field is rejected: parsers differ in which value they use, so nodes could disagree."""
     text = genesis_to_json(GENESIS).replace(b'"slot_ms": 1000', b'"slot_ms": 500, "slot_ms": 1000')
     with pytest.raises(ConfigError) as caught:
         genesis_from_json(text)

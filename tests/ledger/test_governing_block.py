@@ -1,4 +1,4 @@
-"""Transactions that govern, in a block: their order, who may sign them, and how many there is room for."""
+"""Governance transactions in a block apply in order, need an authorised key, and are limited in number."""
 
 from __future__ import annotations
 
@@ -107,7 +107,7 @@ def test_inapplicable_payload_leaves_no_trace() -> None:
 
 
 def test_signing_keys_are_checked_against_the_state_before_the_block() -> None:
-    """A key that was added signs from the next block on; one that ended signs to the end of its block."""
+    """A new key can sign from the next block on, and a revoked key until the end of the block that revokes it."""
     signer, builder = Signer(), builder_on()
     rotate = KeyChange(KeyOperation.ROTATE, NEW.public_key, 0, NODE_KEYS["bora"].key_id)
     builder.add(signer.sign("bora", KeyChanges([rotate])))
@@ -142,7 +142,7 @@ def test_block_limits_the_payloads_of_each_member() -> None:
 
 
 def test_block_limits_its_total_number_of_payloads() -> None:
-    """Of members enough that no one of them has too many."""
+    """A block has at most PAYLOADS_PER_BLOCK_MAX payloads, even if no member exceeds its own limit."""
     names = [f"m{n:02d}" for n in range(PAYLOADS_PER_BLOCK_MAX)]
     keys = {name: PrivateKey.from_seed(name.encode()) for name in names}
     changes: dict[Any, Any] = {("member", name): MemberEntry(1) for name in names}

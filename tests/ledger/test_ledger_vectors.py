@@ -1,4 +1,4 @@
-"""The published vectors, read as another implementation would: hashlib, hmac, msgpack and ecdsa, nothing of ours."""
+"""The published vectors can be verified with hashlib, hmac, msgpack and ecdsa, without the project's code."""
 
 from __future__ import annotations
 
@@ -215,7 +215,10 @@ def test_block_vectors_have_valid_roots_signatures_and_certificate() -> None:
 
 
 def test_void_records_of_the_second_block() -> None:
-    """Repeated in the chain, in the transaction, and just over the minute's edge: void. Five seconds over it: not."""
+    """A repeated record is void within the chain, within its transaction, and just across a minute boundary.
+
+    Five seconds beyond the boundary, it counts.
+    """
     second = load("blocks.json")["blocks"][1]
     assert second["body"][0]["void_bitmap"] == "15"
     totals = second["header"]["totals"]
@@ -236,7 +239,7 @@ GOVERNING = (
 
 @pytest.mark.parametrize("name", GOVERNING)
 def test_governance_vector_steps_produce_their_state_roots(name: str) -> None:
-    """The changes of each step, applied to the entries of genesis with nothing of ours, give its state root."""
+    """Applying each step's changes to the genesis state, without the project's code, gives the step's state root."""
     genesis, vectors = load("genesis.json"), load(name)
     entries = {bytes.fromhex(case["path"]): bytes.fromhex(case["value"]) for case in genesis["state"]}
     root = genesis["state_root"]
@@ -267,7 +270,7 @@ def test_governance_vector_steps_produce_their_state_roots(name: str) -> None:
 
 
 def test_counted_day_vectors_match_recomputed_digests_and_state_roots() -> None:
-    """The changes of each block give its state root, and their digests are of the keys that it counted."""
+    """Each block's changes give its state root, and its daily digests match the record keys that it counted."""
     genesis = load("genesis.json")
     for chain in load("counted_days.json")["chains"]:
         entries = {bytes.fromhex(case["path"]): bytes.fromhex(case["value"]) for case in genesis["state"]}
@@ -294,7 +297,7 @@ def test_counted_day_vectors_match_recomputed_digests_and_state_roots() -> None:
 
 
 def test_allowance_vectors_match_the_specified_limits_and_state_roots() -> None:
-    """What fits is within the limits of docs/spec/protocol.md, and what counts is in the state."""
+    """A transaction fits if and only if it is within the specified allowance, and the state root includes its usage."""
     genesis = load("genesis.json")
     submitted = {"letter", "warning", "statement", "erasure"}
     for chain in load("allowances.json")["chains"]:
@@ -349,7 +352,7 @@ def test_every_file_is_described() -> None:
 
 
 def test_link_and_letter_vectors_match_an_independent_computation() -> None:
-    """Computed again with the primitives alone, from docs/spec/protocol.md."""
+    """Partner references and encrypted messages match an independent computation from docs/spec/protocol.md."""
     vectors = load("links.json")
     chain_id = bytes.fromhex(vectors["chain_id"])
     secret = _derived(vectors["keys"], chain_id, b"ledgerd/link/1/" + msgpack.packb(["alba", "bora", 1]))

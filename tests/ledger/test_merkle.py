@@ -169,7 +169,7 @@ def test_a_consistency_proof_proves_nothing_else(a: int, b: int) -> None:
 
 
 def test_a_changed_leaf_is_not_consistent() -> None:
-    """The new tree replaced leaf 3 of the old one: no proof made from it can lead to the old root."""
+    """A consistency proof is rejected if the new tree has changed a leaf of the old one."""
     old_root = merkle.root(leaf_hashes_of(6))
     forged = leaf_hashes_of(11)
     forged[3] = merkle.leaf_hash(b"forged")

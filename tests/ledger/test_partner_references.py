@@ -1,4 +1,4 @@
-"""Links: both carriers read the same of a call, and a third one with the whole chain reads nothing."""
+"""Both partners read the same call from a partner reference. A third member learns nothing from it."""
 
 from __future__ import annotations
 
@@ -87,7 +87,7 @@ def test_the_same_in_python_and_in_c(monkeypatch) -> None:  # type: ignore[no-un
 
 
 def test_third_party_cannot_correlate_or_read_references() -> None:
-    """He has every link, of both sides, of calls that could not be more alike, and a key of his own with either."""
+    """References to identical calls are all distinct and look random, and a third member's link key reads none."""
     calls = [ReferencedCall(NOW_MS, "one-call@10.0.0.5", "+442071838750")] * 2_000
     seen = [
         link
@@ -134,7 +134,7 @@ def test_caller_prefix_is_extracted_only_from_international_numbers(number: str,
 
 
 def test_call_matching_ignores_the_caller_origin() -> None:
-    """One side's software may be older than origins, and another origin is no other call."""
+    """References match whatever their origins, because the partner's release may not record an origin."""
     plain = ReferencedCall(NOW_MS, "", "+442071838750")
     before, here, there = compute_reference_tokens(
         KEY, [plain, plain._replace(origin=4420), plain._replace(origin=3312)]

@@ -197,7 +197,7 @@ def test_a_field_given_twice_is_refused() -> None:
 
 @pytest.mark.parametrize("text", ["\ud800", "alfa\udfff"])
 def test_lone_surrogate_is_invalid_text(text: str) -> None:
-    """JSON may spell it; it cannot be encoded."""
+    """A lone surrogate is rejected with the name of its field: JSON can express it, but UTF-8 cannot."""
     document = to_readable(GENESIS)
     for place, where in ((document, "name"), (document["parameters"], "parameters.carbon_basis")):
         name = where.rpartition(".")[2]

@@ -1,4 +1,4 @@
-"""Many signatures in one call: exactly those are valid that ``is_valid_signature`` takes, by whatever way."""
+"""Every method of batch verification accepts exactly the signatures that ``is_valid_signature`` accepts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Transactions: what is signed."""
+"""A transaction's signature covers its id, the id covers its envelope, and all fields are bounded."""
 
 from __future__ import annotations
 

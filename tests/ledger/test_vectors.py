@@ -1,4 +1,4 @@
-"""The published vectors are those the code makes, and they hold when read back."""
+"""The published vectors equal the generator's output, and their proofs verify."""
 
 import json
 import subprocess

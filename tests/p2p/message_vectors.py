@@ -1,4 +1,4 @@
-"""One example of every message of the peering, and the vectors made of them."""
+"""An example of every peer message, and the test vectors generated from them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node that joins by a snapshot and those that give it, on a virtual clock."""
+"""A node that joins from a snapshot and the peers that serve it, on a virtual clock."""
 
 from __future__ import annotations
 

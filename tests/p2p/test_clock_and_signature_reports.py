@@ -1,4 +1,4 @@
-"""What peers tell of each other: at the start, at times, and their clocks without the way between them."""
+"""Peers exchange reports on connecting and periodically, and estimate clock skew net of network delay."""
 
 from __future__ import annotations
 
@@ -104,9 +104,10 @@ def test_a_clock_that_was_set_back_shows_after_a_few_messages() -> None:
 
 @given(ahead_ms=st.integers(-(10**6), 10**6), way_ms=st.integers(0, 1_000), back_ms=st.integers(0, 1_000))
 def test_two_sides_agree_on_their_clocks_whatever_the_way_takes(ahead_ms: int, way_ms: int, back_ms: int) -> None:
-    """Half of what the two ways differ by remains: nobody can tell that from a clock that is off.
+    """Both peers estimate their clock skew, with an error that depends on the asymmetry and length of the round trip.
 
-    What a long round trip could explain is not attributed to the clock, so a right clock never seems wrong.
+    Half the difference between the two delays cannot be distinguished from skew. An offset that a long round trip could
+    explain is not attributed to the clock, so a correct clock never seems wrong.
     """
     now_ms = NOON_MS
     near = PeerReportExchange(lambda _peer, skew_ms: seen(now_ms, skew_ms), lambda *_: None)

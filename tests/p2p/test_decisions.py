@@ -1,4 +1,4 @@
-"""Decisions spread: told at the start, when there is news, and again; and only to those who know the message."""
+"""Decisions are sent on connecting, when new and periodically, but only to peers that support the message."""
 
 from __future__ import annotations
 

@@ -19,7 +19,10 @@ def test_only_repeated_duplicates_at_one_peer_show_a_second_node():
 
 
 def test_duplicates_after_a_silent_loss_show_no_second_node():
-    """The end that notices first dials again, and is refused until the other end notices too."""
+    """Duplicate connections after a silently lost one are not reported as a second node with the same key.
+
+    The end that notices the loss first dials again, and is refused until the other end notices too.
+    """
     farewells = Farewells()
     for outage_s in range(0, 100, 25):
         farewells.note_dead_connection(b"partner", "beta", now_s=outage_s)

@@ -63,14 +63,14 @@ class Bench:
 
 
 def test_raw_transaction_id_equals_the_transaction_id():
-    """The id is taken without decoding the items."""
+    """The id computed from a transaction's bytes, without decoding its items, equals its real id."""
     tx_id, raw = transaction(1)
     assert raw_transaction_id(raw) == tx_id
 
 
 @pytest.mark.parametrize("raw", [b"", b"\x90", b"\x92\x01\x02", b"\x94\x01\x02\x03\x04", b"\xc1", b"\x93\x01\x02"])
 def test_raw_transaction_id_rejects_malformed_input(raw):
-    """What is no array of three has no id."""
+    """Computing the id raises EncodingError unless the input is an array of three elements."""
     with pytest.raises(EncodingError):
         raw_transaction_id(raw)
 
@@ -86,7 +86,7 @@ def test_id_of_arbitrary_bytes(raw):
 
 
 def test_batch_id_computation_matches_single_id_computation():
-    """Found together or one by one, in C or in Python, ids are the same; and so is what has none."""
+    """Computing ids in a batch gives the same ids as computing them singly, and rejects malformed input."""
     raws = [transaction(number)[1] for number in range(1, 4)]
     longer = raws[0].rpartition(b"\x91\xc4\x30")[0] + b"\x92\xc4\x01\x07\xc5\x01\x00" + bytes(256)
     assert raw_transaction_ids([*raws, longer]) == [raw_transaction_id(raw) for raw in [*raws, longer]]
@@ -96,7 +96,7 @@ def test_batch_id_computation_matches_single_id_computation():
 
 
 def test_own_transactions_are_pushed():
-    """A body taken in here goes to every peer at once, with stored."""
+    """A locally submitted transaction is pushed to every peer at once, together with a ``Stored`` message."""
     bench = Bench(A, B)
     tx_id, raw = transaction(1)
     bench.keep((tx_id, raw), own=True)
@@ -105,7 +105,7 @@ def test_own_transactions_are_pushed():
 
 
 def test_pushes_are_bundled_to_a_bounded_size():
-    """Bodies share messages of at most a mebibyte, one object for all peers."""
+    """Pushed transactions are bundled into messages of at most 1 MiB, which all peers share."""
     bench = Bench(A, B)
     pairs = [transaction(n, size=400_000) for n in range(5)]
     bench.keep(*pairs, own=True)
@@ -115,7 +115,7 @@ def test_pushes_are_bundled_to_a_bounded_size():
 
 
 def test_received_transactions_are_announced_later():
-    """To those not known to have them, in one bundle."""
+    """Received transactions are announced after a delay, in one message, to the peers not known to have them."""
     bench = Bench(A, B, C)
     pairs = [transaction(n) for n in (1, 2)]
     assert bench.receive(Transactions([raw for _, raw in pairs]), A) is MessageVerdict.ACCEPT
@@ -129,7 +129,7 @@ def test_received_transactions_are_announced_later():
 
 
 def test_a_body_here_is_ignored():
-    """[IGNORE] The same body again, being checked, held or final."""
+    """[IGNORE] A transaction is ignored if it is already being checked, pending or final."""
     bench = Bench(A, B)
     tx_id, raw = transaction(1)
     bench.receive(Transactions([raw]), A)
@@ -142,13 +142,13 @@ def test_a_body_here_is_ignored():
 
 
 def test_garbage_is_rejected():
-    """[REJECT] A body that is no array of three."""
+    """[REJECT] A transaction must be an array of three elements."""
     with pytest.raises(EncodingError):
         Bench(A).receive(Transactions([b"\x90"]), A)
 
 
 def test_an_announced_body_is_asked_of_one_peer():
-    """Of one announcer at a time; after the time-out, of another."""
+    """An announced transaction is requested from one peer at a time, and from another after a timeout."""
     bench = Bench(A, B)
     bench.receive(Announce([b"\x01" * 32]), A)
     bench.receive(Announce([b"\x01" * 32]), B)
@@ -160,7 +160,7 @@ def test_an_announced_body_is_asked_of_one_peer():
 
 
 def test_not_found_sends_the_request_to_another_peer():
-    """A peer that says it does not have it is not asked again."""
+    """After ``NotFound``, a transaction is requested from another peer, and not from the same one again."""
     bench = Bench(A, B)
     for peer in (A, B):
         bench.receive(Announce([b"\x01" * 32]), peer)
@@ -173,7 +173,7 @@ def test_not_found_sends_the_request_to_another_peer():
 
 
 def test_a_partial_answer_is_continued():
-    """What did not fit the answer is asked for again at once."""
+    """Transactions that did not fit in a response are requested again at once."""
     bench = Bench(A)
     pairs = [transaction(n) for n in (1, 2)]
     bench.receive(Announce([tx_id for tx_id, _ in pairs]), A)
@@ -184,7 +184,7 @@ def test_a_partial_answer_is_continued():
 
 
 def test_body_that_did_not_fit_is_not_a_failed_attempt():
-    """However often it is left out: it comes in its turn, and each answer is asked for as much as the last one held."""
+    """A transaction that does not fit in a response uses up no attempt. Later requests adapt to the response's size."""
     bench = Bench(A)
     pairs = dict(transaction(n) for n in range(40))
     bench.receive(Announce(list(pairs)), A)
@@ -201,7 +201,7 @@ def test_body_that_did_not_fit_is_not_a_failed_attempt():
 
 
 def test_skipped_body_is_a_failed_attempt():
-    """Bodies come in the order asked for: who gives the next and not the first does not have it, or keeps it back."""
+    """Responses keep the requested order, so a transaction that a peer skips is requested from another peer."""
     bench = Bench(A, B)
     pairs = dict(transaction(n) for n in range(3))
     first, second, third = pairs
@@ -214,7 +214,7 @@ def test_skipped_body_is_a_failed_attempt():
 
 
 def test_new_peer_is_sent_the_votes_found_on_disk():
-    """A chain at rest sends no others: without them it would not know the last block as final."""
+    """A new peer gets the votes restored from disk. On an idle chain, it needs them to finalise the last block."""
     bench = Bench()
     bench.gossip.votes_restored([vote_of(7), vote_of(8)])
     bench.gossip.peer_up(A, A, now_ms=0)
@@ -222,7 +222,7 @@ def test_new_peer_is_sent_the_votes_found_on_disk():
 
 
 def test_request_to_a_disconnected_peer_is_sent_to_another():
-    """What was asked of a peer that went down is asked of another."""
+    """When a peer disconnects, its open requests go to another peer."""
     bench = Bench(A, B)
     for peer in (A, B):
         bench.receive(Announce([b"\x01" * 32]), peer)
@@ -234,7 +234,7 @@ def test_request_to_a_disconnected_peer_is_sent_to_another():
 
 
 def test_unanswered_request_is_abandoned_after_eight_attempts():
-    """An id is asked for a bounded number of times."""
+    """A transaction that never arrives is requested eight times, and then abandoned."""
     bench = Bench(A)
     bench.receive(Announce([b"\x01" * 32]), A)
     requests = 0
@@ -245,7 +245,7 @@ def test_unanswered_request_is_abandoned_after_eight_attempts():
 
 
 def test_unknown_id_in_a_stored_message_is_pulled_after_a_delay():
-    """A stored for an unknown id waits for the push that is under way."""
+    """An unknown id in ``Stored`` is requested only after a delay, because its push may still be in transit."""
     bench = Bench(A)
     bench.receive(Stored([b"\x01" * 32]), A)
     bench.timer(limits.STORED_PULL_DELAY_MS - 1)
@@ -255,7 +255,7 @@ def test_unknown_id_in_a_stored_message_is_pulled_after_a_delay():
 
 
 def test_stored_is_bundled_when_busy():
-    """The first goes at once, those soon after it together."""
+    """The first ``Stored`` is sent at once, and those that follow shortly after are bundled."""
     bench = Bench(A)
     ids = []
     for n in range(3):
@@ -268,7 +268,7 @@ def test_stored_is_bundled_when_busy():
 
 
 def test_accepted_is_a_quorum_of_producers():
-    """Own counted after the sync, others than producers not at all, each once, told once."""
+    """A transaction is accepted once a quorum of producers has stored it. Repeats and non-producers do not count."""
     bench = Bench(A, B, C)
     tx_id, raw = transaction(1)
     bench.receive(Stored([tx_id]), A)
@@ -283,7 +283,7 @@ def test_accepted_is_a_quorum_of_producers():
 
 
 def test_requests_are_answered_in_order_and_bounded():
-    """First what is missing, then what fits one message."""
+    """A response first lists the missing ids, and then has as many transactions as fit in one message, in order."""
     bench = Bench(A)
     pairs = [transaction(n, size=400_000) for n in range(4)]
     bench.store.update(pairs)
@@ -295,7 +295,7 @@ def test_requests_are_answered_in_order_and_bounded():
 
 
 def test_damaged_data_is_not_served_to_peers():
-    """They ask elsewhere; and none of them ends this node by asking."""
+    """A request for damaged data is answered with ``NotFound``, and does not crash the node."""
     bench = Bench(A)
     good, bad = transaction(1), transaction(2)
     bench.store.update([good])
@@ -320,7 +320,7 @@ def test_damaged_data_is_not_served_to_peers():
 
 
 def test_invalid_body_is_requested_from_another_peer():
-    """A body with a good id and a bad signature costs its sender only."""
+    """An invalid copy of a transaction does not block its id: the transaction is requested from another peer."""
     bench = Bench(A, B)
     tx_id, raw = transaction(1)
     bench.receive(Announce([tx_id]), B)
@@ -331,7 +331,7 @@ def test_invalid_body_is_requested_from_another_peer():
 
 
 def test_an_unusable_transaction_is_not_pulled_again():
-    """What cannot be used here is not asked of the next announcer; after a while it may be tried again."""
+    """An unusable transaction is ignored from all peers for UNUSABLE_MS, and then accepted again."""
     bench = Bench(A, B)
     tx_id, raw = transaction(1)
     bench.receive(Transactions([raw]), A)
@@ -344,7 +344,7 @@ def test_an_unusable_transaction_is_not_pulled_again():
 
 
 def test_unusable_transaction_is_retried_after_keys_change():
-    """It is taken when it comes, and asked for at once where a block waits for it."""
+    """After keys change, an unusable transaction is accepted again, and requested at once if a block needs it."""
     bench = Bench(A, B)
     (first, first_raw), (second, second_raw) = transaction(1), transaction(2)
     bench.receive(block_of([second]), A)
@@ -359,7 +359,7 @@ def test_unusable_transaction_is_retried_after_keys_change():
 
 
 def test_offers_of_one_peer_are_bounded(monkeypatch):
-    """[IGNORE] A peer that announces more than it gives."""
+    """[IGNORE] A peer's announcements are ignored once it has too many outstanding. Other peers are unaffected."""
     monkeypatch.setattr(limits, "OFFERS_PER_PEER_MAX", 2)
     bench = Bench(A, B)
     assert bench.receive(Announce([bytes([n]) * 32 for n in range(2)]), A) is MessageVerdict.ACCEPT
@@ -368,7 +368,7 @@ def test_offers_of_one_peer_are_bounded(monkeypatch):
 
 
 def test_lookups_of_final_transactions_are_limited_per_peer(monkeypatch):
-    """Each look-up is a read from disk: messages full of them would leave no time for blocks and votes."""
+    """A peer can cause only a limited number of disk look-ups of final ids, which would delay blocks and votes."""
     monkeypatch.setattr(limits, "STALE_IDS_MAX", 3)
     bench = Bench(A, B)
     final, fresh = [transaction(n) for n in range(5)], [transaction(n) for n in range(5, 7)]
@@ -393,7 +393,7 @@ def test_lookups_of_final_transactions_are_limited_per_peer(monkeypatch):
 
 
 def test_unchecked_bodies_are_bounded(monkeypatch):
-    """[IGNORE] A push while the driver does not keep up; it is asked for when there is room."""
+    """[IGNORE] A push is ignored while too many bytes await validation, and is requested once there is room."""
     monkeypatch.setattr(limits, "UNCHECKED_BYTES_MAX", 400)
     bench = Bench(A)
     (first, raw), (second, other) = transaction(1), transaction(2)
@@ -405,7 +405,7 @@ def test_unchecked_bodies_are_bounded(monkeypatch):
 
 
 def test_the_inventory_is_bounded(monkeypatch):
-    """The oldest entry goes."""
+    """A full inventory evicts its oldest entry."""
     monkeypatch.setattr(limits, "INVENTORY_ENTRIES_MAX", 10)
     bench = Bench()
     for n in range(20):
@@ -415,7 +415,7 @@ def test_the_inventory_is_bounded(monkeypatch):
 
 
 def test_a_full_inventory_still_pushes_what_was_just_stored(monkeypatch):
-    """The oldest entry goes, be it one that was announced long ago and is stored only now."""
+    """A newly stored transaction is pushed even if an earlier announcement made it the oldest inventory entry."""
     monkeypatch.setattr(limits, "INVENTORY_ENTRIES_MAX", 2)
     bench = Bench(A, B)
     (first, raw), (second, other) = transaction(1), transaction(2)
@@ -427,7 +427,7 @@ def test_a_full_inventory_still_pushes_what_was_just_stored(monkeypatch):
 
 
 def test_complete_block_is_delivered_and_relayed():
-    """To those not known to have it."""
+    """A complete block is delivered once, and relayed once to the peers not known to have it."""
     bench = Bench(A, B, C)
     block = block_of([])
     assert bench.receive(block, A) is MessageVerdict.ACCEPT
@@ -440,7 +440,7 @@ def test_complete_block_is_delivered_and_relayed():
 
 
 def test_own_block_goes_to_all():
-    """And is not sent back."""
+    """A block sealed by this node is sent to all peers, and ignored if it comes back."""
     bench = Bench(A, B)
     block = block_of([])
     bench.gossip.send_own_block(block)
@@ -449,7 +449,10 @@ def test_own_block_goes_to_all():
 
 
 def test_a_block_waits_for_its_transactions():
-    """First they may come by themselves, then the sender is asked, then everybody."""
+    """A block is delivered only once its transactions are stored.
+
+    Missing ones are requested after a delay, first from the block's sender and then from other peers.
+    """
     bench = Bench(A, B)
     tx_id, raw = transaction(1)
     block = block_of([tx_id])
@@ -482,7 +485,7 @@ def test_requests_for_an_incomplete_block_back_off_exponentially():
 
 
 def test_a_block_that_stays_incomplete_is_dropped():
-    """After its time; the same block may come again."""
+    """An incomplete block is dropped after BLOCK_WAIT_MS, and can then be received again."""
     bench = Bench(A)
     block = block_of([b"\x01" * 32])
     bench.receive(block, A)
@@ -493,7 +496,7 @@ def test_a_block_that_stays_incomplete_is_dropped():
 
 
 def test_waiting_blocks_are_bounded(monkeypatch):
-    """By peer, and altogether: the oldest goes."""
+    """Incomplete blocks are limited per peer and in total."""
     monkeypatch.setattr(limits, "BLOCKS_WAITING_PER_PEER_MAX", 2)
     monkeypatch.setattr(limits, "BLOCKS_WAITING_MAX", 3)
     bench = Bench(A, B)
@@ -509,7 +512,7 @@ def test_waiting_blocks_are_bounded(monkeypatch):
 
 
 def test_missing_transactions_of_waiting_blocks_are_bounded(monkeypatch):
-    """[IGNORE] Any member can sign blocks that name thousands of transactions that nobody has."""
+    """[IGNORE] Missing transactions are limited per peer, because a block can list thousands that do not exist."""
     monkeypatch.setattr(limits, "BLOCKS_MISSING_PER_PEER_MAX", 5)
     bench = Bench(A, B)
     blocks = [block_of([transaction(10 * height + n)[0] for n in range(3)], height) for height in (1, 2, 3)]
@@ -524,14 +527,14 @@ def test_missing_transactions_of_waiting_blocks_are_bounded(monkeypatch):
 
 
 def test_block_with_a_wrong_transaction_count_is_rejected():
-    """[REJECT] tx_count differs."""
+    """[REJECT] The length of a block's body must equal its ``tx_count``."""
     block = block_of([b"\x01" * 32])
     with pytest.raises(PeerError, match="length"):
         Bench(A).receive(type(block)(block.sealed, []), A)
 
 
 def test_block_with_a_wrong_transaction_root_is_rejected():
-    """[REJECT] tx_root differs; the good copy is taken."""
+    """[REJECT] A block's body must match its ``tx_root``. A correct copy is still accepted afterwards."""
     block = block_of([b"\x01" * 32])
     bench = Bench(A, B)
     with pytest.raises(InvalidBlock):
@@ -540,7 +543,7 @@ def test_block_with_a_wrong_transaction_root_is_rejected():
 
 
 def test_an_incomplete_block_needs_a_producers_signature():
-    """[REJECT] Before memory is spent on it."""
+    """[REJECT] An incomplete block is held in memory only if a producer has signed it."""
 
     def refuse(sealed):
         raise InvalidBlock("not signed by a producer")
@@ -552,7 +555,7 @@ def test_an_incomplete_block_needs_a_producers_signature():
 
 
 def test_refused_block_is_accepted_when_received_again():
-    """The id does not cover the signature, so another copy may be good."""
+    """A refused block can be received again: its id does not cover the signature, so another copy may be valid."""
     bench = Bench(A, B)
     block = block_of([])
     bench.receive(block, A)
@@ -561,7 +564,7 @@ def test_refused_block_is_accepted_when_received_again():
 
 
 def test_blocks_are_given_by_id():
-    """Or said not to be found."""
+    """``GetBlock`` is answered with the block, or with ``NotFound``."""
     bench = Bench(A)
     block = block_of([])
     bench.blocks[block_id_of(block.sealed.header)] = block
@@ -571,7 +574,7 @@ def test_blocks_are_given_by_id():
 
 
 def test_votes_are_delivered_once_and_relayed_in_bundles():
-    """To those not known to have them."""
+    """Each vote is delivered once, and relayed in a bundle to the peers not known to have it."""
     bench = Bench(A, B, C)
     one, two = vote_of(1), vote_of(2)
     assert bench.receive(Votes([one, two]), A) is MessageVerdict.ACCEPT
@@ -584,7 +587,7 @@ def test_votes_are_delivered_once_and_relayed_in_bundles():
 
 
 def test_own_votes_are_sent_immediately():
-    """A vote cast here is not bundled, and a new peer gets the newest."""
+    """This node's vote is sent without a bundling delay, and also to a peer that connects later."""
     bench = Bench(A)
     bench.gossip.send_own_vote(vote_of(1))
     assert bench.sends() == [(A, Votes([vote_of(1)]))]
@@ -593,7 +596,7 @@ def test_own_votes_are_sent_immediately():
 
 
 def test_resent_own_vote_is_not_deduplicated():
-    """The engine knows why."""
+    """If the engine sends its vote again, gossip does not suppress the repeat."""
     bench = Bench(A)
     bench.gossip.send_own_vote(vote_of(1))
     bench.gossip.send_own_vote(vote_of(1))
@@ -601,7 +604,7 @@ def test_resent_own_vote_is_not_deduplicated():
 
 
 def test_forgotten_vote_is_accepted_when_received_again():
-    """The engine sees it anew."""
+    """A vote that gossip was told to forget is accepted when it arrives again."""
     bench = Bench(A)
     bench.receive(Votes([vote_of(1)]), A)
     bench.gossip.forget_vote(vote_of(1))
@@ -609,13 +612,13 @@ def test_forgotten_vote_is_accepted_when_received_again():
 
 
 def test_others_messages_are_ignored():
-    """[IGNORE] What is for sync."""
+    """[IGNORE] Gossip ignores the messages of the sync protocol."""
     status = Status(0, bytes(32), 0, 0, 0, bytes(32), "a", "")
     assert Bench(A).receive(status, A) is MessageVerdict.IGNORE
 
 
 def test_repeated_penalties_ban_a_peer_temporarily():
-    """Points add up, are forgiven with time, and the ban ends."""
+    """Penalties accumulate and decay. Too many of them ban a peer for BAN_MS."""
     scores = PenaltyScores()
     for _ in range(3):
         scores.penalise(A, "a lie", now_ms=0)
@@ -629,7 +632,7 @@ def test_repeated_penalties_ban_a_peer_temporarily():
 
 
 def test_a_mesh_gets_each_body_once():
-    """Four nodes, pushes from each: no body travels twice, and all are accepted where they were taken in."""
+    """In a full mesh, pushes deliver each transaction once to each node, and its submitter sees it accepted."""
     network = Network(4)
     ids = [network[n].submit(*range(100 * n, 100 * n + 20)) for n in range(4)]
     network.run()
@@ -641,7 +644,7 @@ def test_a_mesh_gets_each_body_once():
 
 
 def test_busy_mesh_sends_no_announcements():
-    """One transaction each 6 ms: whoever got the push has said so before it would be told."""
+    """A busy mesh needs no announcements, because each peer's ``Stored`` arrives before one is due."""
     network = Network(4)
     for n in range(100):
         network[n % 4].submit(n)
@@ -652,7 +655,7 @@ def test_busy_mesh_sends_no_announcements():
 
 
 def test_bodies_reach_every_node_of_a_line_topology_once():
-    """A chain of eight nodes: each body crosses each link once, by announce and pull."""
+    """In a line of eight nodes, each node receives each transaction exactly once."""
     network = Network(8, links=[(n, n + 1) for n in range(7)])
     ids = network[0].submit(*range(30))
     network.run()
@@ -661,7 +664,7 @@ def test_bodies_reach_every_node_of_a_line_topology_once():
 
 
 def test_a_ring_gets_each_body_about_once():
-    """Two ways round: a body is asked of one announcer only."""
+    """In a ring, each node receives each transaction once, although there are two paths to it."""
     network = Network(6, links=[(n, (n + 1) % 6) for n in range(6)])
     ids = network[0].submit(*range(30))
     network.run()
@@ -670,7 +673,7 @@ def test_a_ring_gets_each_body_about_once():
 
 
 def test_a_reconnected_node_learns_what_it_missed():
-    """What was taken in while it was away is pending everywhere after it is back."""
+    """A node that reconnects receives the transactions that were submitted while it was disconnected."""
     network = Network(3)
     for other in (1, 2):
         network.disconnect(network[0].name, network[other].name)
@@ -683,7 +686,7 @@ def test_a_reconnected_node_learns_what_it_missed():
 
 
 def test_dishonest_peer_is_banned_and_the_others_serve():
-    """Bodies with good ids and bad signatures: the liar is banned, the transactions arrive all the same."""
+    """A peer that sends invalid copies of transactions is banned, and the valid ones still arrive from others."""
     network = Network(3)
     network[2].submit()
     pairs = [transaction(n) for n in range(5)]
@@ -700,7 +703,7 @@ def test_dishonest_peer_is_banned_and_the_others_serve():
 @settings(max_examples=30, deadline=None)
 @given(st.data())
 def test_everything_reaches_everybody(data):
-    """Any connected graph, order and loss: after reconnecting, all hold all transactions and the vote."""
+    """In any connected network, despite reordering and loss, all nodes get all transactions and the vote."""
     count = data.draw(st.integers(2, 6))
     links = [(n, data.draw(st.integers(0, n - 1))) for n in range(1, count)]
     links += data.draw(st.lists(st.sampled_from([(a, b) for b in range(count) for a in range(b)]), max_size=4))

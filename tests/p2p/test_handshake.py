@@ -40,7 +40,7 @@ def refusal(handshake, *frames):
 
 
 def test_two_members_authenticate_each_other():
-    """Each knows the other's key, member, endpoint and version."""
+    """After a handshake, each side knows the other's key, member, endpoint and version."""
     a, b = pair(endpoint="ws://127.0.0.1:9090")
     run(a, b)
     assert a.peer == AuthenticatedPeer(KEYS["carrier-b"].key_id, "carrier-b", "ws://127.0.0.1:9090", 5)
@@ -58,21 +58,21 @@ def test_handshake_succeeds_in_any_frame_order():
 
 
 def test_chain_mismatch_is_refused_with_both_chain_ids():
-    """The reason holds both chain ids, so that both operators can see whose genesis differs."""
+    """A peer on another chain is refused with both chain ids, so that operators can see whose genesis file differs."""
     a, b = pair(chain_id=b"\x02" * 32)
     error = refusal(a, b.start())
     assert (error.where, error.expected, error.actual) == ("handshake.hello.chain_id", "01" * 32, "02" * 32)
 
 
 def test_unknown_key_is_refused():
-    """A key that no member has."""
+    """A peer whose key belongs to no member is refused."""
     a, b = pair(key=STRANGER)
     error = refusal(a, b.start())
     assert (error.where, error.actual) == ("handshake.hello.public_key", f"key id {STRANGER.key_id.hex()}")
 
 
 def test_peer_without_a_common_version_is_refused():
-    """Versions are listed by both."""
+    """A peer without a common protocol version is refused, and the error lists both sides' versions."""
     hello = encode_message(Hello(CHAIN, [7, 9], KEYS["carrier-b"].public_key, bytes(32), ""))
     error = refusal(side(Side.DIALLER), hello)
     assert (error.where, error.expected, error.actual) == ("handshake.hello.versions", "[1, 2, 3, 4, 5]", "[7, 9]")
@@ -82,7 +82,7 @@ def test_peer_without_a_common_version_is_refused():
     ("offered", "spoken"), [([1], 1), ([1, 2], 2), ([1, 2, 3], 3), ([1, 2, 3, 4], 4), ([5, 6], 5), ([1, 6], 1)]
 )
 def test_the_highest_common_version_is_spoken(offered: list[int], spoken: int) -> None:
-    """A program of before offers the first alone."""
+    """The highest common version is chosen, also with an earlier release that offers only version 1."""
     key, asked = KEYS["carrier-b"], side(Side.DIALLER)
     hello = encode_message(Hello(CHAIN, offered, key.public_key, bytes(32), ""))
     asked.start()
@@ -94,19 +94,19 @@ def test_the_highest_common_version_is_spoken(offered: list[int], spoken: int) -
 
 
 def test_connection_to_self_is_refused():
-    """Our own key at the other end."""
+    """A peer that uses this node's own key is refused."""
     a, b = pair(key=KEYS["carrier-a"])
     assert refusal(a, b.start()).what == "both sides use the same node key"
 
 
 def test_reflected_hello_is_refused():
-    """Our own hello sent back."""
+    """A node refuses its own hello if a peer sends it back."""
     a = side(Side.DIALLER)
     assert refusal(a, a.start()).where == "handshake.hello.public_key"
 
 
 def test_replayed_nonce_is_refused():
-    """A hello seen on an earlier connection."""
+    """A hello whose nonce was seen on an earlier connection is refused."""
     nonces = NonceMemory()
     b = side(Side.ACCEPTOR)
     side(Side.DIALLER, nonces=nonces).receive(b.start())
@@ -115,21 +115,21 @@ def test_replayed_nonce_is_refused():
 
 
 def test_nonce_memory_is_bounded():
-    """The oldest nonce is forgotten."""
+    """At most NONCES_MAX nonces are remembered, and the oldest is evicted first."""
     nonces = NonceMemory()
     assert all(nonces.is_new(n.to_bytes(32)) for n in range(limits.NONCES_MAX + 1))
     assert (nonces.is_new((1).to_bytes(32)), nonces.is_new((0).to_bytes(32))) == (False, True)
 
 
 def test_a_proof_by_another_key():
-    """The proof must be by the key of the hello."""
+    """A proof must be signed with the key in the peer's hello."""
     a, b = pair()
     proof = encode_message(Proof(STRANGER.sign(bytes(32))))
     assert refusal(a, b.start(), proof).where == "handshake.proof.signature"
 
 
 def test_reflected_proof_is_refused():
-    """A proof reflected to its maker does not hold, though made over the same hellos."""
+    """A node refuses its own proof if a peer sends it back, although it covers the same hellos."""
     a, b = pair()
     ours = a.receive(b.start())
     with pytest.raises(PeerError) as raised:
@@ -138,7 +138,7 @@ def test_reflected_proof_is_refused():
 
 
 def test_a_proof_of_an_earlier_connection():
-    """Fresh nonces make an old proof worthless."""
+    """A proof from an earlier connection is refused, because it does not cover the new nonce."""
     a, b = pair()
     old = b.receive(a.start())
     again = side(Side.DIALLER, nonce=b"\x07" * 32)
@@ -146,7 +146,7 @@ def test_a_proof_of_an_earlier_connection():
 
 
 def test_mismatched_tls_certificate_is_refused():
-    """Under TLS both must see the same certificate."""
+    """Over TLS, a proof is refused unless both sides see the same certificate."""
     a, b = side(Side.DIALLER, fingerprints=[b"\x01" * 32]), side(Side.ACCEPTOR, fingerprints=[b"\x02" * 32])
     proof = b.receive(a.start())
     assert refusal(a, b.start(), proof).where == "handshake.proof.signature"
@@ -163,19 +163,19 @@ def test_mismatched_tls_certificate_is_refused():
     ],
 )
 def test_first_frame_must_be_a_hello_within_the_size_limit(frames, what):
-    """Anything but a hello first ends it, before it is decoded."""
+    """The first frame is refused unless it is a hello within the size limit."""
     assert refusal(side(Side.DIALLER), *frames).what == what
 
 
 def test_second_hello_is_refused():
-    """A proof follows the hello, nothing else."""
+    """Only a proof may follow the hello."""
     a, b = pair()
     other = side(Side.ACCEPTOR, nonce=b"\x08" * 32)
     assert refusal(a, b.start(), other.start()).expected == "Proof"
 
 
 def test_frame_after_a_completed_handshake_is_refused():
-    """A finished handshake takes no more."""
+    """A completed handshake refuses further frames."""
     a, b = pair()
     run(a, b)
     with pytest.raises(PeerError, match="the handshake is already complete"):
@@ -183,7 +183,7 @@ def test_frame_after_a_completed_handshake_is_refused():
 
 
 def test_every_refusal_fits_a_close():
-    """The sentence of a refusal can be sent to the other side whole."""
+    """The reason for a chain mismatch, with both chain ids, fits in a ``Close`` message without truncation."""
     a, b = pair(chain_id=b"\x02" * 32)
     reason = refusal(a, b.start()).sentence()
     assert decode_message(encode_message(close_message(CloseCode.HANDSHAKE, reason))).reason == reason
@@ -191,7 +191,7 @@ def test_every_refusal_fits_a_close():
 
 @given(st.lists(st.binary(max_size=1_100) | st.binary(max_size=200).map(lambda b: b"\x01" + b), max_size=3))
 def test_arbitrary_frames(frames):
-    """Arbitrary frames never prove anybody and raise only PeerError."""
+    """Arbitrary frames never authenticate a peer, and raise only PeerError."""
     handshake = side(Side.ACCEPTOR)
     for frame in frames:
         with pytest.raises(PeerError):
@@ -200,7 +200,7 @@ def test_arbitrary_frames(frames):
 
 
 def test_unknown_key_is_accepted_only_if_explicitly_allowed():
-    """Its key is proven all the same; whose it is nobody can say yet. A key that is known and ended is refused."""
+    """An explicitly allowed unknown key is authenticated without a member id. Other unknown keys are refused."""
     known = {}
     a = Handshake(
         Side.DIALLER, key=KEYS["carrier-a"], chain_id=CHAIN, nonce=b"\x01" * 32, node_key=known.get,

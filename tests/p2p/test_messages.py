@@ -1,4 +1,4 @@
-"""Messages: one spelling each, strict decoding, and no surprise on any bytes."""
+"""Each peer message has one encoding, and any other bytes raise EncodingError."""
 
 from __future__ import annotations
 
@@ -35,18 +35,18 @@ FRAMES = [encode_message(message) for message in EXAMPLES]
 
 @pytest.mark.parametrize("message", EXAMPLES, ids=lambda m: type(m).__name__)
 def test_every_message_round_trips(message):
-    """What is sent is what is read."""
+    """Decoding an encoded message returns the same message."""
     assert decode_message(encode_message(message)) == message
 
 
 def test_every_message_has_an_example():
-    """No message is without a vector, and each has its own type byte."""
+    """Every message type has an example and a unique type byte."""
     assert [type(message) for message in EXAMPLES] == list(TYPE_BYTES)
     assert len(set(TYPE_BYTES.values())) == len(TYPE_BYTES)
 
 
 def test_published_vectors_match_the_generated_ones():
-    """The published vectors are what the code does."""
+    """The published vectors equal those that the code generates."""
     assert json.loads(VECTORS.read_text()) == message_vectors()
 
 
@@ -59,7 +59,7 @@ def test_frame_vectors_decode_to_their_message_type(vector):
 
 @pytest.mark.parametrize("vector", message_vectors()["proofs"])
 def test_proof_vectors_have_the_specified_digest_and_a_valid_signature(vector):
-    """The digest follows from the specification alone, and the proof is by the key in the side's own hello."""
+    """Each proof's digest follows from the specification, and is signed with the key in that side's hello."""
     hellos = [bytes.fromhex(vector[name]) for name in ("dialler_hello", "acceptor_hello")]
     signed = [vector["side"], *hellos, [bytes.fromhex(text) for text in vector["fingerprints"]]]
     digest = hashlib.sha256(b"ledgerd/hello/1\0" + msgspec.msgpack.encode(signed)).digest()
@@ -76,27 +76,27 @@ def test_invalid_frame_vectors_are_refused(vector):
 
 
 def test_decoding_error_names_the_field_and_element():
-    """A wrong bound names the field and the element."""
+    """The error for a value outside its bounds names the field and the element."""
     with pytest.raises(FieldError) as raised:
         decode_message(bytes([TYPE_BYTES[Announce]]) + bytes.fromhex("9191c41f") + bytes(31))
     assert raised.value.where == "tx_ids[0]"
 
 
 def test_non_canonical_encoding_is_refused():
-    """A longer spelling of a length that has a shorter one."""
+    """A length that is not encoded in its shortest form is refused."""
     with pytest.raises(NonCanonicalEncoding):
         decode_message(bytes.fromhex("2191dd00000001c420" + "01" * 32))
 
 
 def test_an_oversized_frame_is_refused_by_its_length():
-    """The bound is checked before the body is looked at."""
+    """An oversized frame is refused by its length, before it is decoded."""
     with pytest.raises(EncodingError) as raised:
         decode_message(bytes([32]) + bytes(limits.FRAME_BYTES_MAX))
     assert raised.value.actual == str(limits.FRAME_BYTES_MAX + 1)
 
 
 def test_too_many_ids_are_refused():
-    """A request holds at most its bound."""
+    """A request for more than TRANSACTIONS_MAX ids is refused."""
     frame = encode_message(GetTransactions([bytes(32)] * (limits.TRANSACTIONS_MAX + 1)))
     with pytest.raises(FieldError) as raised:
         decode_message(frame)
@@ -104,14 +104,14 @@ def test_too_many_ids_are_refused():
 
 
 def test_the_largest_messages_fit_a_frame():
-    """Whatever the bounds allow a sender to build on purpose fits."""
+    """The largest announcement and a mebibyte of transactions each fit in a frame."""
     ids = Announce([bytes(32)] * limits.ANNOUNCE_IDS_MAX)
     bodies = Transactions([bytes(512 * 1024)] * 2)
     assert max(len(encode_message(ids)), len(encode_message(bodies))) <= limits.FRAME_BYTES_MAX
 
 
 def test_close_reason_is_truncated_and_made_printable():
-    """A reason from elsewhere is cut and made printable, never an error."""
+    """A close reason that is too long or unprintable is truncated and sanitised instead of raising an error."""
     message = close_message(CloseCode.FAULT, "na\u00efve\n" + "x" * 1_000)
     assert decode_message(encode_message(message)) == message
     assert message.reason.startswith("na?ve?xxx")

@@ -29,7 +29,10 @@ def put(queue, *messages, now_ms=0):
 
 @given(st.lists(MESSAGES | st.integers(-1, 30_000), max_size=30), st.booleans())
 def test_messages_arrive_once_and_in_the_order_of_their_lane(steps, has_pieces):
-    """steps: messages to queue, and the room of the socket each time that a frame is taken."""
+    """Every message arrives once, and in order within its lane, however little room the socket has.
+
+    Each of ``steps`` is a message to queue, or the socket's free space when the next frame is taken.
+    """
     queue = SendQueue(has_pieces=has_pieces)
     assembler = PieceAssembler()
     arrived = []

@@ -162,7 +162,7 @@ def test_peers_of_the_signer_get_a_digest_and_the_message_once_on_request(kind):
 
 
 def test_a_second_vote_or_block_of_one_signer_is_requested_from_every_peer_that_offers_it():
-    """So a producer that signs different messages for different peers is still exposed."""
+    """A signer's second vote or block is requested from every peer that offers it, so that equivocation is detected."""
     bench = Bench(A, B)
     bench.receive(Votes([vote_of(1)]), A)
     bench.receive(block_of([]), A)

@@ -1,4 +1,4 @@
-"""Who gives snapshots goes on with its own work: few at a time, at a bounded rate, and none kept for nobody."""
+"""A snapshot server limits its peers and its rate, and closes snapshots that nobody reads."""
 
 from __future__ import annotations
 
@@ -100,7 +100,7 @@ def test_snapshot_parts_are_rate_limited(monkeypatch: pytest.MonkeyPatch, giver:
 
 
 def test_server_pauses_for_as_long_as_the_last_task_took(giver: SnapshotServer) -> None:
-    """Who asks for what no snapshot has yet has the whole state read each time, and gets next to nothing."""
+    """The server pauses for as long as its last task took, because a small request can make it read the whole state."""
     assert giver.receive(GetSnapshot(10**6), PEERS[0], now_ms=0) is None
     work = giver.take_task(now_ms=0)
     assert work is not None

@@ -1,4 +1,4 @@
-"""A node joins by a snapshot: what it gets is true and whole, whoever gives it, and whenever it is struck."""
+"""A node that joins from a snapshot gets a correct and complete state, despite dishonest peers and crashes."""
 
 from __future__ import annotations
 
@@ -341,7 +341,7 @@ def test_another_peer_takes_over_when_one_leaves(monkeypatch: pytest.MonkeyPatch
 
 @pytest.mark.parametrize("section", [Section.HISTORY, Section.BEGINNING, Section.BLOCKS])
 def test_partially_downloaded_history_is_not_stored(section: Section) -> None:
-    """A liar may leave before its lie shows; ids and roots of it would lie below all that the next one gives."""
+    """History is stored only when complete, so a peer that sends forged rows and disconnects leaves none behind."""
 
     def tell(question: Message, answer: Message) -> Message | None:
         if isinstance(question, GetPart) and question.section is section and isinstance(answer, SnapshotPart):

@@ -124,7 +124,7 @@ def bodies_of(blocks):
 
 
 def test_status_is_alone_until_a_peer_reports_and_then_in_step():
-    """A node that hears nobody says so; one that is no block behind is in step."""
+    """The state is ``alone`` while no connected peer has sent its status, and ``in step`` if no peer is ahead."""
     blocks = chain_of(3)
     bench = Bench(Chain(blocks))
     assert bench.sync.status() == SyncStatus("alone", 0, 3, 0)
@@ -137,7 +137,7 @@ def test_status_is_alone_until_a_peer_reports_and_then_in_step():
 
 
 def test_new_peer_gets_our_status_at_once_and_periodically():
-    """At once, then each interval."""
+    """A peer is sent our status when it connects, and then every STATUS_INTERVAL_MS."""
     bench = Bench(Chain(chain_of(3)))
     bench.sync.peer_up(A, now_ms=0)
     assert bench.sends() == [(A, bench.chain.status())]
@@ -147,7 +147,7 @@ def test_new_peer_gets_our_status_at_once_and_periodically():
 
 
 def test_headers_then_bodies_then_transactions():
-    """The way of one block, in order, and the status on the way."""
+    """Sync fetches headers, then bodies, then transactions, and delivers the blocks in order."""
     blocks = chain_of(5, transactions=1)
     chain = Chain(blocks[:1], unfinal=0)
     bench = Bench(chain, A, B)
@@ -168,7 +168,7 @@ def test_headers_then_bodies_then_transactions():
 
 
 def test_blocks_already_stored_are_not_fetched():
-    """A restart begins above the final block and fetches only what is lacking."""
+    """Sync requests the headers above the final block, but only the bodies that the node lacks."""
     blocks = chain_of(9)
     bench = Bench(Chain(blocks[:5], unfinal=3), A)
     bench.hear(blocks, A)
@@ -178,7 +178,7 @@ def test_blocks_already_stored_are_not_fetched():
 
 
 def test_bodies_come_from_several_peers():
-    """In ranges, from all that are that high."""
+    """Bodies are requested in ranges from all peers whose chains are long enough."""
     blocks = chain_of(80)
     bench = Bench(Chain(), A, B, C)
     bench.hear(blocks, A, B)
@@ -191,7 +191,7 @@ def test_bodies_come_from_several_peers():
 
 
 def test_a_partial_answer_is_continued():
-    """What found no room is asked again."""
+    """Bodies that did not fit in a response are requested again."""
     blocks = chain_of(4)
     bench = Bench(Chain(), A)
     bench.hear(blocks, A)
@@ -202,7 +202,7 @@ def test_a_partial_answer_is_continued():
 
 
 def test_a_slow_peer_is_replaced():
-    """Headers and bodies that do not come are asked elsewhere."""
+    """A request for headers or bodies that times out goes to another peer."""
     blocks = chain_of(4)
     bench = Bench(Chain(), A, B)
     bench.hear(blocks, A, B)
@@ -219,7 +219,7 @@ def test_a_slow_peer_is_replaced():
 
 
 def test_a_lost_peer_is_replaced():
-    """What it was asked is asked of the other, be it headers or bodies."""
+    """When a peer disconnects, its requests for headers or bodies go to another peer."""
     blocks = chain_of(4)
     bench = Bench(Chain(), A, B, C)
     bench.hear(blocks, A, B, C)
@@ -250,7 +250,7 @@ def lie(name, blocks):
 
 @pytest.mark.parametrize("name", ["another height", "no link within", "nothing below its final height", "too many"])
 def test_invalid_headers_are_rejected_and_requested_elsewhere(name):
-    """[REJECT] Each is raised, and the headers are asked of another peer."""
+    """[REJECT] Invalid headers raise PeerError, and are requested from another peer."""
     blocks = chain_of(4, transactions=1)
     bench = Bench(Chain(), A, B)
     bench.hear(blocks, A, B)
@@ -262,7 +262,7 @@ def test_invalid_headers_are_rejected_and_requested_elsewhere(name):
 
 @pytest.mark.parametrize("name", ["another body", "a longer body"])
 def test_invalid_bodies_are_rejected_and_requested_elsewhere(name):
-    """[REJECT] Each is raised, and the bodies are asked of another peer."""
+    """[REJECT] Invalid bodies raise PeerError, and are requested from another peer."""
     blocks = chain_of(4, transactions=1)
     bench = Bench(Chain(), A, B)
     bench.hear(blocks, A, B)
@@ -275,7 +275,7 @@ def test_invalid_bodies_are_rejected_and_requested_elsewhere(name):
 
 
 def test_a_late_answer_with_bodies_is_used_and_is_no_fault():
-    """The peer has got another request meanwhile, which stays open."""
+    """Bodies that arrive after the timeout are used without a penalty, and the peer's next request stays open."""
     blocks = chain_of(2 * limits.BODIES_MAX)
     first, second = blocks[: limits.BODIES_MAX], blocks[limits.BODIES_MAX :]
     bench = Bench(Chain(), A)
@@ -325,7 +325,7 @@ def test_a_current_peer_has_several_requests_for_bodies_open():
 
 
 def test_a_header_without_a_producers_signature():
-    """[REJECT] What the engine's check says goes to the caller."""
+    """[REJECT] If a header fails the engine's check, the error reaches the caller."""
     blocks = chain_of(4)
     chain = Chain()
     chain.bad_headers = {id_of(blocks[2])}
@@ -337,7 +337,7 @@ def test_a_header_without_a_producers_signature():
 
 
 def test_conflicting_final_block_is_rejected():
-    """[REJECT] Two final blocks at one height: the node does not follow."""
+    """[REJECT] A node does not follow a peer whose final block conflicts with its own."""
     ours, theirs = chain_of(3), chain_of(9, salt=1)
     bench = Bench(Chain(ours, unfinal=0), A)
     bench.hear(theirs, A)
@@ -347,7 +347,7 @@ def test_conflicting_final_block_is_rejected():
 
 
 def test_conflicting_non_final_branch_is_not_penalised():
-    """[IGNORE] A peer that lacks the certificate may be elsewhere for a while."""
+    """[IGNORE] A peer on a conflicting branch that is not final is not penalised: it may lack the certificate."""
     ours, theirs = chain_of(3), chain_of(9, salt=1)
     bench = Bench(Chain(ours, unfinal=0), A)
     bench.receive(Chain(theirs, unfinal=9).status(), A)
@@ -357,7 +357,7 @@ def test_conflicting_non_final_branch_is_not_penalised():
 
 
 def test_download_restarts_when_the_leader_switches_branch(monkeypatch):
-    """[IGNORE] The unfinal part is asked again from our final block, a bounded number of times."""
+    """[IGNORE] If the peer that supplies headers changes branch, the download restarts above our final block."""
     monkeypatch.setattr(limits, "SYNC_WINDOW_BLOCKS", 4)
     monkeypatch.setattr(limits, "HEADERS_MAX", 2)
     blocks, other = chain_of(9), chain_of(9, salt=1)
@@ -373,7 +373,7 @@ def test_download_restarts_when_the_leader_switches_branch(monkeypatch):
 
 
 def test_unsolicited_response_is_ignored():
-    """[IGNORE] It may have come too late."""
+    """[IGNORE] An unsolicited response is not penalised, because it may merely be late."""
     blocks = chain_of(4)
     bench = Bench(Chain(), A)
     for message in (headers_of(blocks), bodies_of(blocks), NotFound(MissingType.BODY, [id_of(blocks[0])])):
@@ -383,7 +383,7 @@ def test_unsolicited_response_is_ignored():
 
 
 def test_not_found_sends_the_request_to_another_peer():
-    """A peer that lacks a body is not asked for it again."""
+    """After ``NotFound``, bodies are requested from another peer."""
     blocks = chain_of(4)
     bench = Bench(Chain(), A, B)
     bench.hear(blocks, B, A)
@@ -396,7 +396,7 @@ def test_not_found_sends_the_request_to_another_peer():
 
 
 def test_a_single_block_ahead_is_left_to_gossip_for_a_while():
-    """It is under way; after the grace it is fetched."""
+    """A single missing block is fetched only after SYNC_GRACE_MS, because gossip is probably delivering it."""
     blocks = chain_of(4)
     bench = Bench(Chain(blocks[:3]), A)
     bench.hear(blocks[:3], A)
@@ -408,7 +408,10 @@ def test_a_single_block_ahead_is_left_to_gossip_for_a_while():
 
 
 def test_a_single_block_that_a_new_peer_has_is_fetched_at_once():
-    """It was sent to others before this node was there; one that seals without it begins another branch."""
+    """A single block that a new peer is ahead by is fetched at once.
+
+    It was gossiped before this node connected, and sealing without it would start a fork.
+    """
     blocks = chain_of(4)
     bench = Bench(Chain(blocks[:3]), A)
     bench.hear(blocks, A)
@@ -416,7 +419,7 @@ def test_a_single_block_that_a_new_peer_has_is_fetched_at_once():
 
 
 def test_a_lower_branch_is_not_followed():
-    """And no timer runs for it for ever."""
+    """A peer's shorter branch is not fetched, and leaves no timer running."""
     bench = Bench(Chain(chain_of(5), unfinal=5), A)
     bench.receive(Chain(chain_of(3, salt=1), unfinal=3).status(), A)
     bench.timer(limits.SYNC_GRACE_MS)
@@ -425,7 +428,7 @@ def test_a_lower_branch_is_not_followed():
 
 
 def test_block_with_an_unknown_parent_starts_sync_immediately():
-    """A block that does not connect says that its sender has more."""
+    """A block with an unknown parent shows that its sender is ahead, so sync starts at once."""
     blocks = chain_of(9)
     bench = Bench(Chain(blocks[:3], unfinal=0), A)
     bench.hear(blocks[:3], A)
@@ -438,9 +441,9 @@ def test_block_with_an_unknown_parent_starts_sync_immediately():
 
 
 def test_unknown_parent_on_a_fork_starts_sync_only_at_our_height():
-    """A block no higher than what its sender had before, which is here: the sender has moved to another branch.
+    """A block of an unknown branch starts sync only if it is at least as high as our head.
 
-    One that is as high as ours is fetched: branches that grow in step would never meet otherwise.
+    Equal height must suffice, or two branches that grow at the same rate would never converge.
     """
     blocks, other = chain_of(9), chain_of(9, salt=1)
     bench = Bench(Chain(blocks[:8], unfinal=8), A)
@@ -452,7 +455,7 @@ def test_unknown_parent_on_a_fork_starts_sync_only_at_our_height():
 
 
 def test_competing_branch_of_equal_height_is_fetched_after_a_delay():
-    """A head that is not known and no higher is fetched after a while: all choose from the same branches."""
+    """An unknown head at our height is fetched after a delay, so that all nodes choose among the same branches."""
     blocks, other = chain_of(5), chain_of(5, salt=1)
     bench = Bench(Chain(blocks, unfinal=5), A)
     bench.hear(blocks, A)
@@ -463,7 +466,7 @@ def test_competing_branch_of_equal_height_is_fetched_after_a_delay():
 
 
 def test_a_refused_block_is_not_fetched_again():
-    """[REJECT] Nor any chain over it."""
+    """[REJECT] Headers are rejected if they include a block that the engine has refused."""
     blocks = chain_of(4)
     bench = Bench(Chain(), A, B)
     bench.hear(blocks, A, B)
@@ -481,7 +484,7 @@ def test_a_refused_block_is_not_fetched_again():
 
 
 def test_stalled_transactions_are_requested_from_all_peers():
-    """After a while, again and again."""
+    """While sync is stalled, the next block's transactions are requested from all peers every SYNC_STALL_MS."""
     blocks = chain_of(4, transactions=1)
     bench = Bench(Chain(), A, B)
     bench.hear(blocks, A)
@@ -495,7 +498,7 @@ def test_stalled_transactions_are_requested_from_all_peers():
 
 
 def test_unverifiable_data_is_requested_again():
-    """When the head knows other keys, and when its block's turn comes; in that turn once, then by the stall timer."""
+    """A refused transaction is requested again when keys change, once when its block is next, and on each stall."""
     blocks = chain_of(4, transactions=1)
     ids = [block.body[0].tx_id for block in blocks]
     chain = Chain()
@@ -532,7 +535,7 @@ def test_unverifiable_data_is_requested_again():
 
 
 def test_prefetched_data_is_bounded(monkeypatch):
-    """Headers by the window, transactions by their number."""
+    """Sync limits the numbers of headers and transactions that it requests ahead."""
     monkeypatch.setattr(limits, "SYNC_WINDOW_BLOCKS", 8)
     monkeypatch.setattr(limits, "SYNC_TRANSACTIONS_WANTED_MAX", 3)
     blocks = chain_of(20, transactions=2)
@@ -548,7 +551,7 @@ def test_prefetched_data_is_bounded(monkeypatch):
 
 
 def test_bodies_held_ahead_are_bounded(monkeypatch):
-    """By their bytes."""
+    """No more bodies are requested while those held exceed SYNC_WINDOW_BYTES."""
     monkeypatch.setattr(limits, "SYNC_WINDOW_BYTES", 100)
     monkeypatch.setattr(limits, "BODIES_MAX", 2)
     blocks = chain_of(8, transactions=2)
@@ -561,7 +564,7 @@ def test_bodies_held_ahead_are_bounded(monkeypatch):
 
 
 def test_responses_are_limited_by_chain_height_and_size(monkeypatch):
-    """As far as the chain and the room go; what is not here is said."""
+    """A response ends at the chain's head or at its size limit, and missing bodies are reported with ``NotFound``."""
     blocks = chain_of(5, transactions=1)
     bench = Bench(Chain(blocks), A)
     bench.receive(GetHeaders(4, 100), A)
@@ -581,7 +584,7 @@ def test_responses_are_limited_by_chain_height_and_size(monkeypatch):
 
 
 def test_is_for_sync_distinguishes_sync_from_gossip_messages():
-    """NotFound goes by what was asked."""
+    """Each message goes to either sync or gossip. For ``NotFound``, the type of the missing item decides."""
     block = chain_of(1)[0]
     messages = [
         headers_of([]),
@@ -735,7 +738,7 @@ def cluster(thousand, *twists, seed=0):
 
 
 def test_a_thousand_blocks_sync_from_three_peers(thousand):
-    """From three peers, all of which serve; syncing all the way, in step at the end."""
+    """A node fetches 1,000 blocks using all three peers, and reports its progress correctly throughout."""
     network, late = cluster(thousand, None, None, None)
     seen = set()
 
@@ -759,7 +762,7 @@ def test_a_thousand_blocks_sync_from_three_peers(thousand):
 @pytest.mark.parametrize("peers", [1, 3])
 @pytest.mark.parametrize("kind", ["TRANSACTIONS_BYTES_MAX", "BODIES_BYTES_MAX"])
 def test_truncated_responses_are_continued_without_waiting_for_a_timer(monkeypatch, kind, peers):
-    """Large transactions, or blocks of many: each answer holds a few, and nothing waits for a timer."""
+    """When a size limit truncates a response, the rest is requested without waiting for a timer."""
     blocks = chain_of(40, transactions=24)
     store = dict(transaction(1_000 * height + n) for height in range(1, 41) for n in range(24))
     monkeypatch.setattr(limits, kind, 1_000)
@@ -805,7 +808,7 @@ def one_body(message):
 @pytest.mark.parametrize("place", range(3))
 @pytest.mark.parametrize(("kind", "twist"), [(Headers, one_header), (Bodies, one_body)])
 def test_slow_peer_does_not_hold_back_sync(thousand, place, kind, twist):
-    """One at a time, and just in time: slower than the chain grows, while two others have it all."""
+    """A peer that answers just before each timeout does not stall sync if other peers have the blocks."""
     twists = [None] * 3
     twists[place] = twist
     network, late = cluster(thousand, *twists)
@@ -815,7 +818,10 @@ def test_slow_peer_does_not_hold_back_sync(thousand, place, kind, twist):
 
 @pytest.mark.parametrize("gives_bodies", [False, True])
 def test_fabricated_chain_does_not_hold_back_sync(thousand, gives_bodies):
-    """Producers that are not known here yet may have sealed it: all that tells is that nobody has what it holds."""
+    """A longer, fabricated chain does not stall sync.
+
+    Producers that this node does not know yet could have sealed it, so only its unavailable contents expose it.
+    """
     made_up = []
     for height in range(1, 1_101):
         parent_id = id_of(made_up[-1]) if made_up else CHAIN
@@ -869,7 +875,7 @@ DAMAGES = pytest.mark.parametrize("kind", ["header", "block", "read_transaction"
 @DAMAGES
 @pytest.mark.parametrize("place", range(3))
 def test_peer_with_a_damaged_store_does_not_hold_back_sync(thousand, damaged, kind, place):
-    """What it lacks comes from the others, and it is no liar for that."""
+    """Data that a peer cannot read is fetched from other peers, and that peer is not penalised."""
     network, late = cluster(thousand, None, None, None)
     damaged(network.nodes[bytes([place]) * 20], kind)
     assert network.run(lambda: len(late.chain.blocks) == 1_000, for_ms=20_000)
@@ -878,7 +884,7 @@ def test_peer_with_a_damaged_store_does_not_hold_back_sync(thousand, damaged, ki
 
 @DAMAGES
 def test_requests_to_a_sole_damaged_peer_are_throttled(thousand, damaged, kind):
-    """What it gives is taken, up to the damage; then it is asked now and then, not as fast as it answers."""
+    """If the only peer has a damaged store, sync takes blocks before the damage, and then retries at a limited rate."""
     network, late = cluster(thousand, None)
     peer = network.nodes[bytes(20)]
     damaged(peer, kind)
@@ -894,7 +900,7 @@ LIARS = [bad_link, bad_body, boaster, silent]
 
 @pytest.mark.parametrize("liar", LIARS)
 def test_sync_completes_despite_a_dishonest_peer(thousand, liar):
-    """It leads at first; the range is asked elsewhere; who lies is charged, who is silent is not."""
+    """Sync completes although its first peer is faulty. Invalid responses are penalised, and silence is not."""
     network, late = cluster(thousand, liar)
     assert network.run(lambda: late.sync.peer_status(bytes(20)) is not None)
     for n in (1, 2):
@@ -911,7 +917,7 @@ def test_sync_completes_despite_a_dishonest_peer(thousand, liar):
     st.lists(st.sampled_from([None, *LIARS]), max_size=3), st.integers(0, 999), st.integers(3, 60), st.integers(0, 9)
 )
 def test_one_honest_peer_is_enough(twists, seed, length, skip):
-    """Whatever the others say."""
+    """Sync completes if one peer is honest, whatever the others send."""
     blocks = chain_of(length, transactions=2)
     store = dict(transaction(1_000 * height + n) for height in range(1, length + 1) for n in range(2))
     network, late = cluster((blocks, store), *twists, None, seed=seed)
@@ -921,7 +927,10 @@ def test_one_honest_peer_is_enough(twists, seed, length, skip):
 
 
 def test_one_dishonest_peer_does_not_make_a_node_report_missing_blocks():
-    """A height that nobody has, told again and again: load balancers would turn away from every honest node."""
+    """A height that a peer has failed to supply no longer affects the sync status, however often it is claimed.
+
+    Otherwise one peer could make load balancers avoid every honest node.
+    """
     blocks = chain_of(3)
     bench = Bench(Chain(blocks), A, B)
     bench.hear(blocks, B)
@@ -937,7 +946,10 @@ def test_one_dishonest_peer_does_not_make_a_node_report_missing_blocks():
 
 
 def test_snapshot_peer_is_not_asked_for_blocks_it_lacks():
-    """It says where it begins; an older program is left without an answer, and asks elsewhere."""
+    """A node that began from a snapshot announces its first height, and is not asked for earlier blocks.
+
+    A peer of version 1 gets no response to such a request, so that it asks elsewhere.
+    """
     blocks = chain_of(9)
     late = Sync(Chain(blocks), request_transactions=lambda *_, **__: None, first_height=6)
     late.peer_up(A, now_ms=0, version=2)
@@ -960,7 +972,7 @@ def test_snapshot_peer_is_not_asked_for_blocks_it_lacks():
 
 
 def test_damaged_header_does_not_penalise_an_honest_peer():
-    """It said that its chain goes on: an empty answer would be charged, and four of them ban."""
+    """A node with a damaged header never sends an empty list of headers, for which it would be penalised and banned."""
     blocks = chain_of(9)
     giver, taker = Bench(Chain(blocks), B), Bench(Chain(blocks[:2], unfinal=0), A)
     read = giver.chain.header

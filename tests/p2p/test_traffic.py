@@ -1,4 +1,4 @@
-"""What goes over the wires is counted by direction and kind; and which addresses leave this machine."""
+"""Traffic is counted by direction and message type, and only loopback addresses count as local."""
 
 from __future__ import annotations
 

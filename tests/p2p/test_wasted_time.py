@@ -1,4 +1,4 @@
-"""How much time a peer may cost for nothing."""
+"""A peer that wastes more than its allowance of this node's time is paused."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def test_wasted_time_within_the_burst_allowance_causes_no_pause() -> None:
 
 
 def test_wasted_time_of_a_peer_is_limited_to_its_share() -> None:
-    """It sends again as soon as it is read again, for an hour; each time it costs half a second."""
+    """Beyond its burst allowance, a peer that keeps sending useless work gets at most WASTED_PERCENT of the time."""
     wasted, now_ms, cost_us = WastedTime(), 0, 0
     while now_ms < 3_600_000:
         wasted.add(PEER, 500 * MS, now_ms=now_ms)

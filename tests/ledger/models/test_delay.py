@@ -1,4 +1,4 @@
-"""Delay budgets that anybody can add up."""
+"""A call's delay is the sum of its parts, and codec delays match G.114."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Energy and carbon: worked examples that anybody can redo on paper."""
+"""Energy and carbon figures match worked examples that can be checked by hand."""
 
 import pytest
 from hypothesis import given

@@ -1,4 +1,4 @@
-"""Logarithms and powers in integers beside the floating-point ones, and at their edges."""
+"""Integer logarithms and powers match the floating-point ones, including at the limits of their ranges."""
 
 import math
 

@@ -1,4 +1,4 @@
-"""FreeSWITCH's figures, and when they are none."""
+"""The FreeSWITCH model gives the expected R and MOS, and does not rate a call without packets."""
 
 from fractions import Fraction
 

@@ -1,4 +1,4 @@
-"""Scales, ceilings, and the words for people."""
+"""Each audio band has its MOS scales, each method a ceiling, and each MOS a quality class."""
 
 import pytest
 
@@ -73,7 +73,7 @@ def test_jitter_loss_and_rtt_are_classed_as_good_fair_or_poor(classify, good, fa
 
 
 def test_mos_of_r_uses_the_scale_of_the_band():
-    """80 of a hundred is fair in every band, on its own scale."""
+    """An R at 80 % of the narrowband or wideband scale gives the same MOS."""
     assert mos_scales.mos_of_r(80_000, N) == 4024
     assert mos_scales.mos_of_r(80_000 * 129 // 100, W) == 4024
     assert mos_scales.mos_of_r(0, F) == 1000

@@ -1,4 +1,4 @@
-"""Where the points of a call go: the parts add up to the rating that a record would carry."""
+"""The breakdown of a call's impairments adds up to the rating in its record."""
 
 import pytest
 from hypothesis import given

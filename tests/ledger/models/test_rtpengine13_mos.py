@@ -1,4 +1,4 @@
-"""The formulas of newer rtpengines against what they compute, their ends, and their known fault."""
+"""The formulas of newer rtpengine versions reproduce its results, including its known fault, and stay in range."""
 
 from math import log2
 
@@ -72,7 +72,7 @@ def test_stays_on_its_scale(rtt_us, jitter_us, loss_ppm, fullband):
 
 
 def test_fullband_mos_peaks_at_a_nonzero_delay():
-    """Some delay is a tenth better than none, and nothing is better than that."""
+    """The fullband formula has its maximum at a one-way delay of 144 ms, and not at zero delay."""
     found = [rtpengine13_mos.mos_milli(2_000 * ms, 0, 0, fullband=True) for ms in range(2_001)]
     assert found[0] == 4_300
     assert max(found) == rtpengine13_mos.FULLBAND_MOS_MILLI_MAX

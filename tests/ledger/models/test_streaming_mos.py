@@ -1,4 +1,4 @@
-"""The streaming model beside published answers and the formulas in floating point, and what must always hold."""
+"""The streaming model matches published results and the floating-point formulas, and keeps its invariants."""
 
 import pytest
 from hypothesis import given
@@ -57,7 +57,7 @@ def test_video_mos_matches_published_values(kbps, coded_px, mos):
 
 
 def test_audiovisual_score_matches_the_published_example():
-    """Its example ``mode0.json`` has O.34 = 5 in every second, and O.35 = 5."""
+    """The coding score is 5 for the published example ``mode0.json``, which has O.34 = 5 throughout and O.35 = 5."""
     segments = [(692, 5_480), (4_158, 5_000), (7_173, 5_000), (6_594, 4_598)]
     video = [Shown(VideoCodec.H264, kbps, 1920, 1080, 25_000, ms) for kbps, ms in segments]
     assert streaming_mos.rate(stream(*video, audio=(AudioCodec.AAC_LC, 333)), 0).coding_milli == 5_000
@@ -120,7 +120,10 @@ def test_all_figures_are_from_1_to_5_and_more_stalls_never_better(video, stalls,
 
 @given(shown=SHOWN, more=st.integers(1, 10_000))
 def test_more_bits_are_never_worse(shown, more):
-    """Of a session of one quality: where one stretch of several gets better, the others weigh more."""
+    """A higher bit rate never lowers the MOS of a session with constant quality.
+
+    With several quality levels it can, because improving one gives the others more weight.
+    """
     better = replace(shown, kbps=shown.kbps + more)
     assert streaming_mos.rate(stream(better), 0).mos_milli >= streaming_mos.rate(stream(shown), 0).mos_milli
 
@@ -131,7 +134,7 @@ def test_mixed_quality_scores_below_the_mean_of_its_halves():
 
 
 def test_stall_penalty_depends_on_stall_frequency():
-    """Eight in two hours are one in a quarter of an hour; all at once in a clip they ruin it."""
+    """Eight stalls in two hours cost less than one in five minutes, and eight in five minutes cost more."""
     clip, film = replace(GOOD, played_ms=300_000), replace(GOOD, played_ms=7_200_000)
     one, many, rare = (
         streaming_mos.rate(stream(video, stalls=stalls), 0).stalling_milli

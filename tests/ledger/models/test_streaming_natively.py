@@ -1,4 +1,4 @@
-"""The MOS of a session in C, in Python and by the second implementation: the same for whatever can be encoded."""
+"""C, Python and the reference implementation compute the same MOS for any session that can be encoded."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The pinned tables are whole, hashed, and say what their sources say."""
+"""The pinned tables are complete, and match their hashes and their sources."""
 
 import ast
 from pathlib import Path

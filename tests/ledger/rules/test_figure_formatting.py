@@ -1,4 +1,4 @@
-"""Figures in messages: read as people write them, and never rounded."""
+"""Figures in messages are formatted readably, and are never rounded."""
 
 from decimal import Decimal
 

@@ -1,4 +1,4 @@
-"""Good records of every kind with one field exaggerated: how far the rules follow, and what the document says of it."""
+"""The documented maximum of each field is the largest value that the rules accept in an otherwise valid record."""
 
 from __future__ import annotations
 

@@ -33,7 +33,7 @@ def quality_of(method: QualityMethod, mean: Reading, **others: Any) -> Quality:
     "formula", [each for each in FORMULAS if each.__name__ not in RISING], ids=lambda each: each.__name__
 )
 def test_mos_of_every_known_formula_passes_the_limits(formula: Any) -> None:
-    """Up to a quarter of the packets lost, two seconds of round trip, and 100 ms of jitter."""
+    """Each formula's MOS is accepted for up to 25 % loss, a 2 s round trip and 100 ms of jitter."""
     kind = MosKind.LQ if formula is voipmonitor else MosKind.CQ
     for loss in range(26):
         for rtt in range(0, 2_001, 50):
@@ -44,7 +44,7 @@ def test_mos_of_every_known_formula_passes_the_limits(formula: Any) -> None:
 
 
 def test_freeswitch_mos_passes_the_limits() -> None:
-    """If each packet lost is a flaw, and no other."""
+    """FreeSWITCH's MOS is accepted for any loss below 50 %, if lost packets are the only flaws that it counts."""
     for lost in range(500):
         received = 1_000 - lost
         rating = freeswitch_mos.rate(received, lost)
@@ -63,7 +63,7 @@ WAYS = [
 
 @given(st.sampled_from(WAYS), st.data())
 def test_the_mean_of_any_reports_of_rtpengine(way: Any, data: st.DataObject) -> None:
-    """Good moments and bad ones in any mixture, up to ten seconds of delay."""
+    """The mean of any mixture of good and bad rtpengine reports is accepted, with round trips of up to 10 s."""
     method, band, formula, percent_max = way
     inputs = st.tuples(
         st.integers(1, 10_000_000) | st.integers(1, 500_000),

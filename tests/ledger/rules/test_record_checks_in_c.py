@@ -88,7 +88,7 @@ def test_good_records_and_those_next_to_them(random: Random, method: QualityMeth
 
 @pytest.mark.parametrize("method", METHODS)
 def test_c_module_accepts_typical_records(method: QualityMethod | None) -> None:
-    """Where it left everything to Python, nothing would differ, and nothing be gained."""
+    """The C module accepts most typical records itself. If it left all to Python, their agreement would be trivial."""
     taken = sum(natively([encode(good_record(Random(seed), method))], NEWEST) is not None for seed in range(50))
     # G.107.1 and G.107.2 can rate no codec that ships.
     assert taken >= 40 if method not in {QualityMethod.G107_1, QualityMethod.G107_2} else taken == 0
@@ -122,7 +122,7 @@ def changed_rules(**parameters: int) -> RuleSet:
 
 
 def test_every_r_has_the_same_mos() -> None:
-    """With no slack between the two, a record holds only with the very MOS of its R."""
+    """C and Python derive the same MOS from every R: C accepts Python's value with the tolerance set to zero."""
     rules = changed_rules(mos_of_r_slack_milli=0)
     record = next(
         plain(record)
@@ -174,7 +174,7 @@ def test_other_parameters(random: Random, value: int) -> None:
 @settings(max_examples=60, deadline=None)
 @given(RANDOMS, st.integers(1, 40), st.booleans())
 def test_what_many_records_come_to(random: Random, count: int, is_urgent: bool) -> None:
-    """Keys by minute, repeats, totals, first and last end, urgency."""
+    """C and Python give the same summary of a batch: keys by minute, duplicates, totals, end times and urgency."""
     records = [good_record(random, random.choice([None, QualityMethod.MEASURED])) for _ in range(count)]
     if is_urgent:
         records = [msgspec.structs.replace(record, service=Service.EMERGENCY) for record in records]

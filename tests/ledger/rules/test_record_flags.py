@@ -1,4 +1,4 @@
-"""Flags: the suspicious but possible is told and never refused, and ordinary calls have none."""
+"""Suspicious but possible values are flagged instead of rejected, and ordinary calls have no flags."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def record_of(case: dict[str, Any]) -> CallRecord:
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case["name"])
 def test_vector_raises_the_expected_flags_with_actionable_messages(case):
-    """Names as expected; field, value and bound say what a person needs to find it."""
+    """Each vector raises its expected flags, and each flag gives the field, its value, the bound and a remedy."""
     record = record_of(case)
     flags = flags_of(record, distance_km=case.get("distance_km"))
     assert [flag.name for flag in flags] == case["expected"]
@@ -51,14 +51,14 @@ def test_vector_raises_the_expected_flags_with_actionable_messages(case):
 
 
 def test_vectors_cover_every_flag_and_include_unflagged_cases():
-    """Cases have names of their own, and each flag is raised somewhere."""
+    """The vectors have unique names, raise every flag, and include records without flags."""
     assert len({case["name"] for case in CASES}) == len(CASES)
     assert {name for case in CASES for name in case["expected"]} == set(FLAGS)
     assert sum(not case["expected"] for case in CASES) >= len(FLAGS)
 
 
 def test_flags_are_returned_in_declaration_order():
-    """A record with much wrong has its flags in the order of FLAGS."""
+    """A record's flags are returned in the order of FLAGS."""
     changes = {
         "sip_code": 486,
         "end_ms": VECTORS["base"]["end_ms"] + 86_400_000,
@@ -81,14 +81,14 @@ def test_flags_are_returned_in_declaration_order():
 
 
 def test_ordinary_traffic_is_not_flagged():
-    """Made-up calls keep to the rules of ordinary ones; a flag on most records would tell nobody anything."""
+    """Generated ordinary calls have no flags. A flag that most records had would be useless."""
     records = list(islice(generate_records(Traffic(seed=7, start_ms=1_767_225_600_000)), 2_000))
     assert [record for record in records if flags_of(record)] == []
 
 
 @given(st.data())
 def test_no_record_crashes_the_flags(data):
-    """Any record that decodes gets its flags, whatever rules it breaks."""
+    """Computing the flags never fails, even for a record with extreme values that break the rules."""
     record = record_of(data.draw(st.sampled_from(CASES)))
     extremes = st.sampled_from([0, 1, 999, 2**32 - 1])
     names = ("setup_ms", "answer_ms", "end_ms", "packets_sent", "packets_received", "octets_sent", "codec")
@@ -98,7 +98,7 @@ def test_no_record_crashes_the_flags(data):
 
 
 def test_every_flag_is_documented():
-    """Each with what it means, why it is suspicious and why it may be true all the same."""
+    """The specification gives each flag's meaning, why it is suspicious, and why the record may still be correct."""
     text = (ROOT / "docs" / "spec" / "rules.md").read_text(encoding="utf-8")
     rows = [row.strip("|").split(" | ") for row in text.splitlines() if row.startswith("| `")]
     documented = {row[0].strip(" `"): [cell.strip() for cell in row[1:]] for row in rows}
@@ -109,7 +109,7 @@ def test_every_flag_is_documented():
 
 
 def test_fast_path_never_skips_a_record_that_has_a_flag() -> None:
-    """Nearly all are; whatever is changed in them, a flag is never missed."""
+    """The fast path skips only records in which the full checks find no flag."""
     chance, passed = Random(3), 0
     values = (0, 1, 160, 999, 1_000, 4_999, 5_000, 60_000, 14_400_001)
     for record in islice(generate_records(Traffic(5, 1_796_860_800_000, calls_per_hour=5_000)), 3_000):

@@ -82,7 +82,7 @@ def test_another_rtpengine_reading_fails(record, change, sign, which):
 
 @given(freeswitch_records(), st.integers(1, 99))
 def test_another_r_of_freeswitch_fails(record, other):
-    """Except where its MOS is, to a hundredth, the same."""
+    """A changed R is rejected, unless it is a whole number whose MOS is within 0.01 of the recorded one."""
     mos_milli = record.quality.mean.mos_milli
     assume(abs(emodel.mos_milli(1000 * other) - mos_milli) > freeswitch_mos.STEP_MILLI)
     assert verdict(replace(record, quality=replace(record.quality, r_milli=1000 * other))) == "voice-quality/mos-of-r"
@@ -97,7 +97,7 @@ def test_another_r_of_freeswitch_fails(record, other):
     ],
 )
 def test_wider_models_are_recomputed_exactly(monkeypatch, scale, method, band):
-    """No shipped codec is ratable on these scales, so one is made up."""
+    """Wideband and fullband ratings must match the model exactly. The test adds a codec that these models rate."""
     letter = {AudioBand.WIDEBAND: "W", AudioBand.FULLBAND: "F"}[band]
     codec = Codec(900, "wide", "plc", 20_000, 12_000, 15_000, 0, 16_000, letter, "A")
     monkeypatch.setattr(mos_method_rules, "CODECS", {900: codec})
@@ -137,7 +137,7 @@ def test_times_out_of_order_fail(call, ms):
 
 @given(st.data())
 def test_no_record_crashes_the_rules(data):
-    """Any record that decodes gets a verdict: all integers at their extremes, in any mixture."""
+    """The rules return a verdict, and never raise, for any combination of extreme integers."""
     record = data.draw(st.one_of(RATED, energy_records()))
     extremes = [0, 1, 2**32 - 1, 2**63 - 1]
     names = ("packets_sent", "packets_received", "octets_sent", "octets_received")
@@ -204,7 +204,7 @@ def figures_of(field, value, record):
 
 @pytest.mark.parametrize("module", MODULES.values(), ids=lambda module: module.name)
 def test_violation_messages_give_the_value_and_a_remedy(module):
-    """What is wrong with its number first, then a colon, then what to do; in one sentence of bearable length."""
+    """A violation's message has the form ``fault with its value: remedy``, in at most 320 characters."""
     for _, record, violation in cases_of(module):
         if violation is not None:
             wrong, _, remedy = violation.message.partition(": ")

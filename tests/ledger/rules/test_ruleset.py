@@ -1,4 +1,4 @@
-"""A rule set is what genesis pins, and nothing that this machine would compute otherwise."""
+"""A node uses the rule set that the genesis file pins, and refuses one for which it would compute other results."""
 
 import json
 from functools import cache
@@ -47,7 +47,7 @@ def base_record(module="call-shape", **changes):
 
 
 def test_released_vectors_are_frozen():
-    """A changed result is a new version of the module, not a changed file."""
+    """Released conformance vectors never change. A different result requires a new version of the module."""
     hashes = {key: sha256(read_vectors(*key)).hexdigest() for key in MODULES}
     assert hashes == FROZEN_VECTORS
 

@@ -1,4 +1,4 @@
-"""Letters and agreements in blocks: how many there is room for, what is kept of them, and who may bring them."""
+"""Blocks limit the number, size and senders of encrypted messages and agreements."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def test_checked_message_drops_its_ciphertext_and_size_is_limited() -> None:
 
 
 def test_messages_leave_room_for_governance() -> None:
-    """One member cannot fill a block with them, and neither can all together."""
+    """Encrypted messages are limited per member and per block, so that governance transactions still fit."""
     block = new_block()
     for by, to in pairwise(NAMES):
         for number in range(LETTERS_PER_MEMBER_MAX):

@@ -93,7 +93,7 @@ def test_a_block_has_no_room_beyond_the_allowance_of_a_member() -> None:
 
 
 def test_transactions_added_in_one_step_count_as_those_added_one_by_one() -> None:
-    """Otherwise two nodes would not agree on the state after a block."""
+    """Transactions use the same allowance whether added together or singly. Otherwise nodes' states would differ."""
     txs = []
     for number in (1, 2):
         items = [encode(make_record(number))]
@@ -111,7 +111,7 @@ def test_transactions_added_in_one_step_count_as_those_added_one_by_one() -> Non
 
 
 def test_others_refuse_a_block_over_the_allowance(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The producer leaves out the check; what it seals is right in all else."""
+    """A block that exceeds a member's daily allowance by one byte is invalid, and one that reaches it is valid."""
     tx = letter(1, 1_000)
     for begin, is_good in ((500_000 - tx.size, True), (500_001 - tx.size, False)):
         state = used(WITH_MAILBOXES, begin)
@@ -133,7 +133,7 @@ def test_others_refuse_a_block_over_the_allowance(monkeypatch: pytest.MonkeyPatc
 
 @pytest.mark.parametrize("version", [1, 2])
 def test_earlier_versions_have_no_allowance(version: int) -> None:
-    """Not even where the entries are there; and they get none."""
+    """Earlier protocol versions enforce no allowance and record no usage, even if the state has an allowance entry."""
     state = genesis_state(replace(GENESIS, version=version)).changed({("allowance", ""): AllowanceEntry(10)})
     usage, tx = BlockUsage(state, NOW_MS), letter(1, 60_000)
     for _ in range(10):
@@ -173,7 +173,7 @@ def test_proposals_set_the_default_and_per_member_allowance() -> None:
 
 
 def test_removed_member_leaves_no_usage() -> None:
-    """Its last transaction may be in the very block that removes it."""
+    """A removed member has no usage entry, even if the block that removes it contains one of its transactions."""
     usage, tx = BlockUsage(STATE, NOW_MS), letter(1, 1)
     usage.add(tx.envelope, tx.size)
     state = used(STATE, 1)

@@ -1,4 +1,4 @@
-"""The digests by which one header stands for the rows of the record index."""
+"""The daily digests in the state commit to the rows of the record index, so that a wrong row is detected."""
 
 from __future__ import annotations
 

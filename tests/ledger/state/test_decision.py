@@ -1,4 +1,4 @@
-"""What members decide on the rules of their chain: what is right by itself, and what fits a state."""
+"""A decision to change the rules takes effect only if it is well-formed and applicable to the state."""
 
 from __future__ import annotations
 

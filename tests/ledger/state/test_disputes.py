@@ -1,4 +1,4 @@
-"""Disputes and statements of two members: who may do what, when silence decides, and that neither grows for ever."""
+"""Disputes and statements enforce each party's permitted steps and deadlines, and their state is bounded."""
 
 from __future__ import annotations
 
@@ -263,7 +263,10 @@ def test_a_statement_is_of_a_day_or_of_a_month_of_the_calendar() -> None:
 
 
 def test_statement_needs_a_recent_ended_period_and_an_agreement() -> None:
-    """See docs/spec/protocol.md, "Statements and disputes"."""
+    """A statement is published once, for a recent period that has ended, to a member with which there was an agreement.
+
+    See docs/spec/protocol.md, "Statements and disputes".
+    """
     today = (date(2026, 3, 4) - date(1970, 1, 1)).days
     context = TransactionContext(PAIR[0], bytes(32), 1, today * DAY_MS, CHAIN_ID)
 

@@ -1,4 +1,4 @@
-"""What members say of erasures: enough to be held to it, and nothing that leads to a person."""
+"""A member's erasure reports make it accountable, but reveal nothing that identifies a person."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What payloads do to the state: every operation, and everything that makes one not fit."""
+"""Each governance operation changes the state as specified, and is rejected if it is not applicable."""
 
 from __future__ import annotations
 
@@ -171,7 +171,7 @@ def test_seated_voting_and_pending_keys_are_in_office(place: str) -> None:
 
 
 def test_key_changes_apply_in_order() -> None:
-    """A govern key is added, then the only one ends; what was added is rotated on."""
+    """Key changes apply in order, so one transaction can add a key, revoke the old one and rotate the new one."""
     state = apply(STATE, "bora", KeyChanges([add(NEW, Role.GOVERN), revoke(BORA), rotate(NEW, NEWER)]))
     assert state.keys[NEW.key_id].standing is KeyStatus.REVOKED
     assert state.keys[NEWER.key_id] == entry("bora", NEWER, Role.GOVERN, KeyStatus.ACTIVE)
@@ -197,7 +197,7 @@ def test_registered_key_can_never_be_added_again() -> None:
 
 
 def test_key_in_an_open_admission_proposal_is_reserved() -> None:
-    """Or any member could veto an admission by registering the newcomer's key."""
+    """An open admission proposal reserves its keys. Otherwise any member could veto it by registering one of them."""
     state = apply(STATE, "alba", admit(), tx=1)
     for payload in (KeyChanges([add(NEW)]), KeyChanges([rotate(CIMA, NEW)])):
         assert refusal(state, "cima", payload) == KNOWN
@@ -306,7 +306,7 @@ def test_a_proposal_is_open_until_two_thirds_of_the_weight_approve() -> None:
 
 @pytest.mark.parametrize(("weight", "is_enough"), [(199, False), (200, True)])
 def test_exactly_two_thirds_are_enough(weight: int, is_enough: bool) -> None:
-    """200 of 300: the others have 100."""
+    """A proposal passes with exactly two thirds of the weight (200 of 300), and not with less."""
     members = {("member", name): MemberEntry(w) for name, w in (("alba", weight), ("bora", 50), ("cima", 50))}
     total = STATE.changed({**members, ("member", "dora"): MemberEntry(300 - weight - 100)})
     after = apply(total, "alba", propose(ProposalAction.SEATS, seats=3), tx=1)
@@ -359,7 +359,7 @@ def test_admission_rejects_existing_members_known_keys_and_a_full_chain() -> Non
 
 
 def test_a_proposal_that_no_longer_fits_stays_open() -> None:
-    """Two propose the same; the second cannot be carried out any more."""
+    """If an identical proposal has already passed, the deciding approval is rejected and the proposal stays open."""
     state = apply(STATE, "alba", admit(), tx=1)
     state = carried(state, admit())
     state = apply(state, "bora", Approval((1).to_bytes(32)))
@@ -455,7 +455,7 @@ def test_evidence_against_an_active_or_retiring_key_ejects_the_member() -> None:
 
 
 def test_evidence_by_an_expired_key_ejects_nobody() -> None:
-    """A thief of a key given up long ago could have its member struck for ever, however often it is readmitted."""
+    """Evidence against a revoked key is rejected. Otherwise a thief of an old key could repeatedly eject its member."""
     key_id = key_id_of(CIMA.public_key)
     ended = STATE.changed({("key", key_id): msgspec.structs.replace(STATE.keys[key_id], standing=KeyStatus.REVOKED)})
     assert refusal(ended, "alba", double_vote(CIMA)) == ("public_key", "the accused key has been revoked")

@@ -1,4 +1,4 @@
-"""Payloads of transactions that govern: what is right about them by themselves, and every refusal."""
+"""Governance payloads are parsed if well-formed and rejected otherwise, independently of the state."""
 
 from __future__ import annotations
 
@@ -221,7 +221,7 @@ def test_out_of_range_field_is_rejected_and_named(kind: Kind, fields: list[Any],
 @given(st.data())
 @pytest.mark.slow
 def test_random_payloads_are_read_or_refused_never_worse(data: st.DataObject) -> None:
-    """No payload crashes the checks, and one that is read encodes to the very bytes that it was read from."""
+    """A random payload either raises LedgerError, or is parsed and encodes to the same bytes."""
     kind = data.draw(st.sampled_from(sorted(PAYLOADS)))
     item = encode(data.draw(values_of(PAYLOADS[kind])))
     try:
@@ -233,7 +233,7 @@ def test_random_payloads_are_read_or_refused_never_worse(data: st.DataObject) ->
 
 @given(st.tuples(*[st.integers(0, 6)] * 4), st.tuples(*[st.integers(0, 6)] * 4))
 def test_which_votes_contradict_each_other(a: tuple[int, ...], b: tuple[int, ...]) -> None:
-    """By the definition, in both orders: one target height, or one around the other."""
+    """Two different votes conflict if and only if they have the same target height or one surrounds the other."""
     first, second = (
         Vote(s, bytes([tag]) * 32, s + 1 + t, bytes([other]) * 32, bytes(20), bytes(64)) for s, t, tag, other in (a, b)
     )

@@ -1,4 +1,4 @@
-"""Who serves which numbers: who may grant what alone, what members decide together, and that nothing grows for ever."""
+"""Number ranges are assigned by a vote or granted by their holder, and their state is bounded."""
 
 from __future__ import annotations
 

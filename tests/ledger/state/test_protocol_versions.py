@@ -1,4 +1,4 @@
-"""What a later version of the protocol adds, and that a chain of version 1 takes none of it."""
+"""Additions to the protocol are accepted from their version on, and never by a chain of version 1."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How far back the state stands for what counted, and that nothing older matters."""
+"""The state tracks counted records back to the retention cutoff, and validation needs nothing older."""
 
 from __future__ import annotations
 
@@ -128,7 +128,7 @@ transactions = st.lists(st.tuples(st.integers(0, 3), setups), min_size=1, max_si
 
 @given(st.lists(transactions, min_size=1, max_size=4))
 def test_records_that_come_again_are_refused_by_the_rows_alone(many: list[list[tuple[int, int]]]) -> None:
-    """Whoever joined by the state and the rows does not know the ids of transactions, and needs none."""
+    """The record index alone rejects a replayed transaction, so a node that joins by snapshot needs no old ids."""
     records: dict[bytes, list[tuple[int, int]]] = {}
     index = RecordIndex(MemoryStore())
     seen = RecordsOnBranch(index, [])

@@ -19,7 +19,7 @@ from tests.ledger.ledger_samples import GENESIS, NODE_KEYS, STATE, SUBMIT_KEY, p
 
 
 def test_the_root_is_over_every_entry() -> None:
-    """Built again from the document, entry by entry, in another order."""
+    """The state root equals that of a tree built independently from the specification, in another order."""
     entries: dict[tuple[object, ...], object] = {
         ("rules",): plain(GENESIS.rules),
         ("parameters",): plain(GENESIS.parameters),

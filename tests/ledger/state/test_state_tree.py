@@ -130,7 +130,7 @@ def test_small_tree_roots_match_hand_computed_hashes() -> None:
 
 
 def test_paths_differing_in_the_last_bit_give_a_valid_256_level_proof() -> None:
-    """The deepest tree there can be: 255 levels of one-sided nodes."""
+    """Paths that differ only in the last bit give the deepest possible tree, whose root and proof are correct."""
     a, b = b"\xff" * 32, b"\xff" * 31 + b"\xfe"
     tree = tree_of({a: b"a", b: b"b"})
     assert tree.root == naive_root({a: b"a", b: b"b"})
@@ -157,7 +157,7 @@ def test_empty_value_differs_from_an_absent_value() -> None:
 
 
 def test_update_rehashes_only_the_nodes_on_its_path(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One change in 4,096 entries hashes about log2(4,096) nodes again, not the tree."""
+    """Changing one of 4,096 entries rehashes about log2(4,096) nodes, and not the whole tree."""
     tree = tree_of({sha256(b"%d" % i).digest(): b"v" for i in range(4096)})
     assert len(tree.root) == 32
     hashed = []
@@ -215,7 +215,7 @@ def test_a_proof_proves_nothing_else(entries: dict[bytes, bytes], path: bytes, v
 
 
 def test_absence_proof_using_an_unrelated_entry_is_rejected() -> None:
-    """An entry that is in the tree, but elsewhere, must not stand in for an empty place."""
+    """A proof of absence is rejected if it relies on an entry from another part of the tree."""
     a, b, c = (bytes([first]) + bytes(31) for first in (0x00, 0x40, 0x80))
     tree = tree_of({a: b"a", b: b"b", c: b"c"})
     with pytest.raises(InvalidProof) as caught:

@@ -1,4 +1,4 @@
-"""What a block does to the chain: built the fast way and, beside it, by a plain twin."""
+"""Building and applying blocks gives the same duplicates and totals as a simple reference model."""
 
 from __future__ import annotations
 
@@ -134,7 +134,7 @@ def test_duplicates_are_detected_across_minute_boundaries(
 
 
 def test_duplicates_are_detected_in_the_first_minute_of_1970() -> None:
-    """A call set up then and ended today is odd but must not stop a node."""
+    """Duplicates are detected for a set-up time of zero, which is implausible but must not crash a node."""
     taken = Taken()
     builder = builder_on(taken)
     odd = make_record(1, setup_ms=0, answer_ms=0, end_ms=NOW_MS)
@@ -260,7 +260,10 @@ STEPS = st.lists(
 def test_whole_sets_and_single_records_give_the_same(
     steps: list[tuple[list[list[tuple[int, int, int]]], str, bool]],
 ) -> None:
-    """The last part of a step says whether its transactions may be added together."""
+    """The builder's bitmaps and totals match a record-by-record model, across forks, finality and restarts.
+
+    The last element of a step says whether its transactions may be added together.
+    """
     taken, store = Taken(), MemoryStore()
     index = RecordIndex(store)
     overlays: list[Overlay] = []
@@ -334,7 +337,7 @@ def test_bounds_of_a_block_and_of_a_members_share() -> None:
 
 
 def test_builder_enforces_the_transaction_count_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Many small transactions fill the places of a body before its records or bytes: nobody could read such a block."""
+    """A block is full at BLOCK_TRANSACTIONS_MAX, however small its transactions: a longer one could not be decoded."""
     monkeypatch.setattr(transition, "BLOCK_TRANSACTIONS_MAX", 2)
     taken = Taken()
     builder = builder_on(taken)
@@ -497,7 +500,7 @@ def test_first_of_several_false_fields_is_named(taken: Taken, transactions: list
 def test_incorrect_or_non_canonical_void_bitmap_is_rejected(
     bitmap: bytes, taken: Taken, transactions: list[CheckedTransaction]
 ) -> None:
-    """Bits beyond the records and zero bytes at the end would be second spellings of one body."""
+    """A void bitmap must be correct and canonical. Extra bits or trailing zeros would give a body two encodings."""
     parent = genesis_chain(GENESIS, STATE)
     block = sealed(parent, taken, transactions)
     changed = replace(block, body=[BodyItem(transactions[0].tx_id, bitmap), block.body[1]])

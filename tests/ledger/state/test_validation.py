@@ -401,7 +401,7 @@ def test_rules_are_compared_also_for_a_key_whose_records_were_accepted_in_this_b
 
 
 def test_transaction_larger_than_the_member_share_is_rejected() -> None:
-    """It would wait until it expires: no block could ever hold it."""
+    """A transaction larger than a member's share of a block is rejected, because no block could ever include it."""
     for changes in (
         {"block_records_max": 2, "member_share_milli": 999},
         {"block_bytes_max": 1_024, "member_share_milli": 300},

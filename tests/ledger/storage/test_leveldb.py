@@ -114,7 +114,7 @@ def test_file_in_place_of_the_data_directory_raises_a_store_error(tmp_path: Path
 
 
 def test_a_torn_tail_is_cut_off(path: Path) -> None:
-    """A crash between the sync of the bodies and the LevelDB batch."""
+    """Opening a store removes the segment bytes left by a crash between syncing bodies and writing their rows."""
     segment = path / "segments" / "00000000.seg"
     whole = segment.read_bytes()
     segment.write_bytes(whole + b"LSEG half a frame")
@@ -193,7 +193,7 @@ def read_all(path: Path) -> str:
 
 @pytest.mark.parametrize("pattern", ["*.ldb", "MANIFEST-*", "CURRENT"])
 def test_a_flipped_byte_of_leveldb_is_found_or_harmless(path: Path, tmp_path: Path, pattern: str) -> None:
-    """Never other rows than those written. Harmless are bytes that only help, such as bloom filters."""
+    """A flipped byte never yields wrong rows. It is reported as damage, or is harmless, as in a Bloom filter."""
     LevelStore(path).close()
     [name] = [p.relative_to(path) for p in (path / "db").glob(pattern)]
     size = (path / name).stat().st_size
@@ -212,9 +212,9 @@ LENGTH_OFFSET = 5
 
 
 def test_a_flipped_byte_in_the_log_is_found(path: Path, tmp_path: Path) -> None:
-    """LevelDB's log, where synced batches are until they are sorted; paranoid_checks makes it look.
+    """A flipped byte in LevelDB's write-ahead log is reported as damage, because ``paranoid_checks`` is set.
 
-    The one exception is the upper byte of a length: a longer record looks like a last one that a crash cut short.
+    The exception is the upper byte of a length: the record then looks like a last one truncated by a crash.
     """
     [name] = [p.relative_to(path) for p in (path / "db").glob("*.log")]
     size = (path / name).stat().st_size
@@ -230,7 +230,10 @@ def test_a_flipped_byte_in_the_log_is_found(path: Path, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("rows", [100, 1_000], ids=["one block of the log", "several"])
 def test_a_write_that_a_power_cut_left_without_a_page_is_cut_off(path: Path, tmp_path: Path, rows: int) -> None:
-    """It was not acknowledged. Pages reach the disk in any order; LevelDB takes those that lack for damage."""
+    """An unacknowledged last write with a missing page is discarded, and the store opens with all earlier ones.
+
+    Pages reach the disk in any order, and LevelDB alone would report the gap as damage.
+    """
     store = LevelStore(path)
     store.write(step(10))
     [log] = (path / "db").glob("*.log")
@@ -255,7 +258,7 @@ def test_a_write_that_a_power_cut_left_without_a_page_is_cut_off(path: Path, tmp
 
 @pytest.mark.parametrize("pattern", ["*.ldb", "MANIFEST-*", "CURRENT"])
 def test_a_missing_file_of_leveldb_is_damage(path: Path, pattern: str) -> None:
-    """Above all LevelDB must not take a lost CURRENT for an empty directory and begin anew."""
+    """A missing LevelDB file is reported as damage. In particular, losing CURRENT must not create an empty store."""
     LevelStore(path).close()
     [file] = (path / "db").glob(pattern)
     file.unlink()
@@ -482,7 +485,7 @@ def test_failed_system_call_affects_only_the_current_write(
 def test_failure_while_reopening_a_segment_loses_no_data(
     path: Path, monkeypatch: pytest.MonkeyPatch, call: str
 ) -> None:
-    """After the first one the segment is opened again: where that fails too, what is in it stays."""
+    """If a write fails, and reopening its segment fails too, no data is lost and a later write succeeds."""
     store = LevelStore(path)
     for failing in ("fdatasync", call):
         with monkeypatch.context() as patch, pytest.raises(StoreError):
@@ -497,7 +500,7 @@ def test_failure_while_reopening_a_segment_loses_no_data(
 
 
 def test_partial_write_on_a_full_disk_is_rolled_back(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The system writes what fits and says how much; only the next call fails."""
+    """If the disk fills during a write, the partial data is removed, and the write succeeds once there is space."""
     store = LevelStore(path)
     real = os.pwrite
     room = [50]
@@ -532,7 +535,7 @@ def test_partial_write_on_a_full_disk_is_rolled_back(path: Path, monkeypatch: py
 def test_after_a_failed_batch_the_store_only_reads_until_it_is_opened_again(
     path: Path, reached_the_log: bool, text: str, kind: type[StoreError]
 ) -> None:
-    """LevelDB may have the batch in its log although the write failed: then all of it is there after a restart."""
+    """After a failed LevelDB write, the store is read-only. Once reopened, it has all of that batch or none."""
     store = LevelStore(path)
     store._db = FailingDatabase(store._db, reached_the_log, text)
     for _ in range(2):
@@ -563,7 +566,7 @@ def test_write_into_the_disk_reserve_is_refused(path: Path) -> None:
 def test_reserve_grows_with_the_tables_that_a_compaction_may_rewrite(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The disk always has 3 MB free beyond the fixed reserve."""
+    """The disk reserve grows with LevelDB's tables, so a constant 3 MB beyond the fixed reserve becomes too little."""
     disk = SimpleNamespace(f_bavail=RESERVE_BYTES + 3_000_000, f_frsize=1, f_files=0)
     monkeypatch.setattr("os.statvfs", lambda _path: disk)
     with closing(LevelStore(tmp_path)) as store, pytest.raises(StoreFull):
@@ -606,7 +609,7 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
 
 @pytest.mark.slow
 def test_store_recovers_from_a_full_disk(small_disk: Path) -> None:
-    """Filled to the last byte by bodies; then there is room again."""
+    """On a full disk, writes fail and reads work. Once space is freed, writes succeed without a restart."""
     store = LevelStore(small_disk / "data", reserve_bytes=0)
 
     def batch(number: int) -> WriteBatch:
@@ -637,7 +640,7 @@ def test_store_recovers_from_a_full_disk(small_disk: Path) -> None:
 
 
 def test_disk_reserve_stops_row_writes_before_leveldb_runs_out_of_space(small_disk: Path) -> None:
-    """It would write nothing more once the disk is full: the reserve stops rows before that."""
+    """The reserve rejects writes before the disk is full, because LevelDB accepts no more writes after one fails."""
     store = LevelStore(small_disk / "data", reserve_bytes=24 << 20)
     refused = 0
     for number in range(300):
@@ -652,7 +655,7 @@ def test_disk_reserve_stops_row_writes_before_leveldb_runs_out_of_space(small_di
 
 
 def test_store_stays_readable_and_recovers_when_inodes_run_out(small_disk: Path) -> None:
-    """LevelDB could not be opened again after its first write that failed, and then nothing could be read either."""
+    """Without free inodes, writes raise StoreFull and reads work. Once inodes are freed, writes succeed again."""
     (small_disk / "ballast").unlink()
     store = LevelStore(small_disk / "data", reserve_bytes=1)
     store.write(step(0))
@@ -679,7 +682,7 @@ def test_store_stays_readable_and_recovers_when_inodes_run_out(small_disk: Path)
 
 
 def test_reading_while_another_thread_writes(tmp_path: Path, small_segments: None) -> None:
-    """What the newest row promises is there."""
+    """A concurrent reader that sees a batch's row also sees that batch's bodies and the earlier rows."""
     store = LevelStore(tmp_path)
     faults: list[BaseException] = []
     has_read = threading.Event()

@@ -1,4 +1,4 @@
-"""Rows made anew beside damaged ones take their place whole, whenever a crash comes."""
+"""Rebuilt rows replace damaged ones atomically, even if a crash interrupts the exchange."""
 
 from __future__ import annotations
 
@@ -113,7 +113,7 @@ def test_rebuild_points_to_the_latest_copy_of_a_rewritten_body(path: Path) -> No
 
 
 def test_old_segments_are_indexed_from_the_latest_and_never_deleted_before(path: Path) -> None:
-    """Also across restarts, and with a file that takes several portions."""
+    """After a rebuild, segments are indexed newest first, across restarts. None is deletable until fully indexed."""
     renew(path)
     replace_rows(path)
     counts = []
@@ -183,7 +183,7 @@ def steps_until(count: int) -> Callable[[Callable[..., object]], Callable[..., o
 def test_a_crash_in_the_exchange_leaves_the_old_rows_or_the_new(
     path: Path, has_earlier: bool, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """At each change of a name and at each deletion."""
+    """A crash at any rename, sync or deletion of the exchange leaves either all old rows or all new ones."""
     renew(path)
     if has_earlier:
         (path / DAMAGED_DIRECTORY).mkdir()

@@ -1,4 +1,4 @@
-"""Small bodies are in memory for a while after they were written, and no longer than they are in the store."""
+"""Recently written small bodies are cached for a while, but never after the store has dropped them."""
 
 from __future__ import annotations
 

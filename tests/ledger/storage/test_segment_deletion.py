@@ -93,7 +93,7 @@ def test_active_segment_is_not_deleted(store: LevelStore, path: Path) -> None:
 
 
 def test_slowly_growing_file_is_deleted_too(store: LevelStore, path: Path) -> None:
-    """Once it begins with something that was dropped, it gets no more."""
+    """The active segment is closed once its first body is dropped, so that it can be deleted before it is full."""
     drop(store, range(35))
     store.begin_file_if_first_dropped()
     assert store._segments.tail[0] == 7, "it begins with the thirty-sixth"
@@ -127,7 +127,7 @@ def test_store_closed_during_a_segment_rollover_reopens_undamaged(store: LevelSt
 
 
 def test_body_written_after_a_failed_rollover_is_not_deleted(store: LevelStore, path: Path) -> None:
-    """LevelDB may have kept the word of its end all the same: what came into it later is not to go with the rest."""
+    """A body written after a failed rollover is kept, even if LevelDB's log recorded the segment as closed."""
     store.write(WriteBatch(bodies=[(tx(99), b"first")]))
     drop(store, range(99, 100))
     store._db = FailingDatabase(store._db, reached_the_log=True, text=os.strerror(errno.ENOSPC))
@@ -192,7 +192,7 @@ def test_deletion_interrupted_by_a_crash_completes_at_the_next_start(
 def test_read_during_segment_deletion_returns_none_without_damage(
     store: LevelStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The reader had its place already: that is no damage."""
+    """If a segment is deleted between looking up a body and reading it, the body is missing but not damaged."""
     read = store._segments.read
 
     def slowly(tx_id: bytes, pointer: bytes) -> bytes:
@@ -213,7 +213,7 @@ def test_memory_has_no_files() -> None:
 def test_copy_is_a_consistent_snapshot_and_defers_segment_deletion(
     store: LevelStore, path: Path, tmp_path: Path
 ) -> None:
-    """Whatever is written, dropped and deleted meanwhile; files that nobody needs go once it is made."""
+    """A copy is unaffected by concurrent writes and drops. Unused segments are deleted only after it is complete."""
     drop(store, range(2))
     with store.contents_for_copy() as copy:
         drop(store, range(2, 20))

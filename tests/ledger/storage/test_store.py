@@ -88,7 +88,7 @@ def test_bodies_are_found_by_id(store: Store) -> None:
 
 
 def test_many_bodies_are_read_in_the_order_asked_for(store: Store) -> None:
-    """Small ones lie side by side in a file, the others in between; some were written later, or are not there."""
+    """A batch read returns bodies in the requested order, whether small, large, rewritten, repeated or missing."""
     sizes = [0, 1, 300, 20_000, 300, 9_000, *([200] * 300)]
     bodies = {i.to_bytes(32): bytes([i % 251]) * size for i, size in enumerate(sizes)}
     store.write(WriteBatch(bodies=list(bodies.items())))

@@ -1,4 +1,4 @@
-"""Damage that nobody has met yet: a store that is open is read through, and remembers what does not hold."""
+"""A checksum scan of an open store finds damage before any read does, and the store remembers it."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def segments_of(path: Path) -> list[Path]:
 
 
 def test_intact_store_is_fully_checked_despite_concurrent_writes(store: LevelStore, tmp_path: Path) -> None:
-    """Also while it is written to: what comes meanwhile is for the next time."""
+    """A scan reads all existing data in small portions, and does not report concurrent writes as damage."""
     bodies = sum(path.stat().st_size for path in segments_of(tmp_path))
     portions = store.verify_checksums()
     read = next(portions).size
@@ -113,7 +113,7 @@ def test_check_resumes_after_a_restart(store: LevelStore, tmp_path: Path) -> Non
 
 
 def test_check_resumed_at_a_damaged_position_detects_it_at_once(store: LevelStore, tmp_path: Path) -> None:
-    """After a restart nobody has to read all before it."""
+    """After a restart, a scan resumed at the position of damage reports it in its first portion."""
     table = max((tmp_path / "data" / "db").glob("*.ldb"), key=lambda path: path.stat().st_size)
     flip(table, table.stat().st_size // 2)
     flip(segments_of(tmp_path)[2], 400)
@@ -146,7 +146,7 @@ def test_a_sector_that_cannot_be_read_is_damage(store: LevelStore, monkeypatch: 
 
 
 def test_store_remembers_the_first_damage_that_a_read_finds(store: LevelStore, tmp_path: Path) -> None:
-    """The first one stays: it says where to look."""
+    """The store keeps the first damage that a read finds. Later errors do not replace it."""
     flip(segments_of(tmp_path)[0], 5)
     with pytest.raises(StoreDamaged) as first:
         store.body(tx(0))
