@@ -27,6 +27,7 @@ from tests.integration.carrier.settling_kit import (
     owed_by_alpha,
 )
 from tests.integration.release_kit import warm_programs
+from tests.schema_kit import check_schemas
 from tests.service_kit import Served
 from tests.unpacking import install_release, unpack_commit
 from tests.waiting import WAIT_S
@@ -163,7 +164,7 @@ def settle(sender, receiver, *days):
 
 
 @pytest.mark.timeout(600)
-def test_held_calls_a_dispute_and_balances_survive_upgrades_under_load(parties):
+def test_held_calls_a_dispute_and_balances_survive_upgrades_under_load(parties, request):
     alpha, beta = parties
     calls = {
         day: [Call(day, 100 + 10 * index), Call(day, 11 + index, "beta")]
@@ -207,3 +208,6 @@ def test_held_calls_a_dispute_and_balances_survive_upgrades_under_load(parties):
         assert (kept["digest"], kept["payments"]) == (agreed["digest"], agreed["payments"])
         assert cents_from_alpha(kept["payments"]) == owed_by_alpha(calls[AGREED])
         assert json.loads(party.run("ledger-settle", "account", party.partner, "--json"))["adjustments"] == []
+    alpha.stop()
+    release = request.node.callspec.params["parties"]
+    assert check_schemas(alpha.carrier.path, release) >= {"vault", "calls-shared", "call-keys", "catalogue"}

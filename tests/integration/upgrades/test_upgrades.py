@@ -15,6 +15,7 @@ from tests.integration.fault_kit import fill, small_disk
 from tests.integration.legs.kit import REAL_DAY, amounts_of
 from tests.integration.service.whole_way_kit import RefusedError
 from tests.integration.upgrades.upgrade_kit import BETA, CALLS, EARLIER, ERASED, EVE, EVE_CALLS, PAID, UpgradedCarrier
+from tests.schema_kit import check_schemas
 
 DAYS = f"first_day={EVE}&last_day={REAL_DAY}"
 SETTINGS = "/v1/partners/beta/settings"
@@ -105,6 +106,13 @@ def test_routes_wait_or_give_their_true_answers_during_the_first_start(alpha):
         answers = read_answers(alpha, [0, 0.02, 0.05, *[0.3] * 14])
         alpha.wait_until_upgraded()
         check_answers(alpha, answers)
+    assert check_schemas(alpha.carrier.path, alpha.release) >= {
+        "vault",
+        "calls-own",
+        "rates",
+        "catalogue",
+        "traffic-sums",
+    }
 
 
 def test_the_directory_is_backed_up_and_verified_before_the_upgrade(alpha, tmp_path):
@@ -123,6 +131,7 @@ def test_a_backup_is_restored(alpha):
         alpha.check_books()
         (beta, _) = alpha.audit().balances
         assert Decimal(beta.balance) == amounts_of([*EVE_CALLS, *CALLS])["beta"] - PAID
+    assert check_schemas(alpha.carrier.path, alpha.release) >= {"vault", "calls-own", "rates", "catalogue"}
 
 
 def test_an_export_that_overlaps_the_earlier_calls_adds_only_the_others(alpha):

@@ -28,6 +28,7 @@ from tests.integration.cluster.kit import is_in_step
 from tests.integration.cluster_kit import MEMBERS, wall_ms
 from tests.integration.release_kit import warm_programs, warm_release
 from tests.ledgerd.rating.days import DAY_MS, Call
+from tests.schema_kit import check_schemas
 from tests.unpacking import install_release
 from tests.waiting import wait_until
 
@@ -203,7 +204,7 @@ def upgrade(node, carrier):
     wait_until("it signs", lambda: is_in_step(node))
 
 
-def test_agreements_disputes_and_balances_survive_an_upgrade_under_load(network):
+def test_agreements_disputes_and_balances_survive_an_upgrade_under_load(network, tmp_path):
     nodes, alpha, beta = network
     beta.output("dispute", "accept", open_dispute(nodes, alpha, beta, AGREED))
     wait_for_all(nodes)
@@ -238,3 +239,5 @@ def test_agreements_disputes_and_balances_survive_an_upgrade_under_load(network)
             (alpha.name, amount) for amount in (10, 10, posted)
         ]
         assert json.loads(ours.output("account", theirs.name, "--json"))["adjustments"] == []
+    stop_all([*alpha.services, *beta.services, *nodes])
+    assert check_schemas(tmp_path / "network", "1.0.0") >= {"vault", "calls-shared", "catalogue"}
