@@ -1,1 +1,1 @@
-"""The commands of ``ledgerctl`` that create a carrier's directory and its chains."""
+"""The commands of ``ledgerctl`` that set up and run a carrier, and manage its partners, rates, sources and books."""
