@@ -1,4 +1,29 @@
-"""Finds what a rate deck leaves open: its currency, increments, the unit of its rates and the meaning of columns."""
+"""Finds what a rate deck leaves open: its currency, increments, the unit of its rates and the meaning of columns.
+
+A *rate deck* is a carrier's price list, with a rate for each prefix of called numbers. Decks have no standard format,
+so ``PriceListReader`` has to make assumptions. This module reports them, so that a wrong one does not go unnoticed.
+
+Terms:
+
+- A ``Guess`` states an assumption, its alternatives, and the settings with which the user selects each. One with
+  ``evidence`` needs no answer.
+- An *increment* such as 60/30 bills at least 60 s, and then in steps of 30 s.
+- A *note* is free text beside the table. ``reader.stated`` has the notes, and its ``record`` logs how each was read.
+- A *band* is a time of the week with its own rate, such as peak or weekend.
+- An *LRN* (location routing number) identifies the network to which a North American number has moved.
+- A deck may have several files. ``part`` is the index of one in the table ``deck_row``.
+
+``deck_sheet`` and ``price_list`` load the rows, and then call the ``*_guesses`` functions. Each looks at one subject,
+compares what the reader assumed with the deck's notes and figures, and yields a guess for whatever is still open.
+
+Example. A deck has the header ``Code,Rate,Step`` and the row ``44,6.0,1``. Its rate is read as 6.00 a minute, which is
+far above ``USUAL_RATES``. ``unit_guesses`` offers the alternative "they are in cents", or ``--rate-unit cents``.
+
+Invariant: a guess changes no rate. An alternative applies only when the deck is read again with its settings.
+
+Tests: tests/ledgerd/rating/decks/test_deck_terms.py and test_deck_reading.py beside it, and
+tests/ledgerd/file_checks/invoices/test_misleading_layouts.py.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +39,7 @@ from ledgerd.base.tables.guesses import Alternative, Guess
 from ledgerd.rating.decks.column_names import describe_field
 from ledgerd.rating.decks.deck_columns import NO_COLUMN, ColumnDoubt
 from ledgerd.rating.decks.deck_questions import note_key, note_question
-from ledgerd.rating.decks.increments import PER_MINUTE, PER_SECOND, RateUnit, find_stated_increments
+from ledgerd.rating.decks.increments import PER_MINUTE, PER_SECOND, Increment, RateUnit, find_stated_increments
 from ledgerd.rating.decks.peak_hours import USUAL_PEAK_HOURS, find_peak_hours, mentions_band_hours
 from ledgerd.rating.decks.price_conditions import HOURS
 from ledgerd.rating.decks.zone_names import describe_zone
@@ -41,6 +66,7 @@ EXPENSIVE_PREFIXES_MAX: Final = 3
 EXPENSIVE_RATE_MAX: Final = 10 * 10**RATE_PLACES
 """A deck with so few prefixes may have only premium or satellite rates, up to this much per minute."""
 _LARGE_CURRENCIES: Final = frozenset({"", "EUR", "USD", "GBP", "CHF", "AUD", "CAD", "NZD", "SGD"})
+"""The currencies whose unit is worth about a euro. The empty name stands for an unknown currency."""
 _DOLLARS: Final = frozenset({"USD", "AUD", "CAD", "NZD", "SGD", "HKD", "MXN"})
 _PENCE: Final = re.compile(r"\b(?:pence|ppm|gbx|p ?/ ?min|p per min)|\(p\)|^[0-9.]+ ?p$", re.IGNORECASE)
 _SIPWISE_RATE: Final = re.compile(r"o(?:n|ff)peak(?:init|follow)rate")
@@ -48,15 +74,20 @@ _SIPWISE_RATE: Final = re.compile(r"o(?:n|ff)peak(?:init|follow)rate")
 _BILLING_UNIT: Final = re.compile(r"cycle|unit|周期", re.IGNORECASE)
 _LRN_WORD: Final = r"(?:(?<![a-z])lrns?(?![a-z])|location routing number)(?![ -](?:dip|look|quer|fee|charge))"
 _LRN: Final = re.compile(_LRN_WORD, re.IGNORECASE)
+"""Matches "LRN Prefix", but not "LRN dips are included", which is about the cost of looking up an LRN."""
 _NOT_LRN: Final = re.compile(
     rf"\b(?:non|not|no|never|without|regardless of|instead of|rather than)[ _-]?(?:(?:rated|billed|based) )?"
     rf"(?:(?:by|on) )?(?:the )?{_LRN_WORD}|{_LRN_WORD}(?:: ?no\b| (?:is |are |does |do )?not\b)",
     re.IGNORECASE,
 )
+"""Matches denials: "US non-LRN", "Calls are not rated by LRN" and "LRN: no"."""
 _BY_DIALLED: Final = re.compile(
     r"(?<!not )\b(?:rated|rating|billed|billing|based) (?:by|on) (?:the )?(?:dial?led (?:number|digits)|dnis)",
     re.IGNORECASE,
 )
+"""Matches "Rated by dialled number" and "Billed on the dialed number"."""
+_OTHER_UNIT: Final = re.compile(r"hour|stunde|heure|\b10+\b", re.IGNORECASE)
+"""In the name of a rate, an hour or a power of ten suggests a unit that the reader does not convert."""
 
 
 def stated_currency(texts: Sequence[str], wanted: str) -> str:
@@ -85,8 +116,9 @@ def _headings(reader: PriceListReader) -> tuple[str, ...]:
 
 
 def column_guesses(reader: PriceListReader, doubts: Sequence[ColumnDoubt], given: Collection[str]) -> Iterator[Guess]:
-    """Yield a guess for each doubtful column of a deck. given: the fields whose columns the user has named."""
+    """Yield a guess for each doubtful column. ``given`` has the fields whose columns the user has named."""
     file = Path(reader.sheet.name).name
+    # In "prefix,rate,surcharge", the surcharge could also be a fee for each call.
     if reader.has_surcharge and "surcharge" not in given:
         name = reader.column_name("surcharge")
         assumed = f"column {name} is a surcharge per minute for callers from other regions"
@@ -95,6 +127,7 @@ def column_guesses(reader: PriceListReader, doubts: Sequence[ColumnDoubt], given
         assumed = f"column {later} does not apply yet, because it has no date"
         doubts = [*doubts, ColumnDoubt(assumed, {"rate": later}, {"next_rate": NO_COLUMN})]
     for doubt in doubts:
+        # An alternative may first clear one field and then set another. Its last setting describes it.
         field, name = list(doubt.other.items())[-1]
         other = "it is not" if name == NO_COLUMN else f"column {name} is the {describe_field(field)}"
         alternatives = (Alternative(other, {"price_columns": dict(doubt.other)}),)
@@ -103,7 +136,10 @@ def column_guesses(reader: PriceListReader, doubts: Sequence[ColumnDoubt], given
 
 
 def origin_guesses(reader: PriceListReader) -> Iterator[Guess]:
-    """Yield a question if rows name origins that the deck does not define, as an amendment to a workbook may."""
+    """Yield a question if rows name origins (groups of callers) that the deck does not define, such as "Zone 1".
+
+    An amendment to a workbook may do so.
+    """
     if names := reader.unknown_origins():
         file = Path(reader.sheet.name).name
         listed = ", ".join(name[:40] for name in names)
@@ -112,7 +148,10 @@ def origin_guesses(reader: PriceListReader) -> Iterator[Guess]:
 
 
 def rounding_guesses(reader: PriceListReader, decimals: Sequence[int]) -> Iterator[Guess]:
-    """Yield a guess if a column says that calls are rounded, which it can do for each row and in either direction."""
+    """Yield a guess if a column such as "RoundingDecimals" says that charges have fewer decimals than ours.
+
+    The column is not applied, because it may differ from row to row, and does not say in which direction to round.
+    """
     if coarser := [places for places in decimals if places < CALL_PLACES]:
         places = coarser[0]
         file = Path(reader.sheet.name).name
@@ -130,21 +169,29 @@ def rounding_guesses(reader: PriceListReader, decimals: Sequence[int]) -> Iterat
 def increment_guesses(db: DuckDBPyConnection, reader: PriceListReader, part: int) -> Iterator[Guess]:
     """Yield a guess if rows of a file in the table ``deck_row`` have no increment."""
     file = Path(reader.sheet.name).name
-    ((rows, without),) = db.execute(f"""SELECT count(*), count(*) FILTER (NOT has_increment) FROM deck_row
+    ((rows, rows_without),) = db.execute(f"""SELECT count(*), count(*) FILTER (NOT has_increment) FROM deck_row
         WHERE action = 'rate' AND part = {part}""").fetchall()
-    lines = [text for text, where in reader.stated.sentences if not where]
-    lines = [text for text in lines if text not in reader.stated.applied_increments]
-    stated = sorted({increment for line in lines for increment in find_stated_increments(line)})
-    if without and stated and stated != [PER_SECOND]:
-        # A title may apply to only some destinations.
+    if not rows_without:
+        return
+    mentioned = set[Increment]()
+    for text, where in reader.stated.sentences:
+        is_title_or_footer = not where
+        if is_title_or_footer and text not in reader.stated.applied_increments:
+            mentioned.update(find_stated_increments(text))
+    if mentioned - {PER_SECOND}:
+        # A title such as "Billing 60/30" is only offered, because it may not be meant for all destinations.
+        alternatives = tuple(
+            Alternative(f"{increment} applies to all calls", {"increment": str(increment)})
+            for increment in sorted(mentioned)[:2]
+        )
         yield Guess(
             STATED_INCREMENT,
             f"{file} mentions an increment only in the text beside its table, so calls are rated per second",
-            tuple(Alternative(f"{one} applies to all calls", {"increment": str(one)}) for one in stated[:2]),
+            alternatives,
             confirm={"increment": str(PER_SECOND)},
         )
-    elif without and not stated:
-        which = "" if without == rows else f" for {without:,} of its {rows:,} prefixes"
+    elif not mentioned:
+        which = "" if rows_without == rows else f" for {rows_without:,} of its {rows:,} prefixes"
         yield Guess(
             INCREMENT,
             f"{file} specifies no billing increments{which}, so calls are rated per second",
@@ -152,15 +199,20 @@ def increment_guesses(db: DuckDBPyConnection, reader: PriceListReader, part: int
             confirm={"increment": str(PER_SECOND)},
             is_default=True,
         )
-    elif without:
-        for text in (text for text, _ in reader.stated.sentences if find_stated_increments(text) == {PER_SECOND}):
-            reader.stated.record(text, "rows without an increment are billed per second")
+    else:
+        # The notes only confirm the default.
+        for text, _ in reader.stated.sentences:
+            if find_stated_increments(text) == {PER_SECOND}:
+                reader.stated.record(text, "rows without an increment are billed per second")
 
 
 def unit_guesses(
     db: DuckDBPyConnection, reader: PriceListReader, part: int, *, currency: str, note: str
 ) -> Iterator[Guess]:
-    """Yield a guess if the unit of a file's rates is in doubt. note: the sentence that states it, if any."""
+    """Yield a guess for the first reason, if any, to doubt the unit of a file's rates.
+
+    ``note`` is the sentence from which the reader took the unit; empty if there is none.
+    """
     file = Path(reader.sheet.name).name
     ((median, prefixes, has_currency),) = db.execute(f"""SELECT median(rate), count(DISTINCT prefix),
         bool_or(currency <> '') FROM deck_row WHERE rate > 0 AND part = {part}""").fetchall()
@@ -168,27 +220,31 @@ def unit_guesses(
         return
     reading = f"the rates in {file} are read as {currency or 'whole units of the currency'} per minute"
     low, high = USUAL_RATES
+    has_default_unit = reader.unit == RateUnit()
+    has_sipwise_columns = any(_SIPWISE_RATE.fullmatch(normalize_column_name(name)) for name in reader.sheet.names)
+    has_unusual_rates = part == 0 and currency in _LARGE_CURRENCIES and not low <= median < high
     if note:
         yield _stated_unit_guess(reader, note, median)
-    elif reader.is_unit_assumed() and any(
-        _SIPWISE_RATE.fullmatch(normalize_column_name(name)) for name in reader.sheet.names
-    ):
+    elif reader.is_unit_assumed() and has_sipwise_columns:
         other = Alternative("they are cents per second", {"rate_unit": "cents/second"})
         reading += ", but its columns are those of a Sipwise fee list, which has cents per second"
         yield Guess(LAYOUT_UNIT, reading, (other,), confirm={"rate_unit": "minute"})
-    elif reader.is_ppm_a_price and reader.unit == RateUnit():
+    elif reader.is_ppm_a_price and has_default_unit:
         other = Alternative("ppm means pence per minute", {"rate_unit": "cents"})
         yield Guess(RATE_UNIT, reading, (other,), confirm={"rate_unit": "minute"})
-    elif part == 0 and reader.unit == RateUnit() and currency in _LARGE_CURRENCIES and not low <= median < high:
+    elif has_default_unit and has_unusual_rates:
+        # A rate of 6.0 is probably in cents, and one of 0.0001 per second.
         text, unit = ("they are in cents", "cents") if median >= high else ("they are per second", "second")
-        is_stated = has_currency or stated_currency(reader.currency_texts, currency)
-        is_default = bool(is_stated) and prefixes <= EXPENSIVE_PREFIXES_MAX and high <= median < EXPENSIVE_RATE_MAX
+        is_currency_stated = bool(has_currency or stated_currency(reader.currency_texts, currency))
+        may_be_premium = prefixes <= EXPENSIVE_PREFIXES_MAX and high <= median < EXPENSIVE_RATE_MAX
+        is_default = is_currency_stated and may_be_premium
         other = Alternative(text, {"rate_unit": unit})
         yield Guess(RATE_UNIT, reading, (other,), confirm={"rate_unit": "minute"}, is_default=is_default)
-    elif reader.unit == RateUnit() and _may_be_per_increment(reader):
+    elif has_default_unit and _may_be_per_increment(reader):
+        # Beside a "billing cycle" of 6, a rate may be the price of 6 s.
         other = Alternative(f"they are per {reader.column_name('increment')}", {"rate_unit": "increment"})
         yield Guess(RATE_UNIT, reading, (other,), confirm={"rate_unit": "minute"})
-    elif re.search(r"hour|stunde|heure|\b10+\b", reader.column_name("rate"), re.IGNORECASE):
+    elif _OTHER_UNIT.search(reader.column_name("rate")):
         advice = Text("convert them to per-minute rates", Text(", or confirm with ", Setting("rate_unit", "minute")))
         reading += f", although their column is named {reader.column_name('rate')}"
         yield Guess(RATE_UNIT, reading, confirm={"rate_unit": "minute"}, advice=advice)
@@ -201,7 +257,10 @@ def _may_be_per_increment(reader: PriceListReader) -> bool:
 
 
 def _stated_unit_guess(reader: PriceListReader, note: str, median: float) -> Guess:
-    """Return the guess for a unit from free text. It is settled only if the figures make no sense without it."""
+    """Return the guess for a unit from a note. It is settled only if the figures make no sense without the note.
+
+    "All rates are in cents" above rates of 1 and 6 is settled. "Rates are per second" above 0.01 and 0.06 is not.
+    """
     unit = reader.unit
     low, high = USUAL_RATES
     reader.stated.record(note, f"rates are read {unit}")
@@ -215,42 +274,69 @@ def _stated_unit_guess(reader: PriceListReader, note: str, median: float) -> Gue
 
 def time_guesses(reader: PriceListReader) -> Iterator[Guess]:
     """Yield the guesses about when rates apply: the zone, the peak hours, and dates and statuses that are not used."""
-    stated = reader.stated
     validity = reader.validity
     file = Path(reader.sheet.name).name
     has_bands = not set(HOURS).isdisjoint(reader.conditions)
-    unapplied = list[str]()
-    if has_bands or validity.effective_ms or reader.column_name("valid_from") or reader.column_name("valid_to"):
-        if validity.zone in stated.zones:
-            stated.record(stated.zones[validity.zone], f"times are in {describe_zone(validity.zone)}")
-        unapplied += [text for zone, text in stated.zones.items() if zone != validity.zone]
-        names = filter(None, map(reader.column_name, ("valid_from", "from_time")))
-        for text in [] if validity.zone else stated.unknown_zones(names)[:1]:
-            zone = validity.applied_zone or "UTC"
-            reading = f'{file} names a time zone in "{text[:160]}" that is not recognised, so dates are in {zone}'
-            advice = Text("specify it with ", Setting("deck_timezone"))
-            yield Guess(DECK_ZONE, reading, confirm={"deck_timezone": zone}, advice=advice)
+    has_dates = validity.effective_ms or reader.column_name("valid_from") or reader.column_name("valid_to")
+    unapplied_notes = list[str]()
+    if has_bands or has_dates:
+        yield from _zone_guesses(reader, file)
+        unapplied_notes += [text for zone, text in reader.stated.zones.items() if zone != validity.zone]
     if has_bands:
+        yield from _peak_hour_guesses(reader, file)
         hours = reader.peak_hours
-        if hours is None:
-            reading = f"the peak hours of {file} are unknown, and are assumed to be {USUAL_PEAK_HOURS}"
-            other = Alternative("they are 7:00 to 19:00", {"peak_hours": "07:00-19:00"})
-            yield Guess(PEAK_HOURS, reading, (other,), confirm={"peak_hours": "08:00-18:00"})
-        elif hours in stated.peak_hours:
-            stated.record(stated.peak_hours[hours], f"peak rates apply {hours}")
-        mentions = (text for text, _ in stated.sentences if mentions_band_hours(text))
-        unapplied += [text for text in mentions if hours is None or find_peak_hours(text) != hours]
+        mentions = (text for text, _ in reader.stated.sentences if mentions_band_hours(text))
+        unapplied_notes += [text for text in mentions if hours is None or find_peak_hours(text) != hours]
     if validity.ambiguous_note:
+        # "Effective 12.11.26" may be in November or in December.
         reading = f'{file}: the date in "{validity.ambiguous_note[:160]}" is read with the day first'
         other = Alternative("the month comes first", {"dates": "month-first"})
         yield Guess(DECK_DATE, reading, (other,), confirm={"dates": "day-first"})
     if validity.has_undated_rows:
-        unapplied += list(stated.dates.values())[1 if validity.effective_ms else 0 :]
-        later = [text for date, text in stated.increase_dates.items() if date not in stated.dates]
-        unapplied += later[1 if reader.column_name("status") else 0 :]
-        unapplied += stated.unread_dates(marks_increases=validity.marks_increases())
-    for text in dict.fromkeys(unapplied):
-        stated.record(text, "not applied")
+        unapplied_notes += _unapplied_date_notes(reader)
+    for text in dict.fromkeys(unapplied_notes):
+        reader.stated.record(text, "not applied")
         yield note_question(f'{file} contains the note "{text[:160]}", which is not applied', text)
     for status in validity.unknown_statuses():
         yield note_question(f'{file}: rows with the status "{status[:40]}" are read as ordinary rates', status)
+
+
+def _zone_guesses(reader: PriceListReader, file: str) -> Iterator[Guess]:
+    """Log the note that gave the time zone, or yield a guess for an unclear one, as in "Effective Date (CST)"."""
+    stated = reader.stated
+    validity = reader.validity
+    if validity.zone in stated.zones:
+        stated.record(stated.zones[validity.zone], f"times are in {describe_zone(validity.zone)}")
+    if validity.zone:
+        return
+    column_names = filter(None, map(reader.column_name, ("valid_from", "from_time")))
+    if texts := stated.unknown_zones(column_names):
+        zone = validity.applied_zone or "UTC"
+        reading = f'{file} names a time zone in "{texts[0][:160]}" that is not recognised, so dates are in {zone}'
+        advice = Text("specify it with ", Setting("deck_timezone"))
+        yield Guess(DECK_ZONE, reading, confirm={"deck_timezone": zone}, advice=advice)
+
+
+def _peak_hour_guesses(reader: PriceListReader, file: str) -> Iterator[Guess]:
+    """Log the note that gave the peak hours, or yield a guess if the deck only says "Peak" and "Off-peak"."""
+    hours = reader.peak_hours
+    if hours is None:
+        reading = f"the peak hours of {file} are unknown, and are assumed to be {USUAL_PEAK_HOURS}"
+        other = Alternative("they are 7:00 to 19:00", {"peak_hours": "07:00-19:00"})
+        yield Guess(PEAK_HOURS, reading, (other,), confirm={"peak_hours": "08:00-18:00"})
+    elif hours in reader.stated.peak_hours:
+        reader.stated.record(reader.stated.peak_hours[hours], f"peak rates apply {hours}")
+
+
+def _unapplied_date_notes(reader: PriceListReader) -> list[str]:
+    """Return the notes whose dates are not applied to undated rows, such as "Increases take effect after 7 days"."""
+    stated = reader.stated
+    general = list(stated.dates.values())
+    if reader.validity.effective_ms:
+        # The first is the deck's effective date.
+        general = general[1:]
+    for_increases = [text for date, text in stated.increase_dates.items() if date not in stated.dates]
+    if reader.column_name("status"):
+        # The first applies to the rows whose status is an increase.
+        for_increases = for_increases[1:]
+    return [*general, *for_increases, *stated.unread_dates(marks_increases=reader.validity.marks_increases())]

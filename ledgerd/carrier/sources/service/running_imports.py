@@ -1,4 +1,31 @@
-"""Runs each import until it has finished: again after a failure, and after the service has restarted.
+"""Runs each import until it has finished, retrying after a failure and resuming after a restart.
+
+An *import* reads an uploaded file of call records and stores them in batches. If it stopped half way unnoticed, the
+other calls would never be billed. ``importing`` does the reading; this module decides when it runs.
+
+Terms:
+
+- An ``ImportJob`` has the settings with which the file is read. It is not ``UploadedFile.job``, which is the asyncio
+  task that runs the import.
+- A *run* (``ImportRun``) is the stored entry of an unfinished import. ``ImportProgress`` maintains it.
+- The *kept file*, at ``ImportProgress.path``, is an encrypted copy of the settings and the upload. Unlike the upload,
+  it survives a restart.
+
+Life of an import:
+
+1. ``begin`` writes the kept file, and then stores the run.
+2. ``_complete`` reads the file, and starts again from its beginning after a failure. No call is recorded twice.
+3. The import finishes, gives up after ``FAILURES_MAX`` failures, or is cancelled by an undo or an erasure of personal
+   data. The kept file is then deleted.
+4. If the service stops first, the kept file stays, and ``resume`` repeats step 2 at the next start.
+
+Example. The disk fills up during an import. The page shows the problem and "Waiting to continue", and the import is
+retried every ``RETRY_S`` seconds. Once there is space, it finishes without another upload.
+
+Invariants: nothing is imported before step 1 is complete, and the import survives a crash once ``begin`` has returned.
+A crash within step 1 leaves at most a kept file without a run, which ``resume`` deletes.
+
+Tests: tests/integration/carrier/sources/service/test_unread_calls.py.
 
 Source: docs/connect/import.md, "If an import is interrupted".
 """
@@ -34,7 +61,7 @@ from ledgerd.file_checks.web.wording import as_sentence
 
 RETRY_S: Final = 10.0
 FAILURES_MAX: Final = 3
-"""An import waits for the disk for any time, but gives up after so many other failures."""
+"""An import gives up after this many failures. Storage errors that may pass, such as a full disk, do not count."""
 
 ReadFile = Callable[[CarrierService, UploadedFile, ImportJob, ImportProgress], Awaitable[ImportReport]]
 """Reads a file from its beginning, and stores its batches."""
@@ -71,17 +98,21 @@ class RunningImports:
         progress = ImportProgress(self._service, run)
 
         async def complete() -> ImportReport:
-            await asyncio.shield(kept)
+            # ``keeping`` is assigned below, before this task first runs.
+            await asyncio.shield(keeping)
             return await self._complete(file, progress, job)
 
         state = self._uploads.start(file, complete)
-        # Not as a part of the job, which may have to wait for others.
-        kept = asyncio.create_task(progress.begin(job, file.content))
+        # The file is kept by a separate task, because the upload's task may have to queue behind others. The shields
+        # let it finish even if the request or the import is cancelled.
+        keeping = asyncio.create_task(progress.begin(job, file.content))
         self._watch(file, progress)
-        kept.add_done_callback(lambda _: self._forget_if_ended(file, progress))
+        # If the import is cancelled meanwhile, the kept file appears after its clean-up, so clean up again.
+        keeping.add_done_callback(lambda _: self._forget_if_ended(file, progress))
         try:
-            await asyncio.shield(kept)
+            await asyncio.shield(keeping)
         except ValueError:
+            # Reading a closed file raises this: the upload was deleted before it had been copied.
             raise NotFound("the uploaded file is no longer available", hint="Upload it again") from None
         return state
 
@@ -89,11 +120,13 @@ class RunningImports:
         """Start the imports that were interrupted, and delete the files that belong to none."""
         runs = await self._service.read_router(lambda router: router.store.sources.files.runs())
         for progress in await asyncio.to_thread(self._find_resumable, runs):
-            file = await self._uploads.add(progress.run.name, progress.run.id, 0, _nothing())
+            # The upload is an empty placeholder that owns the task. The contents come from the kept file.
+            file = await self._uploads.add(progress.run.name, progress.run.id, 0, _empty_content())
             self._uploads.start(file, partial(self._complete, file, progress, None))
             self._watch(file, progress)
 
     def _find_resumable(self, runs: list[ImportRun]) -> list[ImportProgress]:
+        """Delete leftover files, and return the imports that have a kept file and have not given up. Blocks."""
         imports = [ImportProgress(self._service, run, is_resumed=True) for run in runs]
         for progress in imports:
             # A reader that was killed with the service has left the file unencrypted.
@@ -117,17 +150,21 @@ class RunningImports:
         await asyncio.gather(*(upload.job for upload in uploads if upload.job), return_exceptions=True)
 
     def _watch(self, file: UploadedFile, progress: ImportProgress) -> None:
+        """Register an import as running until its task ends."""
         assert file.job is not None
         self._running[progress] = file
         file.job.add_done_callback(lambda _: self._forget_if_ended(file, progress))
 
     def _forget_if_ended(self, file: UploadedFile, progress: ImportProgress) -> None:
+        """Unregister an import that has ended. If it was cancelled, but not by a shutdown, delete its kept file."""
         if file.job is not None and file.job.done():
             self._running.pop(progress, None)
             if file.job.cancelled() and not self._is_stopping:
                 progress.path.unlink(missing_ok=True)
 
     async def _complete(self, file: UploadedFile, progress: ImportProgress, job: ImportJob | None) -> ImportReport:
+        """Read the file until that succeeds or the import gives up. ``job`` is None for a resumed import."""
+        # The activity log names the user who began the import, even after a restart.
         ACTOR.set(progress.run.actor)
         failures = 0
         while True:
@@ -138,9 +175,11 @@ class RunningImports:
                 await progress.finish(report)
             except Exception as error:
                 problem = describe_failure(error)
-                is_ours = not isinstance(error, LedgerError | OSError)
-                get_log("service").warning("import failed", error=problem, exc_info=is_ours)
-                failures += isinstance(error, StoreDamaged) or not isinstance(error, StoreError | OSError)
+                is_bug = not isinstance(error, LedgerError | OSError)
+                get_log("service").warning("import failed", error=problem, exc_info=is_bug)
+                is_temporary = isinstance(error, StoreError | OSError) and not isinstance(error, StoreDamaged)
+                if not is_temporary:
+                    failures += 1
                 if failures >= FAILURES_MAX or not progress.path.exists():
                     await progress.give_up(problem)
                     raise
@@ -155,7 +194,7 @@ async def _read_job(progress: ImportProgress) -> ImportJob:
     return await asyncio.to_thread(progress.read_job)
 
 
-async def _nothing() -> AsyncIterator[bytes]:
+async def _empty_content() -> AsyncIterator[bytes]:
     yield b""
 
 

@@ -1,5 +1,33 @@
 """Writes the statement and the differences of a period as an Excel workbook, with real dates and numbers.
 
+Terms:
+
+- A *statement* is the bill between us and one partner for a period. Each may charge the other, and the net amount in
+  each currency is a *payment*. A ``StatementReview`` is a statement as it is shown to the user.
+- A statement is *agreed* once both carriers have signed it, or once we have closed an account that is billed from our
+  records alone. Its amounts are then fixed, but the *current records* may still change.
+- *Ours* and *theirs* mean "by our records" and "by the partner's records" of the same calls.
+- A *gap* is a group of calls that a statement leaves out or has doubts about.
+- A row's *basis* tells the reader whether its figures are fixed or come from the current records.
+
+The sheets, of which the first two are written only if there are statements:
+
+1. *Amount to pay* has the lines of each statement, as in its PDF (``_line_rows``).
+2. *Signatures* shows who signed and when (``_signature_rows``).
+3. *Balance* has what each carrier charges, and the net amount (``_stated_balance_rows`` or ``_balance_rows``).
+4. *Statement* has the totals by destination (``_closed_statement_rows`` or ``_statement_rows``).
+5. *Differences* lists the calls on which the records disagree, always by the current records (``_call_row``).
+
+Example. We charge a partner 100 EUR for calls and a fee of 5 EUR, and it charges us 30 EUR. *Balance* shows "you
+charge" 100, "they charge" 30, "adjustments, fees and notes" 5 and "owed to you" 75. A call that is recorded after the
+closing changes none of these.
+
+Invariants: the amount to pay equals that in the PDF, and users' text never becomes a formula. Rows identify partners by
+their internal names until ``_with_titles``, which must therefore be applied last.
+
+Tests: tests/integration/carrier/statements/test_one_figure.py, and test_every_amount.py, test_lines_by_destination.py
+and test_open_periods.py beside it.
+
 Source: docs/operate/settlement-service.md, "In the browser".
 """
 
@@ -9,7 +37,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from decimal import Decimal
 from io import BytesIO
-from typing import Any, Final
+from itertools import chain
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -41,12 +70,12 @@ CALLS_MAX: Final = 100_000
 UNKNOWN: Final = "unknown"
 CURRENT: Final = "current records"
 CURRENT_AFTER_CLOSING: Final = "current records, which may differ from the signed statement"
+# The column headings of the five sheets. A row has its cells in this order, and may omit the last ones.
 LINES: Final = (
     *("partner", "period", "state", "line", "charged_by", "calls", "minutes", "amount", "currency"),
     "statement",
 )
 SIGNATURES: Final = ("partner", "time_utc", "member", "signed_by", "step", "amount", "overrides", "digest")
-SignedStatement = tuple[StatementReview, Sequence[SignedRow]]
 BALANCE: Final = ("partner", "currency", "", "by your records", "by the partner's", "difference")
 STATEMENT: Final = (
     *("partner", "direction", "destination", "calls_ours", "calls_theirs", "seconds_ours", "seconds_theirs"),
@@ -57,62 +86,90 @@ CALLS: Final = (
     *("seconds_theirs", "price_ours", "price_theirs", "difference", "currency", "record_ours", "record_theirs"),
 )
 
+SignedStatement = tuple[StatementReview, Sequence[SignedRow]]
+"""A statement and its signatures."""
+
+
+class _Sheet(NamedTuple):
+    """A sheet whose rows are followed by their basis."""
+
+    title: str
+    columns: Sequence[str]
+    rows: Iterable[Sequence[Any]]
+    fixed_partners: set[str]
+    """The partners whose rows come from an agreed statement, and not from the current records."""
+
 
 def render_period_workbook(
     log: AccountLog, tables: DatabaseReader, days: Days, partner: str = "", statements: Sequence[SignedStatement] = ()
 ) -> bytes:
-    """Return a workbook with the statements, charges and differing calls of a period. partner: empty for all.
+    """Return a workbook with the statements, charges and differing calls of a period.
 
-    A closed or agreed period has its balance and calls as they were billed.
+    An empty ``partner`` stands for all partners. A closed or agreed period has its balance and calls as they were
+    billed.
     """
     import xlsxwriter
 
     balances = read_balances_by_partner(tables, days, partner)
+    booked_statements = [add_booked_amounts(review, log.journal_of(review.partner)) for review, _ in statements]
+    reviews = [booked.review for booked in booked_statements]
+    titles = dict[str, str]()
+    statement_numbers = dict[str, str]()
+    for booked in booked_statements:
+        name = booked.review.partner
+        titles.update(booked.titles)
+        statement_numbers[name] = read_number(log.journal_of(name), name, booked.review)
+    destinations = {review.partner: read_closed_destinations(log, review) for review, _ in statements}
+    closed = {name: charges for name, charges in destinations.items() if charges is not None}
+    agreed = {review.partner for review in reviews if review.state == "agreed"}
+    # These partners' balances come from their statements, because the current calls may not add up to the payment.
+    stated = {review.partner: review for review in reviews if review.partner in agreed or _has_own_adjustments(review)}
+
+    balance_rows = list[Sequence[Any]]()
+    statement_rows = list[Sequence[Any]]()
+    for name in sorted({*stated, *(balance.partner for balance in balances)}):
+        if name in stated:
+            balance_rows += _stated_balance_rows(stated[name])
+        else:
+            for balance in balances:
+                if balance.partner == name:
+                    balance_rows += _balance_rows(balance)
+        if name in closed:
+            statement_rows += _closed_statement_rows(name, closed[name])
+        else:
+            statement_rows += _statement_rows(tables, name, days)
+    calls = read_differences(tables, days, partner, CallQuery(order="largest", most=CALLS_MAX))
+    sheets = (
+        _Sheet("Balance", BALANCE, balance_rows, fixed_partners=agreed),
+        _Sheet("Statement", STATEMENT, statement_rows, fixed_partners=set(closed)),
+        _Sheet("Differences", CALLS, map(_call_row, calls.differences), fixed_partners=set()),
+    )
+
     file = BytesIO()
-    with_books = [add_booked_amounts(review, log.journal_of(review.partner)) for review, _ in statements]
-    booked = [each.review for each in with_books]
-    titles = {name: title for each in with_books for name, title in each.titles.items()}
-    numbers = {each.partner: read_number(log.journal_of(each.partner), each.partner, each) for each in booked}
-    charges = {review.partner: read_closed_destinations(log, review) for review, _ in statements}
-    closed = {name: own for name, own in charges.items() if own is not None}
-    agreed = {review.partner for review in booked if review.state == "agreed"}
-    stated = {review.partner: review for review in booked if review.partner in agreed or _has_own_adjustments(review)}
     with xlsxwriter.Workbook(file, {**TEXT_STAYS_TEXT, "remove_timezone": True, "in_memory": True}) as book:
         if statements:
-            lines = _with_cell(LINES[:-1], (row for each in with_books for row in _line_rows(each)), numbers, "")
-            write_sheet(book, "Amount to pay", LINES, _with_titles(LINES, lines, titles))
-            book.worksheets()[0].set_column(3, 3, 50)
+            lines = chain.from_iterable(map(_line_rows, booked_statements))
+            numbered_lines = _with_cell(LINES[:-1], lines, statement_numbers, "")
+            write_sheet(book, "Amount to pay", LINES, _with_titles(LINES, numbered_lines, titles))
+            text_column = LINES.index("line")
+            book.worksheets()[0].set_column(text_column, text_column, width=50)
             write_sheet(book, "Signatures", SIGNATURES, _with_titles(SIGNATURES, _signature_rows(statements), titles))
-        balance_rows = list[Sequence[Any]]()
-        statement_rows = list[Sequence[Any]]()
-        for name in sorted({*stated, *(balance.partner for balance in balances)}):
-            if name in stated:
-                balance_rows += _stated_balance_rows(stated[name])
-            else:
-                balance_rows += [row for each in balances if each.partner == name for row in _balance_rows(each)]
-            if name in closed:
-                statement_rows += _closed_statement_rows(name, closed[name])
-            else:
-                statement_rows += _statement_rows(tables, name, days)
-        calls = read_differences(tables, days, partner, CallQuery(order="largest", most=CALLS_MAX))
-        for title, columns, rows, fixed in (
-            ("Balance", BALANCE, balance_rows, agreed),
-            ("Statement", STATEMENT, statement_rows, set(closed)),
-            ("Differences", CALLS, map(_call_row, calls.differences), set[str]()),
-        ):
-            bases = dict.fromkeys(agreed, CURRENT_AFTER_CLOSING)
-            bases |= dict.fromkeys(fixed, log.form.basis)
-            shown = rows if log.form.has_partner_records else _without_partner_cells(columns, rows)
-            heads = (*columns, "basis")
-            write_sheet(book, title, heads, _with_titles(heads, _with_cell(columns, shown, bases, CURRENT), titles))
-            book.worksheets()[-1].set_column(len(columns), len(columns), len(CURRENT_AFTER_CLOSING))
+        for sheet in sheets:
+            basis_by_partner = dict.fromkeys(agreed, CURRENT_AFTER_CLOSING)
+            basis_by_partner |= dict.fromkeys(sheet.fixed_partners, log.form.basis)
+            rows = sheet.rows if log.form.has_partner_records else _without_partner_cells(sheet.columns, sheet.rows)
+            rows = _with_cell(sheet.columns, rows, basis_by_partner, CURRENT)
+            headings = (*sheet.columns, "basis")
+            write_sheet(book, sheet.title, headings, _with_titles(headings, rows, titles))
+            basis_column = len(sheet.columns)
+            book.worksheets()[-1].set_column(basis_column, basis_column, width=len(CURRENT_AFTER_CLOSING))
     return file.getvalue()
 
 
 def _with_cell(
     columns: Sequence[str], rows: Iterable[Sequence[Any]], texts: Mapping[str, str], default: str
 ) -> Iterable[Sequence[Any]]:
-    """Yield rows with a cell after the last column. texts: by partner."""
+    """Yield each row padded to ``columns``, followed by its partner's entry in ``texts``, or else by ``default``."""
     place = columns.index("partner")
     for row in rows:
         yield *row, *[None] * (len(columns) - len(row)), texts.get(row[place], default)
@@ -188,6 +245,7 @@ def _balance_rows(balance: PeriodBalance) -> Iterable[Sequence[Any]]:
 
 
 def _has_own_adjustments(review: StatementReview) -> bool:
+    """Return whether a statement can have fees and notes, and has a line for more than the period's calls."""
     return review.form.has_fees_and_notes and any(line.causes != ["calls"] for line in review.lines)
 
 
@@ -200,14 +258,15 @@ def _stated_balance_rows(review: StatementReview) -> Iterable[Sequence[Any]]:
         cost = sum(Decimal(line.amount) for line in calls if line.charged_by == partner)
         owed = Decimal(payment.amount) if payment.pays == partner else -Decimal(payment.amount)
         rows = [("you charge", revenue), ("they charge", cost)]
-        if further := owed - (revenue - cost):
-            rows.append(("adjustments, fees and notes", further))
-        if further or any(line.calls for line in calls):
+        if adjustments := owed - (revenue - cost):
+            rows.append(("adjustments, fees and notes", adjustments))
+        if adjustments or any(line.calls for line in calls):
             for text, amount in (*rows, ("owed to you", owed)):
                 yield partner, payment.currency, text, Decimal(amount)
 
 
 def _closed_statement_rows(partner: str, charges: Sequence[DestinationCharge]) -> Iterable[Sequence[Any]]:
+    """Yield the totals by destination as they were billed. The cells for the partner's records stay empty."""
     for charge in charges:
         counts = charge.calls, None, charge.seconds, None
         yield partner, charge.direction, charge.destination, *counts, Decimal(charge.amount), None, charge.currency
@@ -219,6 +278,7 @@ def _known(amount: Decimal, unpriced: int) -> Decimal | str:
 
 
 def _statement_rows(tables: DatabaseReader, partner: str, days: Days) -> Iterable[Sequence[Any]]:
+    """Yield the totals by destination from both carriers' current records."""
     lines = read_destination_lines(tables, partner, *days)
     for line, ours, theirs in zip(lines, line_amounts(lines, "ours"), line_amounts(lines, "theirs"), strict=True):
         counts = line.ours.calls, line.theirs.calls, line.ours.seconds, line.theirs.seconds
@@ -227,7 +287,11 @@ def _statement_rows(tables: DatabaseReader, partner: str, days: Days) -> Iterabl
 
 
 def _call_row(call: dict[str, Any]) -> Sequence[Any]:
-    worth = call["worth"]
-    gain = -worth if worth is not None and call["direction"] == INCOMING else worth
-    gain = UNKNOWN if gain is None and call["outcome"] != "duplicate" else gain
-    return [gain if name == "difference" else call[name] for name in CALLS]
+    """Return a call's row. Its difference is how much more we are owed by our record than by the partner's."""
+    # ``worth`` is the partner's price minus ours. We charge for incoming calls, and pay for outgoing ones.
+    difference = call["worth"]
+    if difference is None:
+        difference = None if call["outcome"] == "duplicate" else UNKNOWN
+    elif call["direction"] == INCOMING:
+        difference = -difference
+    return [difference if name == "difference" else call[name] for name in CALLS]

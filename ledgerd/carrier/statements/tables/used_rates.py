@@ -1,5 +1,32 @@
 """Finds the rates that priced the calls of a statement, so that its recipient can recompute each price.
 
+The settlement database stores a call's price, but not its rate, its caller or the time for which it was rated. So this
+module works backwards: it tries the rates that the call may have had, and keeps those that give its price.
+``statement_lines`` writes their IDs into calls.csv, and ``list_rows`` supplies rates.csv.
+
+Terms:
+
+- A *tariff* names one price list: a partner, a direction and a product.
+- A *rate* is the price of calls to numbers with one *prefix* during a span of time. The longest prefix wins. It may
+  have several rates with different *conditions*, such as the caller's region or the time of day.
+- A ``Route`` has the fields of a call that decide its *candidates*: the rates of all prefixes of its number.
+- A call's price is in *units* of 10^-4 of the currency.
+
+Steps of ``UsedRates.match``:
+
+1. Read the candidates of the routes that are new (``_read_routes``).
+2. Try the rate that the route remembers from an earlier call. This is the fast path.
+3. Otherwise search the candidates (``_search``), and number the rates that are used for the first time (``_use_of``).
+
+Example. Prefix 44 costs 0.01 a minute and 447 costs 0.06. A call of 60 s to 4477 has the price 0.06. The search finds
+the rate of 447, which gets ID 1. Later calls on this route try that rate first, until any candidate begins or ends.
+
+Invariants: a rate is named only if it gives the call's exact price, and never for a call that began after the rate's
+end. IDs never change, even when the caches are cleared.
+
+Tests: tests/ledgerd/carrier/statements/tables/test_closed_files.py and
+tests/integration/carrier/statements/test_signed_statements.py.
+
 Source: docs/spec/statement-file.md, "Amounts".
 """
 
@@ -10,6 +37,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from decimal import Decimal
 from functools import cache
+from itertools import chain
 from typing import Final, NamedTuple
 
 import msgspec
@@ -37,6 +65,7 @@ class Route(NamedTuple):
     is_incoming: bool
     product: str
     digits: str
+    """The first digits of the number by which the call is rated."""
     currency: str
     destination: str
 
@@ -49,12 +78,37 @@ class RateUse:
     currency: str
     destination: str
     rate_ids: str
-    """Separated by spaces; empty if no rate gives the price."""
+    """The IDs of the rates that give the price, separated by spaces; empty if there are none."""
     durations: Durations | None
-    """Of the first of these rates."""
+    """The terms by which the first of these rates rounds a duration; None if there is no rate."""
+
+
+_RoundedRate = tuple[Rate, CallRounding]
+"""A rate, and how charges were rounded when it was used. It is a plain tuple, because each search makes several."""
+
+
+class _RateKey(msgspec.Struct, frozen=True, gc=False):
+    """What distinguishes one row of rates.csv from the others."""
+
+    tariff: Tariff
+    currency: str
+    rate: Rate
+    rounding: CallRounding
+
+
+class _RouteKey(msgspec.Struct, frozen=True, gc=False):
+    """What routes must have in common to share one ``_RouteRates``."""
+
+    tariff: Tariff
+    currency: str
+    destination: str
+    longest_prefix: str
+    """The longest prefix that has rates, which determines the shorter ones; empty if there is none."""
 
 
 class _Call(NamedTuple):
+    """A call whose rates are being searched for."""
+
     start_ms: int
     destination: str
     seconds: int
@@ -78,16 +132,17 @@ class _RouteRates(msgspec.Struct, gc=False):
 class UsedRates:
     """Numbers rates in the order in which calls first use them."""
 
-    def __init__(self, own: str, partner: str, rates_of: Callable[[Tariff], TariffRates]) -> None:
-        self._own = own
+    def __init__(self, carrier: str, partner: str, rates_of: Callable[[Tariff], TariffRates]) -> None:
+        self._carrier = carrier
         self._partner = partner
         self._rates_of = cache(rates_of)
-        self._ids: dict[tuple[Tariff, str, Rate, CallRounding], int] = {}
+        self._ids: dict[_RateKey, int] = {}
         self._uses: dict[tuple[str, str, str, str], RateUse] = {}
+        """The only instance of each ``RateUse``, by its first four fields."""
+        # The other three are caches, which ``match`` clears together.
         self._by_prefix = defaultdict[Tariff, dict[str, list[Rate]]](dict)
         self._by_route: dict[Route, _RouteRates] = {}
-        self._shared: dict[tuple[Tariff, str, str, str], _RouteRates] = {}
-        """By tariff, currency, destination and longest prefix with rates, which many routes share."""
+        self._shared: dict[_RouteKey, _RouteRates] = {}
 
     def identify(self, calls: Sequence[OwnCall]) -> dict[str, list[int]]:
         """Return the IDs of the rates of each call, by record. Raises StoreError."""
@@ -106,7 +161,11 @@ class UsedRates:
         durations_s: Sequence[int],
         prices: Sequence[int | None],
     ) -> list[RateUse]:
-        """Return the rates of calls that are given by column. It is fastest in order of time. Raises StoreError."""
+        """Return the rates of each call. Raises StoreError.
+
+        The arguments are parallel columns, with an item for each call. A price is None if the call has none. Calls are
+        matched fastest in order of time.
+        """
         if len(self._by_route) > ROUTES_MAX:
             self._by_prefix.clear()
             self._by_route.clear()
@@ -127,61 +186,73 @@ class UsedRates:
         return uses
 
     def _read_routes(self, routes: Iterable[Route]) -> None:
+        """Cache the candidates of new routes, with one read for each tariff."""
         by_tariff = defaultdict[Tariff, list[Route]](list)
         for route in routes:
             by_tariff[Tariff(self._partner, INCOMING if route.is_incoming else OUTGOING, route.product)].append(route)
-        for tariff, of_tariff in by_tariff.items():
+        for tariff, tariff_routes in by_tariff.items():
             rates = self._rates_of(tariff)
-            prefixes = {route.digits: _prefixes_of(route.digits, rates) for route in of_tariff}
+            prefixes = {route.digits: _prefixes_of(route.digits, rates) for route in tariff_routes}
             by_prefix = self._by_prefix[tariff]
-            by_prefix |= rates.read(
-                {prefix for of_call in prefixes.values() for prefix in of_call}.difference(by_prefix)
-            )
-            for route in of_tariff:
-                rated = [prefix for prefix in prefixes[route.digits] if prefix in by_prefix]
-                new = _RouteRates(tariff, route.currency, route.destination, [by_prefix[prefix] for prefix in rated])
-                key = tariff, route.currency, route.destination, rated[0] if rated else ""
-                self._by_route[route] = self._shared.setdefault(key, new)
+            unread = set(chain.from_iterable(prefixes.values())).difference(by_prefix)
+            by_prefix.update(rates.read(unread))
+            for route in tariff_routes:
+                rated_prefixes = [prefix for prefix in prefixes[route.digits] if prefix in by_prefix]
+                key = _RouteKey(tariff, route.currency, route.destination, rated_prefixes[0] if rated_prefixes else "")
+                shared = self._shared.get(key)
+                if shared is None:
+                    candidates = [by_prefix[prefix] for prefix in rated_prefixes]
+                    shared = _RouteRates(tariff, route.currency, route.destination, candidates)
+                    self._shared[key] = shared
+                self._by_route[route] = shared
 
     def _search(self, route: _RouteRates, call: _Call) -> RateUse:
-        """Try all rates of a route. If the call had no other, remember its rate until the next change."""
+        """Try all candidates. If only one could apply to the call, remember it until the route's next change."""
         rates = self._rates_of(route.tariff)
         matches = _find_rates(call, route.candidates, rates)
         use = self._use_of(route, matches)
-        by_length = (_in_force_at(call.start_ms, of_prefix, rates) for of_prefix in route.candidates)
-        if len(matches) == 1 and matches == next(filter(None, by_length), None):
-            route.sole = *matches[0], use
+        is_sole_rate = len(matches) == 1 and matches == _longest_in_force_at(call.start_ms, route.candidates, rates)
+        if is_sole_rate:
+            rate, rounding = matches[0]
+            route.sole = rate, rounding, use
             route.from_ms = call.start_ms
             route.until_ms = min(_changes_after(call.start_ms, route.candidates, rates))
         return use
 
-    def _use_of(self, route: _RouteRates, matches: Sequence[tuple[Rate, CallRounding]]) -> RateUse:
-        ids = [self._ids.setdefault((route.tariff, route.currency, *match), len(self._ids) + 1) for match in matches]
+    def _use_of(self, route: _RouteRates, matches: Sequence[_RoundedRate]) -> RateUse:
+        """Return the shared ``RateUse`` for some rates, and give each new rate the next ID."""
+        ids = []
+        for rate, rounding in matches:
+            rate_key = _RateKey(route.tariff, route.currency, rate, rounding)
+            ids.append(self._ids.setdefault(rate_key, len(self._ids) + 1))
         key = self._charged_by(route.tariff), route.currency, route.destination, " ".join(map(str, ids))
         if key not in self._uses:
-            durations = (
-                Durations(rate.minimum_s, rate.increment_s, rate.grace_s, rate.included_s) for rate, _ in matches
-            )
-            self._uses[key] = RateUse(*key, next(durations, None))
+            durations = None
+            if matches:
+                rate, _ = matches[0]
+                durations = Durations(rate.minimum_s, rate.increment_s, rate.grace_s, rate.included_s)
+            self._uses[key] = RateUse(*key, durations)
         return self._uses[key]
 
     def _charged_by(self, tariff: Tariff) -> str:
-        return self._own if tariff.direction == INCOMING else self._partner
+        """Return who charges for a call: the carrier that receives it."""
+        return self._carrier if tariff.direction == INCOMING else self._partner
 
     def list_rows(self) -> Iterator[dict[str, object]]:
         """Yield the rows of the statement's table of rates."""
-        for (tariff, currency, rate, rounding), rate_id in self._ids.items():
+        for key, rate_id in self._ids.items():
+            rate = key.rate
             assert rate.rate is not None
             yield {
                 "id": rate_id,
-                "charged_by": self._charged_by(tariff),
-                "product": escape_formula(tariff.product),
+                "charged_by": self._charged_by(key.tariff),
+                "product": escape_formula(key.tariff.product),
                 "prefix": rate.prefix,
                 "destination": escape_formula(rate.destination),
                 "condition": rate.condition,
                 "from_utc": format_utc(rate.from_ms),
                 "until_utc": format_utc(rate.until_ms + 999) if rate.until_ms < FOREVER_MS else "",
-                "currency": currency,
+                "currency": key.currency,
                 "rate": _format_rate(rate.rate),
                 "first_rate": _format_rate(rate.rate if rate.first_rate is None else rate.first_rate),
                 "fee": _format_rate(rate.fee),
@@ -190,19 +261,18 @@ class UsedRates:
                 "increment_s": rate.increment_s,
                 "grace_s": rate.grace_s,
                 "included_s": rate.included_s,
-                "decimals": rounding.places,
-                "rounding": "up" if rounding.is_up else "half-up",
+                "decimals": key.rounding.places,
+                "rounding": "up" if key.rounding.is_up else "half-up",
             }
 
 
 def _prefixes_of(digits: str, rates: TariffRates) -> list[str]:
+    """Return a number's prefixes of the lengths that the tariff uses, the longest first."""
     return [digits[:length] for length in rates.lengths if length <= len(digits)]
 
 
-def _find_rates(
-    call: _Call, candidates: Sequence[Sequence[Rate]], rates: TariffRates
-) -> list[tuple[Rate, CallRounding]]:
-    """Return the rates that give a call its price. candidates: those of each of its prefixes, the longest first.
+def _find_rates(call: _Call, candidates: Sequence[Sequence[Rate]], rates: TariffRates) -> list[_RoundedRate]:
+    """Return the rates that give a call its price.
 
     The database keeps neither the caller nor the answer time. So this returns every condition that has the call's
     price, and tries the changes that may have taken effect while it rang.
@@ -219,20 +289,30 @@ def _find_rates(
 
 def _find_rates_at(
     time_ms: int, call: _Call, candidates: Sequence[Sequence[Rate]], rates: TariffRates
-) -> list[tuple[Rate, CallRounding]]:
-    for of_prefix in candidates:
-        in_force = _in_force_at(time_ms, of_prefix, rates)
+) -> list[_RoundedRate]:
+    """Return the rates in force at a time that give the call's price, from the longest prefix that has any."""
+    for prefix_rates in candidates:
+        in_force = _in_force_at(time_ms, prefix_rates, rates)
         if matches := [(rate, rounding) for rate, rounding in in_force if _gives_price(rate, rounding, call)]:
             return matches
+        # A rate without a condition takes all remaining calls, so no shorter prefix can have applied.
         if any(not rate.condition for rate, _ in in_force):
             break
     return []
 
 
-def _in_force_at(time_ms: int, of_prefix: Sequence[Rate], rates: TariffRates) -> list[tuple[Rate, CallRounding]]:
+def _longest_in_force_at(time_ms: int, candidates: Sequence[Sequence[Rate]], rates: TariffRates) -> list[_RoundedRate]:
+    """Return the rates in force at a time, from the longest prefix that has any."""
+    for prefix_rates in candidates:
+        if in_force := _in_force_at(time_ms, prefix_rates, rates):
+            return in_force
+    return []
+
+
+def _in_force_at(time_ms: int, prefix_rates: Sequence[Rate], rates: TariffRates) -> list[_RoundedRate]:
     return [
         (rate, rates.uploads[rate.upload].terms.rounding_at(time_ms))
-        for rate in of_prefix
+        for rate in prefix_rates
         if rate.from_ms <= time_ms < rate.until_ms
     ]
 
@@ -240,7 +320,7 @@ def _in_force_at(time_ms: int, of_prefix: Sequence[Rate], rates: TariffRates) ->
 def _changes_after(start_ms: int, candidates: Sequence[Sequence[Rate]], rates: TariffRates) -> set[int]:
     """Return the later times at which one of some rates begins, ends or gets another rounding."""
     changes = set[int]()
-    for rate in (rate for of_prefix in candidates for rate in of_prefix):
+    for rate in chain.from_iterable(candidates):
         changes.update((rate.from_ms, rate.until_ms))
         changes.update(time_ms for time_ms, _ in rates.uploads[rate.upload].terms.later_roundings)
     return {time_ms for time_ms in changes if time_ms > start_ms}

@@ -1,7 +1,33 @@
-"""Compares the slots that the open changes of trunks may concern, a few at a time, and reuses earlier results.
+"""Checks recorded calls against changed trunks, a few slots at a time, and reuses earlier results.
 
-A result is used only while the trunks, the records around its slot and the rates that it used are unchanged. One that
-no longer fits is not deleted: after a start, it fits again as soon as all chains run.
+A *trunk* is a rule that assigns calls to a partner, for example by IP address. After a trunk changes, earlier calls may
+be in the wrong partner's account. Finding them takes minutes for millions of calls, which is too long for one request.
+This module divides that work and caches it. ``misrouted_calls`` compares one slot, and ``trunk_check`` makes tasks of
+the results.
+
+Terms:
+
+- A *slot* is a quarter of an hour, named by its start, ``slot_ms``.
+- The *scope* is the partner and the span of time that the caller asks about.
+- A record is *selected* if ``CallFilter`` cannot rule out that a change concerns it. To compare it, its *CDR* (the
+  switch's report of the call) is read from the *vault*, the store of private data.
+- A *runner* runs one of the carrier's chains, and gives access to its records.
+
+Steps of ``Comparison.advance``:
+
+1. Survey the scope: read the count and checksum of each slot's records, without reading any CDR.
+2. Keep the earlier results that the survey confirms.
+3. Compare the other slots until the time is up.
+4. Store the new results, and report the progress.
+
+Example. A new trunk concerns four slots with equally many calls. A request has time for one, and reports 25 %. The next
+continues with the other three, even after a restart. If a late call then arrives, only its slot and the two beside it
+are compared again.
+
+Invariant: a result is used only while the trunks, the records around its slot and the rates that it used are unchanged.
+An outdated result is not deleted: after a restart, it may be valid again as soon as all chains run.
+
+Tests: tests/integration/legs/test_new_trunks.py and tests/integration/legs/test_late_trunk_changes.py.
 
 Source: docs/operate/trunks.md, "Which calls are compared".
 """
@@ -29,6 +55,7 @@ from ledgerd.carrier.trunks.service.moves.misrouted_calls import MARGIN_MS, Diff
 from ledgerd.carrier.trunks.service.moves.recorded_sides import SlotSummaries, SlotSummary, read_slots
 from ledgerd.carrier.trunks.service.moves.slot_results import SlotResult, SlotResults
 from ledgerd.intake.agent.call_counts import DELIVERED_AGAIN, DUPLICATE, read_counts_since
+from ledgerd.intake.vault.vault import Vault
 
 TRIAL_S: Final = 1.0
 """After comparing for this long, a request gives up if its pace shows that it would miss its deadline."""
@@ -46,11 +73,19 @@ class Period(NamedTuple):
 
 
 class Compared(NamedTuple):
-    """What is known of a scope."""
+    """The results for the slots of a scope that have been compared so far."""
 
     results: list[SlotResult]
     percent_done: int
     """The share of its records that have been compared, rounded down."""
+
+
+class _Basis(NamedTuple):
+    """What a ``Comparison`` was created from. It must be replaced if any of this changes."""
+
+    vault: Vault
+    state: TrunkState
+    retried_days: Collection[int]
 
 
 class _Survey:
@@ -58,15 +93,19 @@ class _Survey:
 
     def __init__(self, resent: Mapping[int, int], terms_version: int) -> None:
         self.terms_version = terms_version
+        """How often the billing terms, which include the rates, have changed on all chains together."""
         self.wanted = set[int]()
         """The slots that a change may concern."""
         self.records = Counter[int]()
+        """The number of records in each slot."""
         self.selected = Counter[int]()
-        """By slot, the number of records that have to be compared."""
+        """The number of records in each slot that have to be compared."""
         self._checksums = defaultdict[int, int](int)
         self._resent = resent
+        """The number of calls that were received again, by day."""
 
     def add(self, summary: SlotSummary) -> None:
+        """Add one chain's records of a slot. The order of the chains does not matter."""
         self._checksums[summary.slot_ms] ^= summary.checksum
         self.records[summary.slot_ms] += summary.records
         self.selected[summary.slot_ms] += summary.selected
@@ -88,9 +127,12 @@ class Comparison:
     """The comparison for one state of the trunks. Methods block, are thread-safe, and raise LedgerError."""
 
     def __init__(self, service: CarrierService, state: TrunkState, retried_days: Collection[int]) -> None:
-        """Continue from the stored results. retried_days: as for ``CallFilter``."""
+        """Continue from the stored results.
+
+        ``retried_days`` are the days with rejected CDRs that were retried, on which ``CallFilter`` rules out less.
+        """
         vault = service.router.vault
-        self._basis = vault, state, retried_days
+        self._basis = _Basis(vault, state, retried_days)
         self._changes = state.changes
         self._filter = CallFilter(state, partial(hash_name, vault), retried_days)
         self._results = SlotResults(vault, _version_of(service, state), state.changes)
@@ -100,18 +142,18 @@ class Comparison:
         self._comparing = threading.Lock()
 
     def is_for(self, service: CarrierService, state: TrunkState, retried_days: Collection[int]) -> bool:
-        """Return whether it can go on, because nothing that it was made from has changed."""
-        has_same_basis = self._basis == (service.router.vault, state, retried_days)
+        """Return whether this comparison is still valid, because nothing that it was created from has changed."""
+        has_same_basis = self._basis == _Basis(service.router.vault, state, retried_days)
         return has_same_basis and self._results.version == _version_of(service, state)
 
     def slots_with_differences(self, partner: str) -> list[int]:
         """Return the slots in which a partner had differences when they were last compared."""
-        results = self._results.by_slot.copy()
-        return [
-            slot_ms
-            for slot_ms, result in results.items()
-            if any(difference.partner == partner for difference in result.totals)
-        ]
+        slots = []
+        # The copy lets other threads add results meanwhile.
+        for slot_ms, result in self._results.by_slot.copy().items():
+            if any(difference.partner == partner for difference in result.totals):
+                slots.append(slot_ms)
+        return slots
 
     def advance(
         self, service: CarrierService, runners: Mapping[str, ChainRunner], scope: Period, wait_s: float
@@ -123,6 +165,7 @@ class Comparison:
             for slot_ms, result in self._results.by_slot.copy().items()
             if slot_ms in survey.wanted and survey.confirms(slot_ms, result)
         }
+
         pending = survey.wanted - results.keys()
         pending_records = sum(survey.selected[slot_ms] for slot_ms in pending)
         compared_records = 0
@@ -135,10 +178,12 @@ class Comparison:
                     result = self._compare(SlotComparison(service, runners, slot_ms, sides), slot_ms, survey)
                 results[slot_ms] = self._results.by_slot[slot_ms] = result
             compared_records += survey.selected[slot_ms]
-            # The time is checked last, so that every call makes progress.
+            # The time is checked last, so that every request makes progress.
             spent_s = time.monotonic() - began_s
             expected_s = spent_s * pending_records / compared_records
-            if spent_s >= min(TRIAL_S, wait_s) and expected_s >= wait_s:
+            is_pace_known = spent_s >= min(TRIAL_S, wait_s)
+            would_miss_deadline = expected_s >= wait_s
+            if is_pace_known and would_miss_deadline:
                 break
         self._results.save(service.router.vault, pending & results.keys())
 
@@ -147,6 +192,7 @@ class Comparison:
         return Compared(list(results.values()), 100 * done // total if total else 100)
 
     def _compare(self, slot: SlotComparison, slot_ms: int, survey: _Survey) -> SlotResult:
+        """Compare one slot, and note what the result depends on."""
         totals = slot.compare(self._changes, self._filter)
         return SlotResult(
             inputs=survey.inputs_of(slot_ms, totals),
@@ -156,10 +202,11 @@ class Comparison:
         )
 
     def _survey(self, router: Router, runners: Mapping[str, ChainRunner], scope: Period) -> _Survey:
+        """Read the present state of a scope's slots from all chains."""
         followers = filter(None, (runner.settlement.follower for runner in runners.values()))
         terms_version = sum(follower.terms_change_count for follower in followers)
         survey = _Survey(_count_resent(router, runners, scope.from_ms), terms_version)
-        # With the slots on either side, whose calls may pair with those in the scope.
+        # Include the slots on either side, whose calls may pair with those in the scope.
         span_ms = scope.from_ms - QUARTER_HOUR_MS, scope.until_ms + QUARTER_HOUR_MS
         for name, runner in runners.items():
             with self._summarising:
@@ -179,6 +226,7 @@ def _version_of(service: CarrierService, state: TrunkState) -> bytes:
 
 
 def _lacks_cdrs(totals: Mapping[Difference, Total]) -> bool:
+    """Return whether some calls could not be compared, because the vault does not have their CDRs."""
     return any(difference.kind == "uncomparable" for difference in totals)
 
 
@@ -187,10 +235,12 @@ def _is_wanted(summary: SlotSummary, scope: Period, changes: Sequence[TrunkChang
     partners = summary.partners & {scope.partner} if scope.partner else summary.partners
     if not partners or not _has_slot(scope, summary.slot_ms):
         return False
-    return any(
-        _has_slot(change, summary.slot_ms) and (change.partners is None or not change.partners.isdisjoint(partners))
-        for change in changes
-    )
+    for change in changes:
+        if _has_slot(change, summary.slot_ms):
+            may_concern_partners = change.partners is None or not change.partners.isdisjoint(partners)
+            if may_concern_partners:
+                return True
+    return False
 
 
 def _has_slot(span: Period | TrunkChange, slot_ms: int) -> bool:
