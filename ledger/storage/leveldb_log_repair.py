@@ -90,6 +90,10 @@ def _fragments(data: bytes) -> Iterator[_Fragment]:
             return
         if kind == 0 and length == 0:
             # The end of a block, or pages that are missing: nothing more of the block can be read.
+            is_padding = left < _HEADER.size
+            if not is_padding:
+                # Without this, the fragments before and after the gap would look like one complete write.
+                yield _Fragment(end, kind, is_good=False)
             offset += left
             continue
         is_good = length <= left - _HEADER.size and _masked(_crc32c(data[offset + 6 : end])) == checksum

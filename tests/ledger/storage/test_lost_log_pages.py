@@ -1,0 +1,76 @@
+"""A page of zeros in LevelDB's log is repaired in the last write, and reported if a later block has a whole write."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from ledger.errors import StoreDamaged
+from ledger.storage.leveldb import LevelStore
+from ledger.storage.leveldb_log_repair import BLOCK_BYTES, PAGE_BYTES, has_zeroed_page
+from ledger.storage.store import KeySpace, WriteBatch, space_range
+
+SHORT = b"short"
+LONG = b"x" * (2 * BLOCK_BYTES + 2 * PAGE_BYTES)
+"""Its write has a fragment in each of three blocks of the log."""
+PAGE_OFFSETS = [PAGE_BYTES, BLOCK_BYTES, BLOCK_BYTES + PAGE_BYTES, 2 * BLOCK_BYTES, 2 * BLOCK_BYTES + PAGE_BYTES]
+"""A page within each of these fragments, and the pages with the headers of the second and the third."""
+
+
+def write_values(directory: Path, values: list[bytes]) -> Path:
+    """Store each value in a write of its own, and return the log."""
+    with closing(LevelStore(directory)) as store:
+        for number, value in enumerate(values):
+            store.write(WriteBatch([(KeySpace.STATE.value + bytes([number]), value)]))
+    return max(directory.glob("db/*.log"))
+
+
+def read_values(directory: Path) -> list[bytes]:
+    with closing(LevelStore(directory)) as store:
+        return [value for _, value in store.scan(*space_range(KeySpace.STATE))]
+
+
+def lose_page(log: Path, offset: int) -> None:
+    with log.open("r+b") as file:
+        file.seek(offset)
+        file.write(bytes(PAGE_BYTES))
+
+
+@pytest.mark.parametrize("offset", PAGE_OFFSETS)
+def test_store_opens_without_a_last_write_that_lacks_a_page(tmp_path, offset):
+    """Whichever page of the last write a power cut loses, the store opens with all earlier writes."""
+    lose_page(write_values(tmp_path, [SHORT, LONG]), offset)
+    assert read_values(tmp_path) == [SHORT]
+
+
+@pytest.mark.parametrize("offset", PAGE_OFFSETS)
+def test_lost_page_before_a_complete_write_is_damage(tmp_path, offset):
+    """A write that a complete one follows was acknowledged, so its loss is reported and the log is not cut."""
+    log = write_values(tmp_path, [SHORT, LONG, LONG, SHORT])
+    lose_page(log, offset)
+    damaged = log.read_bytes()
+
+    assert has_zeroed_page(tmp_path / "db")
+    with pytest.raises(StoreDamaged):
+        read_values(tmp_path)
+    assert damaged == log.read_bytes()
+
+
+def test_stored_zeros_are_not_a_lost_page(tmp_path):
+    """Pages of zeros with correct checksums are data."""
+    values = [bytes(len(LONG)), SHORT]
+    write_values(tmp_path, values)
+    assert not has_zeroed_page(tmp_path / "db")
+    assert values == read_values(tmp_path)
+
+
+@pytest.mark.parametrize("padding", range(9))
+def test_padding_at_the_end_of_a_block_is_not_damage(tmp_path, padding):
+    """The zeros that fill a block without room for another fragment do not prevent the repair of a later write."""
+    half = b"x" * (BLOCK_BYTES // 2)
+    overhead = write_values(tmp_path / "trial", [half]).stat().st_size - len(half)
+    acknowledged = [b"x" * (BLOCK_BYTES - overhead - padding), SHORT]
+    lose_page(write_values(tmp_path / "store", [*acknowledged, half]), BLOCK_BYTES + PAGE_BYTES)
+    assert acknowledged == read_values(tmp_path / "store")
