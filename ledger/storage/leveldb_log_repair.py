@@ -21,6 +21,7 @@ PAGE_BYTES: Final = 4096
 ZEROS_MIN: Final = 64
 """Shorter runs of zeros may be data: a missing hash is written as 32 zeros."""
 _HEADER: Final = struct.Struct("<IHB")
+_KIND_OFFSET: Final = 6
 _FULL = 1
 _FIRST = 2
 _MIDDLE = 3
@@ -81,24 +82,35 @@ def _end_of_whole_writes(data: bytes) -> int | None:
 
 
 def _fragments(data: bytes) -> Iterator[_Fragment]:
+    """Yield the fragments of a log. Each gap is a bad one, so that its neighbours do not look like one write."""
     offset = 0
     while offset + _HEADER.size <= len(data):
-        left = BLOCK_BYTES - offset % BLOCK_BYTES
-        checksum, length, kind = _HEADER.unpack_from(data, offset) if left >= _HEADER.size else (0, 0, 0)
-        end = offset + _HEADER.size + length
-        if end > len(data):
-            return
-        if kind == 0 and length == 0:
-            # The end of a block, or pages that are missing: nothing more of the block can be read.
-            is_padding = left < _HEADER.size
-            if not is_padding:
-                # Without this, the fragments before and after the gap would look like one complete write.
-                yield _Fragment(end, kind, is_good=False)
-            offset += left
+        block_end = offset - offset % BLOCK_BYTES + BLOCK_BYTES
+        is_padding = block_end - offset < _HEADER.size
+        if is_padding:
+            offset = block_end
             continue
-        is_good = length <= left - _HEADER.size and _masked(_crc32c(data[offset + 6 : end])) == checksum
-        yield _Fragment(end, kind, is_good)
-        offset = end if is_good else offset + left
+        fragment = _fragment_at(data, offset, block_end)
+        yield fragment
+        offset = fragment.end if fragment.is_good else _find_next_write(data, offset + 1, block_end)
+
+
+def _fragment_at(data: bytes, offset: int, block_end: int) -> _Fragment:
+    checksum, length, kind = _HEADER.unpack_from(data, offset)
+    end = offset + _HEADER.size + length
+    is_good = end <= min(block_end, len(data)) and _masked(_crc32c(data[offset + _KIND_OFFSET : end])) == checksum
+    return _Fragment(end, kind, is_good)
+
+
+def _find_next_write(data: bytes, start: int, block_end: int) -> int:
+    """Return where the next write begins in a damaged block; the end of the block if none does.
+
+    LevelDB skips the rest of such a block. But a later write in it proves that the damaged one was acknowledged.
+    """
+    for offset in range(start, min(block_end, len(data)) - _HEADER.size + 1):
+        if data[offset + _KIND_OFFSET] in {_FULL, _FIRST} and _fragment_at(data, offset, block_end).is_good:
+            return offset
+    return block_end
 
 
 def _lacks_page(data: bytes, start: int) -> bool:

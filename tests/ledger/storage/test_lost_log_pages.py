@@ -1,4 +1,4 @@
-"""A page of zeros in LevelDB's log is repaired in the last write, and reported if a later block has a whole write."""
+"""A page of zeros in LevelDB's log is repaired in the last write, and reported if a later write follows it."""
 
 from __future__ import annotations
 
@@ -45,10 +45,17 @@ def test_store_opens_without_a_last_write_that_lacks_a_page(tmp_path, offset):
     assert read_values(tmp_path) == [SHORT]
 
 
-@pytest.mark.parametrize("offset", PAGE_OFFSETS)
-def test_lost_page_before_a_complete_write_is_damage(tmp_path, offset):
+@pytest.mark.parametrize(
+    ("values", "offset"),
+    [
+        *(([SHORT, LONG, LONG, SHORT], offset) for offset in PAGE_OFFSETS),
+        pytest.param([SHORT * 100] * 40, PAGE_BYTES, id="later writes in the same block"),
+        pytest.param([LONG, LONG], 2 * BLOCK_BYTES, id="last write begins in the same block"),
+    ],
+)
+def test_lost_page_before_a_complete_write_is_damage(tmp_path, values, offset):
     """A write that a complete one follows was acknowledged, so its loss is reported and the log is not cut."""
-    log = write_values(tmp_path, [SHORT, LONG, LONG, SHORT])
+    log = write_values(tmp_path, values)
     lose_page(log, offset)
     damaged = log.read_bytes()
 
