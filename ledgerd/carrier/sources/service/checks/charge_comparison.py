@@ -24,7 +24,8 @@ off by 0.01. If it states 0.1200, the call differs by 0.0034.
 
 Invariants: differences within the tolerance for rounding never count, and opposite differences never cancel out.
 
-Tests: tests/integration/service/test_switch_imports.py.
+Tests: tests/integration/service/test_switch_imports.py and
+tests/ledgerd/carrier/sources/service/checks/test_charge_comparison.py.
 
 Source: docs/connect/import.md, "The switch's own charges".
 """
@@ -206,12 +207,14 @@ def _figures_of(partner: str, currency: str, calls: Sequence[_ComparedCall], ste
 
 def _find_doubts(stated: StatedCharges, comparison: ChargeComparison, figures: list[ChargeFigures]) -> list[CallDoubt]:
     """Return a doubt if the figures of any account differ. Its duration is an estimate."""
-    differing = {(account.partner, account.direction): account for account in comparison.accounts if account.differs}
-    compared = [charge.call for charge in stated.charges if (charge.call.partner, charge.call.direction) in differing]
+    differing = [account for account in comparison.accounts if account.differs]
+    # A partner and direction have an account for each currency.
+    sides = {(account.partner, account.direction) for account in differing}
+    compared = [charge.call for charge in stated.charges if (charge.call.partner, charge.call.direction) in sides]
     if not compared:
         return []
     calls_by_direction = Counter[str]()
-    for account in differing.values():
+    for account in differing:
         calls_by_direction[account.direction] += account.total.differing
     # A call may differ on both of its sides, so the sum of the directions could count it twice.
     calls = stated.step * max(calls_by_direction.values())
