@@ -244,7 +244,7 @@ def test_arbitrary_key_files_raise_only_config_errors(data: bytes) -> None:
 
 
 def test_hmac_matches_the_rfc4231_vectors() -> None:
-    """RFC 4231, test cases 1 and 2."""
+    """HMAC-SHA-256 gives the digests that RFC 4231 publishes for its test cases 1 and 2."""
     assert hmac_sha256(b"\x0b" * 20, b"Hi There").hex() == (
         "b0344c61d8db38535ca8afceaf0bf12b881dc200c9833da726e9376c2e32cff7"
     )

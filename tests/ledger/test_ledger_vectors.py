@@ -215,9 +215,9 @@ def test_block_vectors_have_valid_roots_signatures_and_certificate() -> None:
 
 
 def test_void_records_of_the_second_block() -> None:
-    """A repeated record is void within the chain, within its transaction, and just across a minute boundary.
+    """A record is void (not counted) if it duplicates one earlier in the chain or in the same transaction.
 
-    Five seconds beyond the boundary, it counts.
+    This also applies if its time is just across a minute boundary, but not if it is five seconds beyond it.
     """
     second = load("blocks.json")["blocks"][1]
     assert second["body"][0]["void_bitmap"] == "15"

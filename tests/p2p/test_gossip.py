@@ -184,7 +184,10 @@ def test_a_partial_answer_is_continued():
 
 
 def test_body_that_did_not_fit_is_not_a_failed_attempt():
-    """A transaction that does not fit in a response uses up no attempt. Later requests adapt to the response's size."""
+    """Transactions cut off from the end of a response are requested again, without counting as failed requests.
+
+    If a peer returns two at a time, later requests ask for at most three, until all have arrived.
+    """
     bench = Bench(A)
     pairs = dict(transaction(n) for n in range(40))
     bench.receive(Announce(list(pairs)), A)

@@ -2,6 +2,19 @@
 
 A customer whose traffic has surged is calling other people than usual, so its calls are no evidence, unless
 other customers confirm them.
+
+Terms:
+
+- A *symptom* is an outcome that becomes rarer or more common, such as fewer answers (see ``symptoms``).
+- A *tally* counts some attempts, those with the outcome, and those that would usually have it.
+- Its *level* is normally 1, and falls towards 0 as the symptom worsens. Its *surprise* is the evidence against chance.
+- The *worst* customer has the largest *excess*: the attempts that went wrong beyond the usual number.
+- A *witness* is a tally for comparison. ``_compare`` has three: the supplier's other customers (``others``), the worst
+  customer's calls via other suppliers (``elsewhere``), and all calls via other suppliers (``peers``).
+
+Example. Customers A and B each make 1,000 attempts via supplier X, and as many via Y. Usually half are answered. If
+that falls to a tenth for both customers via X only, X is blamed. If it does so only for A, via both suppliers, A is
+blamed. If it does so for all calls, the destination is blamed.
 """
 
 from __future__ import annotations
@@ -94,22 +107,24 @@ def _compare(symptom: Symptom, supplier: str, cells: Sequence[Cell]) -> Blame | 
     for cell in cells:
         if cell.supplier == supplier:
             by_customer[cell.customer].append(cell.tally)
-    own = {customer: Tally.of(tallies) for customer, tallies in by_customer.items()}
-    route = Tally.of(own.values())
+    customer_tallies = {customer: Tally.of(tallies) for customer, tallies in by_customer.items()}
+    route = Tally.of(customer_tallies.values())
     if not is_changed(symptom, route, CONFIRMED_SURPRISE_MIN):
         return None
-    worst = max(own, key=lambda name: symptom.excess(own[name]))
-    others = Tally.of(tally for customer, tally in own.items() if customer != worst)
+    worst = max(customer_tallies, key=lambda name: symptom.excess(customer_tallies[name]))
+    others = Tally.of(tally for customer, tally in customer_tallies.items() if customer != worst)
     elsewhere = Tally.of(cell.tally for cell in cells if cell.supplier != supplier and cell.customer == worst)
     peers = Tally.of(cell.tally for cell in cells if cell.supplier != supplier)
     is_sure = symptom.surprise_below(route) >= SURPRISE_MIN
     # A customer may send a campaign via one supplier, so its better results elsewhere do not outweigh other customers'.
-    are_others_spared = _is_better(symptom, others, own[worst])
-    is_shared = _is_affected(symptom, others) or (_is_better(symptom, elsewhere, own[worst]) and not are_others_spared)
+    are_others_spared = _is_better(symptom, others, customer_tallies[worst])
+    is_shared = _is_affected(symptom, others) or (
+        _is_better(symptom, elsewhere, customer_tallies[worst]) and not are_others_spared
+    )
     if not is_shared and others.attempts >= WITNESS_ATTEMPTS_MIN:
-        whole = Tally.of([own[worst], elsewhere])
-        is_its_own = are_others_spared and is_changed(symptom, whole, SURPRISE_MIN)
-        return Blame("customer", worst, whole, 1, others) if is_its_own else None
+        whole = Tally.of([customer_tallies[worst], elsewhere])
+        is_customers_fault = are_others_spared and is_changed(symptom, whole, SURPRISE_MIN)
+        return Blame("customer", worst, whole, 1, others) if is_customers_fault else None
     if _is_affected(symptom, peers):
         whole = Tally.of([route, peers])
         customers = len({cell.customer for cell in cells})
@@ -128,7 +143,7 @@ def _compare(symptom: Symptom, supplier: str, cells: Sequence[Cell]) -> Blame | 
     else:
         is_at_fault = is_sure and peers.attempts < WITNESS_ATTEMPTS_MIN
     if is_at_fault:
-        return Blame("supplier", supplier, route, len(own), peers)
+        return Blame("supplier", supplier, route, len(customer_tallies), peers)
     return None
 
 

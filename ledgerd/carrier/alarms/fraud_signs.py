@@ -101,7 +101,10 @@ def _busy_share(sums: ScopeSums) -> float:
 
 
 def _weigh(sums: ScopeSums, *, has_failed_calls: bool) -> Evidence:
-    """Return the evidence, unless the calls are a meeting. Without CDRs of failed calls, the answer ratio is none."""
+    """Return the signs of fraud, if there are enough. The caller rules out meetings.
+
+    A high answer ratio counts as a sign only if there are CDRs of failed calls.
+    """
     busy_share = _busy_share(sums)
     is_concentrated = busy_share >= BUSY_SHARE_MIN
     # Real calls to the same destination would hide the signs of those to the busy ranges.

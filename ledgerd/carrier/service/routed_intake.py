@@ -1,5 +1,22 @@
 """Passes the CDRs that are posted to a chain's API to the router, like those from any other source.
 
+Terms:
+
+- A *CDR* is a switch's report of a call. The *router* decides by its trunks which chains record it, and these need not
+  include the chain to which it was posted.
+- A *record key* identifies a record in the chain's *vault*, its private store. A signed record also has a *position*:
+  its transaction and its index in it.
+
+Steps of ``RoutedIntake.store``:
+
+1. Work out each CDR's key. If the vault has a signed record with that key, answer as for a repeat, unless this is an
+   answered call and the key belongs to a failed attempt.
+2. Give the other valid CDRs (``new``) to the router, which stores them durably.
+3. Wait up to ``WAIT_MS`` for the records of those that are routed to this chain (``expected``).
+
+Example. A request has two new CDRs. The first belongs on this chain and is signed in time, so its result has a
+position. The second belongs on another chain. Its result has no position, and a warning names that chain.
+
 Source: docs/operate/service.md, "The API".
 """
 
@@ -42,14 +59,14 @@ class RoutedIntake:
     async def store(self, incoming: Sequence[IncomingRecord]) -> list[Outcome]:
         """Store CDRs durably; return the result of each, in order. Raises StoreError."""
         keys = [self._possible_keys(record) for record in incoming]
-        known = await self._writer.find([key for own in keys for key in own])
+        known = await self._writer.find([key for possible_keys in keys for key in possible_keys])
         incoming = [
-            replace(record, record_key=next(filter(known.__contains__, own), own[0]))
-            for record, own in zip(incoming, keys, strict=True)
+            replace(record, record_key=next(filter(known.__contains__, possible_keys), possible_keys[0]))
+            for record, possible_keys in zip(incoming, keys, strict=True)
         ]
         outcomes = dict[int, Outcome]()
         new = dict[int, IncomingRecord]()
-        first = dict[bytes, int]()
+        first_index_by_key = dict[bytes, int]()
         for index, record in enumerate(incoming):
             if (row := known.get(record.record_key)) is not None and row.tx_id is not None:
                 outcomes[index] = outcome_of_repeat(record, row.content, row.tx_id, row.index)
@@ -69,9 +86,9 @@ class RoutedIntake:
             outcomes[index] = fault or _without_position(record, elsewhere or "the record has not been signed yet")
             if not fault and not elsewhere:
                 expected[index] = record
-                first.setdefault(record.record_key, index)
+                first_index_by_key.setdefault(record.record_key, index)
         for index, outcome in (await self._wait_for_records(expected)).items():
-            is_first = isinstance(outcome, StoredRecordResult) and first[outcome.record_key] == index
+            is_first = isinstance(outcome, StoredRecordResult) and first_index_by_key[outcome.record_key] == index
             outcomes[index] = replace(outcome, is_new=True, warnings=new[index].warnings) if is_first else outcome  # type: ignore[type-var]
         return [outcomes[index] for index in range(len(incoming))]
 
@@ -100,8 +117,12 @@ class RoutedIntake:
     def _why_not_recorded_here(self, router: Router, record: IncomingRecord) -> str:
         """Return why the router does not pass a CDR to this chain at once; empty if it does."""
         route = _route_of(router, record)
-        chains = [each.account + OWN_SUFFIX if each.account else each.chain for each in route.deliveries]
-        if any(each.chain == self._chain and self._partner in {"", each.account} for each in route.deliveries):
+        chains = [
+            delivery.account + OWN_SUFFIX if delivery.account else delivery.chain for delivery in route.deliveries
+        ]
+        if any(
+            delivery.chain == self._chain and self._partner in {"", delivery.account} for delivery in route.deliveries
+        ):
             return ""
         if chains:
             return f"the call is recorded on chain {chains[0]}"
@@ -113,16 +134,16 @@ class RoutedIntake:
 
     async def _wait_for_records(self, expected: dict[int, IncomingRecord]) -> dict[int, Outcome]:
         """Return the results of those records that the chain's agent signs in time, by index."""
-        found = dict[int, Outcome]()
+        outcomes = dict[int, Outcome]()
         until_ms = steady_ms() + WAIT_MS
-        while len(found) < len(expected) and steady_ms() < until_ms:
+        while len(outcomes) < len(expected) and steady_ms() < until_ms:
             await asyncio.sleep(POLL_S)
-            left = {index: record for index, record in expected.items() if index not in found}
+            left = {index: record for index, record in expected.items() if index not in outcomes}
             rows = await self._writer.find([record.record_key for record in left.values()])
             for index, record in left.items():
                 if (row := rows.get(record.record_key)) is not None and row.tx_id is not None:
-                    found[index] = outcome_of_repeat(record, row.content, row.tx_id, row.index)
-        return found
+                    outcomes[index] = outcome_of_repeat(record, row.content, row.tx_id, row.index)
+        return outcomes
 
 
 def _route_of(router: Router, record: IncomingRecord) -> Route:

@@ -101,7 +101,11 @@ def _side_sql(leg: str, *, role: str, product: str, amount: str) -> str:
 
 
 def _side_mos_sql(leg: str, other: str) -> str:
-    """Return the MOS of one side. With separate CDRs, each leg measures the audio that comes from its partner."""
+    """Return the MOS of one side. With separate CDRs, each leg measures the audio that comes from its partner.
+
+    The *gain* is what must be added to the recorded MOS to give that of this side alone. If none is stored, it is 0 for
+    separate CDRs on one scale. Otherwise the side's MOS is NULL.
+    """
     gain = f"coalesce({leg}.mos_gain_milli, if(is_separate AND sale.mos_scale = buy.mos_scale, 0, NULL))"
     return f"(coalesce({leg}.mos_milli, {other}.mos_milli) + {gain})::SMALLINT"
 
@@ -159,7 +163,8 @@ _TIES: Final = 2**16
 """An ASOF join orders by one column, so ``turn`` combines the start time with one of this many tie-breakers.
 
 A call's tie-breaker is a hash, which does not depend on the order of reading. A failed attempt has the highest, so that
-it follows all calls that began in the same millisecond.
+it follows all calls that began in the same millisecond. The join picks the call to its block with the highest
+``turn`` that does not exceed its own: the latest call, and of simultaneous ones, that with the highest tie-breaker.
 """
 _FAILED: Final = f"""failed AS MATERIALIZED (
         SELECT number, call_id, block, start_ms, is_failover, (start_ms + 1) * {_TIES} - 1 AS turn
@@ -178,8 +183,14 @@ _SAME_ID: Final = f"""same_id AS MATERIALIZED (
         WHERE is_failover AND (NOT is_loose OR failed.block = whole.block) ORDER BY is_loose, whole.turn
     )"""
 # Any other failed attempt belongs to the latest call to its block. If its CDR does not mark it as a failover, it must
-# have begun while a customer's call was being set up. The last column is ``is_loose``; ``single`` is the table in
-# ``leg_pairs`` of the legs that may have separate CDRs.
+# have begun while a customer's call was being set up.
+#
+# An attempt gets ``is_loose`` in one of three ways:
+# - If it is in ``same_id``, it is loose if its call is.
+# - If the ASOF join finds its call, the last column below decides. It is loose if the call began earlier, or if
+#   ``single`` has a leg with its start and block. ``pairs_sql`` defines that table: it has the legs that are left to
+#   be paired by their ends, because they may have separate CDRs.
+# - Otherwise it keeps the value from ``joined``: it is loose if it lacks a leg, or its legs have separate CDRs.
 _CALL_OF_FAILOVER: Final = f"""{_FAILED}, {_WHOLE}, {_SAME_ID}, inherited AS (
         FROM same_id UNION ALL
         SELECT number, {_OF_WHOLE},

@@ -117,6 +117,8 @@ class CallFile:
         self._db = db
         self.name = name
         self.choices = choices
+        # ``own`` begins as the user's choices for this file. If there is a platform, its choices replace them. A
+        # switch's profile is applied last, because it needs the sample's columns.
         self.own = choices.for_side(name)
         opened = open_source(as_file_list(files), self.own, choices.where, folder)
         self.sheet, self._platform, self.switch, self.offered_switch = opened

@@ -280,19 +280,19 @@ class NumberEvidence:
         """
         if not plan.country:
             return plan
-        bare = [plan.remove_prefix(digits) for digits in (self._unmarked if numbers is None else numbers)]
+        dialled = [plan.remove_prefix(digits) for digits in (self._unmarked if numbers is None else numbers)]
         lengths = []
         for length in national_lengths(plan.country):
             if length <= EXTENSION_DIGITS_MAX:
                 continue
-            sample = [digits for digits in bare if len(digits) == length and digits[0] not in "0+"][:SCORED_NUMBERS]
+            sample = [digits for digits in dialled if len(digits) == length and digits[0] not in "0+"][:SCORED_NUMBERS]
             as_national = self._fit(DialPlan(plan.country, bare_lengths=(length,)), sample)
             as_written = self._fit(DialPlan(), sample)
             is_short = length <= NATIONAL_DIGITS_MAX
             is_national = as_national >= as_written if is_short else as_national > as_written + LONG_MARGIN
             if is_national:
                 lengths.append(length)
-        return plan._replace(bare_lengths=tuple(lengths), has_plain_00=self._has_plain_00(plan.country, bare))
+        return plan._replace(bare_lengths=tuple(lengths), has_plain_00=self._has_plain_00(plan.country, dialled))
 
     def _has_plain_00(self, country: str, numbers: Sequence[str]) -> bool:
         """Return whether numbers fit better with 00 as the international prefix than with the country's own ones.
@@ -313,7 +313,19 @@ class NumberEvidence:
     # -- country -----------------------------------------------------------------------------------------------------
 
     def _choose_country(self, plan: DialPlan, guesses: list[Guess]) -> DialPlan:
-        """Return the plan with the country of numbers in national format, if there are any. Adds to ``guesses``."""
+        """Return the plan with the country of numbers in national format, if there are any. Adds to ``guesses``.
+
+        Fits are on the scale of scores: 1 is the right length, 2 is valid, and 3 is confirmed. The first rule that
+        applies decides:
+
+        1. If no number may be national, or the other file confirms them all as written, the plan stays.
+        2. A country is taken if it beats the fit as written by more than ``RIVAL_MARGIN``, and is either the other
+           file's with a fit of at least 2, or the callers' with one of nearly 1 or more. If the callers may mislead,
+           theirs is only ``suggested``.
+        3. Without a suggestion, the plan stays if the other file shows a country, or if nearly all numbers are valid
+           as written but not as North American ones.
+        4. ``_rank_countries`` decides.
+        """
         # Sample the numbers that may be national. ``read`` is negative for one that lacks its country code.
         dialled = [digits for digits in map(plan.remove_prefix, self._unmarked) if digits[0] != "+"]
         bare = [digits for digits in dialled if digits[0] != "0"]
@@ -381,7 +393,12 @@ class NumberEvidence:
         ]
 
     def _rank_countries(self, numbers: Sequence[str], suggested: Sequence[str], *, is_international: bool) -> list[str]:
-        """Return the country to use, followed by its rivals. 9175550100 is valid in New York, but also elsewhere."""
+        """Return the country to use, followed by its rivals. 9175550100 is valid in New York, but also elsewhere.
+
+        ``best`` has the countries within ``RIVAL_MARGIN`` of the best fit, in the order in which they were tried. Its
+        first wins, unless no fit reaches ``SOME_VALID`` or the file ``is_international``. Then a suggested country
+        wins, or else the numbers are read as written.
+        """
         trials = self._fit_countries(numbers)
         fits = {country: trial.fit for country, trial in trials.items()}
         best_fit = max(fits.values())
@@ -447,7 +464,16 @@ class NumberEvidence:
     # -- tech prefixes -----------------------------------------------------------------------------------------------
 
     def _choose_prefixes(self, plan: DialPlan, guesses: list[Guess], *, is_country_open: bool) -> DialPlan:
-        """Return the plan with the prefixes without which numbers make no sense. Adds to ``guesses``."""
+        """Return the plan with the prefixes without which numbers make no sense. Adds to ``guesses``.
+
+        Each round tries the common beginnings of the invalid numbers, and drops those that fit by chance or are too
+        short or too long. The best of the rest is judged by the fit of its numbers before and after its removal:
+
+        - If the gain is *evident* (``_Gain.is_evident``), as from 0 to 2, it is removed, and the search continues.
+        - If it is only *plausible* (``_prefix_guess``), as from 1 to 2, it is offered, provided that it has at least
+          ``CERTAIN_NUMBERS`` numbers and that they vary. The search ends.
+        - Otherwise, as from 1 to 1.5, the search ends without mentioning it.
+        """
         numbers = self._unmarked[:: len(self._unmarked) // (2 * SCORED_NUMBERS) + 1]
         countries = dict.fromkeys((plan.country, *((self.callers_country, "1") if is_country_open else ())))
         # Real traffic has numbers that are a digit off. Without their first digits, they are often valid elsewhere.

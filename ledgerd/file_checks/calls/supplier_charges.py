@@ -1,6 +1,6 @@
 """Checks the charge and the billed duration that the supplier's file states for each call against the rate deck.
 
-The table ``charged`` has a row for each of their calls: ``charge`` and ``price`` in 10^-8 of the currency, ``billed_s``
+The view ``charged`` has a row for each of their calls: ``charge`` and ``price`` in 10^-8 of the currency, ``billed_s``
 and ``deck_s``, and ``is_wrong`` if either differs by more than rounding.
 """
 

@@ -18,7 +18,8 @@ Terms:
 2. Settle each one's format, if the user gave a unit or one agrees with the spans.
 3. Mark the sources that last longer than their calls, and drop unlikely columns without a known name.
 4. Put the shortest durations first, except those that seem to be only ringing.
-5. If the file has answer and end times with seconds, put the time between them before all columns.
+5. If the file has answer and end times with seconds, put the time between them before all columns. This is skipped
+   if the user gave a column, or gave a unit and a column was found.
 
 Example. A call's end is 72 s after its start, and it has ``duration`` 72 and ``connect_duration`` 60. In seconds, the
 rests are 0 and 12 s, which proves the unit of both. The shorter ``connect_duration`` is used. Because ``duration`` is
@@ -177,6 +178,7 @@ def find_talk_sources(roles: ColumnRoles, unit: str, *, is_given: bool, is_by_mi
         column.look_further()
     columns = [column for column in roles.named("talk") if column.duration_formats]
     spans = spans_ms(roles)
+    # Rounded times can shorten a span by a minute or a second. The second has a margin of 100 ms.
     slack_ms = MINUTE_MS if is_by_minute else 1_100
     if not columns and not is_given:
         roles.by_content.add("talk")
@@ -251,7 +253,8 @@ def _formats(column: Column, unit: str, spans: Sequence[int | None], slack_ms: i
         return sources
     for source in sources:
         rests = [span - talk for span, talk in zip(spans, source.durations_ms, strict=True) if span and talk]
-        # In too small a unit, short calls would seem to consist of ringing alone.
+        # In too small a unit, short calls would seem to consist of ringing alone. So the typical ringing may be at
+        # most three times the average talk time.
         is_long_enough = bool(rests) and median(rests) <= 3 * source.mean_ms + slack_ms
         if is_long_enough and _may_be_ringing(rests, slack_ms):
             return [replace(source, is_usual=True, evidence="they agree with the calls' start and end times")]
@@ -340,6 +343,7 @@ def other_units(sources: Sequence[TalkSource]) -> Iterator[TalkSource]:
 
 def _has_hundredths(source: TalkSource) -> bool:
     """Return whether a column has numbers with two decimals, as minutes usually do and seconds hardly ever."""
+    # The decimals are evidence, so the average call may last up to 80 minutes instead of the usual 20.
     is_believable = source.mean_ms <= 4 * USUAL_MEAN_MS_MAX
     return is_believable and bool(source.column and source.column.mostly(_HUNDREDTHS.fullmatch))
 

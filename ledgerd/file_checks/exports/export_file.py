@@ -175,6 +175,7 @@ class ExportFile(PricedFiles):
     @property
     def number(self) -> int:
         """The file's number, as the router reads it from each row."""
+        # ``export_number`` searches a row's JSON text, so build a minimal row in which the ID follows another member.
         return export_number(_encode({"": "", EXPORT_ID_FIELD: self.export_id}).decode()) or 0
 
     def _choose_columns(self, opened: Mapping[str, CallFile]) -> dict[str, dict[str, str]]:

@@ -1,6 +1,23 @@
 """Numbers the rows of an export that have the same times and numbers, so that each has an identity of its own.
 
 Release 1.3 recorded only some of these rows. Those come first, in its order, so that their records are recognised.
+
+Terms:
+
+- An *export* is a switch's file of calls. Its rows are *similar* if they agree in ``_IDENTITY`` and their leg.
+- A *copy* only repeats an earlier row, its *original*. Any other row is its own original.
+- A row's *occurrence* is the place of its original among similar originals, from 1.
+
+Steps, each of which is a common table expression:
+
+1. ``copies`` finds the first row with the same cells, and marks the rows that release 1.3 dropped.
+2. ``compared`` decides on each row's original.
+3. ``originals`` numbers the similar originals that have the same answer time (``in_1_3``).
+4. ``claimed`` leaves each such number to one row, preferably an answered one. Other rows and dropped ones are new.
+5. ``numbered`` assigns the occurrences, with the new rows last.
+
+Example. Two rows of complete, answered calls are equal in every cell. With a call ID, the second is a copy, and both
+have occurrence 1. With no ID and times in whole seconds, they may be two calls, and have occurrences 1 and 2.
 """
 
 from __future__ import annotations

@@ -358,13 +358,21 @@ class InvoiceColumns:
     # -- amounts, rates and minutes ------------------------------------------------------------------------------------
 
     def _choose_figures(self) -> list[MinutesReading]:
-        """Choose the amount, the rate and the number of calls, and return the possible readings of the minutes."""
+        """Choose the amount, the rate and the number of calls, and return the possible readings of the minutes.
+
+        ``amounts``, ``rates`` and ``readings`` are the candidates for "minutes times rate is the amount". They are
+        collected first, and do not shrink as ``chosen`` is filled, in this order:
+
+        1. ``_find_product`` sets the amount and the rate if some candidates agree. Their reading is ``confirmed``.
+        2. ``_choose`` sets those two if they are still open. It never replaces a choice.
+        3. ``_choose_calls`` takes the number of calls from the remaining columns.
+        """
         # Collect the candidates. A column without a known name is one for every field.
         numeric = [column for column in self._free() if self._is_numeric(column)]
-        claimed = set[int]()
+        named_columns = set[int]()
         for field in ("amount", "rate", "talk", "calls", "prefix"):
-            claimed.update(self._named.get(field, ()))
-        unnamed = [column for column in numeric if column not in claimed and not self._is_counter(column)]
+            named_columns.update(self._named.get(field, ()))
+        unnamed = [column for column in numeric if column not in named_columns and not self._is_counter(column)]
         unnamed = unnamed[-NUMBER_COLUMNS_MAX:]
         named_talks = self._unchosen(self._named.get("talk", ()))
         readings = self._minutes_candidates(named_talks, numeric, unnamed)
@@ -373,10 +381,12 @@ class InvoiceColumns:
         rates = [self.chosen["rate"]] if "rate" in self.chosen else [*named_rates, *unnamed]
 
         # Let arithmetic decide. "Usage" is named like the minutes, but may be the charge for them.
-        usage = [column for column in named_talks if column in numeric and "usage" in self.names[column].lower()]
-        products = amounts if "amount" in self._given else [*amounts, *usage]
+        usage_columns = [
+            column for column in named_talks if column in numeric and "usage" in self.names[column].lower()
+        ]
+        possible_products = amounts if "amount" in self._given else [*amounts, *usage_columns]
         is_rate_switched_off = self._named.get("rate") == []
-        confirmed = self._find_product(products, [] if is_rate_switched_off else rates, readings)
+        confirmed = self._find_product(possible_products, [] if is_rate_switched_off else rates, readings)
 
         # What is still open goes to its likeliest candidate. "Peak cost" is a rate only if it gave the amount.
         self._choose("amount", amounts)
@@ -384,8 +394,8 @@ class InvoiceColumns:
         self._choose("rate", [column for column in clear_rates if column != self.chosen.get("amount")])
         if confirmed is None and "rate" in self.chosen:
             self.rate_factor = self._rate_factors(self.chosen["rate"])[0]
-        counts = [column for column in numeric if confirmed is None or column != confirmed.column]
-        self._choose_calls(counts, unnamed, readings)
+        possible_counts = [column for column in numeric if confirmed is None or column != confirmed.column]
+        self._choose_calls(possible_counts, unnamed, readings)
 
         # Keep the alternatives, for the calls or the user to decide.
         if confirmed:
@@ -439,6 +449,7 @@ class InvoiceColumns:
         to_the_right = [column for column in numeric if column > self.chosen["amount"] and column != minutes.column]
         later = list(filter(self._is_rival_amount, to_the_right))
         fees = [column for column in later if _FEES.search(self.names[column]) and self._grows_with_calls(column)]
+        # ``_add_band_amounts`` runs later, and replaces this list if the amount is that of a time band.
         self.added_amounts = fees[:1]
         self.is_product = True
         self.rival_amounts = [
@@ -616,6 +627,7 @@ class InvoiceColumns:
         amount = self.chosen["amount"]
         if "amount" in self._given or not _TIME_BAND.search(self.names[amount].lower()):
             return
+        # This replaces any column of fees from ``_consider_later_amounts``, even if there is no other band.
         self.added_amounts = [
             column
             for column in self._free()

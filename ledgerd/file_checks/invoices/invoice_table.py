@@ -31,7 +31,8 @@ too, but its words and its whole quantity show that it rents out ten telephone n
 
 Invariants:
 
-- An amount with digits that cannot be read gives an ``UNREADABLE`` line, unless it is a date. It is not dropped.
+- An amount with digits that cannot be read gives an ``UNREADABLE`` line, unless it is a date. But if the amount
+  is a sum of columns and any of them can be read, ``InvoiceColumns.amounts`` skips the unreadable ones.
 - ``_rows``, ``_cells`` and the figures of every column share one index. A line has its row's ``part`` and ``number``.
 - ``read_lines`` stores nothing, because ``LineCheck`` may change ``minutes`` and call it again.
 

@@ -1,4 +1,24 @@
-"""Decides which of our calls an invoice is for: its period, and the time zone of its days."""
+"""Decides which of our calls an invoice is for: its period, and the time zone of its days.
+
+Terms:
+
+- A *stated* period is one that the invoice's text may mean. Its *rank* is higher if the text is clearer about it.
+- A *guess* tells the user what was assumed, and offers alternatives.
+- An *offset* is a time zone in hours ahead of UTC. Its *gap* is how far our totals then are from the invoice's: in
+  calls, and in seconds or, if the invoice has none, in money.
+
+Steps of ``choose_period``:
+
+1. Take the zone that the user gave for the invoice, else the stated one, else that given for the files, else UTC.
+2. Take the user's period. Otherwise choose among the stated ones, by their overlap with our calls and then by rank.
+   If all lines have dates, the period must enclose them. Without a period, all calls count.
+3. If UTC was only assumed, offer other offsets. None is applied until the user chooses it.
+
+Example. An invoice in GBP is for September, and states no zone. Our first call, on 31 August at 23:30 UTC, is left out.
+It would count in UTC+1, which is usual for that currency, so that zone is offered.
+
+Tests: tests/ledgerd/file_checks/invoices/test_billing_period.py, and test_firm_verdicts.py beside it.
+"""
 
 from __future__ import annotations
 
@@ -97,25 +117,36 @@ def _choose_stated(
         """Return the share of the shorter one of this period and that of our calls that is in both."""
         return max(period.overlap(calls) / min(period.end - period.start, calls.end - calls.start), 0)
 
-    stated = [one for one in find_periods(texts, order) if one.rank >= CLEAR_RANK or covered(one.period) > 1 / 2]
+    stated = [
+        mention
+        for mention in find_periods(texts, order)
+        if mention.rank >= CLEAR_RANK or covered(mention.period) > 1 / 2
+    ]
     if all(line.days for line in lines):
         days = Period.of_days(
             min(line.days[0] for line in lines if line.days), max(line.days[1] for line in lines if line.days)
         )
         around = [
-            one
-            for one in stated
-            if one.period.start <= days.start
-            and days.end <= one.period.end
-            and one.period.end - one.period.start < days.end - days.start + timedelta(days=31)
+            mention
+            for mention in stated
+            if mention.period.start <= days.start
+            and days.end <= mention.period.end
+            and mention.period.end - mention.period.start < days.end - days.start + timedelta(days=31)
         ]
         stated = around or [StatedPeriod(days, CLEAR_RANK)]
     # Of two readings of the same dates, 11 to 12 January and 1 November to 1 December, the one of a month wins.
     stated.sort(
-        key=lambda one: (covered(one.period) <= 1 / 2, not covered(one.period), -one.rank, not _is_monthly(one.period))
+        key=lambda mention: (
+            covered(mention.period) <= 1 / 2,
+            not covered(mention.period),
+            -mention.rank,
+            not _is_monthly(mention.period),
+        )
     )
     chosen = stated[0].period if stated else None
-    others = [one.period for one in stated[1:] if covered(one.period) and one.rank >= stated[0].rank - 1]
+    others = [
+        mention.period for mention in stated[1:] if covered(mention.period) and mention.rank >= stated[0].rank - 1
+    ]
     if chosen is None or 0 < covered(chosen) <= 1 / 2:
         others += _busiest_months(hours)
     elif stated[0].rank < CLEAR_RANK:
@@ -171,7 +202,7 @@ def _guess_zone(period: Period, lines: Sequence[InvoiceLine], hours: Sequence[Ho
     moving = [offset for offset in by_distance if is_near and sums(period, offset) != sums(period, 0)]
     usual = [offset for offset in USUAL_OFFSETS_H.get(currency, COMMON_OFFSETS_H) if offset in moving]
     best = min(by_distance if len(invoiced) > 1 else moving or [0], key=gap)
-    is_evident = any(BETTER_FIT_FACTOR * own < in_utc for own, in_utc in zip(gap(best), gap(0), strict=True))
+    is_evident = any(BETTER_FIT_FACTOR * in_best < in_utc for in_best, in_utc in zip(gap(best), gap(0), strict=True))
     offsets = [*([best] if is_evident else []), *sorted(usual, key=gap)[:1]]
     offsets += sorted(usual, key=lambda offset: abs(sums(period, offset)[2] - sums(period, 0)[2]))[-1:]
     alternatives = tuple(
@@ -190,6 +221,6 @@ def _sum_by_days(period: Period, lines: Sequence[InvoiceLine]) -> dict[Period, l
     sums: dict[Period, list[int]] = {}
     for line in lines:
         days = Period.of_days(*line.days) if is_daily and line.days else period
-        own = (line.calls or 0, round(line.seconds or 0), line.amount)
-        sums[days] = list(map(add, sums.get(days, (0, 0, 0)), own))
+        line_sums = (line.calls or 0, round(line.seconds or 0), line.amount)
+        sums[days] = list(map(add, sums.get(days, (0, 0, 0)), line_sums))
     return sums

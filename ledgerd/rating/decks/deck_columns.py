@@ -451,7 +451,8 @@ class DeckColumns:
         # because a minimum is at least as long as the increment, and a column of ones may be a flag.
         columns = list(filter(self._may_have_increments, self._unclaimed(_is_usual_seconds)))
         columns.sort(key=self._total_seconds, reverse=True)
-        # If both fields are missing and there is only one column, it is the increment.
+        # The slice keeps at most one field per column, counting from the end. So if both fields are missing, two
+        # columns are the minimum and the increment, and a single one is the increment.
         chosen = dict(zip(missing[-len(columns) :], columns, strict=False))
         self.candidates |= {field: [column] for field, column in chosen.items()}
         if len(chosen) == 1:
@@ -460,7 +461,7 @@ class DeckColumns:
             self._doubt(column, f"is the billing {field}", other)
 
     def _choose_date(self) -> None:
-        """Take an unnamed column of dates for the effective date if prefixes repeat, or rows announce changes."""
+        """Take an unclaimed column of dates for the effective date if prefixes repeat, or rows announce changes."""
         if not self._is_undecided("valid_from"):
             return
         columns = self._unclaimed(_DATE.fullmatch)

@@ -292,7 +292,14 @@ class PriceListReader:
         return []
 
     def _find_prices_with_next_rate(self) -> list[PriceColumns]:
-        """Return the prices of a deck with both a rate and a next rate, and narrow their candidates; else nothing."""
+        """Return the prices of a deck with both a rate and a next rate, and narrow their candidates; else nothing.
+
+        The result determines what ``next_rate`` means to the other methods:
+
+        - A follow rate: there is one price, and the field stays a candidate. ``_has_first_rate`` tests for this.
+        - A later rate: there are two prices. ``self._prices[-1].is_next`` tests for this.
+        - Nothing, for lack of a date: there is one price, and the field is removed from the candidates.
+        """
         candidates = self._candidates
         current = [column for column in candidates.get("rate", ()) if column not in candidates.get("next_rate", ())]
         if "next_rate" not in candidates or not current:
@@ -410,7 +417,16 @@ class PriceListReader:
         )
 
     def _rows_sql(self, price: PriceColumns, number: int) -> str:
-        """Return the query that makes the rows of ``deck_row`` for one price."""
+        """Return the query that makes the rows of ``deck_row`` for one price.
+
+        Its parts come from several methods, and refer to each other by these SQL names:
+
+        - ``action`` is named in ``cells``. The start and end from ``_validity_sql`` read it.
+        - ``terms`` is the list from ``_terms_sql``. ``_term_sql`` reads its items.
+        - ``unit_rate`` and ``first_unit_rate`` are for the deck's unit of time. The outer query makes them per minute.
+        - ``first`` and ``last`` are the ends of a range, from ``_codes_sql``.
+        - ``prefixes`` lists that range, and comes from the table that ``_expand_ranges`` creates.
+        """
         has_surcharge = self.has_surcharge and price.condition
         surcharge = f" + coalesce({self._amount_sql('surcharge')}, 0)" if has_surcharge else ""
         rate = self._amount_sql(price.rate) + surcharge
@@ -656,7 +672,10 @@ class PriceListReader:
         )
 
     def _has_first_rate(self) -> bool:
-        """Return whether the minimum billed time has another price per minute than the time after it."""
+        """Return whether the minimum billed time has another price per minute than the time after it.
+
+        This covers only a ``next_rate`` that is a follow rate. ``follow_field`` also knows the ``FOLLOW_FIELDS``.
+        """
         return (
             "next_rate" in self._candidates
             and not any(price.is_next for price in self._prices)
@@ -804,7 +823,8 @@ class PriceListReader:
     def _validity_sql(self, price: PriceColumns, number: int) -> tuple[str, str, str]:
         """Return the SQL of a price's action, and of its start and end, which may refer to ``action``.
 
-        A price that does not apply ends at 0.
+        That is the SQL name which ``_rows_sql`` gives to the first result, so it includes the change to ``prior``
+        below. A price that does not apply ends at 0.
         """
         validity = self.validity
         has_two_rates = self._prices[-1].is_next

@@ -183,7 +183,7 @@ def _count_discarded(router: Router, letters: Iterable[QueueEvent]) -> None:
 
 
 def apply_action(router: Router, spools: Sequence[Path], asked: RejectedCallsAction) -> int:
-    """Apply an action to a group, and return its size. Blocks; raises StoreError."""
+    """Apply an action to a group, and return how many calls it affected. Blocks; raises StoreError."""
     if asked.action == "dismiss":
         return router.store.earlier.delivered.copies.dismiss(asked.last_ms, stops_closing=_STOPS_CLOSING[asked.cause])
     count = 0

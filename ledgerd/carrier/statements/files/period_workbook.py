@@ -97,7 +97,7 @@ class _Sheet(NamedTuple):
     columns: Sequence[str]
     rows: Iterable[Sequence[Any]]
     fixed_partners: set[str]
-    """The partners whose rows come from an agreed statement, and not from the current records."""
+    """The partners whose rows are labelled with a statement's basis, and not as ``CURRENT``."""
 
 
 def render_period_workbook(
@@ -105,8 +105,12 @@ def render_period_workbook(
 ) -> bytes:
     """Return a workbook with the statements, charges and differing calls of a period.
 
-    An empty ``partner`` stands for all partners. A closed or agreed period has its balance and calls as they were
-    billed.
+    An empty ``partner`` stands for all partners. The sheets have different sources:
+
+    - Balance shows a partner's statement if that is agreed or has adjustments, and otherwise the current records.
+      Only the rows of an agreed statement are labelled as fixed.
+    - Statement shows the charges by destination as they were closed, if available, and otherwise the current ones.
+    - Differences always shows the current records.
     """
     import xlsxwriter
 
@@ -120,28 +124,32 @@ def render_period_workbook(
         titles.update(booked.titles)
         statement_numbers[name] = read_number(log.journal_of(name), name, booked.review)
     destinations = {review.partner: read_closed_destinations(log, review) for review, _ in statements}
-    closed = {name: charges for name, charges in destinations.items() if charges is not None}
-    agreed = {review.partner for review in reviews if review.state == "agreed"}
+    closed_charges = {name: charges for name, charges in destinations.items() if charges is not None}
+    agreed_partners = {review.partner for review in reviews if review.state == "agreed"}
     # These partners' balances come from their statements, because the current calls may not add up to the payment.
-    stated = {review.partner: review for review in reviews if review.partner in agreed or _has_own_adjustments(review)}
+    balance_statements = {
+        review.partner: review
+        for review in reviews
+        if review.partner in agreed_partners or _has_own_adjustments(review)
+    }
 
     balance_rows = list[Sequence[Any]]()
     statement_rows = list[Sequence[Any]]()
-    for name in sorted({*stated, *(balance.partner for balance in balances)}):
-        if name in stated:
-            balance_rows += _stated_balance_rows(stated[name])
+    for name in sorted({*balance_statements, *(balance.partner for balance in balances)}):
+        if name in balance_statements:
+            balance_rows += _stated_balance_rows(balance_statements[name])
         else:
             for balance in balances:
                 if balance.partner == name:
                     balance_rows += _balance_rows(balance)
-        if name in closed:
-            statement_rows += _closed_statement_rows(name, closed[name])
+        if name in closed_charges:
+            statement_rows += _closed_statement_rows(name, closed_charges[name])
         else:
             statement_rows += _statement_rows(tables, name, days)
     calls = read_differences(tables, days, partner, CallQuery(order="largest", most=CALLS_MAX))
     sheets = (
-        _Sheet("Balance", BALANCE, balance_rows, fixed_partners=agreed),
-        _Sheet("Statement", STATEMENT, statement_rows, fixed_partners=set(closed)),
+        _Sheet("Balance", BALANCE, balance_rows, fixed_partners=agreed_partners),
+        _Sheet("Statement", STATEMENT, statement_rows, fixed_partners=set(closed_charges)),
         _Sheet("Differences", CALLS, map(_call_row, calls.differences), fixed_partners=set()),
     )
 
@@ -155,7 +163,7 @@ def render_period_workbook(
             book.worksheets()[0].set_column(text_column, text_column, width=50)
             write_sheet(book, "Signatures", SIGNATURES, _with_titles(SIGNATURES, _signature_rows(statements), titles))
         for sheet in sheets:
-            basis_by_partner = dict.fromkeys(agreed, CURRENT_AFTER_CLOSING)
+            basis_by_partner = dict.fromkeys(agreed_partners, CURRENT_AFTER_CLOSING)
             basis_by_partner |= dict.fromkeys(sheet.fixed_partners, log.form.basis)
             rows = sheet.rows if log.form.has_partner_records else _without_partner_cells(sheet.columns, sheet.rows)
             rows = _with_cell(sheet.columns, rows, basis_by_partner, CURRENT)

@@ -274,7 +274,7 @@ def _prefixes_of(digits: str, rates: TariffRates) -> list[str]:
 def _find_rates(call: _Call, candidates: Sequence[Sequence[Rate]], rates: TariffRates) -> list[_RoundedRate]:
     """Return the rates that give a call its price.
 
-    The database keeps neither the caller nor the answer time. So this returns every condition that has the call's
+    A ``_Call`` has neither the caller nor the answer time. So this returns every condition that has the call's
     price, and tries the changes that may have taken effect while it rang.
     """
     if matches := _find_rates_at(call.start_ms, call, candidates, rates):

@@ -3,6 +3,19 @@
 A call that is no longer held is held again, with the CDR from its record. It then waits only for its new partner, whose
 agent records it once, however often it is passed on.
 
+Terms:
+
+- A *trunk* identifies the partner at one *side* of a call, incoming or outgoing. A *loop* has one partner at both.
+- A call is *held* while the router stores its CDR, the switch's report of it. Its ``sent`` names the partners whose
+  chains have it, and ``waits_for`` those to which it cannot be delivered yet.
+- A call's *fate* is ``passed_on``, or the reason why it is not, such as ``erased`` or ``too_old``.
+
+``NewPartners.pass_on`` finds the CDR among the held calls, or recovers it from the record. It routes the call by the
+current trunks, decides its fate, and adds it to ``held`` or ``recovered``. It stores nothing itself.
+
+Example. A call from customer A to supplier C is no longer held when A's trunk is reassigned to B. The call is recovered
+with A and C in ``sent`` and B in ``waits_for``, so only B gets a new record.
+
 Source: docs/settle/balances.md, "Correct your trunks".
 """
 
@@ -112,7 +125,7 @@ class NewPartners:
         stored = decode_routes(self._vault_of(withdrawn).routes_of([key]).get(key, ""))
         # The call keeps its leg, by which a chain recognises the record of its other side.
         leg = stored[0].leg if stored else None
-        route = route._replace(routes=tuple(replace(each, leg=leg) for each in route.routes))
+        route = route._replace(routes=tuple(replace(leg_route, leg=leg) for leg_route in route.routes))
         passage = self._find_passage(withdrawn, call, route, stored)
         if not is_preview and held is not None and passage.fate in {"passed_on", "no_partner"}:
             self._release_held(held, route, passage.partner, records)
@@ -122,7 +135,7 @@ class NewPartners:
 
     def _is_recorded(self, withdrawn: WithdrawnCall, fields: Mapping[str, bytes], call: SourceCall) -> bool:
         """Return whether a call has the times, parties and identifiers of a record."""
-        own = private_fields(call, self.agent.profile.region)
+        call_fields = private_fields(call, self.agent.profile.region)
         has_times = (call.setup_ms, talk_seconds(call)) == (withdrawn.setup_ms, -(-withdrawn.talk_ms // 1000))
         # A trunk may have given a party another prefix or country, but not other last digits.
         recorded = {name: value.decode("utf-8", "surrogatepass") for name, value in fields.items()}
@@ -131,7 +144,7 @@ class NewPartners:
             spellings += [call.outgoing.caller, call.outgoing.callee]
         endings = {dial_string(text)[-DIGITS_MIN:] for text in spellings}
         return has_times and all(
-            own[name] == value or (name in {"caller", "callee"} and value[-DIGITS_MIN:] in endings - {""})
+            call_fields[name] == value or (name in {"caller", "callee"} and value[-DIGITS_MIN:] in endings - {""})
             for name, value in recorded.items()
         )
 
@@ -140,7 +153,7 @@ class NewPartners:
     ) -> Passage:
         table = self.router.table
         former = self.release.partner
-        ends = next((each for each in stored if each.partner == former), CallRoute(former)).ends
+        ends = next((leg_route for leg_route in stored if leg_route.partner == former), CallRoute(former)).ends
         if withdrawn.direction and withdrawn.direction not in ends:
             # The direction was corrected after the route was stored.
             ends = {withdrawn.direction}
@@ -157,7 +170,7 @@ class NewPartners:
 
     def _release_held(self, held: RoutedCall, route: Route, new: str, records: Sequence[AccountSide]) -> None:
         former = self.release.partner
-        routes = tuple(each for each in held.routes if each.partner != former)
+        routes = tuple(leg_route for leg_route in held.routes if leg_route.partner != former)
         if first_half := _half_of_loop(route, new, records):
             held.routes = first_half
             held.sent = held.sent | {new, former}
@@ -171,7 +184,11 @@ class NewPartners:
         self, call: SourceCall, documents: Documents, route: Route, new: str, records: Sequence[AccountSide]
     ) -> None:
         # The call's other side is in an account already, or moves by itself.
-        partners = {self.release.partner, *(each.partner for each in route.routes), *(side.partner for side in records)}
+        partners = {
+            self.release.partner,
+            *(leg_route.partner for leg_route in route.routes),
+            *(side.partner for side in records),
+        }
         sent = frozenset(partners - {new})
         if first_half := _half_of_loop(route, new, records):
             sent |= {new}
@@ -198,4 +215,6 @@ def _half_of_loop(route: Route, partner: str, records: Sequence[AccountSide]) ->
     had = [side.direction for side in records if side.partner == partner]
     if not route.matched.is_loop or len(had) != 1:
         return ()
-    return tuple(each for each, direction in zip(route.routes, route.directions, strict=True) if direction in had)
+    return tuple(
+        leg_route for leg_route, direction in zip(route.routes, route.directions, strict=True) if direction in had
+    )
