@@ -75,6 +75,7 @@ CI_TESTS = (
     "tests/integration/service/test_whole_way.py::test_every_call_of_a_history_is_signed_for_once",
     "tests/integration/carrier/statements/test_every_amount.py",
     "tests/integration/carrier/statements/test_closing_job.py",
+    "tests/integration/legs/test_repricing.py::test_a_closing_waits_for_a_deck_and_then_closes_every_account",
     "tests/integration/carrier/books/service/test_books.py",
     # Passphrases, tokens and TLS.
     "tests/integration/keys/test_protected_carrier.py",
@@ -84,6 +85,7 @@ CI_TESTS = (
     "tests/integration/audit/test_verify_node.py",
     "tests/integration/audit/test_month_only.py",
     "tests/integration/carrier/audit/test_audited_balances.py",
+    "tests/integration/carrier/audit/test_slow_backup.py",
     # The main pages.
     "tests/browser/test_explorer.py",
     "tests/browser/chain/test_energy.py",

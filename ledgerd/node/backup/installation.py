@@ -62,6 +62,7 @@ class Installation:
 
     def __init__(self, directories: Sequence[Path]) -> None:
         """Search the directories. Raises ConfigError, OSError."""
+        self._directories = directories
         self.roots = list[Path]()
         self.nodes = list[Path]()
         self.agents = list[Path]()
@@ -128,6 +129,14 @@ class Installation:
             else:
                 missing.append(name)
         return missing
+
+    def search_again(self) -> Installation:
+        """Return the present contents, unless a service has been added or removed. Raises ConfigError, OSError."""
+        present = Installation(self._directories)
+        return present if present._services() == self._services() else self
+
+    def _services(self) -> tuple[list[Path], ...]:
+        return self.roots, self.nodes, self.agents, self.settlements
 
     def name_of(self, directory: Path) -> PurePosixPath | None:
         """Return the name of a directory in the backup; None if it was not searched."""

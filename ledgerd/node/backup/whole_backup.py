@@ -44,6 +44,8 @@ def write_whole_backup(
         name = f"{found.name_of(folder)}/{SETTLEMENT_DATABASE}"
         with _unchanged_if_damaged(writer, folder / SETTLEMENT_DATABASE, name), copy_database(folder) as copy:
             _copy_file(writer, copy, name)
+    # A large database takes long. If the books have grown meanwhile, the chain anchors lines that were not read.
+    found = found.search_again()
     skipped = set[Path | None]()
     for directory in (*found.agents, *found.nodes):
         is_whole = with_chain or _has_no_peer(directory)
