@@ -115,7 +115,7 @@ def add_open_points(subject: SubjectRecords, result: VerificationResult) -> None
     if search.national:
         result.open.append(
             f"vault: {format_count(search.national, 'record')} with this number in national form, which may be of "
-            f"another country; set the platform's region, and {REPEAT_SHRED_HINT}"
+            f"another country; set the platform's region in agent.toml, and {REPEAT_SHRED_HINT}"
         )
     if search.unreadable:
         result.open.append(f"vault: {format_count(search.unreadable, 'damaged record')} could not be searched")
