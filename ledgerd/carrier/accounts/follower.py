@@ -8,6 +8,7 @@ from __future__ import annotations
 import threading
 import time
 from abc import ABC, abstractmethod
+from collections import Counter
 from collections.abc import Collection, Generator, Iterable, Sequence
 from contextlib import AbstractContextManager, closing, nullcontext, suppress
 from dataclasses import dataclass, field
@@ -161,10 +162,17 @@ class AccountFollower(ABC):
         """A number that grows whenever calls, agreements or messages have changed."""
         return self._terms_reads + self._closings_read + self.tables.change_count
 
-    @property
-    def terms_change_count(self) -> int:
-        """The number of agreements, decks and corrections that have been read."""
-        return sum(len(terms.changes) for terms in self._agreed.terms)
+    def count_terms_changes(self) -> Counter[str]:
+        """Return the number of agreements, decks and corrections that have been read, by partner."""
+        return Counter(terms.partner for terms in self._agreed.terms for _ in terms.changes)
+
+    def has_unread_steps(self) -> bool:
+        """Return whether an own account may have a deck that ``is_repricing`` does not show yet. Any thread can ask."""
+        # If the account's files are damaged, reading it reports that.
+        with suppress(LedgerError):
+            revisions = self._account_log.revisions()
+            return bool(revisions) and (revisions != self._revisions or self._is_stale)
+        return False
 
     @property
     def message_version(self) -> int:
@@ -291,19 +299,21 @@ class AccountFollower(ABC):
     def _note_new_steps(self) -> None:
         """Have the terms read again if an account has a step that is not on the chain, other than a closing."""
         before = self._revisions
-        self._revisions = self._account_log.revisions()
-        for partner in before.keys() | self._revisions.keys():
-            if before.get(partner) == self._revisions.get(partner):
+        revisions = self._account_log.revisions()
+        for partner in before.keys() | revisions.keys():
+            if before.get(partner) == revisions.get(partner):
                 continue
-            if self._read_closings(partner, before.get(partner, 0)):
+            if self._read_closings(partner, before.get(partner, 0), revisions.get(partner, 0)):
                 self._closings_read += 1
                 self._closer.note_messages()
             else:
                 self._is_stale = True
+        # Last, so that ``has_unread_steps`` holds without a break until the terms are read.
+        self._revisions = revisions
 
-    def _read_closings(self, partner: str, known_steps: int) -> bool:
+    def _read_closings(self, partner: str, known_steps: int, steps: int) -> bool:
         """Read the new steps of an account; return False unless they are all closings, which change no terms."""
-        if not 0 < known_steps < self._revisions.get(partner, 0):
+        if not 0 < known_steps < steps:
             return False
         try:
             journal = self._account_log.journal_of(partner)

@@ -12,7 +12,7 @@ import pytest
 from ledgerd.carrier.trunks.service.moves import comparison, completion, misrouted_calls, recorded_sides, trunk_check
 from ledgerd.carrier.trunks.service.moves.call_filter import CallFilter
 from tests.integration.legs import test_late_trunk_changes
-from tests.integration.legs.kit import DAY, amounts_of, make_calls
+from tests.integration.legs.kit import ADDRESSES, DAY, amounts_of, deck, make_calls
 from tests.integration.legs.test_late_trunk_changes import CALLS, OAK, misrouted, open_items, replace, tasks
 from tests.integration.service.whole_way_kit import RefusedError
 
@@ -84,6 +84,7 @@ def compare_only_on_request(alpha, monkeypatch):
 def test_the_comparison_shows_its_progress_everywhere_and_continues_after_a_restart(alpha, read, monkeypatch):
     def percent_in(text):
         assert "not reached" not in text
+        assert "correction reroute" not in text
         (percent,) = re.findall(r"still being compared with the changed trunks \((\d+)% done\)", " ".join(text.split()))
         return int(percent)
 
@@ -106,6 +107,55 @@ def test_the_comparison_shows_its_progress_everywhere_and_continues_after_a_rest
         alpha.advance(10)
         assert read == {"beta": len(calls)}
         assert tasks(alpha) == misrouted(calls, "beta", "oak")
+
+
+def change_rates(alpha, partner):
+    rates = {"44": 11, "447": 23}
+    alpha.request("POST", f"/v1/partners/{partner}/rates", {"prices": deck(rates), "first_day": str(DAY)})
+    alpha.wait_until_idle()
+    return {partner: rates}
+
+
+def preview(alpha):
+    return alpha.request("POST", "/v1/books/closing", {"last_day": str(DAY), "is_preview": True})
+
+
+def test_a_deck_leaves_calls_without_differences_compared_even_if_they_were_erased_since(alpha, read):
+    alpha.deliver(CALLS, "live")
+    declare(alpha, "oak", "oak", "incoming", address=[ADDRESSES["beta"]], tech_prefix="99#")
+    assert tasks(alpha) == {}
+    assert read["beta"]
+    read.clear()
+    alpha.command("erase", CALLS[0].called, "--reason", "On request")
+    rates = change_rates(alpha, "beta")
+    assert tasks(alpha) == {}
+    assert alpha.close_day("beta") == amounts_of(CALLS, rates)
+    assert not read
+
+
+def test_only_the_decks_of_their_two_partners_value_misrouted_calls_again(alpha, read):
+    alpha.deliver(CALLS, "live")
+    replace(alpha, partner="oak")
+    expected = tasks(alpha)
+    read.clear()
+    change_rates(alpha, "gamma")
+    assert tasks(alpha) == expected
+    assert not read
+    for partner in ("beta", "oak"):
+        expected["misrouted", partner] = len(CALLS), amounts_of(CALLS, change_rates(alpha, partner))[partner]
+        assert tasks(alpha) == expected
+
+
+def test_the_preview_counts_moving_calls_once_and_is_clear_right_after_their_correction(alpha):
+    alpha.deliver(CALLS[:3], "live")
+    replace(alpha, partner="oak")
+    alpha.deliver(CALLS[3:], "live")
+    causes = [cause for cause in preview(alpha)["causes"] if cause["stops_closing"]]
+    assert [(cause["periods"][0]["partner"], cause["calls"]) for cause in causes] == [("beta", 3), ("oak", 3)]
+    alpha.correct("beta", "reroute")
+    report = preview(alpha)
+    assert report["problems"] == []
+    assert [period["state"] for period in report["periods"] if period["partner"] == "oak"] == ["ready"]
 
 
 def list_findings(alpha):

@@ -9,6 +9,7 @@ import pytest
 
 from ledger.errors import StoreError
 from ledgerd.carrier.accounts import repricing
+from ledgerd.carrier.accounts.follower import AccountFollower
 from ledgerd.carrier.billing.legs import partner_records
 from tests.integration.legs.kit import CENTS_A_MINUTE, DAY, Carrier, amounts_of, deck, make_calls
 from tests.integration.service.virtual_kit import virtual_carrier
@@ -88,7 +89,7 @@ def test_other_accounts_take_calls_and_close_while_a_deck_is_half_applied(billed
     assert close_each_day(billed, "beta") == [amounts_of(calls[day], RATES)["beta"] for day in DAYS]
 
 
-def start_slow_deck(alpha, monkeypatch, commit_s):
+def start_slow_deck(alpha, monkeypatch, commit_s, *, is_noticed=True):
     """Upload a deck that takes some seconds for each day; return the list of the times at which commits begin."""
 
     def replace_slowly(*arguments):
@@ -100,7 +101,7 @@ def start_slow_deck(alpha, monkeypatch, commit_s):
     monkeypatch.setattr(repricing, "STEP_RECORDS", 1)
     monkeypatch.setattr(repricing.Repricer, "_replace_legs", replace_slowly)
     upload_deck(alpha, DAYS[0])
-    until(lambda: commits_s)
+    until(lambda: commits_s or not is_noticed)
     return commits_s
 
 
@@ -113,10 +114,15 @@ def test_another_account_closes_between_the_long_commits_of_a_deck(billed, monke
     assert len(commits_s) < len(DAYS)
 
 
-def test_a_closing_waits_for_a_deck_and_then_closes_every_account(billed, monkeypatch):
+@pytest.mark.parametrize("is_noticed", [True, False])
+def test_a_closing_waits_for_a_deck_and_then_closes_every_account(billed, monkeypatch, is_noticed):
     path = "/v1/books/closing-job"
-    start_slow_deck(billed, monkeypatch, 25)
-    billed.request("POST", path, {"last_day": str(DAY)})
+    with monkeypatch.context() as paused:
+        if not is_noticed:
+            paused.setattr(AccountFollower, "catch_up", lambda _: None)
+        start_slow_deck(billed, monkeypatch, 25, is_noticed=is_noticed)
+        billed.request("POST", path, {"last_day": str(DAY)})
+        billed.advance(1)
     until(lambda: billed.request("GET", path)["job"]["is_awaiting_rates"])
     billed.advance(90)
     report = until(lambda: billed.request("GET", path)["job"]["report"])

@@ -32,6 +32,7 @@ _AS_CAUSE: Final = {
     "unpriced": ("Some calls with {partner} have no rate", "Add the missing rates"),
 }
 """The text and the remedy of the obstacles whose own text differs between periods."""
+_TO_MOVE_IN: Final = "Calls that have yet to be moved in from the account in which they were recorded"
 
 
 class AffectedPeriod(msgspec.Struct, frozen=True):
@@ -130,7 +131,7 @@ class CauseCollector:
             rf"(up to |an estimated )?{re.escape(str(item.size))}( with {item.partner}\b)?", "calls", item.text
         )
         has_size = text != item.text
-        text = text[0].upper() + text[1:]
+        text = _TO_MOVE_IN if _is_to_move_in(first) else text[0].upper() + text[1:]
         remedy = item.remedy
         if first.question is not None:
             days = format_days(finding.from_ms // DAY_MS for finding in found.findings)
@@ -158,7 +159,14 @@ def _calls_of(finding: Finding) -> Finding:
     return finding._replace(question=None) if finding.question else finding._replace(until_ms=0)
 
 
+def _is_to_move_in(finding: Finding) -> bool:
+    return finding.kind == "misrouted" and not finding.is_in_account
+
+
 def _id_of(finding: Finding) -> str:
+    if _is_to_move_in(finding):
+        # The account that has these calls reports them too, so a common cause would count them twice.
+        return question_id(_TO_MOVE_IN)
     if finding.question is not None:
         return question_id(finding.question.summary or finding.question.id, finding.stops_closing)
     partner = "" if finding.kind in _WITH_ONE_REMEDY else finding.partner

@@ -121,6 +121,7 @@ class _Job:
             with disk_errors(marker):
                 await asyncio.to_thread(replace_file, marker, self._last_day.isoformat().encode())
             await self._wait_for_chains(service)
+            await self._wait_for_new_steps(service)
             await self._wait_for_rates(service)
             self._report = await close_periods(service, ClosingRequest(self._last_day), self._actor, self._run)
         except LedgerError as error:
@@ -143,6 +144,16 @@ class _Job:
             with suppress(TimeoutError):
                 async with asyncio.timeout(START_WAIT_S):
                     await poll_until(have_started, START_POLL_S)
+
+    async def _wait_for_new_steps(self, service: CarrierService) -> None:
+        """Wait until the followers know of every uploaded deck. The report names any account that stays behind."""
+        followers = [runner.settlement.follower for runner in self._list_runners(service)]
+        with suppress(TimeoutError):
+            async with asyncio.timeout(START_WAIT_S):
+                for follower in filter(None, followers):
+                    while await asyncio.to_thread(follower.has_unread_steps):
+                        follower.tables.awaited.set()
+                        await asyncio.sleep(START_POLL_S)
 
     async def _wait_for_rates(self, service: CarrierService) -> None:
         """Wait for backdated decks. One of their commits can take longer than a period waits for the latest calls."""

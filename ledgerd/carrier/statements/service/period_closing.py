@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.http.routes import Content, Route
-from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.carrier.account_pages.closing_attempts import ClosingAttempt
 from ledgerd.carrier.account_pages.page_requests import BalanceRequest, RequestErrorDetails, WebPageRequest
 from ledgerd.carrier.account_pages.page_service import PageService
@@ -50,6 +50,9 @@ _EXPECTED_KINDS: Final = frozenset({"waiting", "number_format", "dead_letters"})
 """The open items whose calls should still reach their partner's account."""
 REVIEWS_MAX: Final = 6
 """A review waits only as long as a page would for the accounts to catch up. After a closing, they may need longer."""
+ARRIVAL_WAIT_MS: Final = 3_000
+"""How long to wait for calls that are on their way, as held calls are for a moment after the trunks change."""
+ARRIVAL_POLL_S: Final = 0.5
 
 
 class ClosingRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -266,8 +269,16 @@ def _list_obstacles(review: StatementReview, *, is_awaiting_partner: bool) -> li
 async def _read_expected_calls(service: CarrierService, request: ClosingRequest) -> list[OpenItem]:
     """Return the calls up to the last day that the accounts still lack. No account lists a period of only these."""
     end_ms = ((request.last_day - EPOCH).days + 1) * DAY_MS
-    items = (await reconcile(service, Scope(request.partner))).items
-    return [item for item in items if item.kind in _EXPECTED_KINDS and item.first_ms < end_ms]
+    # The periods wait for moving calls, so a report that did not would list those that have since arrived.
+    await service.move_gate.wait()
+    deadline_ms = steady_ms() + ARRIVAL_WAIT_MS
+    while True:
+        is_last_try = steady_ms() >= deadline_ms
+        items = (await reconcile(service, Scope(request.partner))).items
+        expected = [item for item in items if item.kind in _EXPECTED_KINDS and item.first_ms < end_ms]
+        if is_last_try or not any(item.kind == "waiting" and item.partner for item in expected):
+            return expected
+        await asyncio.sleep(ARRIVAL_POLL_S)
 
 
 async def post_closing(request: web.Request) -> ClosingReport:

@@ -25,6 +25,7 @@ continues with the other three, even after a restart. If a late call then arrive
 are compared again.
 
 Invariant: a result is used only while the trunks, the records around its slot and the rates that it used are unchanged.
+So a deck outdates only the slots in which calls of its own partner had to be valued.
 An outdated result is not deleted: after a restart, it may be valid again as soon as all chains run.
 
 Tests: tests/integration/legs/test_new_trunks.py and tests/integration/legs/test_late_trunk_changes.py.
@@ -91,9 +92,9 @@ class _Basis(NamedTuple):
 class _Survey:
     """The present state of the slots in a scope, over all chains."""
 
-    def __init__(self, resent: Mapping[int, int], terms_version: int) -> None:
-        self.terms_version = terms_version
-        """How often the billing terms, which include the rates, have changed on all chains together."""
+    def __init__(self, resent: Mapping[int, int], terms_versions: Counter[str]) -> None:
+        self._terms_versions = terms_versions
+        """How often each partner's billing terms, which include the rates, have changed."""
         self.wanted = set[int]()
         """The slots that a change may concern."""
         self.records = Counter[int]()
@@ -101,26 +102,41 @@ class _Survey:
         self.selected = Counter[int]()
         """The number of records in each slot that have to be compared."""
         self._checksums = defaultdict[int, int](int)
+        self._summaries = defaultdict[int, list[SlotSummary]](list)
         self._resent = resent
         """The number of calls that were received again, by day."""
 
     def add(self, summary: SlotSummary) -> None:
         """Add one chain's records of a slot. The order of the chains does not matter."""
         self._checksums[summary.slot_ms] ^= summary.checksum
+        self._summaries[summary.slot_ms].append(summary)
         self.records[summary.slot_ms] += summary.records
         self.selected[summary.slot_ms] += summary.selected
 
     def inputs_of(self, slot_ms: int, totals: Mapping[Difference, Total]) -> tuple[int, ...]:
-        """Return a value that changes whenever the result of a slot may."""
+        """Return a value that changes whenever the result of a slot may, other than by prices and rates."""
         # A CDR that is sent again may fill a gap in the vault, which changes no account.
         resent_calls = self._resent[slot_ms // DAY_MS] if _lacks_cdrs(totals) else 0
         checksums = (self._checksums[slot_ms + step_ms] for step_ms in _NEIGHBOURS_MS)
         return *checksums, self.selected[slot_ms], resent_calls
 
+    def price_checksums_of(self, slot_ms: int, partners: Collection[str]) -> dict[str, int]:
+        """Return the checksum of each partner's recorded prices in a slot."""
+        checksums = dict.fromkeys(partners, 0)
+        for summary in self._summaries[slot_ms]:
+            for partner in partners:
+                checksums[partner] ^= summary.price_checksums.get(partner, 0)
+        return checksums
+
+    def terms_versions_of(self, partners: Collection[str]) -> dict[str, int]:
+        """Return how often each partner's terms have changed."""
+        return {partner: self._terms_versions[partner] for partner in partners}
+
     def confirms(self, slot_ms: int, result: SlotResult) -> bool:
         """Return whether an earlier result still holds."""
-        has_present_rates = result.terms_version in {None, self.terms_version}
-        return has_present_rates and result.inputs == self.inputs_of(slot_ms, result.totals)
+        has_present_rates = result.terms_versions == self.terms_versions_of(result.terms_versions)
+        has_present_prices = result.price_checksums == self.price_checksums_of(slot_ms, result.price_checksums)
+        return has_present_rates and has_present_prices and result.inputs == self.inputs_of(slot_ms, result.totals)
 
 
 class Comparison:
@@ -197,15 +213,16 @@ class Comparison:
         return SlotResult(
             inputs=survey.inputs_of(slot_ms, totals),
             totals=totals,
-            terms_version=survey.terms_version if slot.has_used_rates else None,
+            price_checksums=survey.price_checksums_of(slot_ms, slot.priced_partners),
+            terms_versions=survey.terms_versions_of(slot.quoted_partners),
             is_lasting=not (slot.has_unreadable_rates or _lacks_cdrs(totals)),
         )
 
     def _survey(self, router: Router, runners: Mapping[str, ChainRunner], scope: Period) -> _Survey:
         """Read the present state of a scope's slots from all chains."""
         followers = filter(None, (runner.settlement.follower for runner in runners.values()))
-        terms_version = sum(follower.terms_change_count for follower in followers)
-        survey = _Survey(_count_resent(router, runners, scope.from_ms), terms_version)
+        terms_versions = sum((follower.count_terms_changes() for follower in followers), Counter[str]())
+        survey = _Survey(_count_resent(router, runners, scope.from_ms), terms_versions)
         # Include the slots on either side, whose calls may pair with those in the scope.
         span_ms = scope.from_ms - QUARTER_HOUR_MS, scope.until_ms + QUARTER_HOUR_MS
         for name, runner in runners.items():

@@ -165,6 +165,10 @@ class SlotComparison:
         self._sides = sides
         self.has_unreadable_rates = False
         """Whether ``compare`` had to do without the prices of some calls."""
+        self.priced_partners = set[str]()
+        """The partners whose recorded prices ``compare`` has used."""
+        self.quoted_partners = set[str]()
+        """The partners whose rates ``compare`` has used."""
 
         self._by_call = defaultdict[CallKey, list[RecordedSide]](list)
         """The records that were made from each CDR."""
@@ -181,11 +185,6 @@ class SlotComparison:
         """The sides that partners lack, until they are priced."""
         self._renumbered: list[tuple[RecordedSide, TrunkChange, QuotedCall]] = []
         """The records that would only get another number, until they are priced with it."""
-
-    @property
-    def has_used_rates(self) -> bool:
-        """Whether the result of ``compare`` may change with a deck that changes no recorded price."""
-        return bool(self._lacking or self._renumbered)
 
     def compare(self, changes: Sequence[TrunkChange], calls: CallFilter) -> dict[Difference, Total]:
         """Return the differences that the changes may have caused. ``changes`` has the earliest first."""
@@ -259,7 +258,7 @@ class SlotComparison:
     def _count_wrong(self, kind: _Kind, side: RecordedSide, change: TrunkChange, *, stops_closing: bool) -> None:
         """Count a record that its account has wrongly, at its recorded price."""
         difference = _difference(kind, side.partner, side, change, is_lacking=False)
-        self._count(difference._replace(stops_closing=stops_closing), side.seconds, _price_of(side))
+        self._count(difference._replace(stops_closing=stops_closing), side.seconds, self._price_of(side))
 
     def _has_moved_out(self, side: RecordedSide) -> bool:
         """Return whether a record was withdrawn because of its trunk, and not by a user."""
@@ -313,7 +312,7 @@ class SlotComparison:
         change = next((change for change in changes if change.trunks is None), None)
         if change and record.cdr and self._unknown_sides.may_lack_side(side, record.cdr, record.matched):
             difference = _difference("unbilled_side", side.partner, side, change, is_lacking=True)
-            self._count(difference._replace(is_unknown_side=True), side.seconds, _price_of(side))
+            self._count(difference._replace(is_unknown_side=True), side.seconds, self._price_of(side))
 
     def _change_of(self, trunks: Sequence[MatchedTrunk], changes: Sequence[TrunkChange]) -> TrunkChange | None:
         """Return the latest change by which any of the given trunks may have gained calls; None if there is none."""
@@ -468,11 +467,16 @@ class SlotComparison:
         """Count the records whose new number has another price, or none."""
         quotes = self._quote([call for _, _, call in self._renumbered])
         for (side, change, _), quote in zip(self._renumbered, quotes, strict=True):
-            if quote is None or Quote(quote.units, quote.currency) != _price_of(side):
+            if quote is None or Quote(quote.units, quote.currency) != self._price_of(side):
                 self._count_wrong("misrouted", side, change, stops_closing=True)
+
+    def _price_of(self, side: RecordedSide) -> Quote | None:
+        self.priced_partners.add(side.partner)
+        return None if side.price is None else Quote(int(side.price * _UNITS), side.currency or "")
 
     def _quote(self, calls: Sequence[QuotedCall]) -> Sequence[Quote | None]:
         """Return the price of each call by its partner's rates, or no prices if rates cannot be read."""
+        self.quoted_partners.update(call.partner for call in calls)
         # An account reports its own damaged rates.
         with suppress(LedgerError):
             return quote_calls(self._service, calls)
@@ -490,10 +494,6 @@ def _seconds_around(time_ms: int, reach_ms: int) -> range:
 def _recorded_seconds(side: RecordedSide) -> int:
     """Return a record's duration before any correction, rounded up to whole seconds."""
     return (side.talk_ms + 999) // 1000
-
-
-def _price_of(side: RecordedSide) -> Quote | None:
-    return None if side.price is None else Quote(int(side.price * _UNITS), side.currency or "")
 
 
 def _find_trunk_with_same_rates(record: _Record) -> MatchedTrunk | None:

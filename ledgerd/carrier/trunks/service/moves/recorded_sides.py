@@ -57,7 +57,7 @@ _DAY_SIZES: Final = f"SELECT start_ms // {DAY_MS}, count(*) FROM {{answered}} GR
 _SUMMARIES: Final = f"""WITH calls AS (
         SELECT start_ms // {DAY_MS} AS day, setup_ms // {QUARTER_HOUR_MS} * {QUARTER_HOUR_MS} AS slot_ms,
             string_agg(concat_ws(' ', partner, coalesce(direction, ''), hex(trunk)), ',') AS ends, count(*) AS records,
-            bit_xor(hash(partner, place, start_ms, seconds, direction, trunk, product, price)) AS checksum
+            bit_xor(hash(partner, place, start_ms, seconds, direction, trunk, product)) AS checksum
         FROM {{answered}} GROUP BY day, setup_ms, talk_ms, call_id, if(call_id IS NULL, place, '')
     ), alike AS (
         SELECT day, ends, slot_ms, bit_xor(checksum) AS checksum, sum(records)::BIGINT AS records
@@ -65,6 +65,9 @@ _SUMMARIES: Final = f"""WITH calls AS (
     )
     SELECT day, ends, list((slot_ms, checksum, records)) FROM alike GROUP BY ALL"""  # noqa: S608 - a constant
 """For each day and each combination of trunks, the slots that have such calls."""
+_PRICES: Final = f"""SELECT start_ms // {DAY_MS}, setup_ms // {QUARTER_HOUR_MS} * {QUARTER_HOUR_MS}, partner,
+        bit_xor(hash(place, price, currency))
+    FROM {{answered}} GROUP BY ALL"""  # noqa: S608 - a constant
 
 
 class SlotSummary(msgspec.Struct):
@@ -72,6 +75,9 @@ class SlotSummary(msgspec.Struct):
 
     slot_ms: int
     checksum: int = 0
+    """Covers no prices, because few results depend on them."""
+    price_checksums: dict[str, int] = {}
+    """By partner."""
     records: int = 0
     selected: int = 0
     """The number of records whose calls may have used a changed trunk."""
@@ -168,6 +174,9 @@ class SlotSummaries:
                     if self._calls.selects(ends, slot_ms):
                         summary.selected += records
                         summary.partners |= partners
+            for day, slot_ms, partner, checksum in _query(runner, _PRICES, _span_of(batch)):
+                summary = self._by_day.setdefault(day, {}).setdefault(slot_ms, SlotSummary(slot_ms))
+                summary.price_checksums[intern(partner)] = checksum
 
 
 def _span_of(days: range) -> dict[str, int]:

@@ -26,8 +26,10 @@ class SlotResult(NamedTuple):
     inputs: tuple[int, ...]
     """A summary of the records that ``totals`` was computed from. The result is outdated once this changes."""
     totals: dict[Difference, Total]
-    terms_version: int | None
-    """How often the terms had changed when ``totals`` was computed; None if it does not depend on the rates."""
+    price_checksums: dict[str, int]
+    """For each partner whose recorded prices were used, their checksum."""
+    terms_versions: dict[str, int]
+    """For each partner whose rates were used, how often its terms had changed."""
     is_lasting: bool = True
     """False if it rests on missing CDRs or unreadable rates, which a restore may bring back before the next start."""
 
@@ -38,7 +40,8 @@ class _Row(NamedTuple):
     inputs: tuple[int, ...]
     totals: list[tuple[dict[str, Any], Total]]
     """The fields of each difference, with the position of its change in place of the change."""
-    terms_version: int | None
+    price_checksums: dict[str, int]
+    terms_versions: dict[str, int]
 
 
 class SlotResults:
@@ -80,11 +83,11 @@ class SlotResults:
             (difference._asdict() | {"change": self._changes.index(difference.change)}, total)
             for difference, total in result.totals.items()
         ]
-        return msgspec.json.encode(_Row(result.inputs, totals, result.terms_version))
+        return msgspec.json.encode(_Row(result.inputs, totals, result.price_checksums, result.terms_versions))
 
     def _decode(self, encoded: bytes) -> SlotResult:
         row = msgspec.json.decode(encoded, type=_Row)
         totals = {
             Difference(**fields)._replace(change=self._changes[fields["change"]]): total for fields, total in row.totals
         }
-        return SlotResult(row.inputs, totals, row.terms_version)
+        return SlotResult(row.inputs, totals, row.price_checksums, row.terms_versions)

@@ -144,7 +144,7 @@ def _comparisons_of(service: CarrierService) -> _Comparisons:
 async def find_misrouted(
     service: CarrierService, known: Sequence[Finding], period: Period, *, is_statement: bool
 ) -> list[Finding]:
-    """Return the calls that need a decision, notices for those whose trunk was removed, and any unfinished comparison.
+    """Return the calls that need a decision and those whose trunk was removed, or else the unfinished comparison.
 
     known: the other open items, which may already explain why an account lacks a call.
     period: the calls that are asked about.
@@ -159,10 +159,10 @@ async def find_misrouted(
         advice = Advice(text, "Retry in a few minutes", "ledgerctl doctor")
         return [waiting._replace(advice=advice, percent_done=0)] if is_statement else []
 
-    findings = list(_without_explained(result.undecided, known))
     if not result.is_complete:
-        findings.append(waiting._replace(percent_done=result.percent_done))
-    return findings
+        # Partial findings would advise a correction for only some of the days.
+        return [waiting._replace(percent_done=result.percent_done)]
+    return list(_without_explained(result.undecided, known))
 
 
 def _without_explained(doubts: Sequence[_Doubt], known: Sequence[Finding]) -> Iterator[Finding]:
