@@ -64,7 +64,7 @@ from ledgerd.carrier.routed_calls.manifests import Manifest
 from ledgerd.carrier.routed_calls.quotes import PriceCalls, without_rates
 from ledgerd.carrier.routed_calls.recent_deliveries import RecentDeliveries
 from ledgerd.carrier.routed_calls.router_tables import create_tables_in
-from ledgerd.carrier.routed_calls.table import HOLD_MS, RoutingTable
+from ledgerd.carrier.routed_calls.table import HOLD_MS, Destination, RoutingTable
 from ledgerd.carrier.router.chain_inlets import ChainInlet, Committer, groups_to_spool
 from ledgerd.carrier.router.forgotten_calls import mark_forgotten
 from ledgerd.carrier.router.held_review import HeldReview
@@ -191,6 +191,7 @@ class Router(SpoolService):
         self.before_step: Callable[[], Awaitable[None]] | None = None
 
         self._review = HeldReview(self.store.held)
+        self._last_destinations: dict[str, Destination] = {}
         self._position = self._spool.cursor
         """The position in the spool up to which documents are routed and committed."""
         end_row = self.store.manifests.stored_end_row
@@ -430,7 +431,15 @@ class Router(SpoolService):
             fingerprint_keys=self.store.earlier.delivered.keys,
         )
         repeats = RepeatFinder(self.store.earlier, self.table, chains, time_ms)
-        return SortedCalls(table=self.table, now_ms=time_ms, numbers=self.numbers, preparer=preparer, repeats=repeats)
+        self._last_destinations.update(self.table.destinations)
+        return SortedCalls(
+            table=self.table,
+            now_ms=time_ms,
+            numbers=self.numbers,
+            preparer=preparer,
+            repeats=repeats,
+            last_destinations=self._last_destinations,
+        )
 
     def _sort(self, step: SortedCalls) -> _StepEnd:
         """Decide where the next new and held calls go, and note that durably."""

@@ -5,7 +5,7 @@ Source: docs/operate/service.md, "Where a call goes".
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -18,7 +18,7 @@ from ledgerd.carrier.routed_calls.held_calls import RoutedCall
 from ledgerd.carrier.routed_calls.manifests import RowCount, RowFate, RowSource, count_rows
 from ledgerd.carrier.routed_calls.open_sides import NUMBER_FORMAT
 from ledgerd.carrier.routed_calls.quotes import PriceCalls
-from ledgerd.carrier.routed_calls.table import Delivery, Route, RoutingTable
+from ledgerd.carrier.routed_calls.table import Delivery, Destination, Route, RoutingTable
 from ledgerd.carrier.router.preparation import Preparer, WorkerResult
 from ledgerd.intake.agent.building.pending_documents import NewDocument, PendingDocument
 from ledgerd.intake.agent.building.routed_sides import BatchReceipt
@@ -50,6 +50,8 @@ class SortedCalls:
     numbers: NumberReader
     preparer: Preparer
     repeats: RepeatFinder
+    last_destinations: Mapping[str, Destination]
+    """The latest destination of each partner, even if its chain takes no calls at present."""
     calls: list[RoutedCall] = field(default_factory=list)
     """Those that are new, and the held ones that change."""
     deliveries: dict[str, list[tuple[RoutedCall, Delivery]]] = field(default_factory=dict)
@@ -161,7 +163,9 @@ class SortedCalls:
         route = read.route
         if verdict.open_sides:
             # A number matters once the partner's account can take the call.
-            due = {partner for delivery in route.deliveries for partner in delivery.partners} - routed.repeated_for
+            due = {partner for delivery in route.deliveries for partner in delivery.partners}
+            due.update(partner for partner in route.waits_for if self._is_only_paused(partner, read.call.setup_ms))
+            due -= routed.repeated_for
             routed.open_sides = [
                 side for side in verdict.open_sides if side.problem != NUMBER_FORMAT or side.partner in due
             ]
@@ -179,6 +183,11 @@ class SortedCalls:
             else:
                 self.deliveries.setdefault(delivery.chain, []).append((routed, delivery))
         return route.deliveries
+
+    def _is_only_paused(self, partner: str, setup_ms: int) -> bool:
+        """Return whether an account covers a call, but its chain pauses, as it does after each change of the trunks."""
+        last = self.last_destinations.get(partner)
+        return partner not in self.table.destinations and last is not None and last.covers(setup_ms)
 
     def reject_call(self, routed: RoutedCall, reason: str) -> None:
         """Make the documents of a new or held call dead letters."""

@@ -158,6 +158,17 @@ def test_the_preview_counts_moving_calls_once_and_is_clear_right_after_their_cor
     assert [period["state"] for period in report["periods"] if period["partner"] == "oak"] == ["ready"]
 
 
+def test_a_number_in_doubt_stays_a_decision_while_a_new_trunk_takes_effect(alpha):
+    for name in ADDRESSES:
+        replace(alpha, name, number_format="")
+    alpha.post_cdrs([CALLS[0]._replace(called="02071838750").cdr()])
+    alpha.wait_until_idle()
+    alpha.command("trunks", "add", "oak", "incoming:src_trunk=OAK")
+    for _ in range(5):
+        assert set(tasks(alpha)) == {("number_format", partner) for partner in ADDRESSES}
+        alpha.advance(0.3)
+
+
 def list_findings(alpha):
     by_partner = [open_items(alpha, partner) for partner in PARTNERS]
     return [*by_partner, alpha.request("GET", "/v1/reconciliation")["items"]]

@@ -51,7 +51,7 @@ _EXPECTED_KINDS: Final = frozenset({"waiting", "number_format", "dead_letters"})
 REVIEWS_MAX: Final = 6
 """A review waits only as long as a page would for the accounts to catch up. After a closing, they may need longer."""
 ARRIVAL_WAIT_MS: Final = 3_000
-"""How long to wait for calls that are on their way, as held calls are for a moment after the trunks change."""
+"""How long to wait for calls that are on their way, such as held calls that a new trunk has released."""
 ARRIVAL_POLL_S: Final = 0.5
 
 
