@@ -17,6 +17,7 @@ import msgspec
 from harness.reference_carrier.partners import make_partners
 from harness.reference_carrier.traffic import Call, Traffic
 
+from benchmarks.carrier_pair import until
 from benchmarks.months import CLOSING_DELAY_MS, FIRST_CALL_MS, FIRST_WEEK, MONTH_STARTS, MonthsService, midnight_ms
 from benchmarks.processes import peak_bytes
 from benchmarks.scale import scaled
@@ -82,6 +83,8 @@ class _Recorder(MonthsService):
         # The clock must not be behind the blocks of an interrupted batch.
         self.advance_clock(_sending_time_ms(progress.batches) + HOUR_MS)
         with self.started():
+            # The counts are final once the rest of an interrupted batch has left the spool.
+            until(lambda: not self.api.get("/v1/chains")["oldest_call_age_ms"])
             self.settle()
             counts = self.api.get("/v1/chains")["calls"]
             self._cdrs = counts["delivered"] + counts["repeated"]
