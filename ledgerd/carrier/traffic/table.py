@@ -17,7 +17,6 @@ from functools import cache, cached_property
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any, Final
-from zlib import crc32
 
 from ledger.errors import StoreError
 from ledger.storage.durable_files import disk_errors
@@ -28,7 +27,7 @@ from ledgerd.carrier.billing.legs.call_database import BLOCK_BYTES
 from ledgerd.carrier.billing.legs.damaged_database import first_line, is_damage
 from ledgerd.carrier.traffic.instances import MEMORY_MIB, Workspace, connect
 from ledgerd.carrier.traffic.leg_reader import LegReader, Sources
-from ledgerd.carrier.traffic.legs import ATTEMPTS, NO_CALLS
+from ledgerd.carrier.traffic.legs import NO_CALLS
 from ledgerd.carrier.traffic.spellings import Spellings
 from ledgerd.carrier.traffic.sums import SUM_TABLES, UNSUMMED, current_sql, losses_sql, moves_sql, summing_sql
 
@@ -49,8 +48,8 @@ CREATE TABLE loss_sums AS {losses_sql(NO_CALLS, 0)};
 CREATE TABLE moved_sums AS {moves_sql(NO_CALLS)};
 {"".join(f"CREATE TABLE {name} AS {summing_sql(name, NO_CALLS, 'false', 0)};" for name in reversed(SUM_TABLES))}
 """
-_FORMAT: Final = crc32((_SCHEMA + ATTEMPTS).encode())
-"""Changes with the meaning of any column, so that a new release sums the legs again."""
+_FORMAT: Final = 3_208_188_527
+"""Raise it with the meaning of any column. A new release then sums all legs again, which can take hours."""
 
 
 class TrafficTable:
