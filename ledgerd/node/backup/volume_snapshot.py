@@ -118,7 +118,8 @@ class VolumeSnapshot:
         with (self.root / name).open("rb", buffering=0) as source, (target / name).open("xb") as copy:
             os.fchmod(copy.fileno(), 0o600)
             # Within one btrfs, XFS or ZFS, this shares the blocks. Between file systems, it may fail.
-            with suppress(OSError):
+            # A Python that was built for an old C library, such as conda-forge's, lacks the function.
+            with suppress(OSError, AttributeError):
                 while size := os.copy_file_range(source.fileno(), copy.fileno(), COPIED_BYTES):
                     counter.add(size)
             shutil.copyfileobj(counter.watch(source), copy)
