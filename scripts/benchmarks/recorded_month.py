@@ -87,7 +87,7 @@ class _Recorder(MonthsService):
             until(lambda: not self.api.get("/v1/chains")["oldest_call_age_ms"])
             self.settle()
             counts = self.api.get("/v1/chains")["calls"]
-            self._cdrs = counts["delivered"] + counts["repeated"]
+            self._cdrs = counts["delivered"] + counts["repeated"] + counts["waiting"]
             self._counted_s = self.cpu_s()
             for batch in range(progress.batches, BATCHES):
                 # They are drawn while the service records the previous batch.
