@@ -6,8 +6,12 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.engine_output import MessageVerdict
-from ledger.errors import ProgramTooOld
+from ledger.errors import ProgramTooOld, StoreDamaged, UnusableTransaction
+from ledger.state.record_index import RecordsOnBranch
+from ledger.state.transition import BodyBuilder
+from ledger.transaction import Kind
 from ledgerd.node.simulator.rule_change import add_codecs
+from ledgerd.node.simulator.sim_chain import producer_key
 from tests.consensus.bench_kit import time_of
 from tests.consensus.test_rule_changes import OLD, Chain
 
@@ -42,3 +46,25 @@ def test_invalid_certificate_does_not_stop_an_old_program():
     old.rule_changes.unsupported.check_certificate(replace(certificate, parts=misattributed))
     with pytest.raises(ProgramTooOld):
         old.rule_changes.unsupported.check_certificate(certificate)
+
+
+@pytest.mark.parametrize("order", [1, -1], ids=["decision first", "records first"])
+def test_decision_shares_its_block_with_no_transaction(order):
+    """A block with a decision has nothing else, so that no transaction is checked by two sets of rules."""
+    chain = Chain()
+    world, engine = chain.world, chain.engines[0]
+    decision = world.make_governance_transaction(0, Kind.AMEND, chain.amendment, now_ms=time_of(0), key=producer_key(0))
+    records = world.pack(1, add_codecs(world.make_transaction(1, [7], now_ms=time_of(0))), time_of(0))
+    first, second = [engine.pending.pool.get(chain.hand_in(raw)) for raw in (decision, records)][::order]
+    builder = BodyBuilder(
+        engine.head.chain.state, 1, time_of(1), RecordsOnBranch(engine.index, []), engine.pending.read_items
+    )
+    builder.add(first)
+    with pytest.raises(UnusableTransaction, match="the only transaction in its block"):
+        builder.add(second)
+
+
+def test_missing_transaction_is_reported_as_damage():
+    """If the store lacks a transaction whose records are needed again, the node reports damage and does not guess."""
+    with pytest.raises(StoreDamaged, match="missing from the store"):
+        Chain().engines[0].pending.read_items(bytes(32))

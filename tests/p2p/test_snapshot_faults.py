@@ -7,12 +7,14 @@ from msgspec.structs import replace
 
 from consensus import snapshot
 from consensus.rows import FINAL_CERTIFICATE, read_final_point
-from consensus.snapshot_reader import Section
+from consensus.snapshot_reader import Section, why_no_snapshot
 from consensus.voting_set_proof import VotingProof
 from ledger.codec import decode, encode
+from ledger.state_entries import RetentionEntry
 from ledger.storage.store import KeySpace, space_range
 from p2p import limits
 from p2p.messages import GetPart, GetSnapshot, Row, SnapshotPart
+from tests.ledger.ledger_samples import STATE
 from tests.p2p.snapshot_kit import Lie, Net, governed_rows, store_of
 
 FIRST = b"bravo" * 4
@@ -140,3 +142,27 @@ def test_peer_with_a_damaged_store_declines_and_is_not_banned():
     join(net)
     assert {type(request) for request in net.sent[FIRST]} == {GetSnapshot}
     assert net.banned == {}
+
+
+def test_proof_without_a_change_of_the_voting_set_is_rejected():
+    """A valid proof of finality cannot be passed off as a further change of the voting set."""
+    proofs = []
+
+    def append_final_proof(request, answer):
+        if isinstance(request, GetSnapshot):
+            proofs.append(answer.proof)
+        elif request.section is Section.SET_CHANGES:
+            key = (len(answer.rows) + 1).to_bytes(8)
+            return replace(answer, rows=[*answer.rows, Row(key, encode(proofs[-1]))])
+        return answer
+
+    net = network(FIRST, SECOND)
+    net.lies[FIRST] = append_final_proof
+    join(net)
+    assert "does not show a voting set change" in net.banned[FIRST]
+
+
+def test_no_snapshot_until_the_digests_cover_every_day_that_matters():
+    """After the upgrade to protocol version 2, a snapshot could not prove the record keys of earlier days."""
+    assert "in 3 days" in why_no_snapshot(STATE.changed({("horizon",): RetentionEntry(10, 13, 1)}))
+    assert why_no_snapshot(STATE.changed({("horizon",): RetentionEntry(13, 13, 1)})) == ""
