@@ -148,7 +148,7 @@ async def _send_export(request: web.Request, kind: Literal["calls", "proof"], co
                     again = msgspec.structs.replace(asked, task_id=path.name, wait_s=wait_s)
                     reply = await _ask_service(request_page, again)
     except (LedgerError, OSError) as error:
-        get_log("api").warning("download interrupted", partner=asked.partner, error=str(error))
+        get_log("api").warning("statement download interrupted", partner=asked.partner, error=str(error))
         # Otherwise the problem document would be appended to the file.
         if response.prepared and request.transport is not None:
             request.transport.abort()
