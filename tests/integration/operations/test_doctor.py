@@ -215,13 +215,14 @@ def test_doctor_passes_a_healthy_network_and_reports_a_stopped_node(tmp_path: Pa
                 if status == 0:
                     break
             assert (status, not_well(findings)) == (0, set())
-            # Nothing is archived here, or handed on to Kafka, and no proxy tells of calls. There is no standby,
+            # Nothing is archived, backfilled or sent to Kafka here, and no proxy reports calls. There is no standby,
             # no TLS and no carrier's directory.
             assert {each["check"] for each in findings} == set(CHECKS) - {
                 "certificate",
                 "keys",
                 "mail",
                 "archive",
+                "backfill",
                 "billing",
                 "books",
                 "token",

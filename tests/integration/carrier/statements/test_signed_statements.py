@@ -111,9 +111,9 @@ def test_a_disk_that_fills_during_a_download_leaves_no_file_on_either_side(issue
     monkeypatch.setattr(page_service, "write_proven_statement", fill_disk)
     with capture_logs() as logs, pytest.raises(AssertionError, match="the response was incomplete"):
         issued.alpha.command("statement", "export", "beta", kit.DAYS[1], target)
-    assert ["the disk is full" in entry["error"] for entry in logs if entry["event"] == "download interrupted"] == [
-        True
-    ]
+    assert [
+        "the disk is full" in entry["error"] for entry in logs if entry["event"] == "statement download interrupted"
+    ] == [True]
     assert not target.exists()
     wait_until("the service has deleted its file", lambda: not exports())
 
