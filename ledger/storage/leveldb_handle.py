@@ -22,7 +22,7 @@ else:
 from ledger.errors import StoreDamaged, StoreError, StoreFull
 from ledger.storage.data_directory import write_format
 from ledger.storage.durable_files import DISK_FULL_HINT, FULL, sync_directory
-from ledger.storage.leveldb_log_repair import cut_unfinished_write
+from ledger.storage.leveldb_log_repair import cut_unfinished_write, find_log_with_hidden_writes
 from ledger.storage.segments import REPAIR
 from ledger.storage.store import StoreView
 
@@ -194,6 +194,10 @@ def open_database(path: Path, *, create: bool) -> Any:
 
     If a power cut left an incomplete last write, this write is removed from the log.
     """
+    # This comes first, because LevelDB deletes a log once it has opened it.
+    with contextlib.suppress(OSError):  # LevelDB reports a log that cannot be read.
+        if damaged_log := find_log_with_hidden_writes(path):
+            raise StoreDamaged("LevelDB's log has zeros before a complete write", where=str(damaged_log), hint=REPAIR)
     try:
         return _open(path, create=create)
     except StoreDamaged:

@@ -65,6 +65,31 @@ def has_zeroed_page(db: Path) -> bool:
     return end is None or _lacks_page(data, end)
 
 
+def find_log_with_hidden_writes(db: Path) -> Path | None:
+    """Return a log that has zeros in place of a fragment's header, and a complete write after them.
+
+    LevelDB takes such a header for unused space, and skips the rest of the block without reporting an error.
+    """
+    for log in sorted(db.glob("*.log")):
+        data = log.read_bytes()
+        # Checksums are too slow in Python to compute them at every start.
+        if _has_zeroed_header(data) and _end_of_whole_writes(data) is None:
+            return log
+    return None
+
+
+def _has_zeroed_header(data: bytes) -> bool:
+    for block_start in range(0, len(data), BLOCK_BYTES):
+        block_end = min(block_start + BLOCK_BYTES, len(data))
+        offset = block_start
+        while offset + _HEADER.size <= block_end:
+            _, length, kind = _HEADER.unpack_from(data, offset)
+            if length == 0 and kind == 0:
+                return True
+            offset += _HEADER.size + length
+    return False
+
+
 def _end_of_whole_writes(data: bytes) -> int | None:
     """Return where the last complete write in a log ends; None if the log is damaged before this write."""
     end = 0

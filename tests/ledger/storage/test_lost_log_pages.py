@@ -32,10 +32,10 @@ def read_values(directory: Path) -> list[bytes]:
         return [value for _, value in store.scan(*space_range(KeySpace.STATE))]
 
 
-def lose_page(log: Path, offset: int) -> None:
+def lose_page(log: Path, offset: int, size: int = PAGE_BYTES) -> None:
     with log.open("r+b") as file:
         file.seek(offset)
-        file.write(bytes(PAGE_BYTES))
+        file.write(bytes(size))
 
 
 @pytest.mark.parametrize("offset", PAGE_OFFSETS)
@@ -63,6 +63,29 @@ def test_lost_page_before_a_complete_write_is_damage(tmp_path, values, offset):
     with pytest.raises(StoreDamaged):
         read_values(tmp_path)
     assert damaged == log.read_bytes()
+
+
+@pytest.mark.parametrize("zeros", [7, 512, PAGE_BYTES])
+@pytest.mark.parametrize("number", [1, 20, 61, 62, 63, 80])
+def test_zeros_from_the_start_of_an_earlier_write_are_damage(tmp_path, number, zeros):
+    """Zeros that replace a header never make the store open without acknowledged writes, in any block of the log."""
+    values = [SHORT * 100] * 100
+    start = write_values(tmp_path / "trial", values[:number]).stat().st_size
+    log = write_values(tmp_path / "store", values)
+    lose_page(log, start, zeros)
+    damaged = log.read_bytes()
+
+    with pytest.raises(StoreDamaged):
+        read_values(tmp_path / "store")
+    assert damaged == log.read_bytes()
+
+
+@pytest.mark.parametrize("last", [SHORT * 2_000, LONG], ids=["one block", "three blocks"])
+def test_store_opens_without_a_last_write_that_lacks_its_header(tmp_path, last):
+    """If a power cut leaves the page in which the last write begins as it was, all earlier writes are kept."""
+    start = write_values(tmp_path / "trial", [SHORT]).stat().st_size
+    lose_page(write_values(tmp_path / "store", [SHORT, last]), start, PAGE_BYTES - start)
+    assert read_values(tmp_path / "store") == [SHORT]
 
 
 def test_stored_zeros_are_not_a_lost_page(tmp_path):
