@@ -1,16 +1,20 @@
 """Two carriers upgrade in turn while calls arrive, and settle before, between and after the upgrades."""
 
 import json
+import os
+import re
 import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 
 import pytest
-from harness.earlier_releases import RELEASES, python_of
+from harness.earlier_releases import LATEST_RELEASE, RELEASES, python_of
 from harness.warm_start import run_program, start_speaking
 
+from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.standby.link import read_primary_link
 from ledgerd.rating.periods import format_day
 from tests.carrier_kit import CLOCK_VARIABLES, free_addresses
 from tests.integration.carrier.settling_kit import (
@@ -30,7 +34,7 @@ from tests.integration.release_kit import warm_programs
 from tests.schema_kit import check_schemas
 from tests.service_kit import Served
 from tests.unpacking import install_release, unpack_commit
-from tests.waiting import WAIT_S
+from tests.waiting import WAIT_S, wait_until
 
 AGREED, SENT_BY_NEW, SENT_BY_OLD, DISPUTED, HELD, BUSY = range(TODAY - 7, TODAY - 1)
 CURRENCIES = {"1.6.0": "EUR", "1.5.0": "EUR", "1.4.0": "EUR", "1.2.0": "KWD", "1.1.0": "EUR"}
@@ -60,10 +64,19 @@ class UpgradingParty(Party):
             self.service = self._running.enter_context(self._serving())
 
     def upgrade(self):
+        self.change_release(None)
+
+    def change_release(self, programs):
         self.stop()
-        self.programs = None
+        self.programs = programs
         self.start()
         self.wait_until_running(self.partner)
+
+    def move_to(self, service):
+        self.service = service
+        self.carrier = service.carrier
+        for environment in (self.environment, self._as_earlier["environment"]):
+            environment["LEDGERD_HOME"] = str(self.carrier.path)
 
     def _run(self, program, arguments, stdin=""):
         if self.programs is None:
@@ -95,6 +108,54 @@ class UpgradingParty(Party):
                 assert process.wait(WAIT_S) == 0, log.read_text()[-3000:]
             finally:
                 process.kill()
+
+
+class Standby:
+    """A carrier's second machine, which is set up with the release of the first."""
+
+    def __init__(self, primary, stack):
+        self.home = primary.carrier.path.with_name(f"{primary.name}-standby")
+        self.log = self.home.with_suffix(".log")
+        self._programs = primary.programs
+        self._running = stack.enter_context(ExitStack())
+        self.run("standby", "join", re.search(r"standby join (\S+)", primary.run("ledgerctl", "standby", "invite"))[1])
+        self._start()
+
+    def run(self, *arguments):
+        done = run_program(PROGRAMS["ledgerctl"], *arguments, timeout=2 * WAIT_S, **self._launch_options())
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    def change_release(self, programs):
+        self.process.terminate()
+        assert self.process.wait(WAIT_S) == 0, self.log.read_text()
+        self._running.close()
+        self._programs = programs
+        self._start()
+
+    def wait_for_update(self):
+        asked_ms = now_ms()
+        wait_until(self.log.read_text, lambda: read_primary_link(self.home).copied_ms > asked_ms)
+
+    def take_over(self, party):
+        """Promote this machine, which then stands for the carrier."""
+        assert "Nothing was lost" in self.run("standby", "promote")
+        assert party.service.process.wait(WAIT_S) == 0
+        assert self.process.stdout.readline(), self.log.read_text()
+        party.move_to(Served(Carrier.open(self.home), self.process, self.log))
+
+    def _start(self):
+        errors = self._running.enter_context(self.log.open("ab"))
+        process = start_speaking("ledgerd.cli.ledgerd", "serve", log=errors, **self._launch_options())
+        self.process = self._running.enter_context(process)
+        self._running.callback(process.kill)
+        self.wait_for_update()
+
+    def _launch_options(self):
+        home = {"LEDGERD_HOME": str(self.home)}
+        if self._programs is None:
+            return {"environment": os.environ | home}
+        return {"source": self._programs, "environment": CLOCK_VARIABLES | home}
 
 
 @pytest.fixture(params=list(CURRENCIES))
@@ -211,3 +272,36 @@ def test_held_calls_a_dispute_and_balances_survive_upgrades_under_load(parties, 
     alpha.stop()
     release = request.node.callspec.params["parties"]
     assert check_schemas(alpha.carrier.path, release) >= {"vault", "calls-shared", "call-keys", "catalogue"}
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("parties", [LATEST_RELEASE], indirect=True)
+def test_carriers_with_standbys_upgrade_and_one_returns_without_a_backup(parties):
+    """A standby follows through upgrades and a rollback, and takes over with every call and each signed balance."""
+    alpha, beta = parties
+    earlier = beta.programs
+    settled = [Call(AGREED, 100), Call(AGREED, 11, "beta")]
+    with ExitStack() as stack:
+        standbys = {party: Standby(party, stack) for party in parties}
+        for party in parties:
+            party.send(settled)
+        with arriving_calls(parties) as calls:
+            for party, standby in standbys.items():
+                standby.change_release(None)
+                party.upgrade()
+                standby.wait_for_update()
+            wait_for_calls(parties, (AGREED, AGREED), len(settled))
+            agreed = agree_on_balance(alpha, beta, [AGREED])
+            assert cents_from_alpha(agreed["payments"]) == owed_by_alpha(settled)
+
+            beta.change_release(earlier)
+            standbys[beta].change_release(earlier)
+            for party, standby in standbys.items():
+                standby.take_over(party)
+
+        wait_for_calls(parties, (BUSY, BUSY), len(calls))
+        assert settle(beta, alpha, BUSY) == owed_by_alpha(calls)
+        for party in parties:
+            kept = party.run("ledger-settle", "balance", "show", party.partner, format_day(AGREED), "--json")
+            assert json.loads(kept)["digest"] == agreed["digest"]
+            assert party.service.get(f"/chains/{party.partner}/v1/evidence")["evidence"] == []

@@ -4,36 +4,29 @@ from __future__ import annotations
 
 import shutil
 import subprocess
-from contextlib import closing
 
-import msgspec
 import pytest
 from chaoslab.machines import Machine
 from harness.earlier_releases import RELEASES
 from harness.local_processes import stop_all
 from harness.warm_start import run_program
 
-from ledger.storage.leveldb import LevelStore
-from ledger.storage.store import WriteBatch
-from ledger.util.time_units import DAY_MS
-from ledgerd.base.runtime.keyfile import read_key
-from ledgerd.setup.cluster import make_cluster
-from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from tests.integration.cluster.kit import damage_tables, restart
-from tests.integration.cluster_kit import Feeder, get, wall_ms
+from tests.integration.cluster.old_chain_kit import (
+    FILES,
+    RECORDS,
+    archived,
+    audit,
+    has_history,
+    make_old_chain,
+    start,
+    stop,
+)
+from tests.integration.cluster_kit import get
 from tests.integration.fault_kit import events
 from tests.integration.release_kit import warm_release
-from tests.ledgerd.audit.chains import Cluster as Engines
 from tests.unpacking import install_release
 from tests.waiting import wait_until
-
-SLOT_MS = 500
-AGE_DAYS = 10
-BLOCKS_BY_DAY = {0: 1_030, 7: 1_030, 9: 40}
-"""The first archive file is ten days old, and the second three."""
-FILES = ["000000000001-000000001023.archive", "000000001024-000000002047.archive"]
-RECORDS = 3
-"""In each transaction."""
 
 
 @pytest.fixture(scope="module")
@@ -50,67 +43,10 @@ def earlier(program):
 @pytest.fixture
 def chain(tmp_path):
     """Return the producer and two observers of a chain, not yet running, and the ids of its transactions."""
-    cluster = make_cluster(
-        tmp_path / "net",
-        ["alpha", "beta", "gamma"],
-        genesis_time_ms=wall_ms() - AGE_DAYS * DAY_MS,
-        parameters=msgspec.structs.replace(DEFAULT_PARAMETERS, slot_ms=SLOT_MS, heartbeat_slots=2),
-        observers=["beta", "gamma"],
-    )
-    tx_ids = seal_old_blocks(cluster)
+    cluster, tx_ids = make_old_chain(tmp_path / "net", ["alpha"], observers=["beta", "gamma"])
     nodes = [Machine(place) for place in cluster.nodes]
     yield cluster, nodes, tx_ids
     stop_all(nodes)
-
-
-def seal_old_blocks(cluster):
-    place, tx_ids = cluster.nodes[0], []
-    engines = Engines(msgspec.structs.replace(cluster.genesis, members=[]), [])
-    engines.genesis = cluster.genesis
-    with closing(LevelStore(place.data)) as store:
-        peer = engines.add(store, key=read_key(place.home / "node.pem", is_dev=False))
-        for day, blocks in BLOCKS_BY_DAY.items():
-            engines.slot = day * DAY_MS // SLOT_MS
-            feeder = Feeder(cluster, seed=day, start_ms=engines.now_ms - DAY_MS)
-            for number in range(blocks):
-                if number % 100 == 0:
-                    tx_id, raw = feeder.make(RECORDS, now_ms=engines.now_ms)
-                    store.write(WriteBatch(bodies=[(tx_id, raw)]))
-                    peer.engine.add_transaction(peer.engine.check_transaction(raw))
-                    tx_ids.append(tx_id.hex())
-                engines.step()
-                engines.slot += 1
-    return tx_ids
-
-
-def start(node, release=None, **options):
-    node.release = release
-    lines = [line for line in node.place.config.read_text().splitlines() if line.split(" ")[0] not in options]
-    node.place.config.write_text("\n".join([*(f'{name} = "{value}"' for name, value in options.items()), *lines]))
-    node.start()
-    node.wait_ready()
-
-
-def stop(node):
-    node.terminate()
-    assert node.wait_stopped() == 0
-
-
-def has_history(node, tx_ids):
-    """Return whether every receipt is there, and a search finds every record."""
-    found = get(node, "/v1/records?limit=1000") or {"records": []}
-    has_records = sorted(record["tx_id"] for record in found["records"]) == sorted(tx_ids * RECORDS)
-    return has_records and all(get(node, f"/v1/records/{tx_id}/0/receipt") for tx_id in tx_ids)
-
-
-def archived(folder):
-    return sorted(path.name for path in folder.glob("*.archive"))
-
-
-def audit(command, source, cluster):
-    done = run_program("ledgerd.cli.verify.verify", command, source, "--genesis", cluster.genesis_file)
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert "snapshot" not in done.stdout
 
 
 def test_a_node_backfills_from_release_1_6_which_then_joins_from_it_and_uses_its_store(chain, program, earlier):
