@@ -157,13 +157,14 @@ class SnapshotReceiver:
                 self.wanted = None
 
     def _receive_row(self, key: bytes, value: bytes, *, is_whole: bool) -> None:
+        assert self.wanted is not None
         if self._partial_row is not None:
             # [REJECT] What follows the beginning of a row is more of it
             if key != self._partial_row[0]:
                 raise InvalidProof("a snapshot row is incomplete", where="snapshot.rows", expected=self._partial_row[0])
             value = self._partial_row[1] + value
-        # [REJECT] Rows ascend
-        elif key < self._step[1] or (self._last_key and key <= self._last_key):
+        # [REJECT] Rows ascend from the requested key. The peer cannot know which later days are stored already.
+        elif key < self.wanted.start or (self._last_key and key <= self._last_key):
             raise InvalidProof("the rows are out of order", where="snapshot.rows", actual=key)
         # [REJECT] None is larger than any can be
         if len(value) > VALUE_BYTES_MAX:

@@ -2,20 +2,32 @@
 
 from __future__ import annotations
 
+from itertools import count
+
 import pytest
 from msgspec.structs import replace
 
 from consensus import snapshot
-from consensus.rows import FINAL_CERTIFICATE, read_final_point
+from consensus.rows import (
+    FINAL_CERTIFICATE,
+    HISTORY_LEAVES,
+    SET_CHANGE_PREFIX,
+    history_root_key,
+    read_final_point,
+)
 from consensus.snapshot_reader import Section, why_no_snapshot
+from consensus.snapshot_records import read_complete_days
 from consensus.voting_set_proof import VotingProof
+from ledger import merkle
 from ledger.codec import decode, encode
 from ledger.state_entries import RetentionEntry
-from ledger.storage.store import KeySpace, space_range
-from p2p import limits
+from ledger.storage.store import KeySpace, WriteBatch, height_key, space_range
+from ledger.util.time_units import DAY_MS
+from p2p import limits, snapshot_server
 from p2p.messages import GetPart, GetSnapshot, Row, SnapshotPart
 from tests.ledger.ledger_samples import STATE
-from tests.p2p.snapshot_kit import Lie, Net, governed_rows, store_of
+from tests.ledgerd.audit.chains import FIVE, Cluster, govern, make_genesis, make_raw
+from tests.p2p.snapshot_kit import GENESIS, Lie, Net, governed_rows, store_of
 
 FIRST = b"bravo" * 4
 """The peer that is asked first."""
@@ -166,3 +178,101 @@ def test_no_snapshot_until_the_digests_cover_every_day_that_matters():
     """After the upgrade to protocol version 2, a snapshot could not prove the record keys of earlier days."""
     assert "in 3 days" in why_no_snapshot(STATE.changed({("horizon",): RetentionEntry(10, 13, 1)}))
     assert why_no_snapshot(STATE.changed({("horizon",): RetentionEntry(13, 13, 1)})) == ""
+
+
+def test_voting_set_changes_after_the_snapshot_are_rejected():
+    """Each change may have a valid proof, but they must end with the voting set of the snapshot's block."""
+    later_changes = {key: value for key, value in governed_rows().items() if key.startswith(SET_CHANGE_PREFIX)}
+    net = Net({FIRST: store_of(governed_rows(20) | later_changes)})
+    net.connect()
+    assert not net.run(50)
+    assert "changes do not match its chain state" in net.banned[FIRST]
+
+
+def test_snapshot_that_cannot_prove_its_record_keys_is_rejected(monkeypatch):
+    """The receiver checks for itself that the chain's state has digests of the record keys."""
+    monkeypatch.setattr(snapshot_server, "why_no_snapshot", lambda state: "")
+    cluster = Cluster(replace(GENESIS, version=1))
+    govern(cluster, slots=10)
+    net = Net({FIRST: cluster.peers[0].store}, genesis=cluster.genesis)
+    net.connect()
+    assert not net.run(50)
+    assert "require protocol version 2" in net.banned[FIRST]
+
+
+def test_late_answer_with_an_old_snapshot_is_ignored(monkeypatch):
+    """After a timeout, an older snapshot may be the answer to the first request, so its sender is not banned."""
+    monkeypatch.setattr(limits, "SNAPSHOT_BEHIND_BLOCKS", 5)
+    old_server = snapshot_server.SnapshotServer(store_of(governed_rows(20)).view)
+    old_server.receive(GetSnapshot(0), b"new", now_ms=0)
+    first_answers = [None, old_server.take_task(now_ms=0).answer()]
+    net = network(FIRST)
+    net.lies[FIRST] = lambda request, answer: first_answers.pop(0) if first_answers else answer
+    net.connect()
+    assert net.run(30_000)
+    assert read_final_point(net.store) == read_final_point(net.stores[FIRST])
+    assert net.banned == {}
+
+
+def test_more_headers_are_requested_until_they_prove_the_voting_set(monkeypatch):
+    """If the first headers do not show whose votes count, the next request reaches further back."""
+    are_sufficient = snapshot.are_headers_sufficient
+    monkeypatch.setattr(
+        snapshot, "are_headers_sufficient", lambda headers: len(headers) > 20 and are_sufficient(headers)
+    )
+    net = network(FIRST)
+    join(net)
+    first, second = (request.start for request in net.sent[FIRST][1:] if request.section is Section.HEADERS)
+    assert second < first
+
+
+@pytest.mark.slow
+def test_snapshot_of_a_long_chain_is_served_without_a_stored_root_and_passed_on():
+    """A server computes a missing root of the block ids, and a node that has joined from it can serve the next."""
+    cluster = Cluster(replace(make_genesis(members=FIVE[:1]), version=2))
+    for _ in range(2 * HISTORY_LEAVES + 10):
+        cluster.step()
+        cluster.slot += cluster.genesis.parameters.heartbeat_slots
+    source = cluster.peers[0].store
+    second_group = source.scan(height_key(HISTORY_LEAVES), height_key(2 * HISTORY_LEAVES))
+    second_root = merkle.root([merkle.leaf_hash(block_id) for _, block_id in second_group])
+    source.write(WriteBatch([(history_root_key(1), second_root)]))
+    for _ in range(2):
+        net = Net({FIRST: source}, genesis=cluster.genesis)
+        net.connect()
+        assert net.run()
+        assert read_final_point(net.store) == read_final_point(source)
+        source = net.store
+
+
+@pytest.mark.parametrize("part_bytes", [200, limits.SNAPSHOT_PART_BYTES])
+@pytest.mark.parametrize("late_days", [(0,), (1,), (0, 2)])
+def test_interrupted_join_continues_after_late_records(monkeypatch, late_days, part_bytes):
+    """Whichever stored days have gained records since, the node gets every record key, and bans no honest peer."""
+    monkeypatch.setattr(limits, "SNAPSHOT_PART_BYTES", part_bytes)
+    cluster = Cluster(GENESIS)
+    cluster.slot += 3 * DAY_MS // GENESIS.parameters.slot_ms
+    source = cluster.peers[0].store
+    call_numbers = count()
+
+    def record_calls(days):
+        for day in days:
+            calls = [next(call_numbers)]
+            cluster.submit(make_raw(GENESIS, calls, now_ms=cluster.now_ms, spread_ms=1, age_ms=(2 - day) * DAY_MS))
+            for _ in range(3):
+                cluster.step()
+
+    record_calls([0, 1, 2] * 3)
+    interrupted = Net({FIRST: source})
+    interrupted.connect()
+    for _ in range(500):
+        interrupted.step()
+    assert len(read_complete_days(interrupted.store)) == 3
+
+    record_calls(late_days)
+    net = Net({FIRST: source}, store=interrupted.store)
+    net.connect()
+    assert net.run(), net.banned
+    record_keys = dict(net.store.scan(*space_range(KeySpace.RECORD)))
+    assert record_keys == dict(source.scan(*space_range(KeySpace.RECORD)))
+    assert len(record_keys) == 9 + len(late_days)

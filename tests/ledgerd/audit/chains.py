@@ -129,12 +129,14 @@ def make_raw(
     lifetime_ms: int = 3_600_000,
     chain_id: bytes | None = None,
     spread_ms: int = 50_000,
+    age_ms: int = 0,
 ) -> bytes:
     """Return an encoded transaction of the records of ``calls``, all ended within ``spread_ms`` before ``now_ms``.
 
     A call ends at a time of its own, so its record is the same in every transaction of the same minute.
+    ``age_ms`` makes the calls that much older.
     """
-    minute = now_ms // 60_000 * 60_000
+    minute = (now_ms - age_ms) // 60_000 * 60_000
     records = [make_record(call, end_ms=minute - call * 7_919 % spread_ms) for call in calls]
     transaction = make_transaction(
         [encode(record) for record in records],
