@@ -31,8 +31,8 @@ too, but its words and its whole quantity show that it rents out ten telephone n
 
 Invariants:
 
-- An amount with digits that cannot be read gives an ``UNREADABLE`` line, unless it is a date. But if the amount
-  is a sum of columns and any of them can be read, ``InvoiceColumns.amounts`` skips the unreadable ones.
+- An amount with digits that cannot be read gives an ``UNREADABLE`` line, unless it is a date. If the amount
+  is a sum of columns, the readable ones count, and ``damaged_cells`` reports the others.
 - ``_rows``, ``_cells`` and the figures of every column share one index. A line has its row's ``part`` and ``number``.
 - ``read_lines`` stores nothing, because ``LineCheck`` may change ``minutes`` and call it again.
 
@@ -285,7 +285,7 @@ class InvoiceTable:
                 yield name, [None if "%" in cells[column] else tax for tax, cells in rows]
 
     def damaged_cells(self) -> list[tuple[str, int]]:
-        """Return the figures with a stray letter, such as ``12.3O``, each with the number of its row."""
+        """Return figures with a stray letter, such as ``12.3O``, and the unreadable terms of sums, with their rows."""
         fields = ("amount", "rate", "calls", "talk")
         columns = {column for field, column in self.columns.chosen.items() if field in fields}
         columns |= {reading.column for reading in self.columns.minutes}
@@ -304,7 +304,22 @@ class InvoiceTable:
                 is_figure = sum(map(bool, row.cells)) > 1 and (self.has_header or bool(re.search("[.,:]", cell)))
                 if match and is_figure and not is_unit:
                     damaged.append((cell, row.number))
-        return damaged
+        return list(dict.fromkeys([*damaged, *self._unreadable_terms()]))
+
+    def _unreadable_terms(self) -> Iterator[tuple[str, int]]:
+        """Yield the cells that a sum of columns lacks, such as ``#REF!`` under ``Off-peak charge``."""
+        further_terms = [*self.columns.added_amounts, *self.columns.deducted_amounts]
+        if not further_terms:
+            return
+        for column in (self.columns.chosen["amount"], *further_terms):
+            for row, cells, amount in zip(self._rows, self._cells, self.columns.numbers(column), strict=True):
+                if amount is not None:
+                    continue
+                cell = cells[column]
+                # A label such as "VAT 20 %" may stand in any column.
+                is_label = re.search(r"[^\W\d]{3}|%", CURRENCY.sub("", cell)) or find_dates(cell)
+                if cell.startswith("#") or (re.search("[0-9]", cell) and not is_label):
+                    yield cell, row.number
 
     def describe_columns(self) -> tuple[ColumnReading, ...]:
         """Return which columns were read."""

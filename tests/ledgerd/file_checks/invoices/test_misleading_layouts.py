@@ -70,6 +70,15 @@ def test_misleading_invoice_layouts_give_the_expected_amount_and_doubts(invoice,
     assert check(tmp_path, invoice) == (amount, 1400, doubts)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(("cell", "is_damaged"), [("#REF!", True), ("####", True), ("6.0?", True), ("-", False)])
+@pytest.mark.parametrize("row", ["Spain,10,3.00,20,{}", "Spain,20,{},10,3.00"])
+def test_unreadable_term_of_a_sum_makes_the_result_provisional(row, cell, is_damaged, tmp_path):
+    invoice = "Destination,Peak minutes,Peak charge,Off-peak minutes,Off-peak charge\nGermany,4,0.40,6,0.60\n"
+    invoice += "France,5,1.00,15,3.00\n" + row.format(cell)
+    assert check(tmp_path, invoice) == (800, 1400, ["invoice lines"] if is_damaged else [])
+
+
 def test_an_unknown_line_can_be_confirmed(tmp_path):
     assert check(tmp_path, INVOICE + "Zona 7,5,0.50\n", include_lines=("Zona 7",)) == (1450, 1400, [])
 
