@@ -557,6 +557,16 @@ def test_an_incomplete_block_needs_a_producers_signature():
     assert bench.gossip.next_timer_ms() is None
 
 
+def test_incomplete_block_of_an_unknown_key_is_ignored_until_the_key_is_known():
+    """[IGNORE] A node that is behind neither holds such a block, nor remembers it as seen."""
+    is_key_known = iter([False, True])
+    bench = Bench(A, check_header=lambda sealed: next(is_key_known))
+    block = block_of([b"\x01" * 32])
+    assert bench.receive(block, A) is MessageVerdict.IGNORE
+    assert bench.gossip.next_timer_ms() is None
+    assert bench.receive(block, A) is MessageVerdict.ACCEPT
+
+
 def test_refused_block_is_accepted_when_received_again():
     """A refused block can be received again: its id does not cover the signature, so another copy may be valid."""
     bench = Bench(A, B)

@@ -185,3 +185,13 @@ def test_parts_of_any_size_make_the_same_rows(store: CountingStore, section: Sec
         last = part.rows[-1][0]
         start, offset = (last, len(rows[last])) if part.left else (last + b"\x00", 0)
     assert list(rows.items()) == whole.rows
+
+
+def test_reader_continues_when_its_snapshot_is_opened_again(monkeypatch, store, giver) -> None:
+    """A second snapshot of the same block replaces the first, whose view is closed."""
+    monkeypatch.setattr(limits, "SNAPSHOT_SHARED_MS", 1_000)
+    first = ask(giver, GetSnapshot(0), PEERS[0], 0)
+    assert ask(giver, GetSnapshot(0), PEERS[1], 1_000) == first
+    assert (store.opened, store.closed) == (2, 1)
+    part = ask(giver, GetPart(block_id_of(first.sealed.header), Section.STATE, b"", 0), PEERS[0], 2_000)
+    assert part.rows

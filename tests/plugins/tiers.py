@@ -53,6 +53,8 @@ CI_TESTS = (
     "tests/integration/node/api/test_expired_records.py",
     "tests/integration/node/api/test_supervision.py",
     "tests/integration/cluster/test_cluster.py::test_finality_stops_without_a_quorum_and_resumes_with_one",
+    "tests/integration/cluster/test_transport.py",
+    "tests/integration/cluster/test_failing_connections.py",
     "tests/integration/cluster/test_governance.py",
     "tests/integration/cluster/test_backfill.py",
     "tests/integration/cluster/test_join_page.py",

@@ -73,6 +73,17 @@ async def test_messages_arrive_in_order_and_the_relay_cannot_read_them(make):
     assert not any(b"call record" in data for data in seen)
 
 
+async def test_tunnel_refuses_to_send_once_its_relay_has_gone(make):
+    relay, left, _ = await three(make)
+    ((route, tunnel),) = left.transport._relays._tunnels.items()
+    await relay.transport.stop()
+    await until(lambda: not left.connected)
+    with pytest.raises(ConnectionError, match="tunnel was closed"):
+        await tunnel.send_bytes(b"late")
+    with pytest.raises(ConnectionError, match="relay has disconnected"):
+        await left.transport._relays._send_step(route, TunnelStep.DATA, b"late")
+
+
 FORGED = Announce([b"\x66" * 32])
 
 

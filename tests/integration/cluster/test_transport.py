@@ -72,6 +72,7 @@ class End:
         entries=ENTRIES,
         known=(),
         candidates=ENTRIES,
+        refusal="",
     ):
         self.key_id = key().key_id if callable(key) else key.key_id
         self.events = []
@@ -81,7 +82,7 @@ class End:
         self.gate = None
         self.tls = tls
         self.transport = Transport(
-            TransportConfig(peers=tuple(peers), certificate=certificate, endpoint=endpoint),
+            TransportConfig(peers=tuple(peers), certificate=certificate, endpoint=endpoint, refusal=refusal),
             key=key,
             chain_id=chain_id,
             node_key=entries.get,
@@ -700,6 +701,17 @@ async def test_tls_is_bound_to_the_keys(make, tmp_path, honest):
     else:
         await until(lambda: b.refused)
         assert "invalid handshake proof" in b.refused[0]
+
+
+async def test_tls_without_a_certificate_to_sign_is_refused(make, tmp_path):
+    """A node that does not know its listener's certificate cannot bind it to its key."""
+    (tmp_path / "node.pem").write_bytes(certificate()[1])
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(tmp_path / "node.pem")
+    acceptor = await make(LOW, tls=tls)
+    await make(HIGH, peers=[acceptor.url])
+    await until(lambda: acceptor.refused)
+    assert (acceptor.refused[0], acceptor.events) == ("this node has no TLS certificate configured", [])
 
 
 @pytest.mark.parametrize("url", ["", "http://a:1", "ws://a", "ws://:1", "ws://a:1/path", "ws://a:99999", "ws://[::1"])

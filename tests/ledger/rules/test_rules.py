@@ -116,6 +116,9 @@ def test_wider_models_are_recomputed_exactly(monkeypatch, scale, method, band):
     assert check(call, replace(quality, one_way_us=150_100)).rule == "voice-quality/r-factor"
     narrow = check(call, replace(quality, band=AudioBand.NARROWBAND))
     assert (narrow.rule, narrow.field, narrow.bound) == ("voice-quality/unratable", "quality.band", band.name.lower())
+    bursts = check(call, replace(quality, loss_events=3))
+    assert (bursts.rule, bursts.field) == ("voice-quality/unratable", "quality.loss_events")
+    assert "does not support burst loss" in bursts.message
     ceiling_milli = model.ceilings_milli[900]
     best = Reading(ceiling_milli + 1, 0, 0, 0, 0)
     assert check(call, replace(quality, best=best)).bound == f"<= {ceiling_milli}"

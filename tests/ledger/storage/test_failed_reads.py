@@ -1,13 +1,18 @@
-"""A read that cannot succeed raises an error of the store, and leaves the rest readable."""
+"""A read or copy that cannot succeed raises an error of the store, and leaves the rest readable."""
 
 from __future__ import annotations
 
+import errno
+import os
 from contextlib import closing
+from unittest.mock import Mock
 
 import pytest
 
-from ledger.errors import StoreDamaged, StoreError
-from ledger.storage.data_directory import copy_for_audit
+from ledger.errors import StoreDamaged, StoreError, StoreFull
+from ledger.storage import data_directory, leveldb_handle
+from ledger.storage.data_directory import copy_for_audit, lock
+from ledger.storage.durable_files import read_json_file
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.segments import Segments
 from ledger.storage.store import KeySpace, WriteBatch, space_range
@@ -81,3 +86,45 @@ def test_failed_copy_releases_the_store(tmp_path):
     with pytest.raises(StoreError, match="file/copy"):
         copy_for_audit(tmp_path / "store", tmp_path / "file/copy")
     LevelStore(tmp_path / "store").close()
+
+
+def test_damaged_index_fails_a_read_of_many_transactions(tmp_path):
+    """A transaction whose row is damaged is not reported as absent."""
+    with closing(LevelStore(tmp_path)) as store:
+        # These rows keep the transactions out of the table's first block, which a start reads.
+        filler = [(KeySpace.HEADER.value + bytes([number]), b"x" * 5_000) for number in range(3)]
+        store.write(WriteBatch(filler, list(BODIES.items())))
+    LevelStore(tmp_path).close()
+    (table,) = tmp_path.glob("db/*.ldb")
+    data = bytearray(table.read_bytes())
+    data[data.index(IDS[1][-16:], 15_000)] ^= 1
+    table.write_bytes(data)
+    with closing(LevelStore(tmp_path)) as store, pytest.raises(StoreDamaged, match="corruption"):
+        store.body_readers(BODIES)
+
+
+@pytest.mark.parametrize("content", [b"", b"[1", b'["text"]', b"\xff"])
+def test_invalid_json_file_is_damage(tmp_path, content):
+    """A file that is truncated or of another type is not mistaken for a missing one."""
+    (tmp_path / "file").write_bytes(content)
+    with pytest.raises(StoreDamaged, match="the list is damaged"):
+        read_json_file(tmp_path / "file", list[int], StoreDamaged("the list is damaged"))
+
+
+def test_lock_is_released_if_it_cannot_be_written(tmp_path, monkeypatch):
+    """After a full disk, the next attempt does not find the directory locked by its own process."""
+    with monkeypatch.context() as patch:
+        patch.setattr(data_directory, "write_all", Mock(side_effect=OSError(errno.ENOSPC, "full")))
+        with pytest.raises(OSError, match="full"):
+            lock(tmp_path)
+    LevelStore(tmp_path).close()
+
+
+def test_full_disk_during_a_restore_is_not_damage(tmp_path, monkeypatch):
+    """LevelDB's text for a full disk becomes StoreFull, and the database is closed."""
+    database = Mock()
+    database.write_batch.side_effect = leveldb_handle.DatabaseError(f"IO error: {os.strerror(errno.ENOSPC)}".encode())
+    monkeypatch.setattr(leveldb_handle, "open_database", Mock(return_value=database))
+    with pytest.raises(StoreFull):
+        leveldb_handle.write_rows(tmp_path, [(b"key", b"value")])
+    database.close.assert_called_once()
