@@ -21,9 +21,8 @@ def test_a_node_joins_by_a_snapshot(tmp_path: Path) -> None:
         assert joined >= 1
         status, answer = late.client.get_response(f"/v1/transactions/{old.hex()}", bytes_max=10_000)
         assert status == 404
-        assert (
-            f"This node joined from a snapshot of block {joined}. Query a node that has all blocks" in answer.decode()
-        )
+        hint = f"joined from a snapshot, and has the blocks from {joined + 1} onwards. Query a node that has all blocks"
+        assert hint in answer.decode()
         new = feeder.send(late)
         assert new is not None
         wait_until("records handed in there are final", lambda: is_final(late, new))

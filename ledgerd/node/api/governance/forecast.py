@@ -44,11 +44,14 @@ async def get_forecast(request: web.Request) -> schemas.ElectionForecast:
 
 def _apply_change(node: Backend, request: web.Request) -> State:
     """Return the state after the change in the query. Raises LedgerError if it is invalid."""
-    name = request.query.get("kind", "")
+    for required in ("kind", "item"):
+        if required not in request.query:
+            raise EncodingError("this parameter is required to forecast a change", where=required)
+    name = request.query["kind"]
     if name not in KINDS:
         raise EncodingError("invalid kind", where="kind", expected=" | ".join(KINDS), actual=name)
     try:
-        item = bytes.fromhex(request.query.get("item", ""))
+        item = bytes.fromhex(request.query["item"])
     except ValueError:
         raise EncodingError("invalid payload", where="item", expected="hex digits") from None
     head = node.engine.head

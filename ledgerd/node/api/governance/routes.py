@@ -25,6 +25,7 @@ ROUTES: Final = (
         forecast.get_forecast,
         "getElectionForecast",
         "Predict the next election, optionally after a change",
+        "Give a change as `kind`, `item` and `member_id` together. "
         "A proposal, or the approval of one, counts as adopted. Nothing is stored.",
         parameters=[
             Parameter("kind", text(choices(*forecast.KINDS)), "The kind of transaction that makes the change."),

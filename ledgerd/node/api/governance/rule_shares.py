@@ -46,7 +46,7 @@ async def get_rule_shares(request: web.Request) -> RuleShares:
         raise FieldError.from_error(error, where="rule") from None
     from_height = number_in(request, "from", 0)
     month = request.query.get("month", "")
-    if month and not is_month(month):
+    if "month" in request.query and not is_month(month):
         raise EncodingError("invalid month", where="month", expected="YYYY-MM", actual=month)
     node = request.app[CONTEXT].node
     slots = request.app[EXPORT_SLOTS]

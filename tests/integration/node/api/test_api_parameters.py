@@ -164,22 +164,30 @@ def within() -> Iterator[tuple[str, dict[str, Any]]]:
     """Yield the parameters whose schema says all about them."""
     # Numbers have more spellings than a pattern can say.
     written = {("/v1/route", "callee")}
+    only_together = {("/v1/producers/forecast", name) for name in ("kind", "item", "member_id")}
     return (
         (path, one)
         for path, one in PARAMETERS
-        if one["name"] not in BY_THE_CHAIN and (path, one["name"]) not in written
+        if one["name"] not in BY_THE_CHAIN and (path, one["name"]) not in written | only_together
     )
 
 
 @pytest.mark.asyncio(loop_scope="module")
-@settings(max_examples=200, derandomize=True, deadline=None, suppress_health_check=list(HealthCheck))
+@pytest.mark.parametrize(("path", "parameter"), list(within()), ids=lambda value: str(value)[:50])
+@settings(max_examples=5, derandomize=True, deadline=None, suppress_health_check=list(HealthCheck))
 @given(data=st.data())
-async def test_all_is_taken_that_the_document_promises(client, data):
-    path, parameter = data.draw(st.sampled_from(list(within())))
+async def test_all_is_taken_that_the_document_promises(client, path, parameter, data):
     parameters = DOCUMENT["paths"][path]["get"]["parameters"]
     value = data.draw(promised(parameter["schema"]))
     status, problem = await ask(client, address(path, parameters, **{parameter["name"]: value}))
     assert status in {200, 404}, problem
+
+
+@pytest.mark.asyncio(loop_scope="module")
+@pytest.mark.parametrize(("query", "missing"), [("kind=key", "item"), ("item=00", "kind"), ("member_id=alpha", "kind")])
+async def test_forecast_of_an_incomplete_change_names_the_missing_parameter(client, query, missing):
+    status, problem = await ask(client, f"/v1/producers/forecast?{query}")
+    assert (status, problem["detail"]) == (400, f"{missing}: this parameter is required to forecast a change")
 
 
 @pytest.mark.asyncio(loop_scope="module")
