@@ -65,7 +65,12 @@ def install_release(commit: str, folder: Path) -> Path:
     venv.create(folder / ".venv", symlinks=True)
     (site,) = folder.glob(".venv/lib/python*/site-packages")
     (site / "release.pth").write_text(f"{folder}\n{sysconfig.get_path('purelib')}\n")
-    for name, entry in tomllib.loads((folder / "pyproject.toml").read_text())["project"]["scripts"].items():
+    project = tomllib.loads((folder / "pyproject.toml").read_text())["project"]
+    # Without metadata of its own, the release would report the version that this environment has installed.
+    metadata = site / f"ledgerd-{project['version']}.dist-info"
+    metadata.mkdir()
+    (metadata / "METADATA").write_text(f"Metadata-Version: 2.1\nName: ledgerd\nVersion: {project['version']}\n")
+    for name, entry in project["scripts"].items():
         module, function = entry.split(":")
         (folder / ".venv" / "bin" / name).write_text(f"from {module} import {function}\n{function}()\n")
     return folder
