@@ -52,7 +52,9 @@ HEAD_AHEAD_ADVICE: Final = (
 STORE_DAMAGED: Final = "the store is damaged: the node still serves intact data, but exits if it needs a damaged part"
 CONNECTION_ADVICE: Final = frozenset({SYNC_TODO["alone"], _PEERS_TODO})
 """The advice that names the ``peers`` option, which a carrier's service replaces with a command."""
-_SHORT_WAIT: Final = "This takes about two minutes, or longer if a producer is unreachable or there are more than three"
+_SHORT_WAIT: Final = (
+    "This takes up to an epoch, or about two minutes with at most three producers that are all reachable"
+)
 SIGNING_TODO: Final = {
     "asking": (
         "The node is fetching its signing history from peers. If this takes more than a few seconds, check its peers"
@@ -102,7 +104,7 @@ def _check_proof(node: NodeAnswers, answers: Answers) -> Iterator[DoctorFinding]
             "chain",
             node.name,
             (f"the node is on chain {node.status.chain_id[:16]}, but the genesis file is for {answers.chain_id[:16]}"),
-            "Check the node's address and the genesis file: they belong to different chains",
+            "Check the node's address, or pass the genesis file of its chain with --genesis",
         )
     elif proof is not None and proof.false_answer:
         todo = "Do not trust this node. Run ledgerctl follow to see the evidence"
