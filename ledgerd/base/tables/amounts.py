@@ -116,8 +116,8 @@ def read_amounts(cells: Sequence[str], separator: str) -> list[Decimal | None]:
     return [read_amount(cell, separator, letters) for cell in cells]
 
 
-def find_currency(text: str) -> str:
-    """Return the currency that a text names, such as EUR for ``12 €``; empty if it names none."""
+def find_currency(text: str, *, dollar: str = "USD") -> str:
+    """Return the currency that a text names, such as EUR for ``12 €``, or ``dollar`` for ``$12``; empty if none."""
     if found := CURRENCY.search(text.replace("_", " ")):
         return found[1].upper()
-    return next((code for sign, code in CURRENCY_SIGNS.items() if sign in text), "")
+    return next((dollar if sign == "$" else code for sign, code in CURRENCY_SIGNS.items() if sign in text), "")

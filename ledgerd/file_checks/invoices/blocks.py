@@ -128,8 +128,11 @@ def _line_key(line: InvoiceLine) -> tuple[object, ...]:
     return line.name, line.prefixes, line.days, line.party, line.amount
 
 
-def read_loose_amounts(row: Row) -> Iterator[InvoiceLine]:
-    """Yield the labelled amounts in a row that is no line of a table, such as ``Total due: €413.81``."""
+def read_loose_amounts(row: Row, dollar: str) -> Iterator[InvoiceLine]:
+    """Yield the labelled amounts in a row that is no line of a table, such as ``Total due: €413.81``.
+
+    dollar: the currency that a plain ``$`` stands for.
+    """
     before = ""
     for cell in row.text.split("  "):
         match = _LABELLED_AMOUNT.fullmatch(cell) if len(cell) < 120 else None
@@ -143,7 +146,7 @@ def read_loose_amounts(row: Row) -> Iterator[InvoiceLine]:
             label = f"{match['label']}{figure[:3]}"
             figure = figure[3:].strip()
         amount = read_amount(figure, detect_decimal_separator([figure]))
-        currency = find_currency(cell)
+        currency = find_currency(cell, dollar=dollar)
         if amount is None or not re.search(r"[^\W\d]{3}", label) or len(label.split()) > LABEL_WORDS_MAX:
             continue
         kind = TOTAL if line_kinds.is_total(label) else line_kinds.kind_by_words(label) or OTHER

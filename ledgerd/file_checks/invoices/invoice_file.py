@@ -25,6 +25,7 @@ from ledgerd.file_checks.invoices.billing_period import Period, find_dates
 from ledgerd.file_checks.invoices.blocks import Block, RowPlace, read_loose_amounts, split_blocks
 from ledgerd.file_checks.invoices.column_names import INVOICE_COLUMNS
 from ledgerd.file_checks.invoices.columns import join_names
+from ledgerd.file_checks.invoices.deck_facts import NO_DECK, DeckFacts
 from ledgerd.file_checks.invoices.document import Document, Section
 from ledgerd.file_checks.invoices.invoice_table import InvoiceLine, InvoiceTable
 from ledgerd.file_checks.invoices.line_kinds import (
@@ -66,7 +67,7 @@ class InvoiceFile:
         table: the table with the calls.
     """
 
-    def __init__(self, document: Document, choices: Choices, calls: Period) -> None:
+    def __init__(self, document: Document, choices: Choices, calls: Period, deck: DeckFacts = NO_DECK) -> None:
         """Find the tables. calls: the time of our calls. Raises ConfigError if none has amounts for calls."""
         self._document = document
         self.name = Path(document.name).name
@@ -83,7 +84,7 @@ class InvoiceFile:
             # The columns that the user named are those of the main table.
             for attempt in (choices, replace(choices, invoice_columns={}))[: 1 + bool(choices.invoice_columns)]:
                 try:
-                    self._tables.append(InvoiceTable(sections, attempt, document.name, calls))
+                    self._tables.append(InvoiceTable(sections, attempt, document.name, calls, deck))
                 except ConfigError as error:
                     errors.append((sum(len(section.rows) for section in sections) * bool(sections[0].names), error))
                     continue
@@ -126,7 +127,7 @@ class InvoiceFile:
         currencies = {line.currency for line in main} - {""}
         for position, (row, _) in enumerate(rows):
             if not row.number or (row.part, row.number) not in read:
-                for line in read_loose_amounts(row):
+                for line in read_loose_amounts(row, self.table.dollar):
                     # A total may be converted to another currency for information.
                     if not (currencies and line.currency) or line.currency in currencies:
                         yield Block([line], position, len(tables) + position)

@@ -17,7 +17,8 @@ Terms:
 2. The user has excluded or included it.
 3. It is a connection fee, and steps 4 and 5 say nothing more specific than "other charges".
 4. A cell gives another direction or unit, such as ``In`` or ``MB`` (``_kind_by_cells``).
-5. Its words or its heading name something else, such as ``SMS`` or ``Incoming calls`` (``_kind_by_words``).
+5. Its words or its heading name something else, such as ``SMS`` or ``Incoming calls`` (``_kind_by_words``). A word for
+   tax, a payment or a service does not count in the name of one of the deck's destinations.
 6. Its figures look like those of calls, or do not (``_kind_by_figures``).
 
 Example::
@@ -60,6 +61,7 @@ from ledgerd.base.tables.file_reading import ColumnReading
 from ledgerd.file_checks.invoices import line_kinds
 from ledgerd.file_checks.invoices.billing_period import Period, WrittenDate, excludes_last_day, find_dates
 from ledgerd.file_checks.invoices.columns import InvoiceColumns, MinutesReading
+from ledgerd.file_checks.invoices.deck_facts import DeckFacts
 from ledgerd.file_checks.invoices.document import Row, Section
 from ledgerd.file_checks.invoices.line_kinds import CALLS, INBOUND, OTHER, TOTAL, UNREADABLE
 from ledgerd.file_checks.invoices.unused_columns import UnusedColumns
@@ -146,15 +148,17 @@ class InvoiceTable:
         columns: which column has what.
         minutes: the reading of the durations that is used; None if there are none.
         places: the number of decimals of the amounts.
+        dollar: the currency that a plain ``$`` stands for.
         is_negated: charges are written as negative amounts.
         money_rows: the numbers of the rows whose amount is written with cents.
     """
 
-    def __init__(self, sections: Sequence[Section], choices: Choices, where: str, calls: Period) -> None:
+    def __init__(self, sections: Sequence[Section], choices: Choices, where: str, calls: Period, deck: DeckFacts) -> None:
         """Choose the columns. calls: the time of our calls, by which ambiguous dates are read. Raises InputError."""
         self._choices = choices
         self._where = where
         self._calls = calls
+        self._deck = deck
         self._rows = [row for section in sections for row in section.rows]
         self._titles = {id(section.rows[0]): section.title for section in sections}
         """The title above each section, by the ``id`` of the section's first row."""
@@ -163,6 +167,7 @@ class InvoiceTable:
         width = max(len(sections[0].names), *(len(row.cells) for row in self._rows))
         names = [*sections[0].names, *[""] * width][:width]
         self.names = tuple(name or f"column {number}" for number, name in enumerate(names, 1))
+        self.dollar = deck.dollar_under(self.names)
         self.has_header = bool(sections[0].names)
         self._cells = [[*row.cells, *[""] * (width - len(row.cells))] for row in self._rows]
         self.columns = InvoiceColumns(self.names, self._cells, choices.invoice_columns, where)
@@ -396,7 +401,7 @@ class InvoiceTable:
         """Yield the line of each row, or None if it is only text. The kind is still empty, or ``UNREADABLE``."""
         amounts, rates, calls = (self._numbers(field) for field in ("amount", "rate", "calls"))
         seconds = self.minutes.seconds if self.minutes else [None] * len(self._rows)
-        header_currency = find_currency(self.names[self.columns.chosen["amount"]])
+        header_currency = find_currency(self.names[self.columns.chosen["amount"]], dollar=self.dollar)
         days = self._read_days()
         divisor = self._divisor
         country = ""
@@ -424,7 +429,7 @@ class InvoiceTable:
                 seconds=seconds[index],
                 rate=None if rate is None else _to_units(rate * self.columns.rate_factor, RATE_PLACES),
                 amount=_to_units((amount or Decimal(0)) / divisor, CALL_PLACES),
-                currency=find_currency(self._cell(index, "currency") or cell) or header_currency,
+                currency=find_currency(self._cell(index, "currency") or cell, dollar=self.dollar) or header_currency,
                 days=days[index],
                 party=party if re.search("[0-9]", party) else "",
                 part=row.part,
@@ -477,8 +482,9 @@ class InvoiceTable:
         """Return a line with its kind, by the order of precedence in the module's docstring."""
         if line_kinds.is_total(line.name):
             return line._replace(kind=TOTAL)
-        text = " | ".join([line.name, *(cells[column] for column in self._labels)])
-        kind = self._kind_by_cells(cells) or self._kind_by_words(line, text, headings.kind)
+        labels = [cells[column] for column in self._labels]
+        text = " | ".join([line.name, *labels])
+        kind = self._kind_by_cells(cells) or self._kind_by_words(line, labels, headings.kind)
 
         # Complete the name first, because the user's choices refer to it.
         is_usage = line.seconds or line.calls or line_kinds.mentions_calls(line.name)
@@ -510,12 +516,18 @@ class InvoiceTable:
         is_other = any(cells[at] and not _TIME_UNIT.fullmatch(cells[at]) for at in self._units)
         return (line_kinds.kind_by_words(" ".join(cells)) or OTHER) if is_other else ""
 
-    def _kind_by_words(self, line: InvoiceLine, text: str, heading_kind: str) -> str:
+    def _kind_by_words(self, line: InvoiceLine, labels: Sequence[str], heading_kind: str) -> str:
         """Return the kind that the words of a line or its heading state, if it is not outbound calls."""
+        text = " | ".join([line.name, *labels])
         kind = line_kinds.kind_by_words(line.name) or line_kinds.kind_by_words(text) or heading_kind
         if kind in {INBOUND, line_kinds.MESSAGES}:
             return kind if kind != INBOUND or self._counts_outbound_only else ""
-        # A department may be called Support: its minutes show that the line is for calls.
+        has_usage = self._has_minutes(line) or line.calls
+        if kind and has_usage and self._deck.has_misleading_name(line.name):
+            # "USA PCS Mobile" is not a number of pieces, so only the other words count.
+            return self._kind_by_words(line._replace(name=""), labels, heading_kind)
+        # A department may be called Support: its minutes show that the line is for calls. With a word for calls, as
+        # in "Call recording", the minutes may be those of another service.
         # Exactly one minute shows nothing, because it may be a quantity of 1.
         if self._has_minutes(line) and line.seconds != 60 and not line_kinds.mentions_calls(line.name):
             return ""

@@ -56,6 +56,7 @@ from ledgerd.file_checks.calls.call_file_pricing import PricedFiles, rate_calls
 from ledgerd.file_checks.calls.comparison import Comparison
 from ledgerd.file_checks.invoices.call_sums import CallGroup, day_sql, sum_calls
 from ledgerd.file_checks.invoices.columns import MinutesReading, join_names
+from ledgerd.file_checks.invoices.deck_facts import DeckFacts
 from ledgerd.file_checks.invoices.document import Document
 from ledgerd.file_checks.invoices.electronic.documents import ElectronicDocuments, ElectronicInvoiceFile
 from ledgerd.file_checks.invoices.explanation import (
@@ -96,8 +97,6 @@ MINUTES_GAP_MAX: Final = 0.7
 """Figures that differ from the calls' minutes by this share or more are probably not durations."""
 COUNT_FACTOR_MAX: Final = 1.5
 """Figures that differ from the number of calls by more than this factor are probably not counts of calls."""
-_DOLLARS: Final = frozenset({"AUD", "CAD", "NZD", "SGD", "HKD", "MXN"})
-"""These currencies are also written with ``$``, which is otherwise read as USD."""
 
 CALL_REASONS: Final = {
     "only_theirs": ("calls you do not have", "{} that only the supplier recorded"),
@@ -188,8 +187,11 @@ class LineCheck:
         if not rows:
             raise InputError("the file contains no answered outbound calls", where=our_file)
         hours = list(map(HourSums._make, rows))
+        self._listed = self._read_listed_prices()
+        destinations = list(filter(None, self._listed))
+        deck = DeckFacts.from_deck(files.price_list.currency, destinations)
         self.invoice = (
-            InvoiceFile(document, self.choices, span_of(hours))
+            InvoiceFile(document, self.choices, span_of(hours), deck)
             if isinstance(document, Document)
             else ElectronicInvoiceFile(document, self.choices)
         )
@@ -212,8 +214,6 @@ class LineCheck:
 
         # 3. Group the lines with their calls.
         calls = sum_calls(files, lines, self.zone, document.name)
-        self._listed = self._read_listed_prices()
-        destinations = list(filter(None, self._listed))
         self._groups, self._fee_groups = group_usage_and_fees(lines, calls, destinations)
         if self._table:
             # The order matters: a column that does not count calls becomes a candidate for the minutes.
@@ -235,8 +235,6 @@ class LineCheck:
         """Read all lines, choose the currency, and return the lines that are compared. Raises InputError."""
         lines = self.invoice.read_lines()
         wanted = self.files.price_list.currency
-        if wanted in _DOLLARS and self._table and not any("US" in name for name in self._table.names):
-            lines = [line._replace(currency=wanted) if line.currency == "USD" else line for line in lines]
 
         # The lines for calls decide the invoice's currency. Other lines count only if those name none.
         named = sorted({line.currency for line in lines if line.kind == CALLS and line.currency})
