@@ -288,7 +288,7 @@ def test_a_flood_of_votes_for_blocks_that_nobody_has_is_not_passed_on(bench: Ben
 
 
 def test_a_flood_of_votes_from_sources_that_nobody_has_is_not_passed_on(bench: Bench) -> None:
-    """Votes with an unknown source are limited per producer, even if their target is a known block."""
+    """A node accepts only a limited number of one producer's votes that start from a block which it lacks."""
     engine = bench.observer
     target = engine.head.checkpoint
     verdicts = []

@@ -201,7 +201,7 @@ def test_snapshot_that_cannot_prove_its_record_keys_is_rejected(monkeypatch):
 
 
 def test_late_answer_with_an_old_snapshot_is_ignored(monkeypatch):
-    """After a timeout, an older snapshot may be the answer to the first request, so its sender is not banned."""
+    """A peer is not banned for an outdated snapshot if that may be its late answer to an earlier request."""
     monkeypatch.setattr(limits, "SNAPSHOT_BEHIND_BLOCKS", 5)
     old_server = snapshot_server.SnapshotServer(store_of(governed_rows(20)).view)
     old_server.receive(GetSnapshot(0), b"new", now_ms=0)
@@ -248,7 +248,7 @@ def test_snapshot_of_a_long_chain_is_served_without_a_stored_root_and_passed_on(
 @pytest.mark.parametrize("part_bytes", [200, limits.SNAPSHOT_PART_BYTES])
 @pytest.mark.parametrize("late_days", [(0,), (1,), (0, 2)])
 def test_interrupted_join_continues_after_late_records(monkeypatch, late_days, part_bytes):
-    """Whichever stored days have gained records since, the node gets every record key, and bans no honest peer."""
+    """A node that resumes a snapshot also gets the records that were added meanwhile, and bans no honest peer."""
     monkeypatch.setattr(limits, "SNAPSHOT_PART_BYTES", part_bytes)
     cluster = Cluster(GENESIS)
     cluster.slot += 3 * DAY_MS // GENESIS.parameters.slot_ms

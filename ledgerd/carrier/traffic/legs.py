@@ -15,6 +15,16 @@ Terms:
 - A leg is *withdrawn* if it no longer counts, for example because its call has *moved* to another partner.
 - The *MOS* (mean opinion score) rates voice quality. Higher is better, but only within one ``mos_scale``.
 
+The table ``leg`` has these columns, most of which come from the chain's view of legs (docs/develop/schemas):
+
+- To pair legs: ``number``, ``direction``, ``start_ms``, ``call_id``, ``block``, and ``transit_key``, which is a hash of
+  the start, the duration and the block.
+- The outcome: ``seconds`` of conversation, ``span_ms`` from the start to the end, ``sip_code``, ``post_dial_ms``,
+  ``is_delivered``, ``is_failover`` and ``is_withdrawn``.
+- The account: ``chain``, ``record``, ``partner``, ``trunk``, ``product``, ``prefix``, the destination's ``name``, and
+  the price as ``units`` of ``currency``.
+- Quality and energy. Like most of the outcome, they are fields of the stored column ``facts`` (see ``leg_facts``).
+
 Steps, each of which is a common table expression:
 
 1. ``pair`` finds the two legs of each call (see ``leg_pairs``).
@@ -61,7 +71,8 @@ CALL_COLUMNS: Final = {
 - ``revenue`` and ``cost`` are in 10^-4 of their currency, and NULL without a price.
 - ``is_customer_moved`` and ``is_supplier_moved`` say that this side was first recorded for another partner.
 - ``is_loose`` says that the attempt may depend on legs to its block that have other start times. ``additions`` pairs
-  it again when such a leg arrives.
+  it again when such a leg arrives. Setting it needlessly only costs time. Without it, a late leg would stay apart from
+  its other half, and the call would count as two attempts.
 - ``customer_mos_milli`` and ``supplier_mos_milli`` are NULL if only the MOS of the whole call is known.
 - ``post_dial_ms`` is the wait between dialling and ringing on the supplier's leg. ``customer_post_dial_ms`` is that on
   the customer's leg. If either is unknown, the other stands in for it.

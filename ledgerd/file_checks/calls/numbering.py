@@ -76,13 +76,20 @@ SCORED_NUMBERS: Final = 60
 CERTAIN_NUMBERS: Final = 5
 """Fewer numbers than this may fit a reading by accident."""
 RIVAL_MARGIN: Final = 0.15
-"""A reading whose average score is this close to the best is plausible too."""
+"""Fits that differ by no more than this count as equal. One number in seven that scores a point more adds that much.
+
+A reading this close to the best is therefore plausible too, and a change of the reading must gain more.
+"""
 NEARLY_ALL_VALID: Final = VALID - RIVAL_MARGIN
 """A fit from here up is good, although a few numbers may be misdialled."""
 SOME_VALID: Final = POSSIBLE + RIVAL_MARGIN
 """A fit from here up shows more than that the numbers have the right length."""
 LONG_MARGIN: Final = 0.3
 """Long numbers are national only if they score this much better that way: in some plans nearly any number is valid."""
+LONGER_PREFIX_MARGIN: Final = 0.3
+"""7701 replaces 770 as a prefix only if the numbers that begin with it score this much better without all of it."""
+PARTLY_CONFIRMED: Final = VALID + 2 * RIVAL_MARGIN
+"""A fit above this needs the other file to have about a third of the numbers, or more."""
 RIVALS_MAX: Final = 3
 RANGE_DIGITS: Final = 6
 """National numbers that have this many first digits in common are of one range."""
@@ -519,7 +526,7 @@ class NumberEvidence:
             return False
         # The numbers of one country may be valid in another by accident.
         countries = {country_of(longer.plan.read(digits)) for digits in longer.group}
-        return len(countries) > 1 and self._fit(gain.plan, longer.group) < longer.after - LONG_MARGIN
+        return len(countries) > 1 and self._fit(gain.plan, longer.group) < longer.after - LONGER_PREFIX_MARGIN
 
     def _cuts_country_code(self, gain: _Gain, shorter: _Gain) -> bool:
         """Return whether a prefix includes the start of a country code, as 77014 does of 7701 44 and 7701 49."""
@@ -573,8 +580,9 @@ class _Gain(NamedTuple):
 
     def is_evident(self) -> bool:
         """Return whether the gain is large enough to remove the prefix, and not only to offer that."""
+        # Most were impossible, as 7702442079460100 is, and now some are valid.
         is_repaired = self.before < POSSIBLE / 2 and self.after >= SOME_VALID
-        is_confirmed_by_other_file = self.after > VALID + 2 * RIVAL_MARGIN and self.before <= VALID
+        is_confirmed_by_other_file = self.after > PARTLY_CONFIRMED and self.before <= VALID
         return is_repaired or is_confirmed_by_other_file
 
     def is_by_chance(self, doubtful: Sequence[str], unprefixed: set[str]) -> bool:

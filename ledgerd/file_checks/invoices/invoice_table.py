@@ -153,7 +153,9 @@ class InvoiceTable:
         money_rows: the numbers of the rows whose amount is written with cents.
     """
 
-    def __init__(self, sections: Sequence[Section], choices: Choices, where: str, calls: Period, deck: DeckFacts) -> None:
+    def __init__(
+        self, sections: Sequence[Section], choices: Choices, where: str, calls: Period, deck: DeckFacts
+    ) -> None:
         """Choose the columns. calls: the time of our calls, by which ambiguous dates are read. Raises InputError."""
         self._choices = choices
         self._where = where

@@ -81,6 +81,7 @@ _KINDS: Final = (
         ),
     ),
 )
+"""The words for each kind. The first kind that matches applies, so "VAT on SMS" is tax."""
 _CALL_WORDS: Final = _words(
     r"calls?|voice|minutes?|mins?|traffic|termination|outbound|outgoing|usage|telephony|destinations?|national|"
     r"international|local|mobile|fixed(?! (?:charge|fee|cost))|landlines?|zone|"

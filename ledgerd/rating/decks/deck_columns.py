@@ -17,7 +17,8 @@ Terms:
 Steps, whose order matters because each claims columns that a later one might take:
 
 1. Names propose candidates, and those whose cells do not fit are dropped.
-2. The prefix and the rate are chosen, by their cells if no name proposes them.
+2. The prefix and the rate are chosen, by their cells if no name proposes them. A ``status`` such as "Increase"
+   (``_CHANGE``) is found first, because it tells an unnamed new rate from the old one.
 3. A prefix that is split into a country code and an area code gets both columns.
 4. Increments, fee, dates, currency and destination are sought among the unclaimed columns.
 

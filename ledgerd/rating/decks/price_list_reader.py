@@ -29,7 +29,8 @@ Example. Under ``prefix,Rate,Next rate,Effective date``, the row ``49,0.02,0.05,
 two rows for the prefix 49: a ``prior`` rate of 2,000,000 until 11 December, and a ``rate`` of 5,000,000 from then on.
 
 Invariants: amounts in ``deck_row`` are integers in 10^-8 of the currency, and rates are per minute, whatever the deck's
-unit. A mistyped fee is an error that names its line, and never counts as zero.
+unit. An unreadable fee is an error that names its line if it has a digit or begins with ``#``, as ``0.O5`` does. Other
+text, such as ``n/a``, counts as no fee.
 
 Tests: tests/ledgerd/rating/decks/test_price_list.py, and test_price_conditions.py, test_deck_terms.py,
 test_deck_reading.py, test_further_rates.py and test_ended_codes.py beside it.
@@ -824,7 +825,16 @@ class PriceListReader:
         """Return the SQL of a price's action, and of its start and end, which may refer to ``action``.
 
         That is the SQL name which ``_rows_sql`` gives to the first result, so it includes the change to ``prior``
-        below. A price that does not apply ends at 0.
+        below. A price that does not apply ends at 0. The first case that fits a row decides::
+
+            the row                      action    starts at             ends at
+            is disabled                  disable   its start             never
+            is closed                    close     its end, else start   never
+            is blocked                   block     its start             its end
+            any other                    rate      its start             its end
+
+        In a deck with a later rate, a row that has one or is blocked, and is not closed, becomes two: the current price
+        is ``prior`` until the row's start, and the later price follows the table. Other rows have only the current one.
         """
         validity = self.validity
         has_two_rates = self._prices[-1].is_next

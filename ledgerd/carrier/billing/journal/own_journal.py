@@ -1,7 +1,28 @@
 """Stores the terms, corrections and closed periods of an account with a partner that does not run ledgerd.
 
 A chain carries these only between two members, so they are files in the account's folder: one for each step, encrypted
-with the member secret, and never changed. They are primary data. The log of the books names each by its hash.
+with the member secret, and never changed. They are primary data.
+
+Terms:
+
+- A *step* (``JournalEntry``) is one change of the account. Its file is called by its number, as ``00000001``.
+- A *rate step* is an upload or its undoing in the rate schedule, which is a database beside the steps. It *counts*,
+  that is, it applies to calls, once a step's ``rate_steps`` includes it.
+- A step *names* an upload or a file by storing its SHA-256, which makes a later change or loss evident. Each step also
+  names the one before it, and the carrier's *log of the books* names every step.
+- A rate step is *sealed* by a keyed hash in the schedule. That protects it until a step names it.
+
+A change writes its upload or files first, then the step, and then the log's entry. A crash before the step leaves data
+that does not count. A crash after it leaves a step that counts, and that the next start enters in the log.
+
+Each check but the last changes no file:
+
+- ``check_rates`` checks the rate steps, before the schedule is used.
+- ``verify_with_log`` also reads all steps and the log again, to find the obstacles to a closing.
+- ``verify`` reads all steps again, hashes the uploads, and looks for the named files. It does not verify the whole log.
+- ``check_for_closing`` adds the uploads and files to ``verify_with_log``, and completes the log.
+
+Tests: tests/ledgerd/carrier/billing/journal, and tests/integration/service/test_rate_changes.py.
 
 Source: docs/operate/carrier-chain.md, "What is stored".
 """
