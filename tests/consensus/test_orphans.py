@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from consensus.tree import ORPHANS_BYTES_MAX, ORPHANS_MAX, Orphans
-from ledger.block import BLOCK_TRANSACTIONS_MAX, Block, BodyItem
-from tests.consensus.bench_kit import Bench, resign
+from ledger.block import BLOCK_TRANSACTIONS_MAX, Block, BodyItem, block_id_of
+from ledger.errors import UnknownParent
+from tests.consensus.bench_kit import Bench, resign, time_of
 
 
 def test_held_until_the_parent_comes() -> None:
@@ -48,3 +51,20 @@ def test_total_size_of_orphans_is_bounded() -> None:
         orphans.take_children(bytes([n]) * 32)
     orphans.add(Block(resign(block, parent_id=bytes(32)).sealed, body))
     assert len(orphans) == 1
+
+
+def test_invalid_orphan_is_dropped_when_its_parent_arrives() -> None:
+    """An invalid block that waited for its parent neither enters the chain nor keeps the parent out."""
+    bench = Bench()
+    observer = len(bench.engines) - 1
+    bench.submit([1])
+    parent = bench.run_slot(1, silent=[observer])
+    child = bench.run_slot(2, silent=[observer])
+    forged = resign(child, state_root=bytes(32))
+    with pytest.raises(UnknownParent):
+        bench.observer.receive_block(forged, now_ms=time_of(2))
+
+    bench.observer.receive_block(parent, now_ms=time_of(2))
+    assert bench.observer.head.block_id == block_id_of(parent.sealed.header)
+    bench.observer.receive_block(child, now_ms=time_of(2))
+    assert bench.observer.head.block_id == block_id_of(child.sealed.header)

@@ -6,13 +6,14 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.engine_output import MessageVerdict
-from ledger.errors import ProgramTooOld, StoreDamaged, UnusableTransaction
+from ledger.block import block_id_of
+from ledger.errors import InvalidTransaction, ProgramTooOld, StoreDamaged, UnusableTransaction
 from ledger.state.record_index import RecordsOnBranch
 from ledger.state.transition import BodyBuilder
 from ledger.transaction import Kind
 from ledgerd.node.simulator.rule_change import add_codecs
 from ledgerd.node.simulator.sim_chain import producer_key
-from tests.consensus.bench_kit import time_of
+from tests.consensus.bench_kit import resign, time_of
 from tests.consensus.test_rule_changes import OLD, Chain
 
 
@@ -46,6 +47,28 @@ def test_invalid_certificate_does_not_stop_an_old_program():
     old.rule_changes.unsupported.check_certificate(replace(certificate, parts=misattributed))
     with pytest.raises(ProgramTooOld):
         old.rule_changes.unsupported.check_certificate(certificate)
+
+
+def test_uncertified_child_of_an_unsupported_block_is_ignored():
+    """A node that lacks the new rules ignores the blocks that follow them, as long as no quorum has voted for one."""
+    chain = deciding_chain()
+    switch = chain.run_slot(1)
+    child = resign(chain.run_slot(2), keep=False, qc_hash=bytes(32))
+    old = deciding_chain(OLD).engines[OLD]
+    verdicts = [old.receive_block(block, now_ms=time_of(2)) for block in (switch, child)]
+    assert (verdicts, old.head.height) == ([MessageVerdict.IGNORE] * 2, 0)
+    assert block_id_of(child.sealed.header) in old.rule_changes.unsupported
+
+
+def test_transaction_of_a_block_may_follow_the_earlier_rules():
+    """A record that the new rules refuse is still fetched for a block, which may precede them on another branch."""
+    chain = deciding_chain()
+    raw = chain.world.make_transaction(1, [7], now_ms=time_of(0))
+    tx_id = chain.observer.check_transaction(raw).tx_id
+    chain.run_slot(1)
+    with pytest.raises(InvalidTransaction):
+        chain.observer.check_transaction(raw)
+    assert chain.observer.check_block_transaction(raw).tx_id == tx_id
 
 
 @pytest.mark.parametrize("order", [1, -1], ids=["decision first", "records first"])
