@@ -15,6 +15,7 @@ from benchmarks.__main__ import PARTS
 from benchmarks.report import Figure
 from benchmarks.scale import SMOKE_VARIABLE
 from harness.earlier_releases import RELEASES, python_of
+from harness.kafka_broker import why_no_broker
 from harness.wan.network import unavailable_reason
 from harness.warm_start import run_program
 
@@ -73,6 +74,8 @@ def test_the_command_prints_and_saves_its_figures(environment, tmp_path):
 def test_a_benchmark_runs(environment, module):
     if module == "wholesale_cgrates" and shutil.which("cgr-engine") is None:
         pytest.skip("cgr-engine is not installed")
+    if module == "workers" and (reason := why_no_broker()):
+        pytest.skip(reason)
     if module in PARTS["wan"] and (reason := unavailable_reason()):
         pytest.skip(reason)
     output = run_warm(environment, "-m", "benchmarks", "--child", module)
