@@ -25,6 +25,7 @@ RELEASES: Final = {
     "1.4.0": "6fa99744",
     "1.5.0": "03a2f134",
     "1.6.0": "4dc33968",
+    "1.7.0": "f3007e969",
 }
 """The commits of the earlier releases, oldest first."""
 LATEST_RELEASE: Final = next(reversed(RELEASES))
