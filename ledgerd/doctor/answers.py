@@ -18,6 +18,7 @@ import msgspec
 from ledger.block import SealedHeader, bitmap_indexes
 from ledger.errors import EncodingError
 from ledgerd.base.runtime.disk_usage import DiskUsage
+from ledgerd.base.runtime.failed_jobs import FailedJob
 from ledgerd.base.runtime.spool_gap import SpoolGap
 from ledgerd.base.schemas.governance import (
     AllowanceUse,
@@ -106,6 +107,7 @@ class StatusAnswer(msgspec.Struct, frozen=True):
     is_key_refused: bool = False
     submit_key_problem: str = ""
     token_problems: tuple[str, ...] = ()
+    failed_jobs: tuple[FailedJob, ...] = ()
     head_ahead_ms: int = 0
     sole_relay: str = ""
     has_second_node: bool = False
@@ -196,6 +198,7 @@ class HealthAnswer(msgspec.Struct, frozen=True):
     """The disk with the ``spool``, and that with the ``vault`` if it is another."""
     window_left_ms: int | None = None
     resend: SpoolGap | None = None
+    failed_jobs: tuple[FailedJob, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -300,6 +303,7 @@ class SettlementAnswers:
     url: str
     version: str
     disk: DiskUsage | None
+    failed_jobs: tuple[FailedJob, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,6 +15,7 @@ from ledgerd.doctor.answers import AgentAnswers, Answers, SettlementAnswers
 from ledgerd.doctor.chain_findings import findings_of_chain
 from ledgerd.doctor.connection_causes import with_known_causes
 from ledgerd.doctor.findings import DoctorFinding, Level, bad, bytes_text, duration_text, good, sort_findings, warn
+from ledgerd.doctor.job_findings import findings_of_jobs
 from ledgerd.doctor.node_findings import findings_of_nodes
 from ledgerd.doctor.time_left import (
     EXPIRY_ADVICE,
@@ -68,6 +69,7 @@ def _findings_of_settlement(settlement: SettlementAnswers) -> Iterator[DoctorFin
     yield good("answer", about, f"ledger-settle {settlement.version}")
     if settlement.disk is not None:
         yield check_disk(about, settlement.disk)
+    yield from findings_of_jobs(about, settlement.failed_jobs)
 
 
 def findings_of_agent(agent: AgentAnswers) -> Iterator[DoctorFinding]:
@@ -104,6 +106,7 @@ def findings_of_agent(agent: AgentAnswers) -> Iterator[DoctorFinding]:
     yield from _check_mirrored_calls(agent)
     yield from _check_tables(agent)
     yield from _check_durations(agent)
+    yield from findings_of_jobs(about, health.failed_jobs)
     yield from _check_storage_and_delivery(agent)
 
 

@@ -55,6 +55,7 @@ CHECKS: Final = {
     "signing": "whether each node can vote and produce blocks",
     "standby": "how far the standby is behind",
     "worker": "whether each worker is connected, and can read its topics",
+    "jobs": "which background jobs are failing, such as updating the records table or reading agreed terms",
     "scrub": "when the disk was last verified, and any damage",
     "archive": "what is archived, and any archiving errors",
     "backfill": "which old blocks a node is still fetching, and why it waits",

@@ -21,6 +21,7 @@ from ledgerd.audit.light.client import HEADERS_MAX, LightClient
 from ledgerd.audit.light.follow import Follower
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.disk_usage import DiskUsage
+from ledgerd.base.runtime.failed_jobs import FailedJob
 from ledgerd.base.schemas.governance import (
     Decisions,
     Key,
@@ -221,9 +222,13 @@ def _find_agent(client: Client, fault: ApiFault) -> AgentAnswers | SettlementAns
 def _find_settlement(url: str, body: bytes) -> SettlementAnswers | None:
     """Return the answers of ``ledger-settle run``, whose port answers every path with its metrics; else None."""
     try:
-        samples = {
-            each.name: each for family in text_string_to_metric_families(body.decode()) for each in family.samples
-        }
+        listed = [each for family in text_string_to_metric_families(body.decode()) for each in family.samples]
+        samples = {each.name: each for each in listed}
+        failed_jobs = tuple(
+            FailedJob(each.labels["task"], each.labels["error"], int(1000 * each.value))
+            for each in listed
+            if each.name == "ledger_settle_job_failing_since_timestamp_seconds"
+        )
         version = samples["ledger_settle_build_info"].labels["version"]
         if "ledger_settle_disk_free_bytes" not in samples:
             return SettlementAnswers(url, version, None)
@@ -231,7 +236,7 @@ def _find_settlement(url: str, body: bytes) -> SettlementAnswers | None:
         free, used, growth, measured_s = (int(samples[f"ledger_settle_disk_{name}"].value) for name in names)
     except (ValueError, LookupError, OverflowError):
         return None
-    return SettlementAnswers(url, version, DiskUsage(free, used, growth, 1000 * measured_s))
+    return SettlementAnswers(url, version, DiskUsage(free, used, growth, 1000 * measured_s), failed_jobs)
 
 
 def _add_metrics(agent: AgentAnswers, client: Client) -> AgentAnswers:

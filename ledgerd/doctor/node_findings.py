@@ -13,6 +13,7 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.doctor.answers import Answers, NodeAnswers
 from ledgerd.doctor.findings import DoctorFinding, bad, duration_text, good, warn
+from ledgerd.doctor.job_findings import findings_of_jobs
 from ledgerd.doctor.link_findings import findings_of_links
 from ledgerd.doctor.time_left import check_disk
 from ledgerd.node.calls.impairments import IMPAIRMENTS
@@ -86,6 +87,7 @@ def findings_of_nodes(answers: Answers) -> Iterator[DoctorFinding]:
         yield from _check_damage(node)
         yield _check_disk(node, answers)
         yield from _check_disk_speed(node, answers)
+        yield from findings_of_jobs(node.name, status.failed_jobs)
         yield from _check_scrub(node)
         yield from _check_archive(node)
         yield from _check_peers(node)

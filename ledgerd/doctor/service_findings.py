@@ -30,6 +30,7 @@ from ledgerd.doctor.examine import examine
 from ledgerd.doctor.file_findings import RESTORE_VAULT, examine_files
 from ledgerd.doctor.findings import DoctorFinding, Level, bad, duration_text, good, sort_findings, warn
 from ledgerd.doctor.gather import gather
+from ledgerd.doctor.job_findings import findings_of_jobs
 from ledgerd.doctor.key_findings import examine_protected
 from ledgerd.doctor.mail_findings import examine_mail
 from ledgerd.doctor.node_findings import CONNECTION_ADVICE, STORE_DAMAGED, check_call_age
@@ -91,6 +92,7 @@ def _examine_running(carrier: Carrier, token: str, *, timeout_s: float, chain_na
     return sort_findings(
         [
             *findings_of_routes(status),
+            *findings_of_jobs("service", status.failed_jobs),
             *findings_of_workers(status.workers),
             *examine_reconciliation(client, status),
             *_without_repeated_disks([*of_disk, *of_parts]),
@@ -199,6 +201,7 @@ def _examine_chain(carrier: Carrier, status: ChainStatus, *, timeout_s: float, i
     if status.settlement_error:
         what = f"settlement is not running: {status.settlement_error}"
         findings.append(bad("chain", about, what, "Fix the cause; the service retries automatically"))
+    findings += findings_of_jobs(f"{about}, settlement", status.failed_jobs)
     if not is_brief:
         return findings
     summary = f"{status.kind}, {format_count(status.peers, 'peer')}, block {status.final_height:,} is final"

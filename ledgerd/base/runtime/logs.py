@@ -15,8 +15,8 @@ import re
 import sys
 import threading
 import traceback
-from collections.abc import Callable, Coroutine, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Coroutine
+from contextlib import suppress
 from typing import Any, Final, TextIO, cast
 
 import structlog
@@ -99,15 +99,6 @@ def run_in_background(work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
     task = asyncio.create_task(work)
     task.add_done_callback(tell)
     return task
-
-
-@contextmanager
-def log_and_suppress(kind: type[LedgerError], log: Callable[..., object], event: str, **fields: str) -> Iterator[None]:
-    """Log an error of this kind instead of raising it, so that a job in the background continues."""
-    try:
-        yield
-    except kind as error:
-        log(event, **fields, error=error.sentence())
 
 
 def _log_uncaught(how: str, error: BaseException | None) -> None:

@@ -114,7 +114,8 @@ class AccountFollower(ABC):
         """Whether the terms of agreements may have changed since they were read."""
         self.is_incomplete = False
         """Whether the terms of some agreements are missing."""
-        self._closer = DayCloser(self._account_log, self.tables)
+        self.progress = ServiceStatus()
+        self._closer = DayCloser(self._account_log, self.tables, self.progress.failed_jobs)
         self._counter = OwnCallCounter(self._account_log, self.tables)
         self._terms_reads = self._events_read = 0
         self._closings_read = 0
@@ -127,7 +128,6 @@ class AccountFollower(ABC):
         self._release_ms = 0
         """When cached data is next released, unless records arrive."""
         self.pace = CommitPace()
-        self.progress = ServiceStatus()
         self.caught_up = threading.Event()
         """Set once all final blocks have been read for the first time."""
 
@@ -418,6 +418,10 @@ class AccountFollower(ABC):
             self.tables.delete_prefixes_without_key(agreed.first_days(links))
         for problem in agreed.problems:
             self._log.warning("agreement incomplete", why=problem)
+        if agreed.problems:
+            self.progress.failed_jobs.fail("reading agreed terms", "; ".join(agreed.problems))
+        else:
+            self.progress.failed_jobs.clear("reading agreed terms")
         if not links and not self.is_incomplete:
             self._log.warning(
                 "no agreement found", hint="The service starts settling as soon as an agreement is accepted"
@@ -441,12 +445,11 @@ class AccountFollower(ABC):
             )
 
         start(self._restored.with_changes(changed), self._moved_partners)
-        try:
+        # The node may have archived these blocks. The calls then stay without a price.
+        job = "pricing earlier calls"
+        with self.progress.failed_jobs.attempt(job, LedgerError, self._log.warning, "settlement: reading calls failed"):
             start(with_added_agents(self.tables, changed, self._agents, now_ms() // DAY_MS))
             start(with_routes_fixed(self.tables, changed))
-        except LedgerError as error:
-            # The node may have archived these blocks. The calls then stay without a price.
-            self._log.warning("settlement: reading calls failed", error=error.sentence())
         self.starts = agreed.starts(links)
         self._agreed = agreed
         self._links = links

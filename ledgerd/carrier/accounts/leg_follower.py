@@ -68,7 +68,7 @@ class LegFollower(AccountFollower):
             self._writer = LegWriter(
                 self.tables, self._restored.look_up_numbers, find_billed=self._billed.find, find_kept=self._kept
             )
-            self._repricer = Repricer(self.tables, self._writer)
+            self._repricer = Repricer(self.tables, self._writer, self.progress.failed_jobs)
             self._dropper = DayDropper(log, self.tables, self.count_own_calls, keep_days)
         except StoreError:
             self.tables.close()

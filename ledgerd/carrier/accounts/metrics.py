@@ -20,6 +20,7 @@ from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.disk_usage import DiskMonitor, DiskUsage
+from ledgerd.base.runtime.failed_jobs import FailedJobs
 from ledgerd.base.runtime.program_version import program_version
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.sums.overview import read_partner_totals
@@ -37,6 +38,7 @@ class ServiceStatus:
         disputes_waiting: number of disputes that wait for our answer.
         answer_due_s: time until the earliest deadline of these disputes; None if no dispute waits for our answer.
         disk: measures the service's directory.
+        failed_jobs: the background jobs whose last attempt failed.
     """
 
     final_height: int = 0
@@ -45,6 +47,7 @@ class ServiceStatus:
     disputes_waiting: int = 0
     answer_due_s: float | None = None
     disk: DiskMonitor | None = None
+    failed_jobs: FailedJobs = field(default_factory=FailedJobs)
 
 
 class SettlementMetrics(Collector):
@@ -105,6 +108,15 @@ class SettlementMetrics(Collector):
         if progress.answer_due_s is not None:
             due.add_metric([], progress.answer_due_s)
         yield due
+        failing = GaugeMetricFamily(
+            "ledger_settle_job_failing_since_timestamp_seconds",
+            "Since when a background job has been failing, by `task` and its last `error`; absent once it succeeds.",
+            # Prometheus sets the label "job" itself.
+            labels=["task", "error"],
+        )
+        for failed in progress.failed_jobs.current():
+            failing.add_metric([failed.job, failed.error], failed.since_ms / 1000)
+        yield failing
         yield from _disk_metrics(progress.disk.usage if progress.disk is not None else DiskUsage(0, 0))
 
     def _call_metrics(self) -> Iterator[Metric]:

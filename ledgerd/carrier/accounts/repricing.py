@@ -18,6 +18,7 @@ from ledger.codec import decode
 from ledger.errors import LedgerError, StoreDamaged
 from ledger.transaction import Transaction
 from ledger.util.time_units import DAY_MS
+from ledgerd.base.runtime.failed_jobs import FailedJobs
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.accounts.block_steps import STEP_RECORDS
 from ledgerd.carrier.billing.formats.account_parts import SHIFT_DAYS
@@ -59,7 +60,8 @@ class _Plan:
 class Repricer:
     """Applies changes of decks. It must be used by the thread that adds records. Methods raise LedgerError."""
 
-    def __init__(self, tables: CallDatabase, writer: LegWriter) -> None:
+    def __init__(self, tables: CallDatabase, writer: LegWriter, failed_jobs: FailedJobs) -> None:
+        self._failed_jobs = failed_jobs
         self._tables = tables
         self._writer = writer
         self._plans: dict[str, _Plan] = {}
@@ -95,6 +97,8 @@ class Repricer:
             first_day = max(min(change.first_day for change in changes), first_days.get(partner, 0))
             if all(change.is_deck for change in changes) and self._has_all_legs(partner, first_day):
                 plans[partner] = self._plan_account(partner, frozenset(change.key for change in changes), first_day)
+        for partner in self._plans.keys() - plans.keys():
+            self._failed_jobs.clear(_job_of(partner))
         self._plans = plans
 
     def without_planned(self, terms: Sequence[PartnerTerms]) -> list[PartnerTerms]:
@@ -138,7 +142,9 @@ class Repricer:
                 # This account stays out of date, which must not keep new calls from the others.
                 get_log("ledger-settle").warning("settlement: reading calls failed", error=error.sentence())
                 plan.retry_s = time.monotonic() + RETRY_DELAY_S
+                self._failed_jobs.fail(_job_of(partner), error)
                 return
+            self._failed_jobs.clear(_job_of(partner))
             plans = {name: other for name, other in self._plans.items() if name != partner}
             if len(plan.parts) > 1:
                 plan.parts.popleft()
@@ -190,3 +196,7 @@ def _read_heights(client: Client, tx_ids: Sequence[str]) -> Iterator[tuple[str, 
 def _read_transaction(client: Client, tx_id: str) -> Transaction:
     with client.stream_body(f"/v1/transactions/{tx_id}", accept="application/msgpack") as pieces:
         return decode(b"".join(pieces), Transaction)
+
+
+def _job_of(partner: str) -> str:
+    return f"applying the rate deck of {partner}"

@@ -17,6 +17,7 @@ from ledger.errors import LedgerError
 from ledger.genesis import chain_id_of
 from ledger.util.time_units import MINUTE_MS
 from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.failed_jobs import FailedJob
 from ledgerd.base.runtime.program_version import program_version
 from ledgerd.carrier.app.votes import vote_tasks
 from ledgerd.carrier.billing.journal.own_journal import Listing
@@ -104,6 +105,7 @@ async def service_status(service: CarrierService) -> ServiceStatus:
             if name not in need_no_trunk and (not chain.is_shared or name in chain.agreements)
         ),
         problems=problems,
+        failed_jobs=_failed_jobs(service),
         tasks=_service_tasks(service, time_ms),
         oldest_call_age_ms=_oldest_call_age_ms(service),
         routing_damage=service.router.damage,
@@ -199,11 +201,18 @@ def _with_views(runner: ChainRunner) -> Iterator[ChainStatus]:
             agreements=[partner] if partner in status.agreements else [],
             handover_ms=runner.handovers.get(partner),
             dead_letters=0,
+            failed_jobs=(),
         )
+
+
+def _failed_jobs(service: CarrierService) -> tuple[FailedJob, ...]:
+    of_mail = () if service.outbox is None else service.outbox.failed_jobs.current()
+    return (*service.former.failed_jobs.current(), *of_mail)
 
 
 def _chain_status(runner: ChainRunner) -> ChainStatus:
     running = runner.running
+    follower = runner.settlement.follower
     status = ChainStatus(
         name=runner.chain.name,
         kind="own" if runner.accounts else _kind(runner.is_shared, runner.partners),
@@ -213,6 +222,7 @@ def _chain_status(runner: ChainRunner) -> ChainStatus:
         chain_id=chain_id_of(runner.genesis).hex() if runner.genesis is not None else "",
         error=runner.error,
         settlement_error=runner.settlement_error if runner.settlement.metrics is None else "",
+        failed_jobs=() if follower is None else follower.progress.failed_jobs.current(),
         agreements=runner.agreements,
     )
     if running is not None and running.agent is not None:

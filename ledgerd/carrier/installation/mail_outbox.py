@@ -17,7 +17,8 @@ from msgspec.structs import replace
 from ledger.errors import LedgerError, StoreDamaged
 from ledger.storage.durable_files import read_json_file, store_file
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.base.runtime.logs import get_log, log_and_suppress
+from ledgerd.base.runtime.failed_jobs import FailedJobs
+from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.installation.mail_server import (
     TIMEOUT_S,
     Letter,
@@ -62,6 +63,7 @@ class MailOutbox:
         """Start sending. Raises StoreError."""
         self._path = path
         self._server = server
+        self.failed_jobs = FailedJobs()
         self._log = get_log("service")
         try:
             self._state = read_outbox(path)
@@ -202,7 +204,9 @@ class MailOutbox:
     def _update(self, state: OutboxState) -> None:
         # What was sent counts as sent even if the disk is full.
         self._state = state
-        with log_and_suppress(LedgerError, self._log.warning, "mail: writing the outbox failed"):
+        with self.failed_jobs.attempt(
+            "saving the mail outbox", LedgerError, self._log.warning, "mail: writing the outbox failed"
+        ):
             self._write(state)
 
     def _write(self, state: OutboxState) -> None:

@@ -10,6 +10,7 @@ from typing import Literal
 import msgspec
 
 from ledgerd.base.runtime.disk_usage import DiskUsage
+from ledgerd.base.runtime.failed_jobs import FailedJob
 
 
 class ChainStatus(msgspec.Struct, kw_only=True):
@@ -29,6 +30,8 @@ class ChainStatus(msgspec.Struct, kw_only=True):
     chain_id: str = ""
     error: str = ""
     settlement_error: str = ""
+    failed_jobs: tuple[FailedJob, ...] = ()
+    """The background jobs of its settlement whose last attempt failed."""
     agreements: list[str] = []
     """The partners with whom there is, or was, an agreement."""
     handover_ms: int | None = None
@@ -101,6 +104,8 @@ class ServiceStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The age of the oldest acknowledged call that is not yet final or in its account, apart from held calls."""
     routing_damage: str = ""
     """The damaged file because of which no call can be routed, if there is one."""
+    failed_jobs: tuple[FailedJob, ...] = ()
+    """The service's own background jobs whose last attempt failed. Each chain and the intake list theirs."""
     tasks: list[ServiceTask] = []
     has_country: bool = True
     """False until the site's country is set. Calls are recorded without energy until then."""

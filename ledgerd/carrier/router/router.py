@@ -52,7 +52,6 @@ from ledger.util.time_units import HOUR_MS
 from ledgerd.base.runtime.batch_turns import batch_turn
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.commit_pace import CommitPace
-from ledgerd.base.runtime.logs import log_and_suppress
 from ledgerd.base.runtime.spool_files import SpoolPosition
 from ledgerd.base.runtime.spool_gap import read_gap
 from ledgerd.base.runtime.tasks import wait_for_event
@@ -564,7 +563,9 @@ class Router(SpoolService):
         while True:
             # The pause comes first, so that after a long stop, newly assigned trunks get their calls before any expire.
             await asyncio.sleep(UPKEEP_S)
-            with log_and_suppress(StoreError, self._log.error, "retention: deletion failed"):
+            with self.failed_jobs.attempt(
+                "deleting expired calls", StoreError, self._log.error, "retention: deletion failed"
+            ):
                 await self.delete_expired()
                 await self.count_pairs()
 

@@ -16,7 +16,8 @@ from typing import Final, Protocol
 
 from ledger.errors import ConfigError, LedgerError, StoreError
 from ledger.storage.durable_files import locked
-from ledgerd.base.runtime.logs import get_log, log_and_suppress
+from ledgerd.base.runtime.failed_jobs import FailedJobs
+from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.threads import run_in_thread
 from ledgerd.base.runtime.ticks import poll_until
 from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
@@ -96,6 +97,7 @@ class FormerChains:
         self._copied: ChainRunner | None = None
         """The chain whose account is being copied. The service may remove it before the move has ended."""
         self.failures: dict[str, str] = {}
+        self.failed_jobs = FailedJobs()
         self.move_count = 0
         self._unread = set[str]()
         """The partners whose accounts have moved, and whose calls the carrier's chain may not have read yet."""
@@ -287,7 +289,11 @@ class FormerChains:
     def _delete_expired(self, agent: ChainAgent, time_ms: int) -> None:
         for chain in self._host.carrier.former_chains():
             log = self._log.bind(chain=chain.name)
-            with log_and_suppress(LedgerError, log.error, "retention: deletion failed"), open_vault(chain) as vault:
+            job = f"deleting expired private fields of chain {chain.name}"
+            with (
+                self.failed_jobs.attempt(job, LedgerError, log.error, "retention: deletion failed"),
+                open_vault(chain) as vault,
+            ):
                 if (policy := agent.vault.erasure.retention) != vault.erasure.retention:
                     vault.erasure.set_retention(policy)
                 for month in vault.erasure.apply_retention(time_ms):

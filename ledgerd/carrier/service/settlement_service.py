@@ -51,6 +51,7 @@ DISPUTE_INTERVAL_S: Final = 30.0
 KEYS_INTERVAL_S: Final = 30.0
 TERMS_RETRY_S: Final = 30.0
 """Interval at which missing terms of agreements are requested again."""
+READING_JOB: Final = "reading final calls"
 
 
 def retry_until_answered(open_: Callable[[], Accounts]) -> Accounts:
@@ -132,7 +133,7 @@ def _serve_database(settings: SettleSettings, control: SettlementControl) -> Non
         )
         posts = AlertSender(settings.folder, settings.webhook, settings.delivery)
         following.progress.alerts = posts.counts
-        start_tasks(_periodic_tasks(settings, following, posts), stopped)
+        start_tasks(_periodic_tasks(settings, following, posts), stopped, following.progress.failed_jobs)
         control.metrics = SettlementMetrics(following.tables, following.progress)
         control.follower = following
         control.pages = pages
@@ -168,7 +169,9 @@ def _periodic_tasks(
 ) -> Iterator[PeriodicTask]:
     """Yield everything that the service does at intervals, besides following the chain."""
     following.progress.disk = disk = DiskMonitor(settings.folder)
-    yield PeriodicTask(lambda: disk.measure(now_ms=steady_ms()), 60.0, "settlement: reading calls failed")
+    yield PeriodicTask(
+        "measuring the disk", lambda: disk.measure(now_ms=steady_ms()), 60.0, "settlement: reading calls failed"
+    )
     if isinstance(settings.settlement, OwnAccountLog):
         yield from _statement_tasks(settings, settings.settlement, following)
     else:
@@ -203,16 +206,22 @@ def _partner_tasks(
             send_difference_alerts(tables, settlement.member_id, over, alerts, now_ms())
             alerted_at = position
 
-    yield PeriodicTask(alert_disputes, DISPUTE_INTERVAL_S, "disputes: reading failed")
+    yield PeriodicTask("reading disputes", alert_disputes, DISPUTE_INTERVAL_S, "disputes: reading failed")
     prices = partial(CallPriceSender(settlement, tables).send_after_changes, following.read_call_version)
-    yield PeriodicTask(prices, 60.0, "price notices: sending failed")
-    yield PeriodicTask(following.send_confirmations, 5.0, "settlement: reading calls failed")
-    yield PeriodicTask(delete_links, 300.0, "link key deletion: checking partners' requests failed")
+    yield PeriodicTask("sending price notices", prices, 60.0, "price notices: sending failed")
+    yield PeriodicTask("sending confirmations", following.send_confirmations, 5.0, "settlement: reading calls failed")
+    yield PeriodicTask(
+        "deleting link keys", delete_links, 300.0, "link key deletion: checking partners' requests failed"
+    )
     if limit is not None:
-        yield PeriodicTask(partial(alert_differences, limit), 5.0, "settlement: reading calls failed")
+        yield PeriodicTask(
+            "looking for differences", partial(alert_differences, limit), 5.0, "settlement: reading calls failed"
+        )
     if settings.balances is not None:
         balances = AutomaticBalances(settlement, tables, alerts, settings.balances, settings.tolerance)
-        yield PeriodicTask(balances.process_due_periods, 60.0, "balances: checking failed")
+        yield PeriodicTask(
+            "sending and answering balances", balances.process_due_periods, 60.0, "balances: checking failed"
+        )
 
 
 def _statement_tasks(
@@ -226,18 +235,26 @@ def _statement_tasks(
         return {partner: settlement.journal_of(partner) for partner in partners}
 
     yield PeriodicTask(
-        lambda: keys.endorse_active_keys(list(journals().values())), KEYS_INTERVAL_S, "settlement: reading calls failed"
+        "endorsing the keys of statements",
+        lambda: keys.endorse_active_keys(list(journals().values())),
+        KEYS_INTERVAL_S,
+        "settlement: reading calls failed",
     )
-    yield PeriodicTask(settlement.final_records.release_if_unused, 60.0, "settlement: reading calls failed")
+    yield PeriodicTask(
+        "releasing cached records", settlement.final_records.release_if_unused, 60.0, "settlement: reading calls failed"
+    )
     if settings.timestamps is not None:
         following.stamper = stamper = Timestamper(settings.timestamps, following.tables, settlement)
-        yield PeriodicTask(lambda: stamper.stamp_due(journals()), 2.0, "time stamps: request failed")
+        yield PeriodicTask(
+            "requesting time stamps", lambda: stamper.stamp_due(journals()), 2.0, "time stamps: request failed"
+        )
 
 
 def _follow_chain(
     following: AccountFollower, woken: threading.Event, stopped: threading.Event, settings: SettleSettings
 ) -> None:
     log = get_log("ledger-settle")
+    failed_jobs = following.progress.failed_jobs
     waited_s = 0.0
     look_s = settings.look_s
     while not stopped.is_set():
@@ -248,10 +265,12 @@ def _follow_chain(
         try:
             following.catch_up()
             following.caught_up.set()
+            failed_jobs.clear(READING_JOB)
         except LedgerError as error:
             if is_damage(error):
                 raise
             log.warning("settlement: reading calls failed", error=error.sentence())
+            failed_jobs.fail(READING_JOB, error)
             stopped.wait(RETRY_DELAY_S)
             continue
         if following.is_repricing_due:

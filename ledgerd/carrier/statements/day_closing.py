@@ -9,6 +9,7 @@ from typing import Final
 from ledger.errors import LedgerError
 from ledger.util.time_units import HOUR_MS
 from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.failed_jobs import FailedJobs
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.billing.legs.call_database import CallDatabase
 from ledgerd.carrier.billing.sums.call_sums import (
@@ -36,8 +37,9 @@ HASHED_CALLS_MIN: Final = 10_000
 class DayCloser:
     """Closes days in small steps. It must be used by the thread that adds records."""
 
-    def __init__(self, log: AccountLog, tables: CallDatabase) -> None:
+    def __init__(self, log: AccountLog, tables: CallDatabase, failed_jobs: FailedJobs) -> None:
         self._log = log
+        self._failed_jobs = failed_jobs
         self._tables = tables
         self._due_ms = 0
         self.has_more = False
@@ -71,11 +73,11 @@ class DayCloser:
     def _close_all(self, partners: list[str]) -> Iterator[int]:
         """Close the days that are due, and yield the number of calls of each."""
         first_days = read_first_days(self._tables, now_ms())
+        warn = get_log("ledger-settle").warning
         for partner in filter(first_days.__contains__, partners):
-            try:
+            job = f"summing up finished days with {partner}"
+            with self._failed_jobs.attempt(job, LedgerError, warn, "settlement: reading calls failed"):
                 yield from self._close_days_with(partner, first_days[partner])
-            except LedgerError as error:
-                get_log("ledger-settle").warning("settlement: reading calls failed", error=error.sentence())
 
     def _close_days_with(self, partner: str, first_day: int) -> Iterator[int]:
         tables = self._tables

@@ -90,6 +90,7 @@ def _verdict(facts: dict[str, Any]) -> str:
         f"the node is not in sync ({sync})": sync != "in-step",
         f"the node is not sealing blocks ({signing})": facts.get("is_producer") and signing != "clear",
         "protection against forged calls is reduced": facts.get("call_impairments"),
+        "a background job has failed": facts.get("failed_jobs"),
     }
     if problems := [problem for problem, applies in checks.items() if applies]:
         return f"Needs attention: {'; '.join(problems)}. For advice, run ledgerctl doctor."

@@ -56,6 +56,7 @@ class AgentService(ABC):
         adapters: parse the documents of each platform.
         vault: stores private data, and how far the work has come.
         vault_damaged: returns the number of damaged places found in the vault.
+        failed_jobs: the background jobs whose last attempt failed.
         failure: the error that stopped the service, None while it runs.
         ended: set when the service has stopped.
     """
@@ -108,6 +109,7 @@ class AgentService(ABC):
             self._dead_letters, self._resubmit, adapters.by_kind, now_ms, sensitive
         )
         self.counters = self._letter_handler.counters
+        self.failed_jobs = self._letter_handler.failed_jobs
 
     @abstractmethod
     def _open_directory(self, stack: contextlib.ExitStack) -> None:

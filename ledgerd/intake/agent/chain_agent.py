@@ -20,7 +20,6 @@ from ledger.errors import StoreError, StoreFull
 from ledger.genesis import Genesis, chain_id_of
 from ledger.state.rule_set_cache import RuleInputs
 from ledgerd.base.runtime.clock import LedgerClock, now_ms, steady_ms
-from ledgerd.base.runtime.logs import log_and_suppress
 from ledgerd.base.runtime.spool_files import SpoolPosition
 from ledgerd.base.runtime.ticks import poll_until
 from ledgerd.intake.agent.agent_service import AgentService
@@ -236,7 +235,9 @@ class ChainAgent(AgentService):
     async def _scan_waiting_calls(self) -> None:
         """Keep ``window_left_ms`` up to date, until cancelled."""
         while True:
-            with log_and_suppress(StoreError, self._log.error, "outbox: access failed"):
+            with self.failed_jobs.attempt(
+                "checking the age of waiting calls", StoreError, self._log.error, "outbox: access failed"
+            ):
                 await self._in_thread(lambda: self._scanner.check(self._spool_position, now_ms()))
             await asyncio.sleep(CHECK_INTERVAL_S)
 
@@ -252,7 +253,9 @@ class ChainAgent(AgentService):
     async def _apply_retention(self) -> None:
         """Delete data past its retention period every hour, until cancelled."""
         while True:
-            with log_and_suppress(StoreError, self._log.error, "retention: deletion failed"):
+            with self.failed_jobs.attempt(
+                "deleting expired private fields", StoreError, self._log.error, "retention: deletion failed"
+            ):
                 await asyncio.to_thread(self._delete_expired)
             await asyncio.sleep(RETAIN_S if self._clock.is_confirmed else IDLE_S)
 

@@ -15,7 +15,7 @@ from typing import Any, Final, TypeVar
 import structlog
 
 from ledger.errors import LedgerError
-from ledgerd.base.runtime.logs import log_and_suppress
+from ledgerd.base.runtime.failed_jobs import FailedJobs
 from ledgerd.base.runtime.ticks import poll_until
 from ledgerd.intake.agent.call_counts import DUPLICATE, CountChanges
 from ledgerd.intake.agent.dead_letters.queue import (
@@ -65,6 +65,7 @@ class DeadLetterHandler:
 
     Attributes:
         counters: counts since the start.
+        failed_jobs: its own, and those of its agent.
         retrying: held while dead letters are retried.
     """
 
@@ -80,6 +81,7 @@ class DeadLetterHandler:
         self.sensitive = sensitive
         self.counters = DeadLetterCounters()
         self.retrying = asyncio.Lock()
+        self.failed_jobs = FailedJobs()
         self._letters = letters
         self._resubmit = resubmit
         self._adapters = adapters
@@ -122,7 +124,12 @@ class DeadLetterHandler:
         is_due = self._earliest_end_ms <= ledger_ms and abs(ledger_ms - self._scanned_ms) >= FUTURE_SCAN_INTERVAL_MS
         if is_due and len(self._letters):
             self._scanned_ms = ledger_ms
-            with log_and_suppress(LedgerError, self._log.error, "dead letters: retry failed"):
+            with self.failed_jobs.attempt(
+                "finding dead letters whose calls have ended",
+                LedgerError,
+                self._log.error,
+                "dead letters: retry failed",
+            ):
                 await self._in_thread(self._mark_ended_calls, ledger_ms)
 
     def _mark_ended_calls(self, ledger_ms: int) -> None:
@@ -140,7 +147,9 @@ class DeadLetterHandler:
         """Retry the dead letters that are marked for it, at intervals until cancelled."""
         while True:
             await poll_until(lambda: len(self._letters), RETRY_POLL_INTERVAL_S)
-            with log_and_suppress(LedgerError, self._log.error, "dead letters: retry failed"):
+            with self.failed_jobs.attempt(
+                "retrying dead letters", LedgerError, self._log.error, "dead letters: retry failed"
+            ):
                 await self.reload()
                 retries = await self._in_thread(self._letters.retries)
                 for batch in _in_batches(retries):

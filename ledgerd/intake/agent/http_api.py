@@ -121,6 +121,8 @@ class StatusPages:
             health["window_left_ms"] = left_ms
         if (gap := read_gap(agent.directory)) is not None:
             health["resend"] = gap
+        if failed_jobs := agent.failed_jobs.current():
+            health["failed_jobs"] = failed_jobs
         if in_doubt := agent.sources_in_doubt:
             health["sources_in_doubt"] = in_doubt
         if self._watches:

@@ -13,7 +13,6 @@ from pathlib import Path
 
 from ledger.errors import StoreError
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.base.runtime.logs import log_and_suppress
 from ledgerd.base.runtime.spool_files import spool_id
 from ledgerd.intake.agent.agent_service import PURGE_POLL_S, PURGE_S, AgentService, VaultLocation
 from ledgerd.intake.agent.inputs.intake import Intake
@@ -97,7 +96,12 @@ class SpoolService(AgentService):
 
     async def _clean_spool(self) -> None:
         """Delete processed CDRs from the spool, which is not encrypted; the vault keeps them encrypted."""
-        with log_and_suppress(StoreError, self._log.error, "spool: deleting delivered CDRs failed"):
+        with self.failed_jobs.attempt(
+            "deleting delivered CDRs from the spool",
+            StoreError,
+            self._log.error,
+            "spool: deleting delivered CDRs failed",
+        ):
             await self._writer.delete_if_processed()
 
     @property

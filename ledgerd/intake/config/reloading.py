@@ -13,8 +13,9 @@ from dataclasses import fields
 from typing import Final, Generic, TypeVar
 
 from ledger.errors import ConfigError
+from ledgerd.base.runtime.failed_jobs import FailedJobs
 from ledgerd.base.runtime.keyfile import ReloadableFile
-from ledgerd.base.runtime.logs import get_log, log_and_suppress, set_up_logs
+from ledgerd.base.runtime.logs import get_log, set_up_logs
 from ledgerd.intake.config.options import AgentConfig, NodeConfig
 
 T = TypeVar("T")
@@ -64,12 +65,20 @@ class ConfigReloader(Generic[C]):
             log.info("configuration reloaded")
 
 
-async def watch_file(file: ReloadableFile[T], name: str, apply: Callable[[T], None] = lambda _value: None) -> None:
+async def watch_file(
+    file: ReloadableFile[T], name: str, failed_jobs: FailedJobs, apply: Callable[[T], None] = lambda _value: None
+) -> None:
     """Read a file again whenever it changes, and pass its contents to ``apply``. name: its name in the log."""
     log = get_log("tokens")
+    job = f"reloading the {name}"
     while True:
         await asyncio.sleep(CHECK_INTERVAL_S)
-        with log_and_suppress(ConfigError, log.warning, "file reload failed, keeping previous contents", what=name):
+        # An invalid file raises its error only once, so a turn without an error is not yet a success.
+        try:
             if await asyncio.to_thread(file.refresh):
                 apply(file.value)
+                failed_jobs.clear(job)
                 log.info("file reloaded", what=name, file=str(file.path))
+        except ConfigError as error:
+            log.warning("file reload failed, keeping previous contents", what=name, error=error.sentence())
+            failed_jobs.fail(job, error)

@@ -13,6 +13,7 @@ from ledger.crypto import PrivateKey
 from ledger.genesis import Genesis
 from ledger.rules.ruleset import RuleSet
 from ledger.storage.store import Store
+from ledgerd.base.runtime.failed_jobs import FailedJobs
 from ledgerd.base.runtime.node_counters import NodeCounters
 from ledgerd.node.calls.service.call_client import CallClient
 from ledgerd.node.core.decisions import DecisionStore
@@ -81,6 +82,10 @@ class Backend(Protocol):
     @property
     def counters(self) -> NodeCounters:
         """Return the counters since the start, for metrics."""
+
+    @property
+    def failed_jobs(self) -> FailedJobs:
+        """Return the background jobs whose last attempt failed, to which the API adds its own."""
 
     @property
     def traffic(self) -> Traffic:

@@ -21,7 +21,7 @@ from ledger.state.transition import block_time_ms
 from ledger.state.validation import record_keys
 from ledger.transaction import Transaction
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
-from ledgerd.base.runtime.logs import get_log, log_and_suppress
+from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.ticks import poll_until
 from ledgerd.intake.cdr.record_checks import check_valid
 from ledgerd.intake.vault import packed_transactions as stored
@@ -57,7 +57,9 @@ class RecordFollower:
     async def run(self) -> None:
         """Take steps until cancelled."""
         while True:
-            with log_and_suppress(LedgerError, self._log.error, "delivery failed, records kept"):
+            with self._node.failed_jobs.attempt(
+                "following acknowledged records", LedgerError, self._log.error, "delivery failed, records kept"
+            ):
                 await self.step()
             await poll_until(lambda: self._unfinal or self._count_due_ms <= self._now_ms(), POLL_S)
 

@@ -138,29 +138,26 @@ async def running_agent(
     token = ReloadableFile(config.token_file, read_token) if config.token_file is not None else None
     settings = _agent_settings(config, (lambda: token.value) if token is not None else str)
     tokens = read_proxy_tokens(config.ingest_tokens, "--ingest-tokens")
-    following = run_in_background(watch_file(token, "token for the nodes")) if token is not None else None
-    try:
-        watch = cdr_source_settings(config)
-        async with serving_agent(
-            settings,
-            tokens,
-            config.listen,
-            tls=tls or ApiTls(config.api_tls_certificate, config.api_tls_key),
-            watch=watch,
-            kafka_config=config.kafka_config,
-            partners=config.partners,
-            links=config.links,
-            read_export=read_export,
-        ) as serving:
-            with serve_backups(BackupParts("agent", settings.spool, None, serving[0].vault, settings.spool)):
-                scrubbing = run_in_background(_make_vault_scrubber(serving[0], settings.spool).run())
-                try:
-                    yield serving
-                finally:
-                    scrubbing.cancel()
-    finally:
-        if following is not None:
-            following.cancel()
+    async with serving_agent(
+        settings,
+        tokens,
+        config.listen,
+        tls=tls or ApiTls(config.api_tls_certificate, config.api_tls_key),
+        watch=cdr_source_settings(config),
+        kafka_config=config.kafka_config,
+        partners=config.partners,
+        links=config.links,
+        read_export=read_export,
+    ) as (agent, address):
+        with serve_backups(BackupParts("agent", settings.spool, None, agent.vault, settings.spool)):
+            tasks = [run_in_background(_make_vault_scrubber(agent, settings.spool).run())]
+            if token is not None:
+                tasks.append(run_in_background(watch_file(token, "token for the nodes", agent.failed_jobs)))
+            try:
+                yield agent, address
+            finally:
+                for task in tasks:
+                    task.cancel()
 
 
 def _make_vault_scrubber(agent: Agent, spool: Path) -> Scrubber:
@@ -213,7 +210,7 @@ async def serving_agent(
     app.add_metrics(CertificateMetrics([tls.server]))
     app.add_metrics(TokenMetrics())
     server = HttpServer(app)
-    tasks = [run_in_background(watch_file(tokens, "tokens of proxies", app.set_tokens))]
+    tasks = [run_in_background(watch_file(tokens, "tokens of proxies", agent.failed_jobs, app.set_tokens))]
     try:
         if trunks is not None:
             await trunks.start()

@@ -661,7 +661,7 @@ def _make_api(
     app = make_app(node, parts)
     app[LOCAL_API] = LocalApi("agent", ["transactions"])
     if tokens is not None:
-        _run_in_background(stack, watch_file(tokens, "tokens", app[CONTEXT].tokens.set_tokens))
+        _run_in_background(stack, watch_file(tokens, "tokens", node.failed_jobs, app[CONTEXT].tokens.set_tokens))
     return app
 
 

@@ -108,7 +108,9 @@ class CallProcess:
         service.objects.add(endpoints)
         if tokens is not None:
             self._stack.callback(
-                run_in_background(watch_file(tokens, "tokens of proxies", endpoints.set_tokens)).cancel
+                run_in_background(
+                    watch_file(tokens, "tokens of proxies", service.failed_jobs, endpoints.set_tokens)
+                ).cancel
             )
         server = CallServer(endpoints)
         listen = Address(options.calls_api.host, port or options.calls_api.port)

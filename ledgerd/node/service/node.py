@@ -29,6 +29,7 @@ from ledger.transaction import Transaction
 from ledgerd.audit.archive.storage import ArchiveStorage
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.disk_usage import DiskMonitor
+from ledgerd.base.runtime.failed_jobs import FailedJobs
 from ledgerd.base.runtime.keys.token_key import token_problem
 from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.node_counters import NodeCounters
@@ -131,6 +132,7 @@ class Node:
         clock: returns the wall clock in UTC milliseconds.
         """
         self.genesis = genesis
+        self.failed_jobs = FailedJobs()
         self.chain_id = chain_id_of(genesis)
         self.store = StoreWithArchive(store, self.chain_id, archive)
         self.submit_key = submit_key
@@ -505,6 +507,7 @@ class Node:
             banned_by=transport.banned_by if transport is not None else (),
             full_links=self._members_with_full_links(),
             is_backlogged=self.gossip.is_backlogged(),
+            failed_jobs=(*self.failed_jobs.current(), *self.calls.figures.failed_jobs),
             disk_sync_ms=self.counters.recent_disk_sync_ms(now_ms=steady_ms()),
         )
 

@@ -14,7 +14,7 @@ from ledger.state.protocol_versions import is_in_use
 from ledger.state.transition import block_time_ms
 from ledger.transaction import Kind
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.base.runtime.logs import get_log, log_and_suppress
+from ledgerd.base.runtime.logs import get_log
 from ledgerd.intake.vault.erasure_reports import REPORT_INTERVAL_S, STATUS_POLL_S, ErasureTransaction, sign_erasures
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.service.node import Node
@@ -26,7 +26,9 @@ RETAIN_S: Final = 3_600.0
 async def apply_retention(vault: Vault, node: Node) -> None:
     """Erase the private data of months past their retention period from ``vault``, until cancelled."""
     while True:
-        with log_and_suppress(StoreError, get_log("retention").error, "retention: deletion failed"):
+        with node.failed_jobs.attempt(
+            "deleting expired private fields", StoreError, get_log("retention").error, "retention: deletion failed"
+        ):
             await asyncio.to_thread(delete_expired_months, vault, chain_ms=chain_time_ms(node))
         await asyncio.sleep(RETAIN_S)
 

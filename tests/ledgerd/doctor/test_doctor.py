@@ -201,6 +201,7 @@ def test_four_healthy_nodes_produce_only_ok_findings() -> None:
     findings = examine(Answers([node(name, proof=ProofResult(HEIGHT)) for name in NAMES], chain_id=CHAIN))
     assert [each for each in findings if each.level is not Level.OK or each.todo] == []
     assert {each.check for each in findings} == set(CHECKS) - {
+        "jobs",
         "standby",
         "worker",
         "mail",

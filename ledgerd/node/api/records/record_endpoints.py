@@ -52,7 +52,9 @@ def set_up(app: web.Application) -> None:
 async def _run_table(app: web.Application) -> AsyncIterator[None]:
     table = app[TABLE]
     parts = app[CONTEXT].parts
-    upkeep = Upkeep(table, Retention(parts.records_retention_ms, parts.records_archive), parts.now_ms)
+    upkeep = Upkeep(
+        table, Retention(parts.records_retention_ms, parts.records_archive), parts.now_ms, app[CONTEXT].node.failed_jobs
+    )
     task = run_in_background(keep_table_updated(table, upkeep)) if table.is_enabled else None
     yield
     await cancel_tasks(task)

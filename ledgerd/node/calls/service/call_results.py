@@ -12,6 +12,7 @@ from typing import Final
 
 import msgspec
 
+from ledgerd.base.runtime.failed_jobs import FailedJob
 from ledgerd.base.runtime.histogram import CALL_S, Histogram
 from ledgerd.node.calls.impairments import Impairment
 from ledgerd.node.calls.messages import Verdict
@@ -79,3 +80,4 @@ class CallFigures:
     """Number of national numbers that could not be read, because their country is unknown."""
     impairments: tuple[Impairment, ...] = ()
     """Why forged calls may currently pass."""
+    failed_jobs: tuple[FailedJob, ...] = ()

@@ -11,6 +11,7 @@ from typing import Final
 
 from ledger.crypto import PrivateKey, hash_of
 from ledger.genesis import Role
+from ledgerd.base.runtime.failed_jobs import FailedJobs
 from ledgerd.base.runtime.keyfile import ReloadableFile
 from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.ticks import repeat
@@ -56,6 +57,7 @@ class CallService:
         def member_id() -> str | None:
             return view.member_id
 
+        self.failed_jobs = FailedJobs()
         self.messenger = messenger = CallMessenger(view)
         numbering = NumberingCache(lambda: view.state)
         keys = CertificateSigningKeys(member_id, lambda key_id: view.state.key_with_role(key_id, Role.SUBMIT))
@@ -130,7 +132,9 @@ class CallService:
         if options.revoked_certificates is not None:
             revoked = ReloadableFile(options.revoked_certificates, read_revocations)
             users.registrations.set_revocations(revoked.value)
-            watching = watch_file(revoked, "revoked certificates", users.registrations.set_revocations)
+            watching = watch_file(
+                revoked, "revoked certificates", self.failed_jobs, users.registrations.set_revocations
+            )
             stack.callback(run_in_background(watching).cancel)
         calls.responder.suspend_denials_after_restart(data)
         if options.number_status:
@@ -139,7 +143,7 @@ class CallService:
             # Loads the code for certificates, which few nodes need.
             from ledgerd.node.calls.service.stir_setup import set_up_stir_service
 
-            calls.signatures = await set_up_stir_service(stack, options, calls.serves)
+            calls.signatures = await set_up_stir_service(stack, options, calls.serves, self.failed_jobs)
         secret = self.view.key.derive_secret(hash_of("usual", self.view.chain_id))
         file = RegistrationFile(data, secret)
         await file.load(users.registrations)
@@ -188,4 +192,5 @@ class CallService:
             direct=len(connections) if connections is not None else 0,
             unread_numbers=calls.numbers.unread,
             impairments=calls.protection.impairments,
+            failed_jobs=self.failed_jobs.current(),
         )

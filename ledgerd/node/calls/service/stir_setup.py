@@ -14,8 +14,9 @@ from typing import Final, NoReturn
 
 from ledger.errors import ConfigError
 from ledgerd.base.http.certificates import read_certificate
+from ledgerd.base.runtime.failed_jobs import FailedJobs
 from ledgerd.base.runtime.keyfile import ReloadableFile, read_small_file
-from ledgerd.base.runtime.logs import get_log, log_and_suppress, run_in_background
+from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.intake.config.reloading import watch_file
 from ledgerd.node.calls.placement_service_list import read_placement_service_list
 from ledgerd.node.calls.service.call_options import CallOptions
@@ -30,7 +31,7 @@ RENEW_S: Final = 3_600.0
 
 
 async def set_up_stir_service(
-    stack: AsyncExitStack, options: CallOptions, serves: Callable[[str], bool]
+    stack: AsyncExitStack, options: CallOptions, serves: Callable[[str], bool], failed_jobs: FailedJobs
 ) -> StirService:
     """Return the ``StirService`` for these options, which works until the stack is unwound. Raises ConfigError."""
     signatures = StirService(serves)
@@ -49,14 +50,14 @@ async def set_up_stir_service(
         def use_list(_find: object) -> None:
             services.find_service = file.value
 
-        stack.callback(run_in_background(watch_file(file, "CPS list", use_list)).cancel)
+        stack.callback(run_in_background(watch_file(file, "CPS list", failed_jobs, use_list)).cancel)
     if options.stir_cps_listen is not None:
         if signatures.verifier is None:
             _raise_missing_option("stir_cps_listen", "stir_roots")
         if options.tls_certificate is None or options.tls_key is None:
             _raise_missing_option("stir_cps_listen", "tls_certificate and tls_key")
         tls = make_server_tls(read_certificate(options.tls_certificate, options.tls_key), signatures.verifier.roots)
-        renewing = _keep_reloading_certificate(tls, options.tls_certificate, options.tls_key)
+        renewing = _keep_reloading_certificate(tls, options.tls_certificate, options.tls_key, failed_jobs)
         stack.callback(run_in_background(renewing).cancel)
         service = PlacementService(signatures.verifier, _own_provider_code(options.stir_key))
         await service.start(options.stir_cps_listen, tls)
@@ -65,11 +66,18 @@ async def set_up_stir_service(
     return signatures
 
 
-async def _keep_reloading_certificate(tls: ssl.SSLContext, certificate: Path, key: Path) -> None:
+async def _keep_reloading_certificate(
+    tls: ssl.SSLContext, certificate: Path, key: Path, failed_jobs: FailedJobs
+) -> None:
     """Load a server's certificate again every hour: many are renewed every two months."""
     while True:
         await asyncio.sleep(RENEW_S)
-        with log_and_suppress(ConfigError, get_log("calls").warning, "certificate of the CPS not renewed"):
+        with failed_jobs.attempt(
+            "reloading the certificate of the CPS",
+            ConfigError,
+            get_log("calls").warning,
+            "certificate of the CPS not renewed",
+        ):
             read_certificate(certificate, key).load_into(tls)
 
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Annotated, Final
 
 from ledgerd.base.runtime.disk_usage import DiskUsage
+from ledgerd.base.runtime.failed_jobs import FailedJob
 from ledgerd.base.schemas.types import choices
 from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
 from p2p.links import LinkReport
@@ -181,6 +182,7 @@ class NodeStatus:
         full_links: the members to or from which data has been queued for five seconds or more.
         is_backlogged: whether large submissions are refused, because earlier records wait for full links.
         token_problems: a sentence for each key whose hardware token does not sign.
+        failed_jobs: the background jobs whose last attempt failed.
         disk_sync_ms: the median duration of the latest durable writes; 0 if there were none in two minutes.
     """
 
@@ -229,5 +231,6 @@ class NodeStatus:
     is_backlogged: bool = False
     disk_sync_ms: int = 0
     token_problems: tuple[str, ...] = ()
+    failed_jobs: tuple[FailedJob, ...] = ()
     first_height: int = 1
     backfill: BackfillStatus | None = None

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from ledger.errors import ConfigError
+from ledgerd.base.runtime.failed_jobs import FailedJobs
 from ledgerd.intake.config.options import Address, NodeConfig
 from ledgerd.node.calls.announcements import IncomingCall
 from ledgerd.node.calls.passports import IdentitySigner, parse_passports
@@ -64,7 +65,7 @@ class Network:
             tls_key=self.folder / "tls.key",
         )
         found = await set_up_stir_service(
-            self._stack, CallOptions.from_config(config), lambda digits: digits.startswith(prefix)
+            self._stack, CallOptions.from_config(config), lambda digits: digits.startswith(prefix), FailedJobs()
         )
         assert found.verifier is not None
         found.verifier._web = self.site.web
@@ -186,4 +187,6 @@ async def test_stir_options_without_their_prerequisites_are_rejected(network):
         await network.node("bare", "1")
     for missing in ({"stir_cps_list": network.folder / "cps.json"}, {"stir_cps_listen": Address("127.0.0.1", 0)}):
         with pytest.raises(ConfigError, match="option requires"):
-            await set_up_stir_service(AsyncExitStack(), CallOptions.from_config(NodeConfig(**missing)), str.isdigit)
+            await set_up_stir_service(
+                AsyncExitStack(), CallOptions.from_config(NodeConfig(**missing)), str.isdigit, FailedJobs()
+            )

@@ -7,6 +7,7 @@ import threading
 from structlog.testing import capture_logs
 
 from ledger.errors import LedgerError
+from ledgerd.base.runtime.failed_jobs import FailedJobs
 from ledgerd.carrier.accounts.periodic_tasks import PeriodicTask, start_tasks
 
 
@@ -24,7 +25,7 @@ def test_a_task_that_fails_is_logged_and_repeated() -> None:
             raise ValueError
 
     with capture_logs() as logs:
-        start_tasks([PeriodicTask(run, 0.001, "reading failed")], stopped)
+        start_tasks([PeriodicTask("reading", run, 0.001, "reading failed")], stopped, FailedJobs())
         assert third.wait(10)
         stopped.set()
     assert [(line["event"], line["error"]) for line in logs] == [

@@ -14,8 +14,6 @@ from contextlib import closing
 from functools import partial
 from typing import Final
 
-from ledger.errors import LedgerError
-from ledgerd.base.runtime.logs import get_log
 from ledgerd.node.api.records.table.record_table import RecordTable
 from ledgerd.node.api.records.table.upkeep import RETRY_DELAY_S, Upkeep
 
@@ -42,8 +40,8 @@ class Workers:
     def _register_thread(self) -> None:
         self._clocks.append(time.pthread_getcpuclockid(threading.get_ident()))
 
-    async def repeat(self, step: Callable[[], bool]) -> None:
-        """Call ``step``, which returns whether it has more to do, until cancelled. Its errors are logged."""
+    async def repeat(self, step: Callable[[], bool | None]) -> None:
+        """Call ``step`` until cancelled. It returns whether it has more to do, or None if it has failed."""
         while True:
             pause_s, cpu_s = await asyncio.get_running_loop().run_in_executor(self._threads, _timed, step)
             await asyncio.sleep(max(pause_s, cpu_s / self._current_share() - cpu_s))
@@ -67,31 +65,18 @@ def share_beside(node_share: float) -> float:
     return min(max(NODE_SHARE - node_share, SHARE_MIN), SHARE_MAX)
 
 
-def _timed(step: Callable[[], bool]) -> tuple[float, float]:
+def _timed(step: Callable[[], bool | None]) -> tuple[float, float]:
     """Run a step; return the minimum pause after it, and its CPU time."""
     began_s = time.thread_time()
-    try:
-        pause_s = 0.0 if step() else POLL_S
-    except LedgerError as error:
-        get_log("records").warning("record table: update failed", error=error.sentence())
-        pause_s = RETRY_DELAY_S
+    has_more = step()
+    pause_s = RETRY_DELAY_S if has_more is None else 0.0 if has_more else POLL_S
     return pause_s, time.thread_time() - began_s
-
-
-def _add_blocks(table: RecordTable) -> bool:
-    try:
-        return table.step()
-    except LedgerError:
-        # Closing the table interrupts the step, which is no failure.
-        if table.is_closed:
-            return False
-        raise
 
 
 async def keep_table_updated(table: RecordTable, upkeep: Upkeep) -> None:
     """Add new blocks, maintain the table and archive its partitions, until cancelled."""
-    steps: list[Callable[[], bool]] = [partial(_add_blocks, table), *upkeep.steps]
+    steps = {"adding new blocks": table.step, **upkeep.steps}
     with closing(Workers(len(steps))) as workers:
         async with asyncio.TaskGroup() as tasks:
-            for step in steps:
-                tasks.create_task(workers.repeat(step))
+            for name, step in steps.items():
+                tasks.create_task(workers.repeat(partial(upkeep.attempt, name, step)))

@@ -12,6 +12,7 @@ import shutil
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
@@ -20,6 +21,7 @@ from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS
 from ledgerd.audit.archive.storage import ArchiveStorage
 from ledgerd.base.runtime import clock
+from ledgerd.base.runtime.failed_jobs import FailedJobs
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.node.api.records.table.catalogue import Catalogue
 from ledgerd.node.api.records.table.connections import Session
@@ -60,48 +62,68 @@ class Upkeep:
     """The background work on one table. One thread may call ``step``, and another ``archive_step``."""
 
     def __init__(
-        self, table: RecordTable, retention: Retention | None = None, now_ms: Callable[[], int] = clock.now_ms
+        self,
+        table: RecordTable,
+        retention: Retention | None = None,
+        now_ms: Callable[[], int] = clock.now_ms,
+        failed_jobs: FailedJobs | None = None,
     ) -> None:
+        self.failed_jobs = failed_jobs or FailedJobs()
         self._table = table
         self._retention = retention or Retention()
         self._now_ms = now_ms
-        self._jobs: list[Callable[[Session], bool]] = [
-            self._verify_suspect,
-            self._repair_sums,
-            self._repair_records,
-            self._drop_expired,
-            self._needing_space(compact_sums),
-            self._needing_space(add_sums),
-            self._needing_space(close_partition),
-            self._needing_space(merge_small_segments),
-            self._needing_space(self._add_earlier),
-            self._scrub,
-        ]
-        self._retry_at_s: dict[Callable[[Session], bool], float] = {}
+        self._jobs: dict[str, Callable[[Session], bool]] = {
+            "verifying changed files": self._verify_suspect,
+            "repairing sums": self._repair_sums,
+            "repairing files": self._repair_records,
+            "dropping expired records": self._drop_expired,
+            "compacting sums": self._needing_space(compact_sums),
+            "adding sums": self._needing_space(add_sums),
+            "closing a partition": self._needing_space(close_partition),
+            "merging files": self._needing_space(merge_small_segments),
+            "adding backfilled records": self._needing_space(self._add_earlier),
+            "verifying old files": self._scrub,
+        }
+        self._retry_at_s: dict[str, float] = {}
         self._scrub_at_s = 0.0
 
     @property
-    def steps(self) -> list[Callable[[], bool]]:
-        """The functions to repeat, each in a thread of its own."""
-        return [self.step] if self._retention.archive is None else [self.step, self.archive_step]
+    def steps(self) -> dict[str, Callable[[], bool]]:
+        """The functions to repeat, each in a thread of its own, by what they do."""
+        archiving = {} if self._retention.archive is None else {"archiving": self.archive_step}
+        return {"maintenance": self.step, **archiving}
 
     def step(self) -> bool:
-        """Do the most urgent job; return whether there was one. A job that fails is logged, and retried later."""
+        """Do the most urgent job; return whether there was one. A job that fails is reported, and retried later."""
         if self._table.is_empty:
             return False
-        for job in self._jobs:
-            if time.monotonic() < self._retry_at_s.get(job, 0.0):
+        for name, job in self._jobs.items():
+            if time.monotonic() < self._retry_at_s.get(name, 0.0):
                 continue
-            try:
-                with self._table.session() as session:
-                    if job(session):
-                        return True
-            except LedgerError as error:
-                if self._table.is_closed:
-                    return False
-                self._retry_at_s[job] = time.monotonic() + RETRY_DELAY_S
-                get_log("records").warning("record table: update failed", error=error.sentence())
+            has_worked = self.attempt(name, partial(self._in_session, job))
+            if has_worked is None:
+                self._retry_at_s[name] = time.monotonic() + RETRY_DELAY_S
+            elif has_worked:
+                return True
         return False
+
+    def attempt(self, name: str, work: Callable[[], bool]) -> bool | None:
+        """Return the result of some work on the table; None if it failed, which is logged and kept for the status."""
+        log = get_log("records").warning
+        result = None
+        with self.failed_jobs.attempt(f"records table: {name}", LedgerError, log, "record table: update failed"):
+            try:
+                result = work()
+            except LedgerError:
+                # Closing the table interrupts the work, which is no failure.
+                if not self._table.is_closed:
+                    raise
+                result = False
+        return result
+
+    def _in_session(self, job: Callable[[Session], bool]) -> bool:
+        with self._table.session() as session:
+            return job(session)
 
     def _needing_space(self, job: Callable[[Session], bool]) -> Callable[[Session], bool]:
         return lambda session: self._table.has_free_space() and job(session)
