@@ -191,20 +191,17 @@ class RestartGuard:
                 key.quiet_slots += passed if self._other_nodes(chain) <= self._reporting_keys else 0
         if not waiting or self._missing_reports(chain.sets) or self._height_to_reach(chain):
             return []
-        if self._safe_slot is None:
-            # If this clock was wrong at the start, blocks from before it must not look like later ones.
-            reported = [_honest_maximum([r.slot for r in self._reports_of(s)], s) for s in chain.sets]
-            self._safe_slot = max(self._start_slot, *reported) + 1
+        # If this clock was behind at the start, blocks from before it must not look like later ones. If it was ahead,
+        # its correction lowers the slot: the present is also after the start.
+        reported = [_honest_maximum([r.slot for r in self._reports_of(s)], s) for s in chain.sets]
+        safe_slot = max(min(self._start_slot, chain.slot), *reported) + 1
+        self._safe_slot = safe_slot if self._safe_slot is None else min(self._safe_slot, safe_slot)
         allowed = [key_id for key_id, key in waiting.items() if self._is_wait_over(key, chain)]
         for key_id in allowed:
             self._keys[key_id].status = SigningStatus.ALLOWED
         return allowed
 
     # -- output ------------------------------------------------------------------------------------------------------
-
-    def latest_reported_slot(self, sets: Sequence[VotingSet]) -> int | None:
-        """Return the present slot by the clock of the producer that is most ahead; None if none has reported."""
-        return max((report.slot for voting_set in sets for report in self._reports_of(voting_set)), default=None)
 
     def status(self, key_id: bytes) -> SigningStatus:
         """Return the status of a key of this node."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from consensus.known_chain import KnownChain
+from consensus.reported_times import ReportedTimes
 from consensus.restart_guard import ChainStatus, PeerReport, RestartGuard, SigningStatus, SigningWait
 from consensus.rows import (
     SigningWaitRow,
@@ -108,6 +109,7 @@ class SigningPermissions:
         """
         self.restart_guard = RestartGuard(chain.genesis.parameters.epoch_slots)
         self.latest = LatestSignaturesByKey()
+        self._times = ReportedTimes(keys.keys(), chain.genesis.parameters.slot_ms)
         self._chain = chain
         self._keys = keys
         self._set_guard = set_guard
@@ -175,7 +177,9 @@ class SigningPermissions:
                 self._check_header(sealed)
                 self.add_header(sealed)
         entry = self._chain.head.chain.state.keys.get(peer_key_id)
-        self.restart_guard.receive_report(peer_key_id, report, member_id=entry.member_id if entry else "")
+        member_id = entry.member_id if entry else ""
+        self.restart_guard.receive_report(peer_key_id, report, member_id=member_id)
+        self._times.add(member_id or peer_key_id, peer_slot=report.slot, own_slot=slot)
         self.update_waits(slot)
 
     def latest_signatures_of(self, key_ids: Iterable[bytes]) -> tuple[list[Vote], list[SealedHeader]]:
@@ -203,10 +207,9 @@ class SigningPermissions:
         for key_id in self.restart_guard.update_waits(chain):
             if key_id not in with_record:
                 # The key may only vote for blocks above the present ones, with no source below the justified block. It
-                # may only seal in later slots than before; if this clock is ahead, the peers' clocks count.
-                reported_slot = self.restart_guard.latest_reported_slot(chain.sets)
-                sealed_slot = chain.slot if reported_slot is None else min(chain.slot, reported_slot + 1)
-                beyond = VoteGuard(chain.head_height + 1, max(justified_height, chain.final_height), sealed_slot + 1)
+                # may only seal in later slots than before.
+                next_slot = self._present_slot(slot) + 1
+                beyond = VoteGuard(chain.head_height + 1, max(justified_height, chain.final_height), next_slot)
                 self._set_guard(self._chain.guard.combined_with(beyond))
                 self._write_status(key_id)
 
@@ -215,24 +218,34 @@ class SigningPermissions:
         return self.restart_guard.may_vote(key_id)
 
     def may_seal(self, key_id: bytes, slot: int) -> bool:
-        """Return whether a key of this node may seal in ``slot``.
+        """Return whether a key of this node may seal in ``slot``, which is the current one by this node's clock."""
+        return self.restart_guard.may_seal(key_id, slot) and self.is_time_confirmed(slot)
 
-        Before a quorum has reported, this node's clock may be ahead. So a slot is refused if it is far later than the
-        latest block and than every slot that producers have reported as the current one. After sealing in a future
-        slot, the key could not seal again until that slot has passed.
+    def is_time_confirmed(self, slot: int) -> bool:
+        """Return whether ``slot`` is within two heartbeats of the head, or near the time that other voters report.
+
+        A sole voter has nobody to ask, and neither has an engine that works without reports.
         """
-        if not self.restart_guard.may_seal(key_id, slot):
-            return False
         head = self._chain.head
-        known_slot = max(head.slot, self.restart_guard.latest_reported_slot(head.next_voting) or 0)
-        is_late = slot > known_slot + LATE_HEARTBEATS * head.chain.state.parameters.heartbeat_slots
-        return not is_late or self.restart_guard.may_vote(key_id)
+        is_near_head = slot <= max(head.slot, 0) + LATE_HEARTBEATS * head.chain.state.parameters.heartbeat_slots
+        is_exempt = not self._is_cautious or self.is_sole_voter
+        return is_near_head or is_exempt or self._times.confirms(slot, head.next_voting)
+
+    @property
+    def is_sole_voter(self) -> bool:
+        """Whether no other node votes on the next block."""
+        return self._times.is_sole_voter(self._chain.head.next_voting)
 
     def longest_wait(self, slot: int) -> SigningWait:
         """Return why this node's keys may not sign yet."""
         return self.restart_guard.longest_wait(self._status(slot))
 
     # -- inside ------------------------------------------------------------------------------------------------------
+
+    def _present_slot(self, slot: int) -> int:
+        """Return ``slot`` if it is confirmed. Otherwise this clock may be ahead, and the other voters' clocks count."""
+        reported_slot = self._times.earliest_slot(self._chain.head.next_voting)
+        return slot if reported_slot is None or self.is_time_confirmed(slot) else min(slot, reported_slot + 1)
 
     def _status(self, slot: int) -> ChainStatus:
         head = self._chain.head

@@ -22,6 +22,9 @@ from p2p import limits
 from p2p.messages import Message, Seen
 from p2p.peer_scores import PeerId
 
+STEP_MS = 1_000
+"""A clock that changes by this much was set. Drift and rounding are far smaller."""
+
 
 @dataclass(slots=True)
 class _PeerClock:
@@ -29,12 +32,31 @@ class _PeerClock:
 
     samples_ms: by how much the peer's clock seemed ahead, the latest value last.
     reported_ms: by how much our clock seemed ahead, as the peer reported.
+    doubtful_reports: how many further reports may rest on samples from before our clock was set.
     votes: our member's latest votes that the peer reported on this connection.
     """
 
     samples_ms: deque[int] = field(default_factory=lambda: deque(maxlen=limits.SKEW_SAMPLES))
     reported_ms: int | None = None
+    doubtful_reports: int = 0
     votes: Sequence[Vote] = ()
+
+    def add(self, sample_ms: int, reported_ms: int | None) -> None:
+        """Add the sample and the report of a message, without what dates from before either clock was set."""
+        if not self._is_stale(sample_ms, reported_ms):
+            self.reported_ms = reported_ms
+        self.doubtful_reports = max(self.doubtful_reports - 1, 0)
+        if self.reported_ms is not None:
+            # A sample that makes the round trip negative is from before the peer's clock was set back.
+            possible = [earlier_ms for earlier_ms in self.samples_ms if earlier_ms + self.reported_ms < STEP_MS]
+            self.samples_ms = deque(possible, limits.SKEW_SAMPLES)
+        self.samples_ms.append(sample_ms)
+
+    def _is_stale(self, sample_ms: int, reported_ms: int | None) -> bool:
+        """Return whether a report has missed a step of our clock: the corrected one gives a likelier round trip."""
+        if not self.doubtful_reports or reported_ms is None or self.reported_ms is None:
+            return False
+        return abs(sample_ms + self.reported_ms) < abs(sample_ms + reported_ms)
 
     @property
     def apparent_skew_ms(self) -> int | None:
@@ -109,10 +131,15 @@ class PeerReportExchange:
 
     def clock_set(self, by_ms: int) -> None:
         """Correct the samples after this node's clock was set forward by ``by_ms``, or back."""
-        for peer in self._peers.values():
+        for peer_id, peer in self._peers.items():
             peer.samples_ms = deque((ms - by_ms for ms in peer.samples_ms), limits.SKEW_SAMPLES)
             if peer.reported_ms is not None:
                 peer.reported_ms += by_ms
+            # The peer reports the best of its samples, and a further report may be on its way.
+            peer.doubtful_reports = limits.SKEW_SAMPLES + 1
+            if abs(by_ms) >= STEP_MS:
+                # The time that we reported last must not confirm the peer's clock any longer.
+                self._send(peer_id)
 
     def receive(self, message: Seen, sender: PeerId, *, wall_ms: int) -> MessageVerdict:
         """Process a message; ``wall_ms`` is this node's clock. Raises LedgerError for an invalid signature."""
@@ -121,8 +148,7 @@ class PeerReportExchange:
         if peer is None:
             return MessageVerdict.IGNORE
         is_first = not peer.samples_ms
-        peer.samples_ms.append(message.now_ms - wall_ms)
-        peer.reported_ms = message.skew_ms
+        peer.add(message.now_ms - wall_ms, message.skew_ms)
         peer.votes = message.votes
         if is_first and message.skew_ms is None:
             # Its clock can be reported now.

@@ -381,3 +381,11 @@ class LostRecords(RuleBasedStateMachine):
 
 LostRecords.TestCase.settings = settings(max_examples=200, stateful_step_count=30, deadline=None)
 test_it_never_contradicts_what_it_forgot = pytest.mark.slow(LostRecords.TestCase)
+
+
+def test_new_key_that_started_with_its_clock_ahead_waits_only_for_a_block_after_the_correction() -> None:
+    guard = begin(SigningStatus.NEW, slot=1_000_000)
+    tell(guard, 1, 2)
+    assert guard.update_waits(view(1_000_001, final_slot=99)) == []
+    assert guard.update_waits(view(102, final_slot=101)) == []
+    assert guard.update_waits(view(105, final_slot=104)) == [OWN]

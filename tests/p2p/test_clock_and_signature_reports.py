@@ -131,3 +131,47 @@ def test_two_sides_agree_on_their_clocks_whatever_the_way_takes(ahead_ms: int, w
         assert abs(skew_ms - ahead_ms) <= rest_ms + doubt_ms
         assert abs(skew_ms) <= abs(ahead_ms) + min(rest_ms, limits.SYMMETRIC_ROUND_TRIP_MS // 2 + 1)
     assert near.round_trip_ms(B) == way_ms + back_ms
+
+
+@given(
+    steps=st.lists(
+        st.tuples(st.integers(0, 1), st.sampled_from([0, 1, -1, 24, 8_760]), st.integers(1, 25)), max_size=5
+    ),
+    phase_s=st.integers(0, 4),
+)
+def test_skew_does_not_flap_after_a_clock_is_set(steps: list[tuple[int, int, int]], phase_s: int) -> None:
+    """Both peers know the true skew from the step on, whichever of them reports next."""
+    wrong_ms = [0, 0]
+    true_ms = NOON_MS
+    sides = [
+        PeerReportExchange(lambda _peer, skew_ms, side=side: seen(true_ms + wrong_ms[side], skew_ms), lambda *_: None)  # type: ignore[misc]
+        for side in (0, 1)
+    ]
+
+    def exchange() -> None:
+        for side in (0, 1, 0):
+            sides[side].handle_timer(now_ms=true_ms)
+            for _, message in sides[side].take_sends():
+                assert isinstance(message, Seen)
+                sides[1 - side].receive(message, A, wall_ms=true_ms + wrong_ms[1 - side])
+
+    sides[0].peer_up(A, now_ms=true_ms)
+    sides[1].peer_up(A, now_ms=true_ms - 1_000 * phase_s)
+    exchange()
+    for side, hours, seconds in steps:
+        by_ms = 3_600_000 * hours - wrong_ms[side]
+        wrong_ms[side] += by_ms
+        sides[side].clock_set(by_ms)
+        for _ in range(seconds):
+            exchange()
+            assert [one.skews_ms for one in sides] == [[wrong_ms[1] - wrong_ms[0]], [wrong_ms[0] - wrong_ms[1]]]
+            true_ms += 1_000
+
+
+def test_report_that_was_sent_before_our_clock_was_set_is_ignored() -> None:
+    bench = Bench()
+    bench.exchange.peer_up(A, now_ms=0)
+    bench.exchange.receive(seen(NOON_MS, 0), A, wall_ms=NOON_MS)
+    bench.exchange.clock_set(3_600_000)
+    bench.exchange.receive(seen(NOON_MS, 0), A, wall_ms=NOON_MS + 3_600_000)
+    assert bench.exchange.skews_ms == [-3_600_000]

@@ -381,7 +381,7 @@ class Driver:
                     self._inbox.verdict = MessageVerdict.ACCEPT
                     continue
                 if isinstance(message, Seen):
-                    self.seen.receive(message, peer_id, wall_ms=self._clock())
+                    self.seen.receive(message, peer_id, wall_ms=self._read_clock())
                 elif isinstance(message, Decisions):
                     self.decisions.receive(message, peer_id, now_ms=time_ms)
                 elif is_for_sync(message):
@@ -400,8 +400,9 @@ class Driver:
 
     def _handle_timers(self) -> None:
         """Run the timers that are due in all cores."""
-        time_ms = self._clock()
-        self._check_clock(time_ms)
+        time_ms = self._read_clock()
+        # The clock is compared with the peers' clocks before a block is sealed.
+        self.signing_monitor.check(now_ms=time_ms)
         if self.transport is not None:
             # On an idle chain connected peers send nothing, but are alive.
             for peer in self.transport.peers:
@@ -421,13 +422,14 @@ class Driver:
             if self.transport is not None:
                 self.transport.close_connections_with_old_keys()
 
-    def _check_clock(self, time_ms: int) -> None:
-        """Detect whether the wall clock was set, and compare it with the peers' clocks, before a block is sealed."""
+    def _read_clock(self) -> int:
+        """Return the wall clock. If it was set, first correct the comparisons with the peers' clocks."""
+        time_ms = self._clock()
         set_by_ms = time_ms - steady_ms() - self._clock_offset_ms
         if abs(set_by_ms) >= CLOCK_SET_MS:
             self._clock_offset_ms += set_by_ms
             self.seen.clock_set(set_by_ms)
-        self.signing_monitor.check(now_ms=time_ms)
+        return time_ms
 
     def _run_gossip(self) -> None:
         """Process the results of gossip: send messages, pass blocks and votes to the engine."""

@@ -423,6 +423,12 @@ def test_a_clock_set_back_an_hour_stops_nothing(place: Place) -> None:
     assert 0 < node.driver._engine_wait_ms() <= place.world.genesis.parameters.slot_ms
 
 
+def report_time(node: Node, true_ms: int, *, wall_ms: int) -> None:
+    """Let the three other producers report the right time, as connected peers do every few seconds."""
+    for number in (1, 2, 3):
+        node.driver.seen.receive(Seen(0, true_ms, 0, [], []), producer_key(number).key_id, wall_ms=wall_ms)
+
+
 def test_a_clock_set_an_hour_ahead_seals_nothing(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
     """It would keep the node from sealing for an hour after it was set right."""
     node, slot_ms = place.node(), place.world.genesis.parameters.slot_ms
@@ -440,6 +446,7 @@ def test_a_clock_set_an_hour_ahead_seals_nothing(place: Place, monkeypatch: pyte
         for _ in range(slots):
             passed_ms += slot_ms
             node.driver._handle_timers()
+            report_time(node, begun_ms + passed_ms, wall_ms=place.clock())
         return node.engine.guard.next_slot > before
 
     assert sealed_in(8)
@@ -501,6 +508,7 @@ def test_node_founded_with_a_fast_clock_seals_once_it_is_corrected(
     for _ in range(20):
         passed_ms += slot_ms
         node.driver._handle_timers()
+        report_time(node, begun_ms + passed_ms, wall_ms=place.clock())
     assert node.engine.head.height > 0
 
 
