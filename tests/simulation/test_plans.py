@@ -60,10 +60,10 @@ def test_schedule_shares_match_the_configured_mix() -> None:
     assert sum(ScheduleSelection().shares().values()) == SHARES
     assert ScheduleSelection().shares() == {shape.name: shape.share for shape in MIX}
     assert ScheduleSelection(producers=7, extra_members=0, peering=False).shares() == {
-        "7 nodes, simple peers": SHARES - 14,
+        "7 nodes, simple peers": SHARES - 16,
         "7 nodes, simple peers, allowances": 4,
         "7 nodes, simple peers, other rules": 5,
-        "7 nodes, simple peers, 40 slots": 5,
+        "7 nodes, simple peers, 40 slots": 7,
     }
 
 

@@ -58,6 +58,7 @@ class NodeClock:
 
     Attributes:
         rate: drift in thousandths; positive if it is too fast.
+        jump_ms: a further error of the wall clock, which the monotonic clock does not share.
     """
 
     def __init__(self, true: SimClock) -> None:
@@ -65,6 +66,7 @@ class NodeClock:
         self._since_ms = true.now_ms
         self._offset_ms = 0
         self.rate = 0
+        self.jump_ms = 0
 
     @property
     def offset_ms(self) -> int:
@@ -76,6 +78,11 @@ class NodeClock:
     @property
     def now_ms(self) -> int:
         """Return the time that this clock shows."""
+        return self.steady_ms + self.jump_ms
+
+    @property
+    def steady_ms(self) -> int:
+        """Return the time for timeouts, which no far jump changes."""
         return self._true.now_ms + self.offset_ms
 
     def adjust(self, step_ms: int, rate: int) -> None:

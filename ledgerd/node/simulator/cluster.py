@@ -32,6 +32,7 @@ from ledgerd.node.simulator.plan_events import (
     Duplicate,
     GovernanceEvent,
     GrantNumberRange,
+    JumpClock,
     LoseConnections,
     Loss,
     NarrowLink,
@@ -83,6 +84,8 @@ RESUBMIT_MS = 5_000
 """Time after which corrected records are submitted again."""
 SCHEDULED_CALLS = 1_000
 """Number of the first simulated call of ``schedule_transactions``; the calls of plans have lower numbers."""
+SEALING_SLOTS = 60
+"""Number of slots within which every producer must seal again once the faults, including far jumps, have ended."""
 PEERING_SLOTS = 60
 """Number of slots that recovery may take longer with real sync, which avoids peers for some time after failures."""
 
@@ -215,9 +218,8 @@ class Simulation:
                 self._lose_connections(event)
             case Crash():
                 self._plan_crash(event)
-            case ChangeClock():
-                self.nodes[event.node].set_clock(event.step_ms, event.rate)
-                self.watch.seen["clock jumps" if event.step_ms else "clock drifts"] += 1
+            case ChangeClock() | JumpClock():
+                self._change_clock(event)
             case UpdateProgram():
                 self.nodes[event.node].update_program()
             case SubmitDecision():
@@ -235,6 +237,22 @@ class Simulation:
                 self._grant_number_range(event)
             case _:
                 self._submit_governance(event)
+
+    def _change_clock(self, event: ChangeClock | JumpClock) -> None:
+        node = self.nodes[event.node]
+        seen = self.watch.seen
+        if isinstance(event, ChangeClock):
+            node.set_clock(event.step_ms, event.rate)
+            seen["clock jumps" if event.step_ms else "clock drifts"] += 1
+            return
+        if event.is_start and node.engine is not None:
+            node.stop()
+        node.jump_clock(event.wrong_ms)
+        if event.is_start:
+            node.start()
+        seen["clock far ahead"] += event.wrong_ms > 0
+        seen["clock far behind"] += event.wrong_ms < 0
+        seen["start with a wrong clock"] += event.is_start
 
     def _change_network(self, event: Loss | Delay | Duplicate | Partition | OneWay | SlowLink | NarrowLink) -> None:
         network = self.network
@@ -365,6 +383,8 @@ class Simulation:
             node.crash_after = None
             if node.clock.offset_ms != skew_ms or node.clock.rate:
                 node.set_clock(skew_ms - node.clock.offset_ms, 0)
+            if node.clock.jump_ms:
+                node.jump_clock(0)
             node.update_program()
             self._restart(node)
 
@@ -380,7 +400,9 @@ class Simulation:
             self.start()
             self.run_until(self.plan.slots)
             self.end_faults()
-            settle_slots = self._wait_for_recovery(self.plan.slots)
+            if any(isinstance(event, JumpClock) for event in self.plan.events):
+                settle_slots = self.wait_until_all_seal(self.plan.slots)
+            settle_slots += self._wait_for_recovery(self.plan.slots + settle_slots)
             self.watch.check_archiving_nodes(self.honest)
         except Violation as error:
             violation = str(error)
@@ -413,6 +435,21 @@ class Simulation:
             for tx in engine.pool:
                 if not fits_allowance(tx, engine.final.chain.state):
                     seen["decision over an allowance" if tx.envelope.kind is Kind.AMEND else "allowance used up"] += 1
+
+    def wait_until_all_seal(self, slot: int) -> int:
+        """Submit records from ``slot`` on until each honest producer has sealed; return the number of slots.
+
+        Raises Violation if one has not after SEALING_SLOTS.
+        """
+        # If an epoch has fewer slots than there are producers, some get no turn.
+        numbers = [node.number for node in self.honest] if self.plan.seats <= self.plan.epoch_slots else []
+        for waited in range(SEALING_SLOTS + 1):
+            idle = [number for number in numbers if not self.watch.has_sealed_since(number, slot)]
+            if not idle:
+                return waited
+            self.schedule_transactions(slot + waited, 1)
+            self.run_until(slot + waited + 1)
+        raise Violation(f"n{idle[0]} has not sealed within {SEALING_SLOTS} slots after its clock was right again")
 
     def _wait_for_recovery(self, slot: int) -> int:
         """Run until the cluster has recovered; return the number of slots. Raises Violation if it takes too long."""

@@ -148,6 +148,13 @@ class Invariants:
                 f"n{node.number} rejects a block of honest n{number_of_key(header.producer_key_id)}: {reason}"
             )
 
+    def has_sealed_since(self, number: int, slot: int) -> bool:
+        """Return whether the latest block of an honest node is in a slot from ``slot`` to the present."""
+        if number not in self._last_seal:
+            return False
+        sealed_slot, _ = self._last_seal[number]
+        return slot <= sealed_slot <= (self._clock.now_ms - GENESIS_MS) // SLOT_MS + 1
+
     def on_sent(self, node: SimNode, message: Block | Vote) -> None:
         """Check that an honest node's new vote or block does not contradict its earlier ones.
 

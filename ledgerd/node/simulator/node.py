@@ -215,6 +215,12 @@ class SimNode:
         if self.engine is not None:
             self._plan_timer()
 
+    def jump_clock(self, jump_ms: int) -> None:
+        """Make the wall clock wrong by ``jump_ms``, or right with 0. As in a real node, the engine's timer runs."""
+        self.clock.jump_ms = jump_ms
+        if self.step(self._handle_timer):
+            self._plan_timer()
+
     def _plan_timer(self) -> None:
         """Schedule the engine's next timer, and cancel the previous one."""
         assert self.engine is not None

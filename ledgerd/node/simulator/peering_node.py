@@ -82,7 +82,7 @@ class PeeringNode(SimNode):
             link_of=self._link_state,
         )
         self.gossip.transactions_restored([tx.tx_id for tx in engine.pool])
-        engine.pending.new_spread_check = lambda: self.gossip.seal_filter(now_ms=self.now_ms).admits
+        engine.pending.new_spread_check = lambda: self.gossip.seal_filter(now_ms=self.clock.steady_ms).admits
         self.sync = Sync(
             LocalChainView(engine, self.readable_store, lambda: member_name(self.number), self.gossip.has_transaction),
             request_transactions=self.gossip.request_transactions,
@@ -143,9 +143,9 @@ class PeeringNode(SimNode):
                 deliver=partial(receiver.deliver_on_connection, sender.key.key_id),
             )
         for one, other in ((self, peer), (peer, self)):
-            one.gossip.peer_up(other.key.key_id, other.key.key_id, now_ms=one.now_ms, version=version)
-            one.sync.peer_up(other.key.key_id, now_ms=one.now_ms, version=version)
-            one.seen.peer_up(other.key.key_id, now_ms=one.now_ms)
+            one.gossip.peer_up(other.key.key_id, other.key.key_id, now_ms=one.clock.steady_ms, version=version)
+            one.sync.peer_up(other.key.key_id, now_ms=one.clock.steady_ms, version=version)
+            one.seen.peer_up(other.key.key_id, now_ms=one.clock.steady_ms)
         self._clock.call_later(1, peer.run_turn)
 
     def _disconnect(self, peer: PeeringNode) -> None:
@@ -153,8 +153,8 @@ class PeeringNode(SimNode):
             one.connections.pop(other.number).close()
         for one, other in ((self, peer), (peer, self)):
             if one.engine is not None:
-                one.gossip.peer_down(other.key.key_id, now_ms=one.now_ms)
-                one.sync.peer_down(other.key.key_id, now_ms=one.now_ms)
+                one.gossip.peer_down(other.key.key_id, now_ms=one.clock.steady_ms)
+                one.sync.peer_down(other.key.key_id, now_ms=one.clock.steady_ms)
                 one.seen.peer_down(other.key.key_id)
 
     def lose_connections(self, numbers: list[int]) -> None:
@@ -194,14 +194,14 @@ class PeeringNode(SimNode):
             elif isinstance(message, Seen):
                 self.seen.receive(message, sender, wall_ms=self.now_ms)
             elif is_for_sync(message):
-                self.sync.receive(message, sender, now_ms=self.now_ms)
+                self.sync.receive(message, sender, now_ms=self.clock.steady_ms)
             else:
-                self.gossip.receive(message, sender, now_ms=self.now_ms)
+                self.gossip.receive(message, sender, now_ms=self.clock.steady_ms)
         except LedgerError as error:
             self._reject(sender, error)
 
     def _reject(self, sender: bytes, error: LedgerError) -> None:
-        self.gossip.penalise(sender, error.sentence(), now_ms=self.now_ms)
+        self.gossip.penalise(sender, error.sentence(), now_ms=self.clock.steady_ms)
         peer = self._peer_with_key(sender)
         self._observer.on_reject(self, peer.number if peer else -1, error.sentence())
 
@@ -211,6 +211,14 @@ class PeeringNode(SimNode):
         if self.engine is not None:
             self._planned_ms = 2**62
             self._plan_turn()
+
+    def jump_clock(self, jump_ms: int) -> None:
+        """Make the wall clock wrong by ``jump_ms``, or right with 0, and correct the comparisons with the peers."""
+        by_ms = jump_ms - self.clock.jump_ms
+        self.clock.jump_ms = jump_ms
+        if self.engine is not None:
+            self.seen.clock_set(by_ms)
+        super().jump_clock(jump_ms)
 
     # -- a turn ----------------------------------------------------------------------------------------------------
 
@@ -237,10 +245,10 @@ class PeeringNode(SimNode):
         timers = [core.next_timer_ms() for core in (self.gossip, self.sync, self.seen)]
         due_ms = min((t for t in timers if t is not None), default=2**62)
         if self._received:
-            due_ms = self.now_ms
+            due_ms = self.clock.steady_ms
         if due_ms < self._planned_ms:
             self._planned_ms = due_ms
-            self._clock.call_at(self.clock.true_ms(due_ms), self._on_turn, self.starts, due_ms)
+            self._clock.call_at(self.clock.true_ms(due_ms + self.clock.jump_ms), self._on_turn, self.starts, due_ms)
 
     def _on_turn(self, life: int, due_ms: int) -> None:
         if life != self.starts or due_ms != self._planned_ms:
@@ -251,8 +259,8 @@ class PeeringNode(SimNode):
     def _handle_timers(self, _engine: Engine) -> None:
         for core in (self.gossip, self.sync, self.seen):
             due_ms = core.next_timer_ms()
-            if due_ms is not None and due_ms <= self.now_ms:
-                core.handle_timer(now_ms=self.now_ms)
+            if due_ms is not None and due_ms <= self.clock.steady_ms:
+                core.handle_timer(now_ms=self.clock.steady_ms)
 
     def flush(self, engine: Engine) -> None:
         """Process the results of gossip and sync, write to the disk, then send messages."""
@@ -270,8 +278,8 @@ class PeeringNode(SimNode):
             self._observer.on_event(self, event)
         for tx, raw, is_own in checked:
             engine.add_transaction(tx)
-            self.gossip.transactions_stored([tx.tx_id], own=is_own, now_ms=self.now_ms, raws=[raw])
-            self.sync.transactions_stored([tx.tx_id], now_ms=self.now_ms)
+            self.gossip.transactions_stored([tx.tx_id], own=is_own, now_ms=self.clock.steady_ms, raws=[raw])
+            self.sync.transactions_stored([tx.tx_id], now_ms=self.clock.steady_ms)
         self._process_gossip_and_sync(engine)
 
     def announce(self, message: Block | Vote) -> None:
@@ -297,18 +305,18 @@ class PeeringNode(SimNode):
                 )
             except (UnusableTransaction, RuleViolation) as error:
                 # If a later block contains it, it is requested again.
-                self.gossip.transaction_refused(tx_id, sender, invalid=False, now_ms=self.now_ms)
+                self.gossip.transaction_refused(tx_id, sender, invalid=False, now_ms=self.clock.steady_ms)
                 if isinstance(error, UnusableTransaction):
                     self.sync.transaction_refused(tx_id)
                 continue
             except InvalidTransaction as error:
-                self.gossip.transaction_refused(tx_id, sender, invalid=True, now_ms=self.now_ms)
+                self.gossip.transaction_refused(tx_id, sender, invalid=True, now_ms=self.clock.steady_ms)
                 self._reject(sender, error)
                 continue
             if not engine.has_transaction(tx.tx_id):
                 checked.setdefault(tx.tx_id, (tx, raw, is_own))
             else:
-                self.gossip.transactions_stored([tx.tx_id], own=is_own, now_ms=self.now_ms, raws=[raw])
+                self.gossip.transactions_stored([tx.tx_id], own=is_own, now_ms=self.clock.steady_ms, raws=[raw])
         return list(checked.values())
 
     def _process_gossip_and_sync(self, engine: Engine) -> None:
@@ -332,7 +340,7 @@ class PeeringNode(SimNode):
                 continue
             except InvalidBlock as error:
                 self._observer.on_invalid_block(self, block, error.sentence())
-                self.sync.block_refused(block, now_ms=self.now_ms)
+                self.sync.block_refused(block, now_ms=self.clock.steady_ms)
                 self._reject(sender, error)
 
     def _send_all(self, sends: list[tuple[bytes, Any]]) -> None:
@@ -344,10 +352,10 @@ class PeeringNode(SimNode):
     def _receive_gossiped_block(self, engine: Engine, block: Block, sender: bytes) -> None:
         try:
             if engine.receive_block(block, now_ms=self.now_ms) is MessageVerdict.ACCEPT:
-                self.gossip.block_accepted(block, sender, now_ms=self.now_ms)
+                self.gossip.block_accepted(block, sender, now_ms=self.clock.steady_ms)
         except UnknownParent:
             self.gossip.forget_block(block)
-            self.sync.note_unknown_parent(block, sender, now_ms=self.now_ms)
+            self.sync.note_unknown_parent(block, sender, now_ms=self.clock.steady_ms)
         except InvalidBlock as error:
             self._observer.on_invalid_block(self, block, error.sentence())
             self.gossip.forget_block(block)
@@ -356,7 +364,7 @@ class PeeringNode(SimNode):
     def _receive_gossiped_vote(self, engine: Engine, vote: Vote, sender: bytes) -> None:
         try:
             if engine.receive_vote(vote, now_ms=self.now_ms) is MessageVerdict.ACCEPT:
-                self.gossip.vote_accepted(vote, sender, now_ms=self.now_ms)
+                self.gossip.vote_accepted(vote, sender, now_ms=self.clock.steady_ms)
             else:
                 self.gossip.forget_vote(vote)
         except InvalidVote as error:

@@ -7,12 +7,14 @@ exactly.
 from __future__ import annotations
 
 from enum import Enum
+from itertools import pairwise
 from random import Random
 from typing import NamedTuple
 
 import msgspec
 
 from consensus.votes import faults_tolerated
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.node.simulator.disk import WriteOutcome
 from ledgerd.node.simulator.governance import (
     PERMANENT_MEMBERS,
@@ -28,6 +30,7 @@ from ledgerd.node.simulator.plan_events import (
     Delay,
     Duplicate,
     GrantNumberRange,
+    JumpClock,
     LoseConnections,
     Loss,
     NarrowLink,
@@ -58,6 +61,8 @@ RATE_MAX = 20
 """Largest drift of a clock in thousandths."""
 STEP_MS_MAX = 2 * SLOT_MS
 """Largest jump of a clock."""
+FAR_JUMPS_MS = (HOUR_MS, DAY_MS, 30 * DAY_MS, 365 * DAY_MS, 3_650 * DAY_MS)
+"""The far jumps of a clock lie between two neighbours of these, so that hours are as common as years."""
 FAULTS_PER_SLOT_MILLI = 1_500
 """Number of faults in a thousand slots."""
 SUBMISSIONS_MILLI = 600
@@ -165,6 +170,7 @@ def draw_plan(
     rule_change: bool = False,
     archiving: bool = False,
     allowances: bool = False,
+    far_jumps: bool = False,
 ) -> Plan:
     """Return a random plan with some of the ``faults``.
 
@@ -172,6 +178,7 @@ def draw_plan(
     rule_change: members decide on other rules, which not all programs support; not together with ``extra_members``.
     archiving: old blocks are archived; only with ``peering``.
     allowances: members change and use up their daily allowances while they decide on other rules.
+    far_jumps: with the fault DRIFT, clocks jump by an hour to ten years; only with ``peering``.
     """
     random = Random(f"plan {seed}")  # noqa: S311 - repeatable is the point
     kinds = _choose_faults(random, faults)
@@ -203,6 +210,8 @@ def draw_plan(
     link_random = Random(f"links {seed}")  # noqa: S311 - the same
     events += _draw_link_faults(link_random, nodes, slots, kinds) if peering else []
     earlier_peers = [n for n in range(nodes) if link_random.randrange(5) == 0] if peering else []
+    jumping = [n for n in range(nodes) if n not in liars] if far_jumps and Fault.DRIFT in faults else []
+    events += _draw_far_jumps(Random(f"jumps {seed}"), jumping, slots)  # noqa: S311 - the same
     events.sort(key=lambda event: event.at_ms)
     epoch_slots = SHORT_EPOCH_SLOTS if extra_members or rule_change or allowances else EPOCH_SLOTS
     return Plan(
@@ -284,6 +293,17 @@ def _draw_link_faults(random: Random, nodes: int, slots: int, kinds: frozenset[F
     for _ in range(random.randrange(3) if Fault.PARTITION in kinds else 0):
         peers = sorted(random.sample(range(nodes), random.randint(1, nodes)))
         events.append(LoseConnections(random.randrange(slots * SLOT_MS), random.randrange(nodes), peers))
+    return events
+
+
+def _draw_far_jumps(random: Random, nodes: list[int], slots: int) -> list[AnyEvent]:
+    """Return a far jump and its correction for the clock of each of ``nodes``. Several may be wrong at a time."""
+    events: list[AnyEvent] = []
+    for node in nodes:
+        least_ms, most_ms = random.choice(list(pairwise(FAR_JUMPS_MS)))
+        wrong_ms = random.choice([1, 1, -1]) * random.randint(least_ms, most_ms)
+        at_ms, until_ms = sorted(random.sample(range(slots * SLOT_MS), 2))
+        events += [JumpClock(at_ms, node, wrong_ms, is_start=random.randrange(3) == 0), JumpClock(until_ms, node, 0)]
     return events
 
 

@@ -105,6 +105,13 @@ class ChangeClock(NodeEvent, tag="drift", frozen=True):
     rate: int
 
 
+class JumpClock(NodeEvent, tag="jump", frozen=True):
+    """Makes a node's wall clock wrong by ``wrong_ms``, or right with 0. is_start: the node restarts with that clock."""
+
+    wrong_ms: int
+    is_start: bool = False
+
+
 class SubmitRecords(NodeEvent, tag="submit", frozen=True):
     """Submits a transaction with records of some calls at a node."""
 
@@ -238,6 +245,7 @@ FaultEvent = (
 )
 AnyEvent = (
     FaultEvent
+    | JumpClock
     | SubmitRecords
     | UpdateProgram
     | SubmitDecision

@@ -14,6 +14,7 @@ from multiprocessing import connection
 
 from ledgerd.node.simulator.cluster import Report, run_plan
 from ledgerd.node.simulator.coverage import Coverage
+from ledgerd.node.simulator.governance import PERMANENT_MEMBERS
 from ledgerd.node.simulator.plan import ALL_FAULTS, SLOTS, Fault, Plan, draw_plan
 
 
@@ -30,6 +31,7 @@ class ScheduleType:
         rule_change: whether the rules change.
         archiving: whether old blocks are archived.
         allowances: whether members change and use up their daily allowances.
+        far_jumps: whether clocks jump by an hour to ten years.
     """
 
     producers: int
@@ -40,6 +42,7 @@ class ScheduleType:
     rule_change: bool = False
     archiving: bool = False
     allowances: bool = False
+    far_jumps: bool = False
 
     @property
     def name(self) -> str:
@@ -50,13 +53,16 @@ class ScheduleType:
             nodes = f"{self.producers + self.extra_members} members for {self.producers} seats"
         note = ", other rules" if self.rule_change else ", old blocks dropped" if self.archiving else ""
         note += ", allowances" if self.allowances else ""
+        note += ", far jumps" if self.far_jumps else ""
         return f"{nodes}, {peers}{note}" + (f", {self.slots} slots" if self.slots != SLOTS else "")
 
 
 LONG_SLOTS = 40
 """Number of slots in long schedules, which have long pauses of finality and several changes of the voting set."""
 MIX = (
-    ScheduleType(4, 0, peering=False, share=47),
+    ScheduleType(4, 0, peering=False, share=45),
+    ScheduleType(2, 0, peering=True, share=1, slots=LONG_SLOTS, far_jumps=True),
+    ScheduleType(4, 0, peering=True, share=1, slots=LONG_SLOTS, far_jumps=True),
     ScheduleType(4, 1, peering=True, share=1, slots=LONG_SLOTS, archiving=True),
     ScheduleType(4, 0, peering=False, share=4, allowances=True),
     ScheduleType(4, 0, peering=False, share=4, rule_change=True),
@@ -99,14 +105,20 @@ class ScheduleSelection:
         """Return the type of schedule for ``seed``."""
         mixed = ARCHIVING_TYPES[seed % len(ARCHIVING_TYPES)] if self.archiving else _default_type(seed)
         extra_members = mixed.extra_members if self.extra_members is None else self.extra_members
+        producers = mixed.producers if self.producers is None else self.producers
+        if extra_members:
+            producers = max(producers, PERMANENT_MEMBERS)
+        # Only real peers report their clocks, and a sole voter has nobody to ask.
+        has_reports = self.peering is not False and producers > 1
         return ScheduleType(
-            mixed.producers if self.producers is None else self.producers,
+            producers,
             extra_members,
             peering=mixed.peering if self.peering is None else self.peering,
             slots=mixed.slots if self.slots is None else self.slots,
             rule_change=mixed.rule_change and not extra_members,
             archiving=mixed.archiving and self.peering is not False,
             allowances=mixed.allowances and not extra_members,
+            far_jumps=mixed.far_jumps and has_reports and not extra_members,
         )
 
     def draw_plan_of(self, seed: int) -> Plan:
@@ -122,6 +134,7 @@ class ScheduleSelection:
             rule_change=shape.rule_change,
             archiving=shape.archiving,
             allowances=shape.allowances,
+            far_jumps=shape.far_jumps,
         )
 
     def run(self, seed: int) -> Report:
