@@ -50,6 +50,10 @@ HEAD_AHEAD_ADVICE: Final = (
     "If the clocks are right, they were ahead earlier, and the chain resumes at the time of its latest block. "
     "Calls are kept until then. See docs/operate/runbook.md, The clock is wrong"
 )
+GUARD_AHEAD_ADVICE: Final = (
+    "If the clock is right, it was ahead when the node sealed a block, and a restart does not help. "
+    "See docs/operate/runbook.md, A guard lies in the future"
+)
 STORE_DAMAGED: Final = "the store is damaged: the node still serves intact data, but exits if it needs a damaged part"
 CONNECTION_ADVICE: Final = frozenset({SYNC_TODO["alone"], _PEERS_TODO})
 """The advice that names the ``peers`` option, which a carrier's service replaces with a command."""
@@ -254,6 +258,8 @@ def _check_signing(node: NodeAnswers) -> Iterator[DoctorFinding]:
     if signing.until_ms is not None:
         what += f", {duration_text(max(0, signing.until_ms - node.status.now_ms))} at most"
     todo = SIGNING_TODO.get(signing.state, "See docs/operate/runbook.md, A node does not sign")
+    if signing.state == "clock-off" and signing.until_ms is not None:
+        todo = GUARD_AHEAD_ADVICE
     yield (warn if signing.state in {"asking", "new"} else bad)("signing", node.name, what, todo)
 
 

@@ -16,6 +16,7 @@ from ledger.errors import ConfigError, LedgerError
 from ledger.state.decision import KeySignature
 from ledger.texts import Command, Text
 from ledger.transaction import Kind, Transaction, make_transaction, tx_id_of
+from ledgerd.base.runtime import clock
 from ledgerd.remote.api_client import ApiFault, Client
 from ledgerd.remote.quorum import describe_missing_votes
 
@@ -117,7 +118,7 @@ class TransactionSubmitter:
 
     def sign(self, kind: Kind, payload: Wire, *, lifetime_ms: int) -> Transaction:
         """Return a signed transaction that is valid from now on for ``lifetime_ms``."""
-        now_ms = time.time_ns() // 1_000_000
+        now_ms = clock.now_ms()
         return make_transaction(
             [encode(payload)],
             key=self.key,

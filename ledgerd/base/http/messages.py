@@ -18,6 +18,7 @@ import httptools
 import msgspec
 
 from ledgerd.base.http.errors import Forbidden, HeadTooLarge, Unauthorized
+from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keyfile import with_included_roles
 from ledgerd.base.runtime.spelling import check_names
 
@@ -103,7 +104,7 @@ class TokenCheck:
         may_submit = True
         if ends_ms is None:
             may_submit, ends_ms = _find_token(_token_digest(authorization, self._role), known)
-        if 0 < ends_ms <= time.time_ns() // 1_000_000:
+        if 0 < ends_ms <= now_ms():
             raise Unauthorized("the token has expired", where="Authorization", hint="Request a new one")
         if not may_submit:
             raise Forbidden(

@@ -1,12 +1,19 @@
 """The two clocks of a node: the wall clock for the slots of the chain, and a monotonic clock for timeouts.
 
 If somebody sets the wall clock while the node runs, a timeout of three seconds must not become an hour.
+
+Whatever is deleted or closed by its age goes by ``confirmed_ms``, because that cannot be undone after a wrong clock.
+
+A carrier's service also reads the wall clock through ``STEP_GUARD``. Hundreds of its decisions depend on the date, from
+expired tokens to monthly fees, so a far step is kept from all of them here, and not at each of them.
 """
 
 from __future__ import annotations
 
+import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -21,9 +28,86 @@ def parse_time_ms(text: str) -> int:
     return ((moment if moment.tzinfo else moment.replace(tzinfo=UTC)) - EPOCH) // timedelta(milliseconds=1)
 
 
+def system_ms() -> int:
+    """Return what the machine's clock shows, in UTC milliseconds."""
+    return time.time_ns() // 1_000_000
+
+
+class StepGuard:
+    """Ignores a far forward step of the machine's clock, until the clock is back or the new time is confirmed.
+
+    Meanwhile, the time continues from before the step by the monotonic clock. Any thread may use this.
+    """
+
+    def __init__(self) -> None:
+        self.users = 0
+        """The number of open ``guarding`` contexts. Without one, the machine's clock is used as it is."""
+        self._lock = threading.RLock()
+        self._step_max_ms = 0
+        self._latest_ms = 0
+        """The latest time that was accepted. A clock that was behind may return to it."""
+        self._last_ms = 0
+        """The time that was returned last."""
+        self._held_offset_ms: int | None = None
+        """While a step is ignored, the time minus the monotonic clock."""
+
+    @contextmanager
+    def guarding(self, step_max_ms: int) -> Iterator[None]:
+        """Accept the present time, and ignore steps of more than ``step_max_ms`` while the context is open."""
+        with self._lock:
+            self._step_max_ms = step_max_ms
+            self._latest_ms = self._last_ms = system_ms()
+            self._held_offset_ms = None
+            self.users += 1
+        try:
+            yield
+        finally:
+            with self._lock:
+                self.users -= 1
+
+    def confirm(self, time_ms: int) -> None:
+        """Accept a time that is known to have come."""
+        with self._lock:
+            self._latest_ms = max(self._latest_ms, time_ms)
+
+    def now_ms(self) -> int:
+        """Return the machine's time, or the time without the step that is being ignored."""
+        with self._lock:
+            shown_ms = system_ms()
+            if self._held_offset_ms is not None:
+                self._last_ms = steady_ms() + self._held_offset_ms
+            self._latest_ms = max(self._latest_ms, self._last_ms)
+            if shown_ms - self._latest_ms <= self._step_max_ms:
+                self._held_offset_ms = None
+                self._last_ms = shown_ms
+            elif self._held_offset_ms is None:
+                self._held_offset_ms = self._last_ms - steady_ms()
+            return self._last_ms
+
+    @property
+    def is_holding(self) -> bool:
+        """Whether a step is being ignored."""
+        if not self.users:
+            return False
+        with self._lock:
+            self.now_ms()
+            return self._held_offset_ms is not None
+
+
+STEP_GUARD = StepGuard()
+
+
 def now_ms() -> int:
     """Return the time of the wall clock in UTC milliseconds."""
-    return time.time_ns() // 1_000_000
+    return STEP_GUARD.now_ms() if STEP_GUARD.users else system_ms()
+
+
+def confirmed_ms(clock_ms: int, final_ms: int) -> int:
+    """Return the time by which ages are judged: the earlier of a clock's time and the final block's time.
+
+    It is 0 while a step of the clock is being ignored, so that nothing is old.
+    """
+    return 0 if STEP_GUARD.is_holding else min(clock_ms, final_ms)
 
 
 def now_utc() -> datetime:

@@ -21,7 +21,6 @@ from aiohttp import web
 from ledger.errors import LedgerError
 from ledgerd.base.http.connection_limits import PortLimits
 from ledgerd.base.runtime.c_modules import log_missing_modules
-from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.disk_usage import warn_world_readable
 from ledgerd.base.runtime.file_limit import raise_file_limit
 from ledgerd.base.runtime.keys.protected_files import MARKER, unlock_for_service
@@ -38,7 +37,7 @@ from ledgerd.carrier.books.service.money_routes import MONEY
 from ledgerd.carrier.installation.contacts import save_contacts
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.invitations.server import routes as invitation_routes
-from ledgerd.carrier.installation.last_run import check_clock, keep_noting_run
+from ledgerd.carrier.installation.last_run import guarding_clock, keep_noting_run
 from ledgerd.carrier.overview import OVERVIEW
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_settings import node_options, settlement_options
@@ -191,13 +190,19 @@ def _defer_checkpoints(service: CarrierService, folder: Path) -> AbstractContext
 @asynccontextmanager
 async def running_service(carrier: Carrier, primary: Primary | None = None) -> AsyncIterator[CarrierService]:
     """Open the ports and the intake; the chains start with ``run``. Raises ConfigError or StoreError."""
+    with guarding_clock(carrier):
+        async with _open_service(carrier, primary) as service:
+            yield service
+
+
+@asynccontextmanager
+async def _open_service(carrier: Carrier, primary: Primary | None) -> AsyncIterator[CarrierService]:
     settings = carrier.settings
     file = carrier.settings_file
     listen = parse_address(settings.listen, where=f"{file}: listen")
     api = parse_address(settings.api, where=f"{file}: api")
     hosts = load_config(node_options(settings.node, file), {}).allowed_hosts
     settlement_options(carrier)
-    check_clock(carrier, now_ms())
     service = CarrierService(carrier, running_intake)
     peers = web.Application()
     peers.router.add_routes(

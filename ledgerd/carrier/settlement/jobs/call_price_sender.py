@@ -8,12 +8,12 @@ Source: docs/settle/partners.md, "Follow the calls".
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from typing import Final
 
 from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS
+from ledgerd.base.runtime import clock
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.settlement.calls.disputed_calls import find_partners_lacking_prices
@@ -34,7 +34,7 @@ class CallPriceSender:
         self,
         settlement: SettlementClient,
         tables: DatabaseReader,
-        now_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000,
+        now_ms: Callable[[], int] = clock.now_ms,
     ) -> None:
         self._settlement = settlement
         self._tables = tables

@@ -6,7 +6,6 @@ Source: docs/settle/partners.md, "Agree with a partner".
 from __future__ import annotations
 
 import copy
-import time
 from collections.abc import Sequence
 from typing import Any, Self
 
@@ -27,6 +26,7 @@ from ledger.state_entries import (
 from ledger.texts import Command, Setting, Text
 from ledger.transaction import Kind
 from ledger.util.time_units import DAY_MS
+from ledgerd.base.runtime import clock
 from ledgerd.carrier.billing.formats.account_parts import BillingTerms
 from ledgerd.carrier.billing.formats.price_lists import PriceConditions, PriceRow, price_list_digest
 from ledgerd.carrier.settlement.messages.agreement_terms import Terms, terms_digest
@@ -99,7 +99,7 @@ class SettlementClient(ChainAccountLog):
         entry = self.update_reference_keys_with(partner)
         self._hand_over(partner, first_day, billing)
         key = self.key_store.create_agreement_key(partner)
-        expires_ms = time.time_ns() // 1_000_000 + days * DAY_MS
+        expires_ms = clock.now_ms() + days * DAY_MS
         number = entry.number + 1 if entry is not None else 1
         offer = Offer(number, first_day, terms_digest(terms), key.public_key, expires_ms, disputes)
         member: MemberEntry | None = self.state_entry(f"member/{partner}", MemberEntry)
@@ -145,7 +145,7 @@ class SettlementClient(ChainAccountLog):
         terms: the first digits of the digest of its terms.
         """
         entry = self.update_reference_keys_with(partner)
-        now_ms = time.time_ns() // 1_000_000
+        now_ms = clock.now_ms()
         number = entry.number + 1 if entry is not None else 1
         standing = [
             received.offered

@@ -6,15 +6,16 @@ Source: docs/operate/runbook.md, "A node does not sign".
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Annotated, Any, Final
 
 from consensus.engine import Engine
 from consensus.restart_guard import SigningStatus, SigningWait
 from ledger.state.transition import block_time_ms
+from ledgerd.base.runtime.clock import STEP_GUARD, format_time, system_ms
 from ledgerd.base.runtime.repeated_log_events import Reminder
 from ledgerd.base.schemas.types import choices
-from ledgerd.node.core.monitoring.clock_skew import ClockMonitor
+from ledgerd.node.core.monitoring.clock_skew import FAR_MS, ClockMonitor, median_skew
 
 CLOCK_OFF: Final = "clock-off"
 STATES: Final = (*(status.value for status in SigningStatus), CLOCK_OFF)
@@ -39,7 +40,8 @@ class SigningPermission:
         state: ``clear``: the node votes and seals blocks. ``asking``: before it votes, it waits until
             peers report which of its signatures they have seen. ``new``, ``lost``, ``old``: its stored record of its
             own votes is new, missing or outdated, so it neither votes nor seals. ``clock-off``: it votes, but does not
-            seal, because its clock is wrong.
+            seal, because its clock is wrong. With ``until_ms``, its clock was ahead when it sealed a block, and it
+            cannot seal another before that time.
         reason: why it does not sign, or empty.
         waits_for: what must happen first, or empty.
         until_ms: when the wait ends at the latest; null if unknown.
@@ -94,8 +96,54 @@ class SigningMonitor:
 
     def permission(self, *, now_ms: int) -> SigningPermission:
         """Return whether the node may sign now."""
-        wait = self._engine.signing.longest_wait(self._engine.slot_at(now_ms))
-        return describe_signing(self._engine, wait, is_clock_off=self._clock.is_off)
+        engine = self._engine
+        wait = engine.signing.longest_wait(engine.slot_at(now_ms))
+        permission = describe_signing(engine, wait, is_clock_off=self._clock.is_off)
+        is_voting = wait.status is SigningStatus.ALLOWED
+        if (until_ms := self.locked_until_ms(now_ms=now_ms)) is not None:
+            date = format_time(until_ms)
+            reason = f"the node's guard lies in the future, so it cannot seal a block before {date}"
+            if is_voting:
+                return SigningPermission(CLOCK_OFF, reason, "that time, or a new store", until_ms)
+            return replace(permission, reason=f"{permission.reason}; {reason}")
+        if is_voting and self._is_held:
+            reason = (
+                f"the clock has jumped from {format_time(now_ms)} to {format_time(system_ms())}, so the node is not "
+                "sealing blocks"
+            )
+            return SigningPermission(CLOCK_OFF, reason, "the clock to be corrected or confirmed")
+        if permission.state == SigningStatus.ALLOWED.value and self._is_stopped_by_skew(now_ms):
+            reason = "the node's clock is far from its peers' clocks, so it is not sealing blocks"
+            return SigningPermission(CLOCK_OFF, reason, "the clocks to agree")
+        return permission
+
+    def locked_until_ms(self, *, now_ms: int) -> int | None:
+        """Return the time before which the node cannot seal, because its guard lies in the future; otherwise None."""
+        # If the peers' clocks have reached that time, the guard is right, and this clock is behind.
+        present_ms = now_ms + max(median_skew(self._skews_ms()) or 0, 0)
+        return self._guard_ms if self._is_guard_after(present_ms) else None
+
+    @property
+    def _guard_ms(self) -> int:
+        """The start of the first slot in which the guard allows a block."""
+        return block_time_ms(self._engine.genesis, self._engine.guard.next_slot)
+
+    def _is_guard_after(self, time_ms: int) -> bool:
+        # A block in the current slot moves the guard to the next one, and a chain may not have begun yet.
+        has_sealed = self._engine.guard.next_slot > 0
+        return has_sealed and self._guard_ms > time_ms + self._engine.genesis.parameters.slot_ms + FAR_MS
+
+    def _is_stopped_by_skew(self, now_ms: int) -> bool:
+        """Return whether the node cannot seal because of a large skew, even if it is unknown whose clock is wrong."""
+        # Without a skew, the peers are merely away.
+        if abs(median_skew(self._skews_ms()) or 0) <= FAR_MS:
+            return False
+        return self._is_guard_after(now_ms) or not self._engine.signing.is_time_confirmed(self._engine.slot_at(now_ms))
+
+    @property
+    def _is_held(self) -> bool:
+        """Whether the clock has made a far step, and no other voter can tell which time is right."""
+        return STEP_GUARD.is_holding and self._engine.signing.is_sole_voter
 
     @property
     def is_quiet(self) -> bool:
@@ -106,8 +154,8 @@ class SigningMonitor:
         """If the next check is due, compare this machine's clock with the peers', and log whether the node may sign."""
         if self._clock.is_due(now_ms=now_ms):
             self._clock.check(self._skews_ms(), now_ms=now_ms)
-            self._engine.signing.restart_guard.is_clock_off = self._clock.is_off
             self._log_state(self.permission(now_ms=now_ms), now_ms)
+        self._engine.signing.restart_guard.is_clock_off = self._clock.is_off or self._is_held
 
     def _log_state(self, signing: SigningPermission, now_ms: int) -> None:
         if not self._engine.ids_of_own_keys:

@@ -6,7 +6,9 @@ from typing import Any
 
 import pytest
 
+from consensus.engine import Engine
 from consensus.restart_guard import SigningStatus, SigningWait
+from ledger.util.time_units import DAY_MS
 from ledgerd.node.core.monitoring.signing_monitor import STATES, SigningMonitor, SigningPermission, describe_signing
 from ledgerd.node.simulator.sim_chain import GENESIS_MS, SLOT_MS, producer_key
 from tests.ledgerd.node.core.monitoring.kit import make_engine
@@ -107,3 +109,42 @@ def test_a_clock_that_is_off_keeps_the_engine_from_sealing() -> None:
     skews_ms[:] = [0] * 3
     watch.check(now_ms=GENESIS_MS + 12_000)
     assert (engine.signing.restart_guard.is_clock_off, watch.permission(now_ms=GENESIS_MS).state) == (False, "clear")
+
+
+def voting_engine(sealed_slot: int | None = None) -> Engine:
+    engine = make_engine()
+    engine.signing.restart_guard.add_key(producer_key(0).key_id, SigningStatus.ALLOWED)
+    if sealed_slot is not None:
+        engine.guard = engine.guard.after_seal(sealed_slot)
+    return engine
+
+
+def test_guard_in_the_future_is_reported_with_its_date() -> None:
+    engine = voting_engine(sealed_slot=DAY_MS // SLOT_MS - 1)
+    watch = SigningMonitor(engine, lambda: [0], Lines())
+    locked = watch.permission(now_ms=GENESIS_MS)
+    assert (locked.state, locked.until_ms) == ("clock-off", GENESIS_MS + DAY_MS)
+    assert "before 2026-01-02T00:00:00Z" in locked.reason
+    assert watch.permission(now_ms=GENESIS_MS + DAY_MS - SLOT_MS).state == "clear"
+
+    engine.signing.restart_guard.add_key(producer_key(0).key_id, SigningStatus.AWAITING_REPORTS)
+    asking = watch.permission(now_ms=GENESIS_MS)
+    assert (asking.state, "before 2026-01-02T00:00:00Z" in asking.reason) == ("asking", True)
+
+
+def test_clock_that_is_behind_its_peer_is_not_mistaken_for_a_guard_in_the_future() -> None:
+    watch = SigningMonitor(voting_engine(sealed_slot=DAY_MS // SLOT_MS), lambda: [DAY_MS], Lines())
+    behind = watch.permission(now_ms=GENESIS_MS)
+    assert (behind.state, behind.until_ms) == ("clock-off", None)
+
+
+@pytest.mark.parametrize(
+    ("skews_ms", "head_age_ms", "state"),
+    [([-DAY_MS], DAY_MS, "clock-off"), ([DAY_MS], SLOT_MS, "clear"), ([], DAY_MS, "clear")],
+    ids=["ahead of its peer", "its peer is ahead", "alone"],
+)
+def test_of_two_clocks_only_the_one_that_cannot_seal_is_reported(
+    skews_ms: list[int], head_age_ms: int, state: str
+) -> None:
+    watch = SigningMonitor(voting_engine(), lambda: skews_ms, Lines())
+    assert watch.permission(now_ms=GENESIS_MS + head_age_ms).state == state
