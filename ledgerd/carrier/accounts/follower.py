@@ -24,7 +24,7 @@ from ledger.partner_references import AgreementStarts, ReferenceSecret
 from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
 from ledgerd.audit.chain.raw_blocks import RawBlock
-from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.clock import confirmed_ms, now_ms
 from ledgerd.base.runtime.commit_pace import CommitPace
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.accounts.account_reader import AccountReader
@@ -125,6 +125,8 @@ class AccountFollower(ABC):
         """The database's position when the last step ended; None unless it was synchronised then."""
         self.quiet_since: int | None = None
         """A height after which all final blocks have been empty; None if that is not known."""
+        self._final_time_ms = 0
+        """The time of the node's final block at the last step."""
         self._release_ms = 0
         """When cached data is next released, unless records arrive."""
         self.pace = CommitPace()
@@ -135,6 +137,10 @@ class AccountFollower(ABC):
     def settlement(self) -> AccountLog:
         """Reads and adds the steps of the accounts."""
         return self._account_log
+
+    def confirmed_time_ms(self) -> int:
+        """Return the time by which periods have ended and keys may be deleted. Any thread can ask."""
+        return confirmed_ms(now_ms(), self._final_time_ms)
 
     def wait_until_synced(self, height: int, timeout_s: float) -> bool:
         """Return whether the records up to a block are read; without an agreement, there are none to read."""
@@ -266,7 +272,9 @@ class AccountFollower(ABC):
         raise fault or ConfigError("no node is configured", where=Setting("node"))
 
     def _catch_up_with(self, client: Client) -> None:
-        final_height = client.get("/v1/head")["final"]["height"]
+        final = client.get("/v1/head")["final"]
+        final_height = final["height"]
+        self._final_time_ms = final["time_ms"]
         # Without an agreement no blocks are read, and any new one may have the first.
         self._is_stale |= not self._links and final_height != self.progress.final_height
         self.progress.final_height = final_height

@@ -196,7 +196,7 @@ def _partner_tasks(
     def delete_links() -> None:
         # Calls in unread blocks would count as settled, and deleted link keys cannot be restored.
         following.caught_up.wait()
-        delete_requested_reference_keys(settlement, tables, now_ms())
+        delete_requested_reference_keys(settlement, tables, following.confirmed_time_ms())
 
     alerted_at: ReadPosition | None = None
 
@@ -218,10 +218,16 @@ def _partner_tasks(
             "looking for differences", partial(alert_differences, limit), 5.0, "settlement: reading calls failed"
         )
     if settings.balances is not None:
-        balances = AutomaticBalances(settlement, tables, alerts, settings.balances, settings.tolerance)
-        yield PeriodicTask(
-            "sending and answering balances", balances.process_due_periods, 60.0, "balances: checking failed"
+        balances = AutomaticBalances(
+            settlement, tables, alerts, settings.balances, settings.tolerance, now_ms=following.confirmed_time_ms
         )
+
+        def agree_balances() -> None:
+            # Before that, the final block's time is unknown.
+            following.caught_up.wait()
+            balances.process_due_periods()
+
+        yield PeriodicTask("sending and answering balances", agree_balances, 60.0, "balances: checking failed")
 
 
 def _statement_tasks(

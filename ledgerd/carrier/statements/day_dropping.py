@@ -13,7 +13,7 @@ from typing import Final
 import msgspec
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.clock import confirmed_ms, now_ms
 from ledgerd.carrier.billing.legs.call_database import CallDatabase
 from ledgerd.carrier.billing.postings.books import Basis
 from ledgerd.carrier.billing.postings.posting import draft_statement
@@ -43,13 +43,13 @@ class DayDropper:
         self._due_ms = 0
         self._partners = list[str]()
         if wanted := tables.fetch_rows(
-            "SELECT partner, day FROM book.dropped_day WHERE day >= ?", [self._first_kept()]
+            "SELECT partner, day FROM book.dropped_day WHERE day >= ?", [self._first_kept(now_ms())]
         ):
             with tables.transaction():
                 tables.reopen_days(set(wanted))
 
-    def _first_kept(self) -> int:
-        return now_ms() // DAY_MS - self._keep_days if self._keep_days else 0
+    def _first_kept(self, time_ms: int) -> int:
+        return time_ms // DAY_MS - self._keep_days if self._keep_days else 0
 
     @property
     def is_due(self) -> bool:
@@ -74,7 +74,8 @@ class DayDropper:
         """Yield the old days in UTC that lie within closed periods, unless the account awaits an adjustment."""
         query = """SELECT day FROM book.closed_day ANTI JOIN book.dropped_day USING (partner, day)
             WHERE partner = ? AND day < ?"""
-        days = self._tables.fetch_rows(query, [partner, self._first_kept()])
+        time_ms = confirmed_ms(now_ms(), self._tables.read_position().time_ms)
+        days = self._tables.fetch_rows(query, [partner, self._first_kept(time_ms)])
         if not days or self._log.find_damage(partner) is not None:
             return
         account = self._log.open_state(self._tables, partner, 0)

@@ -53,6 +53,7 @@ from ledgerd.audit.archive.archive_file import (
 from ledgerd.audit.archive.storage import ArchiveStorage, check_chain_id, check_storage_has_files
 from ledgerd.audit.archive.verify import verify_archive
 from ledgerd.audit.proofs.final_block import ProofReader
+from ledgerd.base.runtime.clock import confirmed_ms
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.threads import RunBetweenWrites, RunInThread, run_in_thread
 from ledgerd.node.core.monitoring.node_status import ArchiveStatus
@@ -233,12 +234,14 @@ class BlockArchiver:
     def is_due(self, last: Header) -> bool:
         """Return whether the blocks of a file belong in the archive, given the header of the last of them.
 
-        They do if later blocks are there already, or if a later block is final and the retention time is over.
+        They do if later blocks are there already, or if the retention time is over by both the clock and the final
+        block.
         """
         final = read_final_point(self._store)
         if final is None or final.height <= last.height:
             return False
-        is_old = self._keep_ms is not None and block_time_ms(self._genesis, last.slot) < self._now_ms() - self._keep_ms
+        time_ms = confirmed_ms(self._now_ms(), block_time_ms(self._genesis, final.slot_after - 1))
+        is_old = self._keep_ms is not None and block_time_ms(self._genesis, last.slot) < time_ms - self._keep_ms
         return is_old or last.height < read_dropped_blocks(self._store).floor
 
     # -- archiving -------------------------------------------------------------------------------------------------

@@ -22,6 +22,7 @@ from ledger.crypto import PrivateKey
 from ledger.errors import StoreDamaged, StoreError
 from ledger.genesis import Genesis
 from ledger.state.daily_record_digests import will_allow_snapshots
+from ledger.state.transition import block_time_ms
 from ledger.storage.damaged_index import BodyPointer, open_damaged_rows, read_intact_bodies
 from ledger.storage.data_directory import lock
 from ledger.storage.leveldb import LevelStore
@@ -32,7 +33,7 @@ from ledgerd.base.http.json_responses import json_response, problem_middleware, 
 from ledgerd.base.http.probes import unready_routes
 from ledgerd.base.http.request_log import log_requests
 from ledgerd.base.http.routes import add_routes
-from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.clock import confirmed_ms, now_ms
 from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.intake.config.options import NodeConfig
@@ -165,7 +166,8 @@ async def _rebuild_index(
             progress.node = node
             await _catch_up(config, node, kept.final_height, stop)
             candidates = read_intact_bodies(config.data, unfinal)
-            await asyncio.to_thread(write_pending_transactions, store, node.engine, candidates, now_ms())
+            time_ms = confirmed_ms(now_ms(), block_time_ms(genesis, node.engine.final.slot))
+            await asyncio.to_thread(write_pending_transactions, store, node.engine, candidates, time_ms)
             await asyncio.to_thread(write_preserved_rows, store, kept, key_ids)
     await asyncio.to_thread(replace_rows, config.data)
     return progress.height

@@ -13,7 +13,7 @@ from ledger.state.erasures import ErasureNote
 from ledger.state.protocol_versions import is_in_use
 from ledger.state.transition import block_time_ms
 from ledger.transaction import Kind
-from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.clock import confirmed_ms, now_ms
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.intake.vault.erasure_reports import REPORT_INTERVAL_S, STATUS_POLL_S, ErasureTransaction, sign_erasures
 from ledgerd.intake.vault.vault import Vault
@@ -35,7 +35,7 @@ async def apply_retention(vault: Vault, node: Node) -> None:
 
 def delete_expired_months(vault: Vault, *, chain_ms: int) -> None:
     """Erase private data that is past its retention period by both the local clock and the chain. Raises StoreError."""
-    for month in vault.erasure.apply_retention(min(now_ms(), chain_ms)):
+    for month in vault.erasure.apply_retention(confirmed_ms(now_ms(), chain_ms)):
         get_log("retention").info("retention: month deleted", month=month.what, records=month.records, held=month.held)
 
 

@@ -8,7 +8,6 @@ Source: docs/settle/balances.md, "Agree automatically".
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from typing import Final, Literal
 
@@ -16,6 +15,7 @@ import msgspec
 
 from ledger.errors import ConfigError, LedgerError
 from ledger.util.time_units import DAY_MS, HOUR_MS
+from ledgerd.base.runtime import clock
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.accounts.alerts import AlertSender
 from ledgerd.carrier.billing.formats.balance import describe_balance
@@ -70,7 +70,7 @@ class AutomaticBalances:
         alerts: AlertSender,
         period_length: BalancePeriod,
         tolerance: int,
-        now_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000,
+        now_ms: Callable[[], int] = clock.now_ms,
     ) -> None:
         """tolerance: accepted difference of all calls in a period, in 10^-4 of the currency."""
         self._settlement = settlement

@@ -26,6 +26,8 @@ from ledgerd.remote import Client
 HEALTH_BYTES: Final = 1_000
 OK: Final = 200
 """HTTP status of ``/healthz`` if a node is synchronised. With any other status, the node may lack blocks."""
+IDLE_MS_MAX: Final = 120_000
+"""Two heartbeats of an idle chain: for this long after the final block, the clock decides which records are overdue."""
 LOGGED_DIFFERENCES_MAX: Final = 20
 """Maximum number of differences that a step logs. The tables have all of them."""
 
@@ -79,7 +81,8 @@ class MatchingFollower(AccountFollower):
     def _decide_overdue_calls(self, client: Client, height: int) -> None:
         """Report calls for which the partner's record is overdue, even if an idle chain has no new blocks."""
         due_ms = self.tables.partner_record_due_ms()
-        time_ms = now_ms()
+        # The tables' time never goes back, so a clock that is far ahead of the chain must not set it.
+        time_ms = min(now_ms(), self._final_time_ms + IDLE_MS_MAX)
         if due_ms is None or due_ms > time_ms:
             return
         if client.get_response("/healthz", bytes_max=HEALTH_BYTES)[0] == OK:

@@ -166,6 +166,7 @@ class Delivery:
 
     Attributes:
         counters: The counts of records since the start.
+        final_time_ms: The time of the latest final block in the last answer of a node; 0 before the first.
     """
 
     def __init__(
@@ -199,6 +200,7 @@ class Delivery:
             adapters: Each adapter by its name, to find the original documents of records that have to be rebuilt.
         """
         self.counters = DeliveryCounters()
+        self.final_time_ms = 0
         self._outbox = outbox
         self._waiting = waiting
         self._targets = targets
@@ -498,6 +500,7 @@ class Delivery:
             return
         self._targets.note_success(url)
 
+        self.final_time_ms = report.final_time_ms
         # If the system's clock was set during the request, the time in the answer is outdated.
         wrong_ms = 0 if self._clock.has_stepped_since(offset_ms) else self._clock.set_to_node_time(report.now_ms)
         self._clock_check_due_ms = now_ms + CLOCK_CHECK_MS

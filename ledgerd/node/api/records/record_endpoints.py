@@ -12,6 +12,8 @@ from typing import Final
 from aiohttp import hdrs, web
 
 from ledger.errors import FieldError
+from ledger.state.transition import block_time_ms
+from ledgerd.base.runtime.clock import confirmed_ms
 from ledgerd.base.runtime.logs import run_in_background
 from ledgerd.base.runtime.spelling import suggest_name
 from ledgerd.base.runtime.tasks import cancel_tasks
@@ -52,8 +54,13 @@ def set_up(app: web.Application) -> None:
 async def _run_table(app: web.Application) -> AsyncIterator[None]:
     table = app[TABLE]
     parts = app[CONTEXT].parts
+    node = app[CONTEXT].node
+
+    def confirmed_time_ms() -> int:
+        return confirmed_ms(parts.now_ms(), block_time_ms(node.genesis, node.engine.final.slot))
+
     upkeep = Upkeep(
-        table, Retention(parts.records_retention_ms, parts.records_archive), parts.now_ms, app[CONTEXT].node.failed_jobs
+        table, Retention(parts.records_retention_ms, parts.records_archive), confirmed_time_ms, node.failed_jobs
     )
     task = run_in_background(keep_table_updated(table, upkeep)) if table.is_enabled else None
     yield

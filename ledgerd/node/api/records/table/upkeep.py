@@ -59,7 +59,10 @@ class Retention:
 
 
 class Upkeep:
-    """The background work on one table. One thread may call ``step``, and another ``archive_step``."""
+    """The background work on one table. One thread may call ``step``, and another ``archive_step``.
+
+    now_ms: returns the time by which the retention is applied.
+    """
 
     def __init__(
         self,
