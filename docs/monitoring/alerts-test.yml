@@ -159,6 +159,23 @@ tests:
           - labels: '{alertname="LedgerClockOff", instance="ill"}'
             value: 1
 
+  # LedgerGuardInFuture: longer than the two heartbeats by which a small jump can move a guard
+  - interval: 1m
+    input_series:
+      - series: 'ledgerd_sealing_locked_until_timestamp_seconds{job="ledgerd",instance="ill"}'
+        values: "1830297600x5"
+      - series: 'ledgerd_sealing_locked_until_timestamp_seconds{job="ledgerd",instance="well"}'
+        values: "120 120 0x3"
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 2m
+        exp_samples: []
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 4m
+        exp_samples:
+          - labels: '{alertname="LedgerGuardInFuture", instance="ill"}'
+            value: 1
+
   # LedgerFaultProven: one more fault than before
   - interval: 1m
     input_series:

@@ -73,6 +73,16 @@ groups:
           description: "Fix NTP and leave the node running. It stops sealing blocks if the skew exceeds half a slot. See docs/operate/runbook.md, The clock is wrong."
           runbook_url: "https://wiki.example/ledgerd/runbook#the-clock-is-wrong"
 
+      - alert: LedgerGuardInFuture
+        expr: ledgerd_sealing_locked_until_timestamp_seconds > 0
+        for: 3m
+        labels:
+          severity: page
+        annotations:
+          summary: "{{ $labels.instance }} cannot seal a block before {{ $value | humanizeTimestamp }}"
+          description: "Its clock was ahead when it sealed a block, or is behind now. A restart does not help. See docs/operate/runbook.md, A guard lies in the future."
+          runbook_url: "https://wiki.example/ledgerd/runbook#a-guard-lies-in-the-future"
+
       - alert: LedgerElectionWouldHalt
         expr: ledgerd_election_would_halt == 1
         for: 1m

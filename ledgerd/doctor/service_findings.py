@@ -19,6 +19,7 @@ from ledger.storage.segments import FROM_PEERS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.carrier.installation.directory import Carrier, Chain
+from ledgerd.carrier.installation.last_run import CLOCK_ADVICE
 from ledgerd.carrier.installation.service_status import ChainStatus, ServiceStatus, WaitingStatus
 from ledgerd.carrier.service.sole_copy import RESTORE_EVERYTHING, is_sole_copy
 from ledgerd.carrier.standby.link import WAITING_ADVICE, read_standby_link
@@ -119,6 +120,8 @@ def findings_of_routes(status: ServiceStatus) -> Iterator[DoctorFinding]:
     if not open_count:
         yield warn("chain", "service", "there is no open chain", "Run ledgerctl invite PARTNER, or ledgerctl join CODE")
     yield check_call_age("service", status.oldest_call_age_ms, "in its account")
+    if status.clock_step:
+        yield bad("clock", "service", status.clock_step, CLOCK_ADVICE)
     if status.routing_damage:
         yield bad("files", "service", f"no call can be routed: {status.routing_damage}", RESTORE_VAULT)
     for problem in status.problems:

@@ -22,6 +22,7 @@ from ledgerd.base.runtime.program_version import program_version
 from ledgerd.carrier.app.votes import vote_tasks
 from ledgerd.carrier.billing.journal.own_journal import Listing
 from ledgerd.carrier.books.reminders import token_reminders
+from ledgerd.carrier.installation.last_run import describe_clock_step
 from ledgerd.carrier.installation.reconciliation import Reconciliation, Size
 from ledgerd.carrier.installation.service_status import ChainStatus, ServiceStatus, ServiceTask, WaitingStatus
 from ledgerd.carrier.reconciliation.service.reconcile import reconcile
@@ -108,6 +109,7 @@ async def service_status(service: CarrierService) -> ServiceStatus:
         failed_jobs=_failed_jobs(service),
         tasks=_service_tasks(service, time_ms),
         oldest_call_age_ms=_oldest_call_age_ms(service),
+        clock_step=describe_clock_step(),
         routing_damage=service.router.damage,
         has_country=bool(service.platform.energy),
         unassigned_left_ms=None if deadline_ms is None else deadline_ms - time_ms,
@@ -150,6 +152,9 @@ def _limits_of_unassigned_calls(windows_ms: Iterable[int]) -> set[int]:
 
 def _service_tasks(service: CarrierService, time_ms: int) -> list[ServiceTask]:
     tasks = [ServiceTask("token", each.title, each.text) for each in token_reminders(service.tokens_in_force, time_ms)]
+    if step := describe_clock_step():
+        remedy = "The calls are kept. Ask your operator to correct or confirm the clock."
+        tasks.append(ServiceTask("stuck", step[0].upper() + step[1:], remedy))
     if service.router.damage:
         remedy = "The calls are kept. Ask your operator to restore the file's directory from a backup."
         tasks.append(ServiceTask("stuck", f"No call can be routed: {service.router.damage}", remedy))

@@ -102,6 +102,8 @@ class ServiceStatus(msgspec.Struct, frozen=True, kw_only=True):
     """For how long assigning a trunk can still deliver the oldest call that has no partner's trunk."""
     oldest_call_age_ms: int = 0
     """The age of the oldest acknowledged call that is not yet final or in its account, apart from held calls."""
+    clock_step: str = ""
+    """The far step of the machine's clock that the service ignores until it is corrected or confirmed, if any."""
     routing_damage: str = ""
     """The damaged file because of which no call can be routed, if there is one."""
     failed_jobs: tuple[FailedJob, ...] = ()

@@ -50,7 +50,7 @@ from typing import Final, NamedTuple
 from ledger.errors import LedgerError, StoreDamaged, StoreError
 from ledger.util.time_units import HOUR_MS
 from ledgerd.base.runtime.batch_turns import batch_turn
-from ledgerd.base.runtime.clock import now_ms, steady_ms
+from ledgerd.base.runtime.clock import confirmed_ms, now_ms, steady_ms
 from ledgerd.base.runtime.commit_pace import CommitPace
 from ledgerd.base.runtime.spool_files import SpoolPosition
 from ledgerd.base.runtime.spool_gap import read_gap
@@ -83,6 +83,7 @@ from ledgerd.intake.agent.spool.spool import RESERVE_BYTES, SpoolBatch
 from ledgerd.intake.agent.spool_service import SpoolService
 from ledgerd.intake.cdr.emergency import documents_with, emergency_search_texts
 from ledgerd.intake.cdr.partner_references import PartnerReferences
+from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.intake.cdr.platforms.registry import Adapters
 from ledgerd.intake.cdr.sensitive_calls import NO_LIST, SensitiveCallDetector
 from ledgerd.intake.cdr.trunks.assigned import Trunk
@@ -120,6 +121,8 @@ class RouterSettings:
     sensitive: SensitiveCallDetector = NO_LIST
     reserve_bytes: int = RESERVE_BYTES
     now_ms: Callable[[], int] = now_ms
+    final_time_ms: Callable[[], int] = lambda: TIME_MS_MAX
+    """Returns the time of the latest final block, beyond which nothing expires; 0 if that is unknown."""
     price_calls: PriceCalls = without_rates
     vaults: Mapping[str, ChainVault] = field(default_factory=dict)
     """The vaults of all chains by name, as they are when the router starts."""
@@ -580,8 +583,10 @@ class Router(SpoolService):
             slots = await self._in_thread(partial(self.store.earlier.delivered.pairs.count_some, slots))
 
     async def delete_expired(self) -> None:
-        """Delete held calls, trunks and dead letters that are too old. Raises StoreError."""
-        time_ms = self._settings.now_ms()
+        """Delete held calls, trunks and dead letters that are too old by the confirmed time. Raises StoreError."""
+        time_ms = confirmed_ms(self._settings.now_ms(), self._settings.final_time_ms())
+        if not time_ms:
+            return
         before_ms = time_ms - HOLD_MS
 
         expired = 0

@@ -16,7 +16,9 @@ from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.partner_rates import ChainHost
 from ledgerd.carrier.workers.hub import WorkerHub
 from ledgerd.intake.agent.http_api import AgentHttpApi
+from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.intake.config.options import Address, AgentConfig
+from ledgerd.node.service.vault_maintenance import chain_time_ms
 
 
 class RunningIntake(NamedTuple):
@@ -42,6 +44,17 @@ class OpenIntake(Protocol):
         tls: ssl.SSLContext | None,
     ) -> AbstractAsyncContextManager[RunningIntake]:
         """Return a context that accepts and routes CDRs. Raises ConfigError or StoreError."""
+
+
+def latest_final_time_ms(host: ChainHost) -> int:
+    """Return the time of the latest final block of any chain; 0 if none is running.
+
+    One partner's outage thus delays no deletion. A carrier without open chains has only its clock.
+    """
+    if not host.chains:
+        return TIME_MS_MAX
+    nodes = (runner.running.node for runner in host.chains.values() if runner.running is not None)
+    return max(map(chain_time_ms, nodes), default=0)
 
 
 def vault_of(chain: Chain, runner: ChainRunner | None = None, *, is_retired: bool = False) -> ChainVault:

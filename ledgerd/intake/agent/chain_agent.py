@@ -19,7 +19,7 @@ from ledger.crypto import PrivateKey
 from ledger.errors import StoreError, StoreFull
 from ledger.genesis import Genesis, chain_id_of
 from ledger.state.rule_set_cache import RuleInputs
-from ledgerd.base.runtime.clock import LedgerClock, now_ms, steady_ms
+from ledgerd.base.runtime.clock import LedgerClock, confirmed_ms, now_ms, steady_ms
 from ledgerd.base.runtime.spool_files import SpoolPosition
 from ledgerd.base.runtime.ticks import poll_until
 from ledgerd.intake.agent.agent_service import AgentService
@@ -261,8 +261,10 @@ class ChainAgent(AgentService):
 
     @property
     def confirmed_time_ms(self) -> int | None:
-        """The time by which data may be deleted; None until a node has reported its own."""
-        return min(self._clock.now_ms(), now_ms()) if self._clock.is_confirmed else None
+        """The earliest of this machine's time, the node's and the final block's; None until a node has answered."""
+        if not self._clock.is_confirmed:
+            return None
+        return confirmed_ms(min(self._clock.now_ms(), now_ms()), self._delivery.final_time_ms) or None
 
     def _delete_expired(self) -> None:
         """Delete months in the vault and dead letters that are past their retention period.

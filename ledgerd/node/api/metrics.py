@@ -39,6 +39,7 @@ from ledgerd.base.runtime.clock import now_ms
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.calls.impairments import Impairment
 from ledgerd.node.core.monitoring.node_status import SYNC_STATES, ArchiveStatus, NodeStatus, ScrubStatus
+from ledgerd.node.core.monitoring.signing_monitor import CLOCK_OFF
 from ledgerd.node.core.monitoring.signing_monitor import STATES as SIGNING_STATES
 from p2p.links import LinkReport
 from p2p.tcp import BBR
@@ -275,6 +276,13 @@ class _NodeCollector(Collector):
             ),
             SIGNING_STATES,
             status.signing.state,
+        )
+        locked_until_ms = status.signing.until_ms if status.signing.state == CLOCK_OFF else None
+        yield _gauge(
+            "ledgerd_sealing_locked_until_timestamp_seconds",
+            "Unix time before which the node cannot seal, because its clock was ahead when it sealed a block; "
+            'otherwise 0. See docs/operate/runbook.md, "A guard lies in the future".',
+            (locked_until_ms or 0) / MS_PER_S,
         )
 
     def _producer_metrics(self) -> Iterator[Metric]:

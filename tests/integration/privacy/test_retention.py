@@ -120,21 +120,23 @@ def test_expiry_requires_both_local_time_and_chain_time(tmp_path: Path, monkeypa
     vault.close()
 
 
-@pytest.mark.parametrize("who", ["no node", "its own", "the node's"])
+@pytest.mark.parametrize("who", ["no node", "its own", "the node's", "the final block's"])
 async def test_agent_expiry_requires_both_local_time_and_node_time(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, who: str
 ) -> None:
-    """Without a node's time nothing is forgotten, nor where one of the two says that it is not over."""
+    """Without a node's time nothing is forgotten, nor where one of the three says that it is not over."""
     fill(tmp_path / "spool" / "vault")
     async with agent_on(configure(tmp_path)) as (agent, _):
         if who == "its own":
             monkeypatch.setattr("ledgerd.intake.agent.chain_agent.now_ms", lambda: now_ms() - 380 * DAY_MS)
             monkeypatch.setattr("ledgerd.intake.agent.spool_service.now_ms", lambda: now_ms() - 380 * DAY_MS)
         if who != "no node":
-            agent._clock.set_to_node_time(now_ms() if who == "its own" else now_ms() - 380 * DAY_MS)
+            agent._clock.set_to_node_time(now_ms() - 380 * DAY_MS if who == "the node's" else now_ms())
+        agent._delivery.final_time_ms = now_ms() - 380 * DAY_MS if who == "the final block's" else now_ms()
         agent._delete_expired()
         assert agent.vault.erasure.logged_erasures() == []
         agent._clock.set_to_node_time(now_ms())
+        agent._delivery.final_time_ms = now_ms()
         monkeypatch.undo()
         agent._delete_expired()
         assert len(agent.vault.erasure.logged_erasures()) == 1

@@ -16,7 +16,7 @@ from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.routed_calls.table import RoutingTable
 from ledgerd.carrier.router.router import Router, RouterSettings
 from ledgerd.carrier.service.partner_rates import ChainHost, quote_calls
-from ledgerd.carrier.service.platform import RunningIntake, vault_of
+from ledgerd.carrier.service.platform import RunningIntake, latest_final_time_ms, vault_of
 from ledgerd.carrier.sources.service.checks.watch_observer import WatchObserver
 from ledgerd.carrier.sources.service.rereading.row_filter import RereadRowFilter
 from ledgerd.carrier.workers.hub import WorkerHub
@@ -54,6 +54,7 @@ async def running_intake(
         times=read_join_timeouts(config.sources, config.incomplete_call_timeout_s),
         sensitive=parse_sensitive(config.sensitive, config.region),
         reserve_bytes=config.reserve_mib * MIB,
+        final_time_ms=partial(latest_final_time_ms, accounts),
         price_calls=partial(quote_calls, accounts),
         vaults={chain.name: vault_of(chain) for chain in carrier.stored_chains()},
     )

@@ -105,7 +105,7 @@ async def place(filled: Path, genesis: Genesis, tmp_path: Path) -> Iterator[Plac
         store,
         genesis,
         archive,
-        keep_ms=3_600_000,
+        keep_ms=1,
         work=tmp_path,
         write=write,
         now_ms=lambda: GENESIS_MS + 86_400_000,

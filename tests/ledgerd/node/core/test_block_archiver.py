@@ -80,7 +80,7 @@ async def at_once(work: Callable[[], None]) -> None:
 
 def keeper(store: Store, genesis: Genesis, place: ArchiveStorage, work: Path, **options: Any) -> BlockArchiver:
     settings = {
-        "keep_ms": 3_600_000,
+        "keep_ms": 1,
         "write": at_once,
         "now_ms": lambda: LATER_MS,
         "heights": HEIGHTS,
@@ -252,9 +252,16 @@ async def test_recent_blocks_are_not_archived(
     store: LevelStore, genesis: Genesis, place: ArchiveStorage, tmp_path: Path
 ) -> None:
     """The last block of the second file is seven seconds old, the third file's eleven."""
-    now_ms = GENESIS_MS + 3_600_000 + 8_500
+    now_ms = GENESIS_MS + 8_500
     assert await all_steps(keeper(store, genesis, place, tmp_path, now_ms=lambda: now_ms)) == 2
     assert read_dropped_blocks(store).floor == 8
+
+
+async def test_clock_that_is_ahead_of_the_final_block_archives_nothing_early(
+    store: LevelStore, genesis: Genesis, place: ArchiveStorage, tmp_path: Path
+) -> None:
+    """The chain is seconds old, the retention is an hour, and the clock is a day ahead."""
+    assert await all_steps(keeper(store, genesis, place, tmp_path, keep_ms=3_600_000)) == 0
 
 
 async def test_transaction_is_unneeded_only_if_expired_at_the_final_block(
