@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import copy
 import os
 import shutil
 import signal
 import socket
 import subprocess
 import tempfile
-from collections.abc import Sequence
-from contextlib import closing
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any, ClassVar, Final
 
@@ -194,6 +195,25 @@ class PostgreSQL(Server):
     def address(self, database: str = "calls", **options: str) -> str:
         # Its socket is named after the port.
         return super().address(database, **options).replace("@/", f"@:{self.port}/")
+
+
+@contextmanager
+def pooling(server: Server, mode: str) -> Iterator[Server]:
+    """Yield a PostgreSQL server as seen through PgBouncer, whose clients all share one administrator's connection."""
+    pooler = copy.copy(server)
+    (pooler.port,) = free_ports(1)
+    (settings := server.home / "pgbouncer.ini").write_text(
+        f"[databases]\n* = host={server.home} port={server.port} user={ADMIN}\n"
+        f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {pooler.port}\nunix_socket_dir = {server.home}\n"
+        f"auth_type = any\npool_mode = {mode}\ndefault_pool_size = 1\n"
+    )
+    settings.chmod(0o644)
+    pooler.words = lambda: [find_program("pgbouncer"), str(settings)]  # type: ignore[method-assign]
+    try:
+        pooler.start()
+        yield pooler
+    finally:
+        pooler.kill()
 
 
 class MariaDB(Server):

@@ -1,7 +1,10 @@
 """A read-only connection to PostgreSQL, MySQL or MariaDB, through their libraries' common interface (DB-API 2.0).
 
 All values are text, as the server writes them. Columns whose type has a time zone are read in UTC, with the offset
-``+00``; other times are as the platform stored them. Each statement is a transaction of its own.
+``+00``; other times are as the platform stored them. Each query is a read-only transaction of its own.
+
+Nothing outlasts that transaction, neither a setting nor a prepared statement: a pooler such as PgBouncer passes the
+server's connection on to other clients, among them the platform that writes the CDRs.
 """
 
 from __future__ import annotations
@@ -34,6 +37,17 @@ POSTGRESQL_SOCKETS: Final = ("/var/run/postgresql",)
 and get the password."""
 NO_TIME: Final = "0000-00-00"
 """The beginning of the value that MySQL stores for a missing time."""
+_POSTGRESQL_SETTINGS: Final = (
+    "SET TRANSACTION READ ONLY",
+    # PgBouncer would pass a name from the login on to clients that have none.
+    "SET LOCAL application_name = 'ledger-agent'",
+    "SET LOCAL TimeZone = 'UTC'",
+    "SET LOCAL DateStyle = 'ISO'",
+    f"SET LOCAL statement_timeout = '{QUERY_TIMEOUT_S}s'",
+    # This makes PostgreSQL read rows by an index, even before the table has statistics.
+    "SET LOCAL enable_seqscan = off",
+    "SET LOCAL enable_bitmapscan = off",
+)
 
 Row = tuple[str | None, ...]
 
@@ -55,35 +69,11 @@ class Session:
             self._connection = _connect_mysql(address) if self.is_mysql else _connect_postgresql(address)
             # A copy, because the library may close its own descriptor, whose number is then reused.
             self._socket = None if self.is_mysql else socket.socket(fileno=os.dup(self._connection.fileno()))
-            try:
-                self._configure()
-            except BaseException:
-                self.close()
-                raise
-
-    def _configure(self) -> None:
-        """Make the connection read-only, with times in UTC."""
-        settings: tuple[str, ...]
-        if self.is_mysql:
-            settings = ("SET SESSION TRANSACTION READ ONLY", "SET time_zone = '+00:00'")
-        else:
-            settings = (
-                "SET default_transaction_read_only = on",
-                "SET TimeZone = 'UTC'",
-                "SET DateStyle = 'ISO'",
-                f"SET statement_timeout = '{QUERY_TIMEOUT_S}s'",
-                # This makes PostgreSQL read rows by an index, even before the table has statistics.
-                "SET enable_seqscan = off",
-                "SET enable_bitmapscan = off",
-            )
-        with self._deadline(), self._connection.cursor() as cursor:
-            for setting in settings:
-                cursor.execute(setting)
 
     def query(self, sql: str, values: Sequence[object] = ()) -> list[Row]:
         """Return the rows of a query. Raises DatabaseFailed, after which the session cannot be used any more."""
-        with self._translate_errors(), self._deadline(), self._connection.cursor() as cursor:
-            cursor.execute(sql, tuple(values))
+        run = _run_in_mysql if self.is_mysql else _run_in_postgresql
+        with self._translate_errors(), self._deadline(), run(self._connection, sql, tuple(values)) as cursor:
             moments = {
                 place
                 for place, column in enumerate(cursor.description or ())
@@ -156,6 +146,45 @@ class Session:
             ) from error
 
 
+@contextmanager
+def _run_in_postgresql(connection: Any, sql: str, values: tuple[object, ...]) -> Iterator[Any]:
+    """Yield a cursor with the result of a query."""
+    with connection.cursor() as cursor:
+        # The statements of one message are one transaction, which the server ends even if the client has gone.
+        cursor.execute("; ".join((*_POSTGRESQL_SETTINGS, sql)), values)
+        for _ in _POSTGRESQL_SETTINGS:
+            cursor.nextset()
+        yield cursor
+
+
+@contextmanager
+def _run_in_mysql(connection: Any, sql: str, values: tuple[object, ...]) -> Iterator[Any]:
+    """Yield a cursor with the result of a query.
+
+    MySQL has no settings that end with a transaction, so the time zone is put back within it, while no pooler can pass
+    the connection on.
+    """
+    with connection.cursor() as cursor:
+        cursor.execute("START TRANSACTION READ ONLY")
+        cursor.execute("SELECT @@session.time_zone")
+        (zone,) = cursor.fetchone()
+
+        def end() -> None:
+            cursor.execute("SET time_zone = %s", (zone,))
+            cursor.execute("COMMIT")
+
+        try:
+            cursor.execute("SET time_zone = '+00:00'")
+            cursor.execute(sql, values)
+            yield cursor
+        except Exception:
+            # If the connection is lost, the first error says why.
+            with suppress(Exception):
+                end()
+            raise
+        end()
+
+
 def _as_text(cell: Any, is_moment: bool) -> str | None:
     """Return a cell as text, None for null and for MySQL's date of zeros. ``is_moment``: the cell is a time in UTC."""
     if cell is None:
@@ -182,8 +211,10 @@ def _connect_postgresql(address: DatabaseAddress) -> Any:
     return psycopg.connect(
         dbname=address.database,
         autocommit=True,
+        # This cursor quotes values itself, so that one message can have several statements.
+        cursor_factory=psycopg.ClientCursor,
+        prepare_threshold=None,
         connect_timeout=CONNECT_S,
-        application_name="ledger-agent",
         client_encoding="utf8",
         sslmode="verify-full" if address.tls else "prefer",
         **{name: value for name, value in options.items() if value},
@@ -210,7 +241,8 @@ def _connect_mysql(address: DatabaseAddress) -> Any:
     context = make_tls_context(address.ca_file) if address.tls else None
     return pymysql.connect(
         database=address.database,
-        autocommit=True,
+        # Any other value would change the session's setting.
+        autocommit=None,
         connect_timeout=CONNECT_S,
         read_timeout=SILENCE_S,
         write_timeout=SILENCE_S,

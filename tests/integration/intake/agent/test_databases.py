@@ -33,7 +33,16 @@ from ledgerd.intake.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.intake.cdr.platforms.parsed_calls import PartRole, Source, SourceCall, SourcePart
 from ledgerd.intake.cdr.platforms.registry import Adapters
 from ledgerd.intake.cdr.redundant_figures import DISAGREE
-from tests.integration.database_kit import PASSWORD, USER, MariaDB, PostgreSQL, Server, missing_programs
+from tests.integration.database_kit import (
+    PASSWORD,
+    USER,
+    MariaDB,
+    PostgreSQL,
+    Server,
+    find_program,
+    missing_programs,
+    pooling,
+)
 from tests.integration.intake.agent.agent_kit import AgentProcess, FakeNode, configure, serving
 from tests.integration.platform_tables import (
     _AUTO,
@@ -561,3 +570,43 @@ def test_month_from_a_database_gives_the_same_totals_as_from_csv(
     for figure in ("matched", "differs", "only_theirs", "seconds_ours", "amount_ours"):
         assert database[figure] == file[figure]
     assert (file["matched"], file["seconds_ours"], file["amount_ours"]) == (1, 61, "0.61")
+
+
+@pytest.mark.parametrize("mode", ["transaction", "statement"])
+async def test_reading_through_a_pooler_leaves_nothing_on_the_platforms_connection(
+    mode: str, servers: dict[str, Server], tmp_path: Path
+) -> None:
+    """The platform and the agent share one server connection, across a restart and a failed query."""
+    server, name = server_of(PostgreSQL, servers), f"pooled_{mode}"
+    if not find_program("pgbouncer"):
+        pytest.skip("not installed: pgbouncer; ./scripts/test --system installs it")
+    server.make_database(name, numbered(PostgreSQL))
+    state = "SELECT name, setting FROM pg_settings UNION SELECT name, '' FROM pg_prepared_statements ORDER BY 1"
+    with pooling(server, mode) as pooler, closing(pooler.connect(name)) as platform:
+        before = platform.execute(state, prepare=False).fetchall()
+        reader = Reader(pooler, name, tmp_path, table="calls", begin="start")
+        for number in range(12):
+            platform.execute(call(f"c{number}"), prepare=False)
+            assert await reader.read() == [f"c{number}"]
+            if number == 7:
+                await reader.restart()
+        await reader.watch.close()
+        with (
+            closing(Session(parse_database_address(pooler.address(name), where="test"))) as session,
+            pytest.raises(DatabaseFailed, match="read-only transaction"),
+        ):
+            session.query("DELETE FROM calls")
+        assert platform.execute(state, prepare=False).fetchall() == before
+
+
+def test_a_query_leaves_a_mysql_session_as_it_was(servers: dict[str, Server]) -> None:
+    """It is read-only and in UTC while it runs, and leaves neither a setting nor a transaction, even if it fails."""
+    server = server_of(MariaDB, servers)
+    server.make_database("untouched", numbered(MariaDB), f"GRANT DELETE ON untouched.* TO {USER}@localhost")
+    with closing(Session(parse_database_address(server.address("untouched"), where="test"))) as session:
+        assert session.query("SELECT @@time_zone") == [("+00:00",)]
+        with pytest.raises(DatabaseFailed, match="READ ONLY transaction"):
+            session.query("DELETE FROM calls")
+        with session._connection.cursor() as cursor:
+            cursor.execute("SELECT @@time_zone, @@tx_read_only, @@autocommit, @@in_transaction")
+            assert cursor.fetchone() == ("SYSTEM", "0", "1", "0")
