@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 import ssl
+import string
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -40,7 +41,17 @@ _PEM: Final = "PEM"
 _PAIR: Final = re.compile(r"((?:[^\\=:\s]|\\.)+)\s*[=:\s]\s*(.*)", re.DOTALL)
 _ESCAPE: Final = re.compile(r"\\(u[0-9A-Fa-f]{4}|.)", re.DOTALL)
 _LETTERS: Final = {"n": "\n", "r": "\r", "t": "\t", "f": "\f"}
-_LOGIN: Final = re.compile(r"\b(username|password)\s*=\s*\"((?:[^\"\\]|\\.)*)\"")
+_JAAS_TOKEN: Final = re.compile(
+    r"""
+    (?P<comment> //[^\n]* | /\*.*?\*/ )
+    | (?P<quote> ["'] ) (?P<quoted> (?: \\. | (?!(?P=quote)) [^\\] )* ) (?P=quote)
+    | (?P<word> (?: [^\s=;"'/] | /(?![/*]) )+ )
+    | [=;]
+    """,
+    re.VERBOSE | re.DOTALL,
+)
+_JAAS_ESCAPE: Final = re.compile(r"\\([0-3][0-7]{2}|[0-7]{1,2}|.)", re.DOTALL)
+_JAAS_LETTERS: Final = {**_LETTERS, "a": "\a", "b": "\b", "v": "\v"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,8 +150,26 @@ def _read_choice(values: Mapping[str, str], name: str, choices: tuple[str, ...],
     return value
 
 
+def _parse_jaas_options(text: str) -> dict[str, str]:
+    """Return the options of a login module. As in Kafka, a value has double quotes, single quotes or none."""
+    tokens = [token for token in _JAAS_TOKEN.finditer(text) if not token["comment"]]
+    return {
+        _jaas_text(name): _jaas_text(value)
+        for name, sign, value in zip(tokens, tokens[1:], tokens[2:], strict=False)
+        if sign[0] == "=" and value[0] not in {"=", ";"}
+    }
+
+
+def _jaas_text(token: re.Match[str]) -> str:
+    def unescape(escape: re.Match[str]) -> str:
+        is_octal = escape[1][0] in string.octdigits
+        return chr(int(escape[1], 8)) if is_octal else _JAAS_LETTERS.get(escape[1], escape[1])
+
+    return _JAAS_ESCAPE.sub(unescape, token["quoted"]) if token["quote"] else token[0]
+
+
 def _read_login(values: Mapping[str, str], where: str) -> tuple[str, str]:
-    found = {name: _ESCAPE.sub(r"\1", value) for name, value in _LOGIN.findall(values.get("sasl.jaas.config", ""))}
+    found = _parse_jaas_options(values.get("sasl.jaas.config", ""))
     username = values.get("sasl.username", found.get("username", ""))
     password = values.get("sasl.password", found.get("password", ""))
     if not username or not password:

@@ -84,3 +84,23 @@ def test_invalid_property_is_named(tmp_path: Path, text: str) -> None:
 def test_properties_are_read_as_java_reads_them() -> None:
     text = "a b\nc:d\n ! no\ne\\=f = g\\u0041\\\\\nh=one\\\n   two\ni=\n"
     assert parse_properties(text, "") == {"a": "b", "c": "d", "e=f": "gA\\", "h": "onetwo", "i": ""}
+
+
+@pytest.mark.parametrize(
+    ("options", "password"),
+    [
+        ("username='ledger' password='a \"b\";c'", 'a "b";c'),
+        ("username=ledger password=s3cret-word_1.x", "s3cret-word_1.x"),
+        ("password = \"x username='y'\" username = ledger", "x username='y'"),
+        ("username=ledger password='new' /* password='old' */", "new"),
+        (r"username=ledger password='it\\'s\\t\\101//'", "it's\tA//"),
+    ],
+)
+def test_a_login_has_double_single_or_no_quotes(tmp_path: Path, options: str, password: str) -> None:
+    """As in Kafka's own clients."""
+    module = "org.apache.kafka.common.security.plain.PlainLoginModule"
+    (file := tmp_path / "client.properties").write_text(
+        f"security.protocol=SASL_PLAINTEXT\nsasl.jaas.config={module} required {options};\n"
+    )
+    properties = read_client_properties(file)
+    assert (properties.username, properties.password) == ("ledger", password)
