@@ -15,8 +15,11 @@ CREATE TABLE position (
 
 CREATE TABLE seen (
     number INTEGER PRIMARY KEY AUTOINCREMENT,
-    row BLOB NOT NULL UNIQUE
+    row BLOB NOT NULL UNIQUE,
+    segment INTEGER
 );
+
+CREATE INDEX seen_by_segment ON seen (segment);
 
 CREATE TABLE tally (
     segment TEXT PRIMARY KEY,

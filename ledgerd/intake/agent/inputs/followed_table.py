@@ -21,7 +21,7 @@ from types import MappingProxyType
 from typing import Final
 
 from ledgerd.intake.agent.inputs.table_progress import MARK_INTERVAL_S, History, ReadPosition, RowTally, TableProgress
-from ledgerd.intake.agent.inputs.table_reconciliation import Reconciliation, TableReconciler
+from ledgerd.intake.agent.inputs.table_reconciliation import Reconciliation, TableReconciler, segment_of
 from ledgerd.intake.cdr.databases.call_table import PAGE_ROWS, CallTable, KeyedRow, TableReader
 from ledgerd.intake.cdr.databases.session import Row
 
@@ -32,6 +32,9 @@ REREAD_BY_TIME_S: Final = {60: 1, 600: 10, 7200: 120, 100_000: 1667}
 """How often the newest rows are read again if a table is ordered by the start of calls: those of the last 60 seconds
 every second, and so on. So a call of an hour is found at most two minutes after its end. The longest period exceeds the
 duration of any call."""
+REMEMBERED_S: Final = max(*REREAD_BY_NUMBER_S, *REREAD_BY_TIME_S)
+"""How far back from the newest row the others are recognised: as far as the longest reread."""
+PURGE_INTERVAL_S: Final = 60
 REREAD_BUDGET_S: Final = 0.2
 """The most seconds that are spent on reading rows again before the next look for new rows."""
 UNFINISHED_S: Final = 5
@@ -66,8 +69,8 @@ class RowBatch:
     rows: list[KeyedRow] = field(default_factory=list)
     passed: list[str] = field(default_factory=list)
     """The keys of new rows that are not stored, such as failed attempts of an answered call."""
-    read: list[bytes] = field(default_factory=list)
-    """The checksums of ``rows``, and of other rows that need not be read again."""
+    read: dict[bytes, str] = field(default_factory=dict)
+    """The checksums of ``rows``, and of other rows that need not be read again, each with its segment."""
     waiting: list[tuple[bytes, str, int]] = field(default_factory=list)
     """Rows that have to wait, as their call goes on: checksum, key, and the time at which the row is read again."""
     gone: list[bytes] = field(default_factory=list)
@@ -88,6 +91,7 @@ class TableFollower:
 
     Attributes:
         table: the table that is read.
+        is_at_end: the last look for new rows has reached the newest one.
     """
 
     def __init__(
@@ -105,6 +109,7 @@ class TableFollower:
         choose: gets the rows that have waited for ``delay_s``, and returns those that have to be stored.
         """
         self.table = table
+        self.is_at_end = False
         self._reader = reader
         self._state = state
         self._begin = begin
@@ -117,6 +122,7 @@ class TableFollower:
         self._back: str | None = None
         """The key from which the newest part of the table is being read again; None if it is not."""
         self._is_caught_up = False
+        self._purged_s = 0
         self._is_rereading_next = False
         self._order = table.key.order
         unchecked = table.known.unchecked if table.known is not None else ()
@@ -146,6 +152,7 @@ class TableFollower:
             batch.mark = newest.key, self._checksum(newest.cells)
         batch.back = self._back
         batch.has_more = len(page) >= PAGE_ROWS and batch.mark is not None
+        self.is_at_end = not batch.has_more
         if not (batch.has_more or batch.read):
             return self._read_late_rows(batch, now_s)
         # A busy table has new rows at every look, and late rows must still get their turn.
@@ -165,7 +172,7 @@ class TableFollower:
             self._page_to_reconcile = page if batch.read or batch.waiting else None
             if self._page_to_reconcile:
                 reread = self._order(self._start_of_part(max(self._parts_s), now_s) or "")
-                batch.late = sum(self._order(row.key) < reread for row in batch.rows)
+                batch.late = self._reconciler.count_late(sum(self._order(row.key) < reread for row in batch.rows))
                 batch.back = self._back
                 batch.has_more = True
                 return batch
@@ -180,6 +187,9 @@ class TableFollower:
             self._state.save(
                 now_s, read=batch.read, waiting=batch.waiting, gone=batch.gone, mark=batch.mark, tallies=tallies
             )
+            if now_s - self._purged_s >= PURGE_INTERVAL_S:
+                self._purged_s = now_s
+                self._purge(now_s)
         self._back = batch.back
         self._is_rereading_next = batch.is_rereading_next
 
@@ -190,6 +200,17 @@ class TableFollower:
     def close(self) -> None:
         """Close the file that lists the rows read."""
         self._state.close()
+
+    def _purge(self, now_s: int) -> None:
+        """Forget the rows that no reread reaches. Their age is counted from the newest row, as a table may be idle."""
+        state = self._state
+        if self.table.key.is_numbered:
+            marks = list(state.positions())
+            start = next((mark.key for mark in marks if mark.at_s <= marks[0].at_s - REMEMBERED_S), "")
+            start = min(start, state.key, key=self._order)
+        else:
+            start = _subtract_seconds(state.key, REMEMBERED_S)
+        state.purge(now_s, before=segment_of(self.table, start or "0"), newest=segment_of(self.table, state.key or "0"))
 
     # -- where to begin ----------------------------------------------------------------------------------------------
 
@@ -205,7 +226,7 @@ class TableFollower:
         self._start_at(recent[0].key if len(recent) == RECENT_ROWS else "", recent, now_s)
         rows = {self._checksum(row.cells): row for row in recent}
         waiting = [(row, found.key, now_s) for row, found in rows.items() if not self._is_call_over(found.cells)]
-        read = rows.keys() - {row for row, _, _ in waiting}
+        read = dict.fromkeys(rows.keys() - {row for row, _, _ in waiting})
         mark = recent[-1].key, self._checksum(recent[-1].cells)
         self._state.save(now_s, read=read, waiting=waiting, mark=mark)
 
@@ -274,7 +295,7 @@ class TableFollower:
                 continue
             since_s = self._state.waiting_since(row)
             if since_s is None and self._is_history(found):
-                batch.read.append(row)
+                batch.read[row] = segment_of(self.table, found.key)
                 batch.passed.append(found.key)
                 continue
             waited_s = now_s - since_s if since_s is not None else 0
@@ -289,7 +310,7 @@ class TableFollower:
             elif since_s is None or is_due:
                 batch.waiting.append((row, found.key, next_s))
         if due:
-            batch.read += [row for row, _ in due]
+            batch.read |= {row: segment_of(self.table, found.key) for row, found in due}
             batch.rows = self._choose([found for _, found in due])
             chosen = set(batch.rows)
             batch.passed += [found.key for _, found in due if found not in chosen]
@@ -320,7 +341,10 @@ class TableFollower:
             back = self._back or self._find_reread_start(now_s)
             until_s = time.monotonic() + REREAD_BUDGET_S
             while back is not None and not (again.read or again.waiting) and time.monotonic() < until_s:
-                page = self._reader.read_page(max(back, self._state.first, key=self._order))
+                # A reread that a backlog has interrupted may have been overtaken by the forgetting.
+                page = self._reader.read_page(
+                    max(back, self._state.first, self._state.forgotten_before, key=self._order)
+                )
                 again = self._select_new_rows(page, now_s)
                 back = page[-1].key if len(page) >= PAGE_ROWS else None
             again.back = back

@@ -3,6 +3,9 @@
 It is not enough to store the highest number or time that was read, because rows with a lower one may appear later. So
 a checksum of each of the newest rows is stored, which shows whether a row was read before.
 
+Checksums are forgotten by age, never by number, because a forgotten row that is read again is stored again. They go a
+whole segment at a time, once the longest reread no longer reaches it. Only its counts remain, for the reconciliation.
+
 If a database is restored from a backup, it lacks its newest rows. So positions in the table are stored at intervals,
 each with the checksum of its row. Reading then continues at the last position whose row is unchanged.
 """
@@ -14,27 +17,32 @@ import sqlite3
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from hashlib import blake2b
+from itertools import takewhile
 from pathlib import Path
 from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from ledgerd.intake.agent.inputs.position_file import log_damaged_position
 
-SEEN_MAX: Final = 2_000_000
-"""The most rows whose checksums are stored: those of a day with 23 calls a second, in 80 MB. If an older row is read
-again, the ledger still counts its call once."""
+SEEN_MAX_1_0: Final = 2_000_000
+"""The most rows whose checksums release 1.0 stored."""
 CHECKSUM_BYTES: Final = 12
 MARK_INTERVAL_S: Final = 10
 """The interval at which positions are stored. After an hour, only one for each hour is kept."""
 HOUR_S: Final = 3600
 MARK_RETENTION_S: Final = 40 * 86_400
-PURGE_INTERVAL_S: Final = 60
+QUIET_S: Final = HOUR_S
+"""An old segment is remembered for this long after its last new row, because a backlog arrives bit by bit."""
+NEVER_FORGOTTEN: Final = 2**63 - 1
+"""In place of the segment of a row that was skipped on purpose, and must not be stored later."""
 SEGMENT_DAYS: Final = 35
 """How many days back a table is reconciled: a chain accepts calls of the last 35 days."""
 
 _SCHEMA: Final = """
     CREATE TABLE IF NOT EXISTS position (name TEXT PRIMARY KEY, value TEXT NOT NULL);
-    CREATE TABLE IF NOT EXISTS seen (number INTEGER PRIMARY KEY AUTOINCREMENT, row BLOB NOT NULL UNIQUE);
+    CREATE TABLE IF NOT EXISTS seen (
+        number INTEGER PRIMARY KEY AUTOINCREMENT, row BLOB NOT NULL UNIQUE, segment INTEGER
+    );
     CREATE TABLE IF NOT EXISTS waiting (row BLOB PRIMARY KEY, key TEXT NOT NULL, since_s INTEGER, next_s INTEGER);
     CREATE TABLE IF NOT EXISTS mark (at_s INTEGER PRIMARY KEY, key TEXT NOT NULL, row BLOB NOT NULL);
     CREATE TABLE IF NOT EXISTS tally (
@@ -83,6 +91,7 @@ class TableProgress:
         history: the rows after ``first`` that are skipped.
         has_read: at least one row was read since reading began at ``first``.
         counted_from: the key before which nothing is reconciled, because it is no longer known which rows were read.
+        forgotten_before: the segment before which checksums may have been forgotten; empty if none were.
         is_new: it is not decided yet where reading begins.
     """
 
@@ -93,6 +102,9 @@ class TableProgress:
         self._db.execute("PRAGMA journal_mode = WAL")
         self._db.execute("PRAGMA synchronous = NORMAL")
         self._db.executescript(_SCHEMA)
+        if self._db.execute("SELECT 1 FROM pragma_table_info('seen') WHERE name = 'segment'").fetchone() is None:
+            self._db.execute("ALTER TABLE seen ADD COLUMN segment INTEGER")
+        self._db.execute("CREATE INDEX IF NOT EXISTS seen_by_segment ON seen (segment)")
         kept = dict(self._db.execute("SELECT name, value FROM position"))
         if kept.get("table") != table:
             for name in ("position", "seen", "waiting", "mark", "tally"):
@@ -100,16 +112,15 @@ class TableProgress:
             kept = {"table": table, "salt": secrets.token_hex(16)}
             self._db.executemany("INSERT INTO position VALUES (?, ?)", kept.items())
         self._salt = bytes.fromhex(kept["salt"])
-        self.key = self.first = ""
+        self.key = self.first = self.forgotten_before = ""
         self.has_read = False
         self.history = History(kept.get("before_day", ""), kept.get("last_key", ""))
         self._apply_position(kept)
         self.is_new = "first" not in kept
-        self._purged_s = 0
         if "counted_from" not in kept:
             # Release 1.0 did not count rows. Its rows are only recognised if all their checksums were kept.
             ((newest,),) = self._db.execute("SELECT MAX(number) FROM seen")
-            kept["counted_from"] = self.key if (newest or 0) > SEEN_MAX else ""
+            kept["counted_from"] = self.key if (newest or 0) > SEEN_MAX_1_0 else ""
             self._set_position(counted_from=kept["counted_from"])
         self.counted_from = kept["counted_from"]
 
@@ -150,6 +161,17 @@ class TableProgress:
         query = "SELECT recorded, skipped, refused, difference FROM tally WHERE segment = ?"
         return RowTally(*self._db.execute(query, (segment,)).fetchone() or ())
 
+    def is_forgotten(self, segment: str) -> bool:
+        """Return whether rows of a segment were read, but would not be recognised."""
+        is_old = bool(self.forgotten_before) and _rank_of(segment) < _rank_of(self.forgotten_before)
+        remembered = self._db.execute("SELECT 1 FROM seen WHERE segment = ?", (_rank_of(segment),)).fetchone()
+        return is_old and remembered is None and any(self.tally(segment))
+
+    def clear_tally(self, segment: str) -> None:
+        """Count the rows of a segment again from zero."""
+        query = "UPDATE tally SET recorded = 0, skipped = 0, refused = 0, difference = 0 WHERE segment = ?"
+        self._db.execute(query, (segment,))
+
     def set_difference(self, segment: str, difference: int, now_s: int) -> None:
         """Save by how many rows a segment differs from its tally although all of them were read."""
         self._db.execute(
@@ -162,7 +184,7 @@ class TableProgress:
         self,
         now_s: int,
         *,
-        read: Collection[bytes],
+        read: Mapping[bytes, str | None],
         waiting: Collection[tuple[bytes, str, int]] = (),
         gone: Collection[bytes] = (),
         mark: tuple[str, bytes] | None = None,
@@ -170,13 +192,16 @@ class TableProgress:
     ) -> None:
         """Save which rows were read, after they were stored.
 
-        read: the checksums of these rows. waiting: rows to be read again, each with checksum, key and time. gone: the
-        checksums of waiting rows that no longer exist. mark: key and checksum of the newest row, if it has changed.
-        tallies: what became of the rows, by segment.
+        read: the checksums of these rows, each with its segment; None if it must never be forgotten. waiting: rows to
+        be read again, each with checksum, key and time. gone: the checksums of waiting rows that no longer exist. mark:
+        key and checksum of the newest row, if it has changed. tallies: what became of the rows, by segment.
         """
         db = self._db
+        ranks = {segment: NEVER_FORGOTTEN if segment is None else _rank_of(segment) for segment in set(read.values())}
+        tallies = {**{segment: RowTally() for segment in ranks if segment is not None}, **tallies}
         with self._transaction():
-            db.executemany("INSERT OR IGNORE INTO seen (row) VALUES (?)", [(row,) for row in read])
+            rows = [(row, ranks[segment]) for row, segment in read.items()]
+            db.executemany("INSERT OR IGNORE INTO seen (row, segment) VALUES (?, ?)", rows)
             db.executemany("DELETE FROM waiting WHERE row = ?", [(row,) for row in (*read, *gone)])
             db.executemany(
                 "INSERT INTO waiting VALUES (?, ?, ?, ?) ON CONFLICT (row) DO UPDATE SET next_s = excluded.next_s",
@@ -193,15 +218,13 @@ class TableProgress:
                 self._set_position(key=key, has_read="1")
                 # Only the first position of every few seconds is stored.
                 db.execute("INSERT OR IGNORE INTO mark VALUES (?, ?, ?)", (now_s - now_s % MARK_INTERVAL_S, key, row))
-            if now_s - self._purged_s >= PURGE_INTERVAL_S:
-                self._purged_s = now_s
-                self._purge(now_s)
 
     def begin_at_key(self, key: str, mark: ReadPosition, history: History = NO_HISTORY) -> None:
         """Begin reading at a key; earlier rows are never read. mark: the oldest position for ``return_to``."""
         with self._transaction():
             self._set_position(key=key, first=key, has_read="")
             self._db.execute("DELETE FROM mark")
+            self._set_position(forgotten_before="")
             self._set_position(counted_from="", before_day=history.before_day, last_key=history.last_key)
             self._db.execute("INSERT INTO mark VALUES (?, ?, ?)", mark)
         self.is_new = False
@@ -211,8 +234,32 @@ class TableProgress:
     def return_to(self, mark: ReadPosition) -> None:
         """Go back to an earlier position, one of ``positions``, and delete the positions after it."""
         with self._transaction():
-            self._set_position(key=mark.key)
+            self._set_position(key=mark.key, forgotten_before=min(self.forgotten_before, mark.key, key=_rank_of))
             self._db.execute("DELETE FROM mark WHERE at_s > ?", (mark.at_s,))
+
+    def purge(self, now_s: int, *, before: str, newest: str) -> None:
+        """Delete old checksums, positions and tallies.
+
+        before: the segment in which the longest reread begins. newest: that of the newest row.
+        """
+        db = self._db
+        with self._transaction():
+            # Earlier releases did not store the segments of rows.
+            db.execute("UPDATE seen SET segment = ? WHERE segment IS NULL", (_rank_of(newest),))
+            changed_s = dict(db.execute("SELECT segment, at_s FROM tally"))
+            old = sorted((segment for segment in changed_s if _rank_of(segment) < _rank_of(before)), key=_rank_of)
+            quiet = [(_rank_of(segment),) for segment in old if changed_s[segment] <= now_s - QUIET_S]
+            db.executemany("DELETE FROM seen WHERE segment = ?", quiet)
+            if quiet:
+                self._set_position(forgotten_before=before)
+            # The reconciliation begins at the first tally, and would take all rows after it without one for late.
+            expired = takewhile(lambda segment: changed_s[segment] < now_s - MARK_RETENTION_S, old)
+            db.executemany("DELETE FROM tally WHERE segment = ?", [(segment,) for segment in expired])
+            db.execute(
+                "DELETE FROM mark WHERE at_s < ? OR"
+                " (at_s < ? AND at_s NOT IN (SELECT MAX(at_s) FROM mark GROUP BY at_s / ?))",
+                (now_s - MARK_RETENTION_S, now_s - HOUR_S, HOUR_S),
+            )
 
     def positions(self) -> Iterator[ReadPosition]:
         """Yield the stored positions, the newest first."""
@@ -229,17 +276,8 @@ class TableProgress:
     def _apply_position(self, values: Mapping[str, str]) -> None:
         self.key = values.get("key", self.key)
         self.first = values.get("first", self.first)
+        self.forgotten_before = values.get("forgotten_before", self.forgotten_before)
         self.has_read = bool(values.get("has_read", self.has_read))
-
-    def _purge(self, now_s: int) -> None:
-        """Delete the oldest checksums, positions and tallies."""
-        self._db.execute("DELETE FROM tally WHERE at_s < ?", (now_s - MARK_RETENTION_S,))
-        self._db.execute("DELETE FROM seen WHERE number <= (SELECT MAX(number) FROM seen) - ?", (SEEN_MAX,))
-        self._db.execute(
-            "DELETE FROM mark WHERE at_s < ? OR"
-            " (at_s < ? AND at_s NOT IN (SELECT MAX(at_s) FROM mark GROUP BY at_s / ?))",
-            (now_s - MARK_RETENTION_S, now_s - HOUR_S, HOUR_S),
-        )
 
     @contextmanager
     def _transaction(self) -> Iterator[None]:
@@ -251,6 +289,14 @@ class TableProgress:
             self._db.execute("ROLLBACK")
             raise
         self._db.execute("COMMIT")
+
+
+def _rank_of(segment: str) -> int:
+    """Return a number that sorts like a segment: its lowest row number, or the digits of its hour."""
+    try:
+        return int(segment)
+    except ValueError:
+        return int("".join(filter(str.isdecimal, segment[:13])) or 0)
 
 
 def open_progress(path: Path, table: str) -> tuple[TableProgress, bool]:

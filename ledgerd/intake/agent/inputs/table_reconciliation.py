@@ -2,7 +2,8 @@
 
 The table is divided into segments by its key. The agent counts what became of the rows in each segment, and regularly
 has the database count them too. If the counts differ, the segment is read again. That finds rows however late they
-appear, such as a backlog that is imported after an outage.
+appear, such as a backlog that is imported after an outage. If the segment is so old that its rows
+are forgotten, all of them are stored again, and the ledger counts each call once.
 
 Source: docs/connect/databases.md, "Reconciliation".
 """
@@ -77,6 +78,14 @@ class TableReconciler:
         self._steps: Generator[list[KeyedRow], None, Reconciliation] | None = None
         self._due_s = 0.0
         self._spent_s = 0.0
+        self._repeats = 0
+        """How many of the rows that the present segment has yet to yield were stored before."""
+
+    def count_late(self, rows: int) -> int:
+        """Return how many of the unrecognised rows of a page count as late, rather than as stored again."""
+        repeats = min(rows, self._repeats)
+        self._repeats -= repeats
+        return rows - repeats
 
     def next_page(self, now_s: int) -> list[KeyedRow] | None:
         """Take a step; return rows that may be unread, or None if no reconciliation is due. Raises DatabaseFailed.
@@ -120,8 +129,17 @@ class TableReconciler:
         """Add a segment to ``total``, after reading it again if rows are unaccounted for. first: its first key."""
         # Counted before reading, so that a row that appears meanwhile makes the counts differ the next time.
         rows = self._reader.count_between(first, end)
-        if rows != sum(self._state.tally(segment)) + self._count_waiting(segment):
+        before = self._state.tally(segment)
+        surplus = rows - sum(before) - self._count_waiting(segment)
+        is_forgotten = surplus != 0 and self._state.is_forgotten(segment)
+        # Old numbers are not given out again, and the remaining rows may be too old to be accepted a second time.
+        is_only_pruned = is_forgotten and surplus < 0 and self._table.key.is_numbered
+        if surplus and not is_only_pruned:
+            if is_forgotten:
+                self._state.clear_tally(segment)
+                self._repeats = before.recorded
             yield from self._reader.pages_between(first, end)
+            self._repeats = 0
         tally = self._state.tally(segment)
         waiting = self._count_waiting(segment)
         difference = rows - tally.recorded - tally.skipped - tally.refused - waiting

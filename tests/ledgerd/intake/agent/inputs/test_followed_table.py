@@ -3,9 +3,14 @@
 from __future__ import annotations
 
 import random
+import sqlite3
 import tempfile
+from bisect import insort
+from collections import Counter
 from collections.abc import Iterator, Sequence
+from contextlib import closing
 from dataclasses import replace
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -14,7 +19,8 @@ from hypothesis import strategies as st
 
 from ledgerd.intake.agent.inputs import followed_table
 from ledgerd.intake.agent.inputs.followed_table import TableFollower
-from ledgerd.intake.agent.inputs.table_progress import TableProgress
+from ledgerd.intake.agent.inputs.table_progress import RowTally, TableProgress
+from ledgerd.intake.agent.inputs.table_reconciliation import Reconciliation, segment_of
 from ledgerd.intake.cdr.databases.call_table import CallTable, KeyColumn, KeyedRow
 from ledgerd.intake.cdr.databases.known_tables import KNOWN_TABLES
 
@@ -219,3 +225,108 @@ def test_rows_are_still_recognised_when_a_preset_reads_more_columns(tmp_path: Pa
         followed.close()
         counts.append(len(batch.rows))
     assert counts == [3, 0]
+
+
+class TimedTable:
+    """A table that is ordered by the start of its calls; reads like ``TableReader``."""
+
+    def __init__(self) -> None:
+        self.rows: list[KeyedRow] = []
+
+    def add(self, time_s: int, name: str) -> None:
+        insort(self.rows, KeyedRow(f"{datetime.fromtimestamp(time_s, UTC):%F %T}", (name, "over")))
+
+    def read_page(self, first: str) -> list[KeyedRow]:
+        return [row for row in self.rows if row.key >= first][:PAGE]
+
+    def last_rows(self, limit: int) -> list[KeyedRow]:
+        return self.rows[-limit:]
+
+    def next_key(self, first: str) -> str | None:
+        return next((row.key for row in self.read_page(first)), None)
+
+    def count_between(self, first: str, end: str) -> int:
+        return sum(first <= row.key < end for row in self.rows)
+
+    def pages_between(self, first: str, end: str) -> Iterator[list[KeyedRow]]:
+        yield [row for row in self.rows if first <= row.key < end]
+
+
+class TimedReader:
+    """An agent that starts, reads and reconciles a ``TimedTable``, and stops."""
+
+    described = replace(TABLE, key=KeyColumn("start", is_numbered=False))
+
+    def __init__(self, path: Path, begin: str = "start") -> None:
+        self.table, self.path, self.begin, self.stored = TimedTable(), path, begin, Counter[str | None]()
+
+    def run(self, now_s: int) -> Reconciliation:
+        followed = TableFollower(self.table, self.described, TableProgress(self.path, "calls"), begin=self.begin)  # type: ignore[arg-type]
+        late, is_busy = 0, True
+        while is_busy or followed.reconciliation is None:
+            is_busy = False
+            for read in (followed.next_batch, followed.reconcile):
+                batch = read(now_s)
+                self.stored.update(row.cells[0] for row in batch.rows)
+                hours = Counter(segment_of(self.described, row.key) for row in batch.rows)
+                followed.save(batch, now_s, {hour: RowTally(count) for hour, count in hours.items()})
+                late += batch.late
+                if is_busy := bool(batch.has_more or batch.back):
+                    break
+        followed.close()
+        return replace(followed.reconciliation, late=late)
+
+    def fill(self, hours: range) -> None:
+        """Add three calls an hour, and read them every fourth hour."""
+        for hour in hours:
+            for number in range(3):
+                self.table.add(START_S + 3600 * hour + number, f"{hour}-{number}")
+            if hour % 4 == 3:
+                self.run(START_S + 3600 * (hour + 1))
+
+    def count_remembered(self) -> int:
+        with closing(sqlite3.connect(self.path)) as db:
+            return db.execute("SELECT COUNT(*) FROM seen").fetchone()[0]
+
+
+START_S = 1_800_000_000
+REMEMBERED_MAX = 3 * (28 + 1 + 4)
+"""The rows of the longest reread, of the hour in which it begins, and of one run."""
+
+
+def test_rows_are_forgotten_only_after_the_longest_reread_and_late_ones_are_still_stored(tmp_path: Path) -> None:
+    """Neither a busy nor an idle table is stored twice. A late row repeats only its own hour."""
+    reader = TimedReader(tmp_path / "state")
+    reader.fill(range(72))
+    assert 3 * 28 <= reader.count_remembered() <= REMEMBERED_MAX
+    after_pause_s = START_S + 3600 * 150
+    reader.table.add(START_S + 3600 * 50 + 9, "long call")
+    assert reader.run(after_pause_s).late == 0
+    assert (len(reader.stored), reader.stored.total()) == (217, 217)
+
+    reader.table.add(START_S + 3600 * 5 + 9, "late")
+    for late in (1, 0):
+        result = reader.run(after_pause_s + 7200)
+        assert (result.rows, result.recorded, result.removed, result.late) == (218, 218, 0, late)
+    assert (reader.stored["late"], reader.stored - Counter(set(reader.stored))) == (1, {"5-0": 1, "5-1": 1, "5-2": 1})
+
+
+def test_rows_that_were_skipped_at_the_start_are_not_stored_with_a_late_one(tmp_path: Path) -> None:
+    """``begin=end`` holds even when the hour of those rows is read again days later."""
+    reader = TimedReader(tmp_path / "state", begin="end")
+    reader.table.add(START_S - 60, "test call")
+    reader.run(START_S)
+    reader.fill(range(40))
+    reader.table.add(START_S - 30, "late")
+    reader.run(START_S + 3600 * 41)
+    assert (reader.stored["test call"], reader.stored["late"], reader.stored.total()) == (0, 1, 121)
+
+
+def test_rows_that_an_earlier_release_has_read_are_recognised_until_they_are_old(tmp_path: Path) -> None:
+    """Release 1.7 did not store their segments."""
+    reader = TimedReader(tmp_path / "state")
+    reader.fill(range(8))
+    with closing(sqlite3.connect(reader.path)) as db:
+        db.executescript("DROP INDEX seen_by_segment; ALTER TABLE seen DROP COLUMN segment")
+    reader.fill(range(8, 48))
+    assert (set(reader.stored.values()), reader.count_remembered() <= REMEMBERED_MAX) == ({1}, True)
