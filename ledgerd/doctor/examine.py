@@ -26,6 +26,7 @@ from ledgerd.doctor.time_left import (
     expiry_text,
 )
 from ledgerd.doctor.vote_findings import findings_of_votes
+from ledgerd.intake.agent.inputs.source_states import BEHIND_MS
 from ledgerd.intake.cdr.redundant_figures import ADVICE, DISAGREE
 from ledgerd.node.core.monitoring.node_status import CALL_LATE_MS, CALL_STUCK_MS
 
@@ -87,18 +88,7 @@ def findings_of_agent(agent: AgentAnswers) -> Iterator[DoctorFinding]:
     elif health.status != "ok":
         todo = "Check the log. The agent will exit with status 1 and must be restarted; no data is lost"
         yield bad("agent", about, f"the agent reports {health.status}: one of its components has stopped", todo)
-    if agent.failing_watches:
-        errors = [watch.error for name, watch in health.watches.items() if name in agent.failing_watches]
-        todo = (
-            "; ".join(filter(None, errors))
-            or "Check the agent's log for a missing directory, wrong permissions or a full disk"
-        )
-        yield bad(
-            "agent",
-            about,
-            f"cannot read from {', '.join(f'watch.{name}' for name in agent.failing_watches)}",
-            todo,
-        )
+    yield from _check_sources(agent)
     if health.resend is not None:
         yield _check_gap(about, health.resend)
     yield from _check_topics(agent)
@@ -108,6 +98,33 @@ def findings_of_agent(agent: AgentAnswers) -> Iterator[DoctorFinding]:
     yield from _check_durations(agent)
     yield from findings_of_jobs(about, health.failed_jobs)
     yield from _check_storage_and_delivery(agent)
+
+
+def _check_sources(agent: AgentAnswers) -> Iterator[DoctorFinding]:
+    """Yield the state of each configured source."""
+    about = f"agent {agent.url}"
+    watches = agent.health.watches
+    if failing := sorted({*agent.failing_watches, *(name for name in watches if watches[name].state == "failing")}):
+        errors = [watch.error for name, watch in watches.items() if name in failing]
+        todo = (
+            "; ".join(filter(None, errors))
+            or "Check the agent's log for a missing directory, wrong permissions or a full disk"
+        )
+        yield bad("agent", about, f"cannot read from {', '.join(f'watch.{name}' for name in failing)}", todo)
+    for name, watch in watches.items():
+        if watch.state == "behind" and watch.lag_ms >= BEHIND_MS:
+            what = f"watch.{name} has been behind for {duration_text(watch.lag_ms)}: {watch.cause}"
+            yield warn("agent", about, what, "If it does not catch up, check the source and the agent's load")
+        elif watch.state == "behind":
+            yield good("agent", about, f"watch.{name} is catching up: {watch.cause}")
+        elif watch.state == "current" and not watch.warning:
+            yield good("agent", about, f"watch.{name} is current")
+        for gap in watch.gaps:
+            todo = "Import or resend the missing CDRs; no call is counted twice. Then run ledgerctl resent"
+            yield bad("agent", about, f"watch.{name} has a gap: {gap.cause}", todo)
+        if watch.warning:
+            todo = "Compare the secret on these devices with the clients file. See docs/connect/radius.md"
+            yield warn("agent", about, f"watch.{name}: {watch.warning}", todo)
 
 
 def _check_gap(about: str, gap: SpoolGap) -> DoctorFinding:
@@ -198,7 +215,10 @@ def _check_ports(agent: AgentAnswers) -> Iterator[DoctorFinding]:
         read, lost, refused = (watch.packets.get(outcome, 0) for outcome in ("read", "lost", "refused"))
         if lost:
             yield warn("agent", about, f"port {name}: {format_count(lost, 'packet')} lost", f"See {page}")
-        if refused:
+        if refused and watch.unit != "calls":
+            # Anybody can send to a RADIUS port.
+            yield good("agent", about, f"port {name}: {format_count(refused, 'packet')} from unlisted senders ignored")
+        elif refused:
             todo = f"If the agent's log shows one of your own servers, add it as a sender. See {page}"
             yield warn(
                 "agent",

@@ -28,9 +28,11 @@ from ledgerd.carrier.installation.own_chains import account_names, keeps_own_acc
 from ledgerd.carrier.settlement.messages.key_store import KeyStore
 from ledgerd.carrier.trunks.trunks_file import read_declared_trunks, read_trunks
 from ledgerd.doctor.findings import DoctorFinding, bad, warn
+from ledgerd.intake.agent.inputs.source_states import list_former_sources
 from ledgerd.intake.config.options import load_agent_config
 from ledgerd.intake.vault.key_files import check_key_file_lengths
 from ledgerd.node.backup.books_gap import read_books_gap
+from ledgerd.node.programs.agent_sources import cdr_source_settings
 
 RESTORE: Final = (
     "Restore this file from your latest backup, and repeat any later changes to it. See "
@@ -245,14 +247,14 @@ def _check_link_keys(chain: Chain) -> Iterator[DoctorFinding]:
 
 def _watch_names(carrier: Carrier) -> set[str]:
     config = load_agent_config({}, {}, carrier.agent_config if carrier.agent_config.exists() else None)
-    return {*config.watch, *(["from"] if config.from_ is not None else [])}
+    return set(cdr_source_settings(config))
 
 
 def _check_watches(carrier: Carrier) -> Iterator[DoctorFinding]:
     """Yield a finding for each source that has been read, and has disappeared from the configuration."""
     positions = carrier.spool / "watch"
     with suppress(LedgerError):
-        for name in sorted({path.name.partition(".")[0] for path in positions.glob("*")} - _watch_names(carrier)):
+        for name in list_former_sources(positions, _watch_names(carrier)):
             has_gap = any(path.name.endswith(EXPIRED_SUFFIX) for path in positions.glob(f"{name}.*"))
             resend = "send its lost CDRs again, run ledgerctl resent, and " if has_gap else ""
             if_removed = f"{resend}delete {positions}/{name}.*"

@@ -30,7 +30,9 @@ def findings_of_reconciliation(found: Reconciliation, status: ServiceStatus) -> 
     for item in found.items:
         # Held calls have a finding with their expiry, and calls that are on their way need none.
         is_on_its_way = item.kind == "waiting" and item.percent_done is None
-        if is_on_its_way or (item.kind == "no_agreement" and item.partner in status.waiting):
+        # The agent's findings have the state of each source.
+        is_about_source = item.kind in {"unread_source", "source_gap"}
+        if is_on_its_way or is_about_source or (item.kind == "no_agreement" and item.partner in status.waiting):
             continue
         worth = "" if item.worth is None else f", worth about {item.worth.amount} {item.worth.currency}"
         level = bad if item.kind == "remainder" and item.size.calls > 0 else warn

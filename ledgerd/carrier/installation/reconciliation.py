@@ -62,6 +62,9 @@ ItemKind = Literal[
     "unread_messages",
     "expired_messages",
     "uncommitted_messages",
+    "unread_source",
+    "source_gap",
+    "source_notice",
 ]
 
 

@@ -356,7 +356,9 @@ def make_notices(findings: Sequence[Finding], describe: Callable[[Sequence[Findi
     notices = []
     for group in group_by_question(findings).values():
         for item in describe(group):
-            if (question := group[0].question) is None:
+            if item.kind == "source_notice":
+                notices.append(f"{item.text[0].upper()}{item.text[1:]}. {item.remedy}.")
+            elif (question := group[0].question) is None:
                 notices.append(f"{item.text[0].upper()}{item.text[1:]}, {describe_worth(item)}. {item.remedy}.")
             else:
                 notices.append(f"{question.text} This concerns {item.size}, {describe_worth(item)}.")

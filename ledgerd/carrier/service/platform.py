@@ -16,18 +16,20 @@ from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.partner_rates import ChainHost
 from ledgerd.carrier.workers.hub import WorkerHub
 from ledgerd.intake.agent.http_api import AgentHttpApi
+from ledgerd.intake.agent.inputs.watches import Watch
 from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.intake.config.options import Address, AgentConfig
 from ledgerd.node.service.vault_maintenance import chain_time_ms
 
 
 class RunningIntake(NamedTuple):
-    """The router, its HTTP API, the address of that, and its workers."""
+    """The router, its HTTP API, the address of that, its workers, and its configured sources."""
 
     router: Router
     api: AgentHttpApi
     listen: Address
     workers: WorkerHub
+    watches: Sequence[Watch]
 
 
 class OpenIntake(Protocol):

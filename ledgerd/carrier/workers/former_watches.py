@@ -11,9 +11,9 @@ from pathlib import Path
 from ledger.storage.durable_files import disk_errors, sync_directory
 from ledgerd.base.runtime.spool_gap import EXPIRED_SUFFIX
 from ledgerd.carrier.installation.reconciliation import TopicProgress
-from ledgerd.carrier.workers.topic_gaps import TopicGaps
 from ledgerd.intake.agent.inputs.kafka_offsets import OFFSETS_SUFFIX, offsets_file
 from ledgerd.intake.agent.inputs.kafka_topic import TopicSettings
+from ledgerd.intake.agent.inputs.source_gaps import SourceGaps
 
 
 def follow_rename(directory: Path, settings: TopicSettings, configured: Collection[str]) -> None:
@@ -26,7 +26,7 @@ def follow_rename(directory: Path, settings: TopicSettings, configured: Collecti
             return
         former = (name for name in _names_with(directory, OFFSETS_SUFFIX) if name not in configured)
         if name := next((name for name in former if _topic_of(directory, name) == settings.address.topic), ""):
-            TopicGaps(directory, name).move_to(TopicGaps(directory, settings.name))
+            SourceGaps(directory, name).move_to(SourceGaps(directory, settings.name))
             offsets_file(directory, name).path.rename(own)
             sync_directory(directory)
 
@@ -39,8 +39,8 @@ def read_former_gaps(directory: Path, present: Collection[str]) -> list[TopicPro
     topics = []
     with disk_errors(directory):
         for name in _names_with(directory, EXPIRED_SUFFIX):
-            if name not in present:
-                gaps = TopicGaps(directory, name)
+            gaps = SourceGaps(directory, name)
+            if name not in present and (gaps.was_replaced or gaps.count_expired()):
                 topic = _topic_of(directory, name) or name
                 topics.append(TopicProgress(topic, [], gaps.count_expired(), "", was_replaced=gaps.was_replaced))
     return topics

@@ -70,10 +70,10 @@ class OffsetReport(msgspec.Struct, frozen=True, tag=True):
 
     watch: str
     offsets: Offsets
-    is_after_deletion: bool = False
-    """The brokers no longer have any earlier messages, whether or not these were read."""
     resets: int = 0
     """As in ``StoredOffsets`` when the reader joined its group. If it differs now, the offsets are ignored."""
+    starts: Offsets = {}
+    """The brokers no longer have any messages before these, whether or not they were read."""
 
 
 class StoredOffsets(msgspec.Struct, frozen=True):

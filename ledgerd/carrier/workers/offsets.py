@@ -18,9 +18,9 @@ from ledger.storage.durable_files import disk_errors
 from ledgerd.base.runtime.clock import steady_ms
 from ledgerd.base.runtime.spool_gap import reread_from_ms
 from ledgerd.carrier.workers.messages import SILENT_MS, OffsetReport, StoredOffsets
-from ledgerd.carrier.workers.topic_gaps import TopicGaps
 from ledgerd.intake.agent.inputs.kafka_offsets import OffsetsFile, OffsetsReset, offset_at, offsets_file
 from ledgerd.intake.agent.inputs.kafka_topic import TopicSettings
+from ledgerd.intake.agent.inputs.source_gaps import SourceGaps
 from ledgerd.intake.kafka.clients import Consumer, Partition, wait_for_answer
 from ledgerd.intake.kafka.partition_states import TopicState, has_same_offsets, was_replaced
 
@@ -32,9 +32,10 @@ class SpoolOffsets:
         gaps: the messages that were lost since ``ledgerctl resent``.
     """
 
-    def __init__(self, spool: Path, settings: TopicSettings) -> None:
+    def __init__(self, spool: Path, settings: TopicSettings, on_loss: Callable[[], None] = lambda: None) -> None:
+        """on_loss: is called whenever messages are found to be lost."""
         self._file = offsets_file(spool / "watch", settings.name)
-        self.gaps = TopicGaps(spool / "watch", settings.name)
+        self.gaps = SourceGaps(spool / "watch", settings.name, on_loss)
         self._saved = OffsetsFile(settings.address.topic, settings.group, {})
         with disk_errors(self._file.path):
             saved = self._file.read()
@@ -76,7 +77,7 @@ class SpoolOffsets:
             offsets = report.offsets if report.resets == self._resets else {}
             self._reports |= dict.fromkeys(offsets, (reader, steady_ms()))
             if not offsets.items() <= self.stored.items():
-                expired = self._count_passed(offsets) if report.is_after_deletion else 0
+                expired = self._count_passed(report.starts)
                 saved = replace(self._saved, offsets=self._saved.offsets | offsets)
                 await asyncio.to_thread(self._save, saved, expired=expired)
             return StoredOffsets(self._saved.offsets, self._reread_from_ms, self._resets)
@@ -109,6 +110,8 @@ class SpoolOffsets:
 class ReportedOffsets:
     """A reader's side: an ``OffsetStore`` that keeps nothing itself."""
 
+    gaps = None
+
     def __init__(self, watch: str, report: Callable[[OffsetReport], Awaitable[StoredOffsets]]) -> None:
         self._watch = watch
         self._send = report
@@ -118,8 +121,8 @@ class ReportedOffsets:
         """Check that offsets can be reported, before the reader takes partitions from others."""
         self._resets = (await self._send(OffsetReport(self._watch, {}))).resets
 
-    async def _report(self, offsets: dict[int, int], *, is_after_deletion: bool = False) -> StoredOffsets:
-        stored = await self._send(OffsetReport(self._watch, offsets, is_after_deletion, self._resets))
+    async def _report(self, offsets: dict[int, int], *, starts: dict[int, int] | None = None) -> StoredOffsets:
+        stored = await self._send(OffsetReport(self._watch, offsets, self._resets, starts or {}))
         if stored.resets != self._resets:
             raise OffsetsReset
         return stored
@@ -127,14 +130,16 @@ class ReportedOffsets:
     async def resume_at(self, consumer: Consumer, partition: Partition, offset: int) -> int:
         """Return where to continue in a partition in which the consumer group has reached ``offset``."""
         stored = await self._report({})
-        first = stored.offsets.get(partition.partition)
-        if first is None:
-            # The service may not have seen this partition since its earlier messages expired.
-            starts = await wait_for_answer(consumer.beginning_offsets([partition]))
-            await self.note_deleted(partition, starts[partition])
-            if stored.reread_from_ms is not None:
-                first = await offset_at(consumer, partition, stored.reread_from_ms)
-        return offset if first is None else min(first, offset)
+        number = partition.partition
+        if number in stored.offsets:
+            return min(stored.offsets[number], offset)
+        first = None if stored.reread_from_ms is None else await offset_at(consumer, partition, stored.reread_from_ms)
+        first = offset if first is None else min(first, offset)
+        # The service may not have seen this partition since its earlier messages expired. Its beginning must not become
+        # the stored offset even for a moment: the next reader would go back to messages that the group has skipped.
+        start = (await wait_for_answer(consumer.beginning_offsets([partition])))[partition]
+        await self._report({number: max(first, start)}, starts={number: start})
+        return first
 
     async def save(self, offsets: Mapping[Partition, int], _assigned: set[Partition]) -> None:
         """Report the offsets up to which all messages are stored."""
@@ -145,4 +150,4 @@ class ReportedOffsets:
 
     async def note_deleted(self, partition: Partition, first_offset: int) -> None:
         """Report that the messages before an offset are gone."""
-        await self._report({partition.partition: first_offset}, is_after_deletion=True)
+        await self._report({partition.partition: first_offset}, starts={partition.partition: first_offset})

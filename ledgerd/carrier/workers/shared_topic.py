@@ -20,6 +20,7 @@ from ledgerd.carrier.router.router import Router
 from ledgerd.carrier.workers.messages import SILENT_MS
 from ledgerd.carrier.workers.offsets import ReportedOffsets, SpoolOffsets
 from ledgerd.intake.agent.inputs.kafka_topic import KafkaTopicReader, TopicSettings
+from ledgerd.intake.agent.inputs.watches import WatchCounters
 from ledgerd.intake.cdr.platforms.base import Adapter
 from ledgerd.intake.kafka.clients import KafkaRequestFailed, make_consumer, read_partition_states
 from ledgerd.intake.kafka.partition_states import TopicState
@@ -47,7 +48,7 @@ class SharedTopic:
         """settings: with the consumer group. Raises ConfigError, StoreError."""
         self.settings = settings
         self.adapter = adapter
-        self.offsets = SpoolOffsets(router.directory, settings)
+        self.offsets = SpoolOffsets(router.directory, settings, lambda: self.counters.count_loss())  # noqa: PLW0108 - set below
         self._reader = KafkaTopicReader(
             settings,
             adapter,
@@ -58,7 +59,8 @@ class SharedTopic:
             has_room=lambda: router.has_room,
         )
         self.name = settings.name
-        self.counters = self._reader.counters
+        self.counters: WatchCounters = self._reader.counters
+        self.counters.gaps = self.offsets.gaps
         self._kafka_config = kafka_config
         self._has_workers = has_workers
         self._latest: TopicState = {}
@@ -83,6 +85,10 @@ class SharedTopic:
             what = "some partitions have no running worker"
             hint = "Check the workers with ledgerctl worker list"
             raise KafkaRequestFailed(what, where=str(self.settings.address), hint=hint)
+        # Under steady traffic, the workers have always yet to report the last messages of the latest sample.
+        samples = filter(None, (self._latest, self._previous))
+        if any(not any(each.unread for each in self._partitions(sample)) for sample in samples):
+            self.counters.note_caught_up()
         return False
 
     async def close(self) -> None:

@@ -59,6 +59,10 @@ def list_sources(home: Home = None, as_json: Json = False) -> None:
         for each in listed["files"]
     ]
     print_rows(files, empty="no files have been imported yet")
+    if watches := listed.get("watches"):
+        print_line("")
+        columns = "kind", "state", "cause", "warning"
+        print_rows([{"watch": each["name"], **{name: each[name] for name in columns}} for each in watches], empty="")
     for source in listed["sources"]:
         for note in source["notes"]:
             print_line(f"{source['name']}: {note}")
@@ -68,7 +72,8 @@ def list_sources(home: Home = None, as_json: Json = False) -> None:
         worth = ", worth about {amount} {currency}".format(**question["worth"]) if question["worth"] else ""
         print_line("")
         label = "Question" if question.get("stops_closing", True) else "Notice"
-        print_line(f"{label} {question['id']} (about {format_count(question['size']['calls'], 'call')}{worth}):")
+        size = f" (about {format_count(question['size']['calls'], 'call')}{worth})"
+        print_line(f"{label} {question['id']}{size if question.get('is_size_known', True) else ''}:")
         print_line(question["text"])
         if question["can_confirm"]:
             print_line(f"If {question['finding']}, run: ledgerctl sources confirm {question['id']}")

@@ -443,7 +443,7 @@ def resent(
         Path | None, typer.Option(metavar="DIR", help="The spool of an agent outside a carrier's directory.")
     ] = None,
 ) -> None:
-    """Confirm that you have resent the CDRs that were missing after a restore, or that Kafka deleted unread.
+    """Confirm that you have resent the CDRs that were missing after a restore, or that a source has lost.
 
     The doctor names the interval to resend, and reports it until you run this command. The command lists any erased
     calls whose copies may no longer be recognised.

@@ -23,6 +23,17 @@ const STATES = {
   undoing: "Undoing",
   undone: "Undone",
 };
+/** @type {Record<string, string>} */
+const WATCH_STATES = { current: "Current", behind: "Behind", failing: "Failing", gap: "Has a gap" };
+/** @type {Record<string, string>} */
+const WATCH_KINDS = {
+  directory: "Directory",
+  file: "Followed file",
+  database: "Database",
+  topic: "Kafka topic",
+  hep: "Mirrored SIP",
+  radius: "RADIUS",
+};
 
 /** Return the list, which keeps itself up to date while it is shown, and a function that refreshes it at once. */
 export function sourceList(/** @type {boolean} */ mayEdit, /** @type {(files: any[]) => void} */ onListed) {
@@ -47,7 +58,8 @@ export function sourceList(/** @type {boolean} */ mayEdit, /** @type {(files: an
         (file) => ["importing", "undoing"].includes(file.state) || Date.now() - file.changed_ms < IDLE_POLL_MS,
       );
       onListed(listed.files);
-      const text = JSON.stringify([from, listed]);
+      // A lag changes at every request, and is not shown.
+      const text = JSON.stringify([from, listed], (key, value) => (key === "lag_ms" ? 0 : value));
       if (text !== shown) {
         setContent(content, listView(listed, { from, until, mayEdit, refresh }));
         shown = text;
@@ -71,10 +83,11 @@ function spanOf(/** @type {string} */ month) {
   return [Date.UTC(year, number - 1), Date.UTC(year, number)];
 }
 
-function listView({ sources, files, questions }, view) {
+function listView({ sources, files, questions, watches }, view) {
   const names = [...new Set([...sources.map((source) => source.name), ...files.map((file) => file.source)])];
   return [
     questions.map((question) => questionView(question, view)),
+    watches.length ? watchList(watches) : null,
     names.length ? null : h("p", { class: "panel empty-note" }, "No calls have arrived yet."),
     names.map((name) => {
       const [source, own] = [sources.find((each) => each.name === name), files.filter((file) => file.source === name)];
@@ -103,6 +116,23 @@ function listView({ sources, files, questions }, view) {
         )
       : null,
   ];
+}
+
+/** @param {any[]} watches the state of each configured source */
+function watchList(watches) {
+  const rows = watches.map(({ name, kind, state, cause, gaps, warning }) => {
+    const details = [state === "gap" ? "" : cause, ...gaps.map((/** @type {any} */ gap) => gap.cause), warning];
+    return [name, WATCH_KINDS[kind], WATCH_STATES[state], details.filter(Boolean).map((text) => h("div", null, text))];
+  });
+  return h(
+    "section",
+    { class: "panel", "aria-label": "Connected sources" },
+    h("h3", null, "Connected sources"),
+    longListing("Connected sources", [["Name"], ["Kind"], ["State"], ["Cause"]], rows, ""),
+    watches.some(({ gaps }) => gaps.length)
+      ? h("p", { class: "soft" }, "To close a gap, import the missing calls, and ask your operator to confirm that.")
+      : null,
+  );
 }
 
 function totalsText({ rows, read_ms: readMs }) {
@@ -148,7 +178,7 @@ function questionView(question, { mayEdit, refresh }) {
   const form = signingForm(
     title,
     () => decide({}, `Confirm that ${question.finding}? ${effect}`),
-    h("p", { class: question.stops_closing ? "banner warn" : "banner" }, `${question.text} ${size}.`),
+    h("p", { class: question.stops_closing ? "banner warn" : "banner" }, question.is_size_known ? `${question.text} ${size}.` : question.text),
     mayEdit && question.can_confirm
       ? h(
           "p",

@@ -45,10 +45,15 @@ const KINDS = {
   unread_messages: "Kafka",
   expired_messages: "Kafka",
   uncommitted_messages: "Kafka",
+  unread_source: "Source",
+  source_gap: "Source",
 };
 const SOURCE_KINDS = [
   "silent_days",
   "unread_files",
+  "unread_source",
+  "source_gap",
+  "source_notice",
   "unfinished_import",
   "skipped_rows",
   "misread",

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import asdict
 from functools import lru_cache
 from http import HTTPStatus
-from typing import Any, Final
+from typing import Any, Final, get_args
 
 import msgspec
 import structlog
@@ -36,7 +36,8 @@ from ledgerd.base.runtime.program_version import program_version
 from ledgerd.base.runtime.spool_gap import read_gap
 from ledgerd.intake.agent.agent_service import AgentService
 from ledgerd.intake.agent.inputs.intake import IntakeResult
-from ledgerd.intake.agent.inputs.watches import Watch, WatchCounters
+from ledgerd.intake.agent.inputs.source_states import StateName, read_state
+from ledgerd.intake.agent.inputs.watches import Watch
 from ledgerd.intake.agent.spool_service import SpoolService
 from ledgerd.intake.cdr.invalid_record_limit import too_many_invalid_error
 from ledgerd.intake.cdr.platforms.base import ANY_TYPES, BODY_BYTES_MAX
@@ -126,7 +127,7 @@ class StatusPages:
         if in_doubt := agent.sources_in_doubt:
             health["sources_in_doubt"] = in_doubt
         if self._watches:
-            health["watches"] = {watch.name: _watch_status(watch.counters) for watch in self._watches}
+            health["watches"] = {watch.name: _watch_status(watch) for watch in self._watches}
         return Reply(200 if is_well else 503, msgspec.json.encode(health))
 
     def add_metrics(self, collector: Collector) -> None:
@@ -234,9 +235,11 @@ def _sip_metrics(watches: Sequence[Watch]) -> Iterator[Metric]:
     yield from (messages, doubts)
 
 
-def _watch_status(counters: WatchCounters) -> dict[str, Any]:
+def _watch_status(watch: Watch) -> dict[str, Any]:
     """Return the status of a watched source of CDRs as JSON; for a Kafka topic, with the number of partitions."""
+    counters = watch.counters
     found: dict[str, Any] = {"waiting": counters.waiting, "unit": counters.waiting_unit, "error": counters.error}
+    found |= msgspec.structs.asdict(read_state(watch))
     if counters.packets is not None:
         found["packets"] = asdict(counters.packets)
     if counters.sip is not None:
@@ -393,8 +396,8 @@ class Metrics:
             "ledger_agent_watch_files",
             (
                 "Files processed, by `watch` and `outcome`: `done`, `failed`. For a followed file, "
-                "`failed` counts rotations that removed unread rows. For a topic, it counts how often a "
-                "partition lost unread messages."
+                "`failed` counts rotations that removed unread rows. For a topic, it counts how often "
+                "unread messages were lost, with or without workers."
             ),
             labels=["watch", "outcome"],
         )
@@ -427,6 +430,12 @@ class Metrics:
             "1 while a `watch` cannot be read, otherwise 0. See the log for the reason.",
             labels=["watch"],
         )
+        states = GaugeMetricFamily(
+            "ledger_agent_watch_state",
+            "1 for the present `state` of each `watch`, and 0 for the others: `current`, `behind`, `failing`, `gap`. "
+            'See docs/operate/sources.md, "States".',
+            labels=["watch", "state"],
+        )
         packets = CounterMetricFamily(
             "ledger_agent_watch_packets",
             (
@@ -443,12 +452,15 @@ class Metrics:
             documents.add_metric([watch.name, "spooled"], counters.documents)
             documents.add_metric([watch.name, "dead"], counters.refused)
             waiting[counters.waiting_unit].add_metric([watch.name], counters.waiting)
-            failing.add_metric([watch.name], int(counters.is_failing))
+            state = read_state(watch).state
+            failing.add_metric([watch.name], int(state == "failing"))
+            for name in get_args(StateName):
+                states.add_metric([watch.name, name], int(state == name))
             if counters.partitions is not None:
                 partitions.add_metric([watch.name], counters.partitions)
             for outcome, count in asdict(counters.packets).items() if counters.packets is not None else ():
                 packets.add_metric([watch.name, outcome], count)
-        yield from (files, documents, *waiting.values(), partitions, packets, failing)
+        yield from (files, documents, *waiting.values(), partitions, packets, failing, states)
         yield from _sip_metrics(self._watches)
 
 

@@ -6,6 +6,7 @@ Source: docs/connect/agent.md, "Watched files", and docs/connect/kafka.md.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -29,7 +30,9 @@ from ledgerd.intake.agent.inputs.hep_options import HEP_OPTION, parse_hep_settin
 from ledgerd.intake.agent.inputs.hep_receiver import HepReceiver, HepSettings
 from ledgerd.intake.agent.inputs.kafka_offsets import SavedOffsets
 from ledgerd.intake.agent.inputs.kafka_topic import KafkaTopicReader, TopicSettings, parse_topic_settings
+from ledgerd.intake.agent.inputs.position_file import PositionFile
 from ledgerd.intake.agent.inputs.radius_server import RadiusServer, RadiusSettings, parse_radius_settings
+from ledgerd.intake.agent.inputs.source_gaps import SourceGaps
 from ledgerd.intake.agent.inputs.watched_database import DatabaseSettings, DatabaseWatch, parse_database_settings
 from ledgerd.intake.agent.inputs.watched_files import (
     FolderSettings,
@@ -176,6 +179,10 @@ class ConfiguredSources:
         if isinstance(source, HepSettings | RadiusSettings):
             # The agent writes these documents itself, so a mapping of the same name does not apply.
             adapter = self._built_in[HEP_OPTION if isinstance(source, HepSettings) else RADIUS]
+            # A port has no position that would show later that it has left the configuration. A full disk must not
+            # stop the start.
+            with suppress(OSError):
+                PositionFile(positions / f"{source.name}.port.json", int).write(source.port)
         else:
             adapter = adapter_for(source, self._by_name)
         if isinstance(source, FolderSettings | FollowedFileSettings) and source.profile is not None:
@@ -187,7 +194,7 @@ class ConfiguredSources:
         if isinstance(source, HepSettings):
             is_private = agent.intake.sensitive.is_listed_party
             journal = CallJournal(agent.directory / f"calls-{source.name}", agent.vault, is_private)
-            return HepReceiver(source, adapter, keep, journal)
+            return HepReceiver(source, adapter, keep, journal, SourceGaps(positions, source.name))
         if isinstance(source, FollowedFileSettings):
             return FileFollower(source, adapter, keep, steady_ms=steady_ms, directory=positions, observer=observer)
         if isinstance(source, RadiusSettings):

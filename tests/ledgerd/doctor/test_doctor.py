@@ -6,6 +6,7 @@ import json
 import re
 from collections.abc import Callable
 from dataclasses import asdict, replace
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -59,6 +60,7 @@ from ledgerd.doctor.answers import (
 )
 from ledgerd.doctor.examine import examine, findings_of_agent
 from ledgerd.doctor.findings import CHECKS, DoctorFinding, Level, bytes_text, duration_text, worst_level
+from ledgerd.intake.agent.inputs.source_gaps import SourceGap
 from ledgerd.node.core.monitoring.node_status import ArchiveStatus, BackfillStatus, ScrubStatus, SyncState
 from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
 from p2p.links import LinkReport
@@ -736,6 +738,22 @@ def test_each_agent_fault_produces_the_expected_findings(name: str) -> None:
 def test_a_watch_that_fails_is_named() -> None:
     (found,) = told(Answers([], agents=[AgentAnswers("http://agent:8090", HEALTH, ("cdrs", "log"))]))
     assert (found.level, found.what) == (Level.BAD, "cannot read from watch.cdrs, watch.log")
+
+
+def test_each_source_has_the_level_of_its_state() -> None:
+    """A source that has only just started, and strangers at a RADIUS port, are no problem."""
+    answer = partial(CdrSourceAnswer, 0, "messages", "")
+    watches = {
+        "a": answer(state="current", packets={"read": 1, "refused": 9}),
+        "b": answer(state="behind", cause="it has 9 unread rows", lag_ms=900),
+        "c": answer(state="behind", cause="it has 9 unread rows", lag_ms=120_000),
+        "d": answer(state="gap", gaps=[SourceGap("2 messages expired unread")]),
+        "e": answer(state="current", warning="requests were dropped"),
+        "f": answer(state="failing"),
+    }
+    found = told(Answers([], agents=[AgentAnswers("http://agent:8090", changed(HEALTH, watches=watches))]))
+    levels = {each.what.partition("watch.")[2][:1]: each.level for each in found}
+    assert levels == {"c": Level.WARN, "d": Level.BAD, "e": Level.WARN, "f": Level.BAD}
 
 
 def test_port_problems_are_reported_with_the_losses() -> None:

@@ -64,10 +64,11 @@ async def get_sources(request: web.Request) -> SourceList:
 
     def describe(router: Router) -> SourceList:
         lister = lister_of(request, router)
-        return SourceList(lister.sources(span_ms, service.platform.sources), lister.files(span_ms), [])
+        return SourceList(lister.sources(span_ms, service.platform.sources), lister.files(span_ms), [], states)
 
     # Finding the questions also compares charges, which ends their notes.
     questions = await _find_questions(service)
+    states = await Facts(service).read_sources()
     listed = await service.read_router(describe)
     if questions:
         priced = await _read_priced(service)
@@ -115,6 +116,7 @@ def _describe_question(
         can_confirm_permanently=question.confirm_always is not None,
         finding=_CONFIRMATIONS.get(item.kind, "no calls are missing"),
         stops_closing=any(finding.stops_closing for finding in findings),
+        is_size_known=findings[0].advice is None,
     )
 
 

@@ -74,4 +74,4 @@ async def running_intake(
         listen = await start_server(server, address, where, tls)
         router.start()
         watches.start()
-        yield RunningIntake(router, api, listen, workers)
+        yield RunningIntake(router, api, listen, workers, watches.watches)

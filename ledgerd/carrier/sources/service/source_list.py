@@ -20,6 +20,7 @@ from ledgerd.carrier.sources.kept_files import kept_directory
 from ledgerd.carrier.sources.service.import_progress import format_file_id
 from ledgerd.carrier.sources.service.source_notes import describe_notes
 from ledgerd.carrier.sources.source_counts import DAY_HOURS, FileRows, Hours
+from ledgerd.intake.agent.inputs.source_states import SourceState
 from ledgerd.rating.periods import format_day
 
 WATCHED_FILES_MAX: Final = 1_000
@@ -107,6 +108,8 @@ class QuestionView(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the periods of these calls cannot be closed until it is decided."""
     can_confirm_permanently: bool = False
     """Whether a confirmation can also stop the comparison of the source's later files."""
+    is_size_known: bool = True
+    """If not, `size` is one call."""
 
 
 class SourceList(msgspec.Struct, frozen=True):
@@ -116,6 +119,8 @@ class SourceList(msgspec.Struct, frozen=True):
     files: list[FileView]
     """All imports, and the last 1,000 watched exports with calls in the chosen span; the latest first."""
     questions: list[QuestionView]
+    watches: list[SourceState] = []
+    """The state of each source in the configuration."""
 
 
 def is_resumable(router: Router, run: ImportRun) -> bool:

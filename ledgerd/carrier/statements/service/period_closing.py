@@ -34,6 +34,8 @@ from ledgerd.carrier.books.views import MoneyProblem
 from ledgerd.carrier.installation.directory import Chain
 from ledgerd.carrier.installation.reconciliation import OpenItem
 from ledgerd.carrier.reconciliation.open_items import make_open_items
+from ledgerd.carrier.reconciliation.service.checks.facts import Facts
+from ledgerd.carrier.reconciliation.service.checks.sources import find_unread_watches
 from ledgerd.carrier.reconciliation.service.checks.topics import find_missing_messages
 from ledgerd.carrier.reconciliation.service.closing_causes import AffectedPeriod, CauseCollector, ClosingCause
 from ledgerd.carrier.reconciliation.service.reconcile import Scope, reconcile
@@ -297,6 +299,11 @@ async def close_periods(service: CarrierService, asked: ClosingRequest, actor: s
         report = await _close_all(service, asked, actor, run)
     # A period whose calls are all unread is not in the list.
     findings = [finding for topic in read.topics for finding in find_missing_messages(topic)]
+    listed = {cause.kind for cause in report.causes}
+    of_sources = [finding async for finding in find_unread_watches(Facts(service))]
+    findings += (
+        finding for finding in of_sources if finding.stops_closing and finding.is_task and finding.kind not in listed
+    )
     missing = make_open_items(findings, (), service.carrier.name, {})
     report.problems.extend(MoneyProblem(service.carrier.name, f"{item.text}. {item.remedy}") for item in missing)
     return report

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 from typing import Final
@@ -17,6 +18,15 @@ import msgspec
 from ledger.errors import EncodingError
 from ledgerd.intake.agent.inputs.file_summary import FileObserver, FileSummary
 from ledgerd.intake.agent.inputs.position_file import PositionFile
+from ledgerd.intake.agent.inputs.rotated_files import (
+    OpenFile,
+    RotationMoved,
+    list_rotations,
+    missing_file_error,
+    open_rotation,
+    stat_directory,
+)
+from ledgerd.intake.agent.inputs.source_gaps import SourceGaps
 from ledgerd.intake.agent.inputs.watched_files import FollowedFileSettings, ReadFile, without_old_calls
 from ledgerd.intake.agent.inputs.watches import StoreDocuments, WatchCounters
 from ledgerd.intake.cdr.invalid_record_limit import has_too_many_invalid, too_many_invalid_error
@@ -36,6 +46,10 @@ class _Position(msgspec.Struct, frozen=True):
     digest: str = ""
     summary: FileSummary = msgspec.field(default_factory=FileSummary)
     """Of the file as it was then, without its charges and its rows before ``since``."""
+    modified_ns: int = 0
+    """When the file had last been changed; 0 if an earlier release saved this."""
+    is_finished: bool = False
+    """The file was rotated or removed after these rows were stored."""
 
 
 class ExportFollower:
@@ -58,7 +72,8 @@ class ExportFollower:
     ) -> None:
         """directory: for the file with the position."""
         self.name = settings.name
-        self.counters = WatchCounters()
+        self.counters = WatchCounters("file")
+        self._gaps = self.counters.gaps = SourceGaps(directory, settings.name, self.counters.count_loss)
         self._settings = settings
         self._adapter = adapter
         self._keep = keep
@@ -66,25 +81,42 @@ class ExportFollower:
         self._steady_ms = steady_ms
         self._observer = observer
         self._position = PositionFile(directory / f"{settings.name}.export.json", _Position)
-        self._fd = -1
+        self._file: OpenFile | None = None
+        self._directory_status: os.stat_result | None = None
+        self._must_continue = False
+        """Rows are missing unless the open file begins with the stored ones."""
+        self._read_ns = 0
         self._seen: tuple[int, ...] = ()
         self._changed_ms = self._unread_since_ms = self._paused_until_ms = 0
         self._refusal: EncodingError | None = None
 
     async def poll(self) -> bool:
         """Store the new calls once the file is complete. Raises LedgerError, OSError."""
-        if size := await asyncio.to_thread(self._complete_size):
+        try:
+            size = await asyncio.to_thread(self._complete_size)
+        except RotationMoved:
+            return False
+        if size:
             begun_ms = self._steady_ms()
             self._refusal = None
             try:
                 await self._store_new_rows(size)
             except EncodingError as error:
-                self._refusal = error
+                if self._file is None or self._file.path == self._settings.file:
+                    self._refusal = error
+                else:
+                    # A rotation will not be corrected, and must not hold up the files after it.
+                    cause = f"{self._file.path.name} could not be read: {error.what}"
+                    await asyncio.to_thread(self._gaps.add_lost, cause)
             self.counters.waiting = 0
             ended_ms = self._steady_ms()
             self._paused_until_ms = ended_ms + PAUSE_FACTOR * (ended_ms - begun_ms)
         if self._refusal is not None:
             raise self._refusal.with_traceback(None)
+        # A file that is still being written is not overdue, unless it has not been read since the start or an error.
+        is_reading_current = self._file is None or self._file.path == self._settings.file
+        if is_reading_current and (not self.counters.waiting or self.counters.has_caught_up):
+            self.counters.note_caught_up()
         return False
 
     async def close(self) -> None:
@@ -92,20 +124,65 @@ class ExportFollower:
         self._close_file()
 
     def _close_file(self) -> None:
-        if self._fd >= 0:
-            os.close(self._fd)
-        self._fd = -1
+        if self._file is not None:
+            self._file.close()
+        self._file = None
+
+    def _open_next(self) -> OpenFile | None:
+        """Open the oldest rotation that is newer than the stored rows, or else the file itself, if it exists."""
+        path = self._settings.file
+        stored = self._position.read() or _Position()
+        rotations = [each for each in list_rotations(path) if each.has_usual_name] if stored.modified_ns else []
+        newer = [each for each in rotations if each.modified_ns > stored.modified_ns]
+        has_saved_file = any(each.modified_ns == stored.modified_ns for each in rotations)
+        is_unfinished = bool(stored.rows) and not (stored.is_finished or has_saved_file)
+        # An export may be written anew each time. If it is rotated, the oldest rotations are deleted first.
+        self._must_continue = is_unfinished and not self._read_ns and bool(newer) and newer == rotations
+        if newer:
+            return open_rotation(newer[0])
+        with suppress(FileNotFoundError):
+            return OpenFile(path)
+        if is_unfinished:
+            raise missing_file_error(path)
+        return None
+
+    def _finish(self, status: os.stat_result) -> None:
+        """Note that the open file has left the followed path, and was read as far as possible."""
+        if self._refusal is not None:
+            self._gaps.add_lost(f"{self._settings.file.name} was removed or rotated, but could not be read")
+            self._refusal = None
+        stored = self._position.read() or _Position()
+        modified_ns = max(stored.modified_ns, status.st_mtime_ns)
+        self._position.write(msgspec.structs.replace(stored, modified_ns=modified_ns, is_finished=True))
+        self._read_ns = modified_ns
+        self._close_file()
+
+    def _is_copied(self, file: OpenFile) -> bool:
+        """Return whether the followed file has changed and has a new rotation, as after logrotate's copytruncate."""
+        path = self._settings.file
+        status = file.status()
+        has_changed = self._read_ns not in {0, status.st_mtime_ns}
+        if not (has_changed and path.exists() and os.path.samestat(status, path.stat())):
+            return False
+        return any(each.has_usual_name and each.modified_ns > self._read_ns for each in list_rotations(path))
 
     def _complete_size(self) -> int:
         """Return the size of the file if it should be read now, else 0. A renamed file is finished first."""
         path = self._settings.file
         profile = self._settings.profile
         now_ms = self._steady_ms()
-        if self._fd < 0:
-            if not path.is_file():
-                return 0
-            self._fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
-        status = os.fstat(self._fd)
+        directory = stat_directory(path)
+        if self._directory_status is not None and not os.path.samestat(directory, self._directory_status):
+            # A share was mounted or unmounted. The open file has left its path, but was not rotated.
+            self._close_file()
+        self._directory_status = directory
+        if self._file is not None and self._is_copied(self._file):
+            self._close_file()
+        if (file := self._file or self._open_next()) is None:
+            self.counters.waiting = 0
+            return 0
+        self._file = file
+        status = file.status()
         stamp = status.st_ino, status.st_size, status.st_mtime_ns, profile.stat().st_mtime_ns if profile else 0
         if stamp != self._seen:
             self._unread_since_ms = self._unread_since_ms if self.counters.waiting else now_ms
@@ -114,11 +191,11 @@ class ExportFollower:
             self.counters.waiting = int(status.st_size > 0)
         if not self.counters.waiting:
             if not (path.exists() and os.path.samestat(status, path.stat())):
-                self._close_file()
+                self._finish(status)
             return 0
         is_settled = now_ms - self._changed_ms >= self._settings.settle_s * 1000
         is_overdue = now_ms - self._unread_since_ms >= GROWING_MS
-        is_complete = is_settled or (is_overdue and os.pread(self._fd, 1, status.st_size - 1) == b"\n")
+        is_complete = is_settled or (is_overdue and file.read(status.st_size - 1, 1) == b"\n")
         return status.st_size if is_complete and now_ms >= self._paused_until_ms else 0
 
     async def _store_new_rows(self, size: int) -> None:
@@ -136,10 +213,16 @@ class ExportFollower:
 
     def _new_rows(self, size: int, stored: _Position) -> Iterator[list[FoundDocument]]:
         """Yield the rows after the stored ones, or all if those have changed; then save the position."""
-        os.lseek(self._fd, 0, os.SEEK_SET)
+        file = self._file
+        assert file is not None
+        modified_ns = file.status().st_mtime_ns
+        offset = 0
 
         def read(count: int) -> bytes:
-            return os.read(self._fd, min(count, size - os.lseek(self._fd, 0, os.SEEK_CUR)))
+            nonlocal offset
+            data = file.read(offset, count if file.is_packed else min(count, size - offset))
+            offset += len(data)
+            return data
 
         digest = sha256()
         rows = 0
@@ -161,10 +244,18 @@ class ExportFollower:
                 yield recent
             too_old += len(new) - len(recent)
         if not is_continued:
+            if self._must_continue:
+                name = self._settings.file.name
+                self._gaps.add_lost(f"{name} was rotated, and the old file was gone before its end was read")
             yield from self._new_rows(size, _Position())
             return
         added = (summary.after(stored.summary) if stored.rows else summary).since(since_ms)
         added.skipped += too_old
         if self._observer is not None and added.export and (rows > stored.rows or added.skipped):
             self._observer.note_read(self._adapter, self._settings.file.name, added)
-        self._position.write(_Position(rows, digest.hexdigest(), msgspec.structs.replace(summary, stated=None)))
+        if file.is_damaged:
+            self._gaps.add_lost(f"{file.path.name} is damaged, and could not be read to its end")
+        summary = msgspec.structs.replace(summary, stated=None)
+        self._position.write(_Position(rows, digest.hexdigest(), summary, modified_ns))
+        self._read_ns = modified_ns
+        self._must_continue = False

@@ -1,11 +1,13 @@
 """Follows a file that grows row by row, such as Asterisk's Master.csv, across rotations, from a durable offset.
 
 The offset is saved in the spool after the rows are on disk. After a crash some rows are read again, which does no harm.
-The file is identified by its inode and a checksum of its first bytes, so a rotation is noticed whether the file was
-renamed or copied and truncated, even while no agent was running. The old file is read to its end before the new one.
 A second file has the position at which reading the present file began, and takes over if the first is lost.
 
-Source: docs/connect/agent.md, "Watched files".
+A file is identified by a checksum of its first bytes, so it is found again whether it was renamed, copied or
+compressed, even while no agent was running. It is read to its end, then every newer rotation, and then the new file.
+A gap is recorded before the position moves past it.
+
+Source: docs/operate/sources.md, "Rotation".
 """
 
 from __future__ import annotations
@@ -13,7 +15,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import stat
 import zlib
 from collections.abc import Callable
 from pathlib import Path
@@ -22,19 +23,27 @@ from typing import Final, NamedTuple
 import msgspec
 import structlog
 
+from ledger.errors import EncodingError
 from ledgerd.intake.agent.inputs.document_reader import TextFormat, check_supports_growing_files, detect_growing_format
 from ledgerd.intake.agent.inputs.file_summary import FileObserver, FileSummary
 from ledgerd.intake.agent.inputs.position_file import PositionFile
+from ledgerd.intake.agent.inputs.rotated_files import (
+    OpenFile,
+    Rotation,
+    RotationMoved,
+    list_rotations,
+    missing_file_error,
+    open_rotation,
+    stat_directory,
+)
+from ledgerd.intake.agent.inputs.rotation_history import Backlog, RotationHistory
+from ledgerd.intake.agent.inputs.source_gaps import SourceGaps
 from ledgerd.intake.agent.inputs.watched_files import FollowedFileSettings, without_old_calls
 from ledgerd.intake.agent.inputs.watches import StoreDocuments, WatchCounters
 from ledgerd.intake.cdr.platforms.base import DOCUMENT_BYTES_MAX, Adapter, FoundDocument
 
 CHUNK_BYTES: Final = 128 * 1024
 """The number of bytes read at a time, unless one row is longer."""
-BEGIN_BYTES: Final = 1024
-"""The number of bytes at the beginning of the file by whose checksum it is recognized."""
-PACKED: Final = (".gz", ".bz2", ".xz", ".zst", ".lz4")
-"""Name endings of compressed files, which cannot be followed."""
 
 
 class _Progress(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -62,6 +71,8 @@ class _NextRows(NamedTuple):
     """The number of bytes after the saved offset, including these rows."""
     skipped: int = 0
     """The rows that are not in ``found``."""
+    is_last: bool = True
+    """The file had no further complete rows when these were read."""
 
 
 class FileFollower:
@@ -83,7 +94,8 @@ class FileFollower:
     ) -> None:
         """directory: for the file with the saved offset. Raises EncodingError if the adapter reads no growing files."""
         self.name = settings.name
-        self.counters = WatchCounters(waiting_unit="bytes")
+        self.counters = WatchCounters("file", waiting_unit="bytes")
+        self._gaps = self.counters.gaps = SourceGaps(directory, settings.name, self.counters.count_loss)
         self._settings = settings
         self._adapter = adapter
         self._keep = keep
@@ -94,37 +106,58 @@ class FileFollower:
         """The format of the open file."""
         self._position = PositionFile(directory / f"{settings.name}.json", _Progress)
         self._fallback = PositionFile(directory / f"{settings.name}.start.json", _Progress)
+        self._history = RotationHistory(directory / f"{settings.name}.rotations.json", settings.file)
         self._state: _Progress | None = None
-        self._fd = -1
+        self._file: OpenFile | None = None
+        self._begin = b""
+        """The beginning of the open file, as last seen."""
+        self._directory_status: os.stat_result | None = None
         self._still: tuple[int, int] = (-1, 0)
         """The unread bytes of a rotated file, and since when their number has not changed."""
         self._log = structlog.get_logger().bind(part="watch", watch=settings.name)
 
     async def poll(self) -> bool:
         """Store the next rows; return whether there may be more. Raises StoreError, OSError."""
-        if self._state is None:
-            self._state = await asyncio.to_thread(self._load_progress)
-        if self._fd < 0 and not await asyncio.to_thread(self._open_file):
-            self.counters.waiting = 0
+        try:
+            return await self._store_next_rows()
+        except RotationMoved:
             return False
-        if await asyncio.to_thread(self._is_truncated):
-            self._close_file()
-            return True
+
+    async def _store_next_rows(self) -> bool:
+        if not await asyncio.to_thread(self._choose_file):
+            self.counters.waiting = 0
+            self.counters.note_caught_up()
+            return False
         looked = await asyncio.to_thread(self._read_rows, is_end=False)
-        if not looked.used and not await asyncio.to_thread(self._is_current):
-            if not self._is_settled(looked.left):
-                return False
-            # The file was rotated and is complete, so a last row without a line end counts, too.
-            looked = await asyncio.to_thread(self._read_rows, is_end=True)
-            await self._store_rows(looked)
-            return await asyncio.to_thread(self._open_next)
+        is_current = await asyncio.to_thread(self._is_current)
+        if not looked.used and not is_current:
+            return await self._finish_rotated(looked.left)
         await self._store_rows(looked)
         self.counters.waiting = looked.left - looked.used
+        if is_current and looked.is_last:
+            self.counters.note_caught_up()
         return bool(looked.used)
 
     async def close(self) -> None:
         """Close the file."""
         self._close_file()
+
+    async def _finish_rotated(self, left: int) -> bool:
+        """Go on to the next file once a rotated one is complete; return whether there is one.
+
+        left: the bytes of its last row, if that has no line end.
+        """
+        if self._open_file.is_packed or self._is_settled(left):
+            # The file is complete, so a last row without a line end counts, too, unless damage has cut it off.
+            looked = await asyncio.to_thread(self._read_rows, is_end=not self._open_file.is_damaged)
+            await self._store_rows(looked)
+            has_grown = looked.used and not looked.is_last
+            if has_grown or await asyncio.to_thread(self._leave_rotated, looked.left - looked.used):
+                return True
+        if not await asyncio.to_thread(self._has_newer_rows):
+            self.counters.waiting = 0
+            self.counters.note_caught_up()
+        return False
 
     # -- rows --------------------------------------------------------------------------------------------------------
 
@@ -133,29 +166,31 @@ class FileFollower:
 
         is_end: the file will not grow any more, so its last row needs no line end.
         """
+        file = self._open_file
         offset = self._known_progress.offset
-        size = os.fstat(self._fd).st_size
         opened = self._opened or self._detect_text_format(is_end=is_end)
         if opened is None:
-            return _NextRows([], 0, max(size - offset, 0))
+            return _NextRows([], 0, len(file.read(offset, CHUNK_BYTES)))
         # The saved offset may be within the column names, which are written long before the first call.
         start = max(offset, opened.start)
         for count in (CHUNK_BYTES, 2 * DOCUMENT_BYTES_MAX):
-            data = os.pread(self._fd, count, start)
+            data = file.read(start, count)
             text, _ = opened.encoding.to_utf8(data)
-            part = opened.reader.read_part(text, 0, is_end=is_end and start + len(data) >= size)
+            part = opened.reader.read_part(text, 0, is_end=is_end and len(data) < count)
             if part.size or len(data) < CHUNK_BYTES:
                 break
+        size = start + len(data) if file.is_packed else file.status().st_size
         used = start - offset + opened.encoding.encoded_size(text[: part.size])
         recent = without_old_calls(self._adapter, part.found, self._settings.since_ms)
         skipped = len(part.left_out) + len(part.found) - len(recent)
         # Line numbers are removed, because they do not help to find a row in a file that grows without end.
-        return _NextRows([one._replace(line=0) for one in recent], used, max(size - offset, 0), skipped)
+        found = [one._replace(line=0) for one in recent]
+        return _NextRows(found, used, max(size - offset, 0), skipped, is_last=len(data) < count)
 
     def _detect_text_format(self, *, is_end: bool) -> TextFormat | None:
         """Detect the format of the file; None until it has a complete line."""
         for count in (CHUNK_BYTES, 2 * DOCUMENT_BYTES_MAX):
-            begin = os.pread(self._fd, count, 0)
+            begin = self._open_file.read(0, count)
             if b"\n" in begin or b"\r" in begin or (is_end and begin):
                 opened = detect_growing_format(self._adapter, begin)
                 self._opened = opened if opened.is_head_whole or is_end else None
@@ -180,124 +215,255 @@ class FileFollower:
         assert self._state is not None
         return self._state
 
+    @property
+    def _open_file(self) -> OpenFile:
+        assert self._file is not None
+        return self._file
+
+    def _choose_file(self) -> bool:
+        """Open the file with the next rows; return False if there is none yet. Raises StoreError, OSError."""
+        directory = stat_directory(self._settings.file)
+        if self._directory_status is not None and not os.path.samestat(directory, self._directory_status):
+            # A share was mounted or unmounted. The open file has left its path, but was not rotated.
+            self._close_file()
+        self._directory_status = directory
+        if self._state is None:
+            self._state = self._load_progress()
+        if self._file is not None and self._is_truncated():
+            self._close_file()
+        state = self._state
+        if self._file is None and not self._is_finished(state):
+            self._switch_to(self._find_saved(state))
+        if self._file is None:
+            return self._open_next(is_saved_gone=not self._is_finished(state) and self._had_rows(state))
+        if not self._has_rows(self._begin, state) and self._is_current():
+            # All files begin like one without rows, so it may have been filled and emptied since the last look.
+            self._open_next(is_saved_gone=False)
+        return True
+
     def _load_progress(self) -> _Progress:
         """Load the saved offset; on the first run, return where to begin. Raises OSError."""
         path = self._settings.file
         fallback = self._fallback.read()
+        has_history = self._history.load()
         if (state := self._position.read() or fallback) is not None:
-            # If the state names another path, the file may have been moved here. If not, this is the first run with
-            # this file.
-            places = (path, *self._rotated_files()) if state.inode else ()
-            if state.file in {"", str(path)} or any(self._open_if_same(place, state) for place in places):
-                if fallback is None:
-                    self._fallback.write(state)
-                return state
+            saved = self._find_saved(state)
+            with contextlib.closing(saved) if saved is not None else contextlib.nullcontext():
+                # If the state names another path, the file may have been moved here. If not, this is the first run
+                # with this file.
+                if state.file in {"", str(path)} or saved is not None:
+                    if state.inode and not has_history:
+                        self._begin_history(saved)
+                    if fallback is None:
+                        self._fallback.write(state)
+                    return state
         state = _Progress(0, 0, file=str(path))
         # Without a position, it is unknown which rows are new. Reading all of them loses none.
         if self._settings.is_from_end and not (self._position.is_damaged or self._fallback.is_damaged):
             with contextlib.suppress(FileNotFoundError):
                 state = self._progress_at_end(path)
+        if not has_history and (path.exists() or list_rotations(path)):
+            self._pass_rotations()
         self._fallback.write(state)
         self._position.write(state)
         return state
 
+    def _begin_history(self, saved: OpenFile | None) -> None:
+        """Begin the history for a position that has none, such as an earlier release's. saved: the position's file."""
+        if saved is not None and saved.path == self._settings.file:
+            self._pass_rotations()
+        else:
+            self._history.begin(self._saved_ns() if saved is None else saved.status().st_mtime_ns)
+
+    def _pass_rotations(self) -> None:
+        """Begin the history so that none of the present rotations is read."""
+        rotations = list_rotations(self._settings.file)
+        self._history.begin(rotations[-1].modified_ns if rotations else 0, rotations)
+
+    def _saved_ns(self) -> int:
+        """Return when the position was last saved."""
+        return next(file.path.stat().st_mtime_ns for file in (self._position, self._fallback) if file.path.exists())
+
     def _progress_at_end(self, path: Path) -> _Progress:
         """Return the progress at the end of a file's last complete line, so that existing rows are skipped."""
-        fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-        try:
-            status = os.fstat(fd)
+        with contextlib.closing(OpenFile(path)) as file:
+            status = file.status()
             start = max(status.st_size - DOCUMENT_BYTES_MAX, 0)
-            offset = start + os.pread(fd, DOCUMENT_BYTES_MAX, start).rfind(b"\n") + 1
-            begin = os.pread(fd, BEGIN_BYTES, 0)
-        finally:
-            os.close(fd)
+            offset = start + file.read(start, DOCUMENT_BYTES_MAX).rfind(b"\n") + 1
+            begin = file.read_head()
         return _Progress(status.st_ino, offset, len(begin), zlib.crc32(begin), str(path))
 
-    def _save_offset(self, offset: int) -> None:
-        begin = os.pread(self._fd, BEGIN_BYTES, 0)
-        state = _Progress(os.fstat(self._fd).st_ino, offset, len(begin), zlib.crc32(begin), str(self._settings.file))
-        if not offset:
+    def _save_offset(self, offset: int, *, is_first: bool = False) -> None:
+        """is_first: reading the open file begins here."""
+        file = self._open_file
+        # If the file was truncated since its rows were read, the position is one in its copy.
+        if not file.is_packed and (begin := file.read_head()).startswith(self._begin):
+            self._begin = begin
+        state = _Progress(
+            file.status().st_ino, offset, len(self._begin), zlib.crc32(self._begin), str(self._settings.file)
+        )
+        if is_first or not offset:
             self._fallback.write(state)
         self._position.write(state)
         self._state = state
 
-    def _open_file(self) -> bool:
-        """Open the file that was being read, even if it was renamed; return False if there is none yet."""
-        state = self._known_progress
-        path = self._settings.file
-        if state.inode:
-            places = [path, *self._rotated_files()]
-            places.sort(key=lambda place: (status := _stat(place)) is None or status.st_ino != state.inode)
-            for place in places:
-                if self._open_if_same(place, state):
-                    return True
-            if not path.exists():
-                return False
-            self.counters.failed += 1
-            self._log.warning(
-                "rotated file was not read to its end: import the rest with ledger-agent feed",
-                file=str(path),
-                offset=state.offset,
-            )
-        for place in (*([] if state.inode else self._rotated_since_first_run()), path):
-            if self._open_if_same(place, _Progress(0, 0)):
-                self._save_offset(0)
-                return True
-        return False
+    def _is_finished(self, state: _Progress) -> bool:
+        return self._history.is_finished(state.begin_bytes, state.begin_check, state.offset)
 
-    def _rotated_since_first_run(self) -> list[Path]:
-        """Return the rotated versions of the file that were still written to after the first run, the oldest first."""
-        noted_ns = min(file.path.stat().st_mtime_ns for file in (self._position, self._fallback) if file.path.exists())
-        return [path for path in self._rotated_files() if (now := _stat(path)) and now.st_mtime_ns >= noted_ns]
-
-    def _open_if_same(self, path: Path, state: _Progress) -> bool:
-        """Open ``path``, and continue with it if it is the file that ``state`` describes; return whether it is."""
+    def _has_rows(self, begin: bytes, state: _Progress) -> bool:
+        """Return whether a file with this beginning had more than column names when ``state`` was saved."""
+        seen_bytes = max(state.offset, state.begin_bytes)
+        if not seen_bytes:
+            return False
         try:
-            fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
-        except FileNotFoundError:
+            return seen_bytes > (self._opened or detect_growing_format(self._adapter, begin)).start
+        except EncodingError:
+            return True
+
+    def _had_rows(self, state: _Progress) -> bool:
+        """Return whether a saved file that was not found had rows. Otherwise, the next file begins like it."""
+        if not state.begin_bytes:
             return False
-        status = os.fstat(fd)
-        begin = os.pread(fd, state.begin_bytes, 0) if stat.S_ISREG(status.st_mode) else None
-        is_it = (
-            begin is not None
-            and status.st_size >= state.offset
-            and zlib.crc32(begin) == state.begin_check
-            # An empty file can only be recognized by its inode.
-            and (state.begin_bytes > 0 or state.inode in {0, status.st_ino})
-        )
-        if not is_it:
-            os.close(fd)
-            return False
-        self._fd = fd
-        self._opened = None
-        self._still = (-1, 0)
+        rotation = self._history.find_backlog().rotation
+        with contextlib.suppress(FileNotFoundError):
+            file = OpenFile(self._settings.file) if rotation is None else open_rotation(rotation)
+            with contextlib.closing(file):
+                begin = file.read_head()
+                return not _begins_as_saved(begin, state) or self._has_rows(begin, state)
         return True
 
-    def _rotated_files(self) -> list[Path]:
-        """Return the rotated versions of the file in its folder, the oldest first."""
+    def _find_saved(self, state: _Progress) -> OpenFile | None:
+        """Open the file that ``state`` describes, wherever it is now; None if it is gone, or had no rows."""
+        if not state.begin_bytes:
+            return None
+        # Of several copies, the one that was being read is the best, and then the newest.
+        rotations = sorted(
+            list_rotations(self._settings.file), key=lambda each: (each.inode != state.inode, -each.modified_ns)
+        )
+        places: list[Rotation | None] = [None, *rotations]
+        for place in places:
+            try:
+                file = OpenFile(self._settings.file) if place is None else open_rotation(place)
+            except FileNotFoundError:
+                continue
+            except PermissionError:
+                # Old rotations and other people's files need not be readable.
+                if place is None or place.inode == state.inode or self._history.is_new(place):
+                    raise
+                continue
+            with contextlib.ExitStack() as stack:
+                stack.callback(file.close)
+                begin = file.read_head()
+                if _begins_as_saved(begin, state) and self._has_rows(begin, state) and file.reaches(state.offset):
+                    stack.pop_all()
+                    return file
+        return None
+
+    def _leave_rotated(self, left: int) -> bool:
+        """Note that the open file was read to its end, and open the next one; return False if there is none yet.
+
+        left: the bytes at its end that are no row.
+        """
+        file = self._open_file
+        size = self._known_progress.offset + left
+        if file.is_damaged:
+            self._record_gap(f"{file.path.name} is damaged, and could not be read to its end")
+        if left:
+            self._save_offset(size)
+        self._history.finish(self._begin, size, file.status().st_mtime_ns)
+        if file.is_packed:
+            self._close_file()
+        has_next = self._open_next(is_saved_gone=False)
+        self.counters.done += has_next
+        return has_next
+
+    def _open_next(self, *, is_saved_gone: bool) -> bool:
+        """Open the oldest unread rotation, or else the file itself; return False if there is no other file.
+
+        is_saved_gone: the file that was being read has disappeared before its end was reached.
+        """
         path = self._settings.file
-        found = []
-        with contextlib.suppress(FileNotFoundError):
-            for other in path.parent.iterdir():
-                if other.name.startswith(path.name) and other != path and other.suffix not in PACKED:
-                    with contextlib.suppress(FileNotFoundError):
-                        status = other.lstat()
-                        if stat.S_ISREG(status.st_mode):
-                            found.append((status.st_mtime_ns, other))
-        return [other for _, other in sorted(found)]
+        if not self._history.is_begun:
+            # The directory has been without the file and its rotations since the first run.
+            if not (path.exists() or list_rotations(path)):
+                return False
+            self._history.begin(self._saved_ns())
+        backlog = self._history.find_backlog()
+        is_open = self._file is not None and self._is_current()
+        file = None
+        if backlog.rotation is not None:
+            file = open_rotation(backlog.rotation)
+        elif not is_open:
+            with contextlib.suppress(FileNotFoundError):
+                file = OpenFile(path)
+        state = self._known_progress
+        # A file without rows is known only by its inode, and any rotation in the directory may be that file.
+        if self._file is None and state.inode and not (self._is_finished(state) or list_rotations(path)):
+            is_saved_gone |= file is None or file.status().st_ino != state.inode
+        if file is None:
+            if is_saved_gone:
+                raise missing_file_error(path)
+            self._record_losses(backlog, is_saved_gone=False)
+            return False
+        try:
+            self._switch_to(file)
+            self._record_losses(backlog, is_saved_gone=is_saved_gone)
+            self._save_offset(backlog.offset, is_first=True)
+        except BaseException:
+            # The saved position is still that of the previous file.
+            self._close_file()
+            raise
+        return True
+
+    def _record_losses(self, backlog: Backlog, *, is_saved_gone: bool) -> None:
+        name = self._settings.file.name
+        state = self._known_progress
+        # Rotations are deleted oldest first. While an old one is left, none of the newer ones can be missing.
+        has_lost_all_old = self._history.had_old_rotation and not backlog.has_old_rotation
+        oldest = backlog.rotation
+        # The inode of a deleted file soon returns as that of a new or a compressed one.
+        has_own_inode = oldest is not None and not oldest.is_packed and not self._is_finished(state)
+        is_saved_file = oldest is not None and has_own_inode and oldest.inode == state.inode
+        if backlog.unreadable:
+            names = ", ".join(rotation.path.name for rotation in backlog.unreadable)
+            self._record_gap(f"{names} could not be decompressed")
+        elif is_saved_gone:
+            self._record_gap(f"{name} was rotated or replaced, and the old file was gone before its end was read")
+        elif oldest is not None and has_lost_all_old and not is_saved_file:
+            self._record_gap(f"rotations of {name} before {oldest.path.name} may have been deleted unread")
+        self._history.note_look(backlog)
+
+    def _record_gap(self, cause: str) -> None:
+        self._gaps.add_lost(cause)
+        self._log.warning(
+            "rotated file was not read to its end: import the rest with ledger-agent feed",
+            file=str(self._settings.file),
+            offset=self._known_progress.offset,
+            cause=cause,
+        )
+
+    def _switch_to(self, file: OpenFile | None) -> None:
+        self._close_file()
+        self._file = file
+        self._begin = b"" if file is None else file.read_head()
+        self._still = (-1, 0)
 
     def _is_truncated(self) -> bool:
         """Return whether the file was truncated and written again under the same inode."""
-        state = self._known_progress
-        if os.fstat(self._fd).st_size < state.offset:
-            return True
-        return zlib.crc32(os.pread(self._fd, state.begin_bytes, 0)) != state.begin_check
+        file = self._open_file
+        if file.is_packed:
+            return False
+        return not (file.reaches(self._known_progress.offset) and file.read_head().startswith(self._begin))
 
     def _is_current(self) -> bool:
         """Return whether the open file is still the one that the platform writes to."""
-        ours = os.fstat(self._fd)
         now = _stat(self._settings.file)
-        return now is not None and (now.st_ino, now.st_dev) == (ours.st_ino, ours.st_dev)
+        return now is not None and os.path.samestat(now, self._open_file.status())
+
+    def _has_newer_rows(self) -> bool:
+        """Return whether rows are waiting in the file that the platform writes to, while a rotated one is open."""
+        now = _stat(self._settings.file)
+        return now is not None and now.st_size > 0
 
     def _is_settled(self, left: int) -> bool:
         """Return whether the number of unread bytes, now ``left``, has been the same for ``settle_s`` seconds."""
@@ -308,29 +474,15 @@ class FileFollower:
             since_ms = now_ms
         return now_ms - since_ms >= self._settings.settle_s * 1000
 
-    def _open_next(self) -> bool:
-        """Open the next file after a rotation; return False if there is none yet."""
-        ours = os.fstat(self._fd)
-        later = [
-            path
-            for path in self._rotated_files()
-            if (now := _stat(path)) and now.st_mtime_ns > ours.st_mtime_ns and now.st_ino != ours.st_ino
-        ]
-        for path in (*later, self._settings.file):
-            before = self._fd
-            self._fd = -1
-            if self._open_if_same(path, _Progress(0, 0)):
-                os.close(before)
-                self._save_offset(0)
-                self.counters.done += 1
-                return True
-            self._fd = before
-        return False
-
     def _close_file(self) -> None:
-        if self._fd >= 0:
-            os.close(self._fd)
-        self._fd = -1
+        if self._file is not None:
+            self._file.close()
+        self._file = None
+        self._opened = None
+
+
+def _begins_as_saved(begin: bytes, state: _Progress) -> bool:
+    return zlib.crc32(begin[: state.begin_bytes]) == state.begin_check
 
 
 def _stat(path: Path) -> os.stat_result | None:

@@ -25,6 +25,7 @@ from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.listeners import stop_listening
 from ledgerd.intake.agent.inputs.call_journal import CallJournal, SavedCalls, UnstoredCdr
 from ledgerd.intake.agent.inputs.hep_packets import PACKET_BYTES_MAX, RTCP, SIP, HepPacket, parse_packet, split_stream
+from ledgerd.intake.agent.inputs.source_gaps import SourceGaps
 from ledgerd.intake.agent.inputs.watches import DocumentSample, PacketCounters, StoreDocuments, WatchCounters
 from ledgerd.intake.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.intake.cdr.platforms.hep_cdrs import make_attempt_cdrs, make_cdr
@@ -86,12 +87,17 @@ class HepReceiver:
     """
 
     def __init__(
-        self, settings: HepSettings, adapter: Adapter, keep: StoreDocuments, journal: CallJournal | None = None
+        self,
+        settings: HepSettings,
+        adapter: Adapter,
+        keep: StoreDocuments,
+        journal: CallJournal | None = None,
+        gaps: SourceGaps | None = None,
     ) -> None:
-        """journal: keeps calls in progress across restarts."""
+        """journal: keeps calls in progress across restarts. gaps: records CDRs that were lost."""
         self.name = settings.name
         self.packets = PacketCounters()
-        self.counters = WatchCounters(waiting_unit="calls", packets=self.packets)
+        self.counters = WatchCounters("hep", waiting_unit="calls", packets=self.packets, gaps=gaps)
         self.refused: Counter[str] = Counter()
         self.port = settings.port
         self._log = structlog.get_logger().bind(part="watch")
@@ -103,6 +109,7 @@ class HepReceiver:
         self._unstored: list[UnstoredCdr] = []
         self._unnoted: deque[Leg | Trace] = deque(maxlen=CDRS_WAITING_MAX)
         self._has_journalled_cdrs = False
+        self._has_unrecorded_gap = False
         self._invalid_messages = 0
         self._servers: dict[bytes, bool] = {}
         self._allowed: dict[str, bool] = {}
@@ -133,6 +140,11 @@ class HepReceiver:
         if len(self._unstored) > CDRS_WAITING_MAX:
             self.counters.failed += len(self._unstored) - CDRS_WAITING_MAX
             del self._unstored[:-CDRS_WAITING_MAX]
+            self._has_unrecorded_gap = True
+        if self._has_unrecorded_gap and self.counters.gaps is not None:
+            # The disk that refused the CDRs may refuse this too, and then the next poll tries again.
+            self.counters.gaps.add_lost("CDRs were dropped while the disk was full or failing")
+            self._has_unrecorded_gap = False
         while self._unstored:
             batch = [FoundDocument(cdr.document) for cdr in self._unstored[:CDR_BATCH_SIZE]]
             self.counters.add_stored(await self._keep(self._adapter, batch))
@@ -143,6 +155,7 @@ class HepReceiver:
             if self._has_journalled_cdrs or self._journal.needs_rewrite(len(calls), time_ms):
                 self._save(calls, self._journal)
         self._unnoted.clear()
+        self.counters.note_caught_up()
         return False
 
     def _restore_calls(self) -> CallTracker:

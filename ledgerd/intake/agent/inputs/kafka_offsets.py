@@ -15,6 +15,7 @@ import msgspec
 from ledger.storage.durable_files import disk_errors
 from ledgerd.base.runtime.spool_gap import reread_from_ms
 from ledgerd.intake.agent.inputs.position_file import PositionFile
+from ledgerd.intake.agent.inputs.source_gaps import SourceGaps
 from ledgerd.intake.kafka.clients import Consumer, Partition, wait_for_answer
 from ledgerd.intake.kafka.partition_states import PartitionState
 
@@ -43,6 +44,10 @@ def offsets_file(directory: Path, name: str) -> PositionFile[OffsetsFile]:
 class OffsetStore(Protocol):
     """Knows how far each partition is in the spool. Methods raise LedgerError, and all but ``load`` OffsetsReset."""
 
+    @property
+    def gaps(self) -> SourceGaps | None:
+        """Return where the reader records lost messages; None if a service does that for all its readers."""
+
     async def load(self) -> None:
         """Prepare for joining the consumer group."""
 
@@ -70,6 +75,7 @@ class SavedOffsets:
 
     def __init__(self, directory: Path, name: str, topic: str, group: str) -> None:
         """directory: a subdirectory of the spool. name: of the watch."""
+        self.gaps = SourceGaps(directory, name)
         self._file = offsets_file(directory, name)
         self._saved = OffsetsFile(topic, group, {})
         self._is_loaded = False

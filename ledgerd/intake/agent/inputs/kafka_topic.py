@@ -13,11 +13,13 @@ import math
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, Final
 
 import structlog
 
 from ledger.errors import ConfigError, EncodingError, LedgerError, StoreError
+from ledger.storage.durable_files import disk_errors
 from ledgerd.intake.agent.inputs.intake import BATCH_RECORDS, TIME_SLICE_S
 from ledgerd.intake.agent.inputs.kafka_messages import MessageReader
 from ledgerd.intake.agent.inputs.kafka_offsets import OffsetsReset, OffsetStore
@@ -110,7 +112,7 @@ class KafkaTopicReader:
         Raises ConfigError if the settings have columns, but the adapter does not need any.
         """
         self.name = settings.name
-        self.counters = WatchCounters(waiting_unit="messages", partitions=0)
+        self.counters = WatchCounters("topic", waiting_unit="messages", partitions=0, gaps=offsets.gaps)
         self._address = settings.address
         self._adapter = adapter
         self._reader = MessageReader(adapter, settings.columns, where=f"watch.{settings.name}.columns")
@@ -170,6 +172,8 @@ class KafkaTopicReader:
                 raise
             raise fault from error
         self._update_counters()
+        if self._is_caught_up(consumer):
+            self.counters.note_caught_up()
         return True
 
     async def close(self) -> None:
@@ -349,7 +353,6 @@ class KafkaTopicReader:
         return first < offset
 
     async def _log_deleted_messages(self, consumer: Consumer, partition: Any, offset: int) -> None:
-        self.counters.failed += 1
         self._log.error(
             "messages were deleted from the topic before they were read: import them again",
             partition=partition.partition,
@@ -359,6 +362,11 @@ class KafkaTopicReader:
         turn = self._turn
         await wait_for_answer(consumer.seek_to_beginning(partition))
         first = await wait_for_answer(consumer.position(partition))
+        if (gaps := self._saved.gaps) is not None:
+            # An offset is also out of range if it is beyond the end of a topic that was recreated.
+            with disk_errors(Path(self.name)):
+                await asyncio.to_thread(gaps.add, expired=max(first - offset, 0), is_replaced=first <= offset)
+            self.counters.count_loss()
         await self._saved.note_deleted(partition, first)
         if turn == self._turn:
             self._next[partition] = first
@@ -449,6 +457,10 @@ class KafkaTopicReader:
     async def _store(self, found: list[FoundDocument]) -> None:
         if found:
             self.counters.add_stored(await self._keep(self._adapter, found, are_good=True))
+
+    def _is_caught_up(self, consumer: Consumer) -> bool:
+        """Return whether all partitions of this agent are known, and one more reading would take their messages."""
+        return all(one in self._next for one in consumer.assignment()) and self.counters.waiting < MESSAGES_MAX
 
     def _update_counters(self) -> None:
         """Update the number of unread messages in this agent's partitions."""

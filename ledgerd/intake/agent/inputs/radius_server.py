@@ -18,6 +18,8 @@ from typing import TYPE_CHECKING, Any, Final
 import structlog
 
 from ledger.errors import ConfigError, EncodingError
+from ledger.util.time_units import HOUR_MS
+from ledgerd.base.runtime.clock import steady_ms
 from ledgerd.intake.agent.inputs.intake import BATCH_RECORDS, TIME_SLICE_S
 from ledgerd.intake.agent.inputs.radius_packets import (
     AccountingRequest,
@@ -48,6 +50,10 @@ WARNED_MAX: Final = 1_000
 ANSWERED_MAX: Final = 100_000
 ANSWERED_S: Final = 600.0
 """How long answered requests are recognized if they are sent again. Devices give up much earlier."""
+
+RECENT_MS: Final = HOUR_MS
+"""How long the source has a warning after an invalid request from a listed client."""
+CLIENTS_NAMED_MAX: Final = 3
 
 _OPTIONS: Final = frozenset({"radius", "clients", "dictionary"})
 
@@ -99,7 +105,7 @@ class RadiusServer:
         self._answers = answers
         self.name = settings.name
         self._packets = PacketCounters()
-        self.counters = WatchCounters(waiting_unit="messages", packets=self._packets)
+        self.counters = WatchCounters("radius", waiting_unit="messages", packets=self._packets)
         self.address: tuple[str, int] | None = None
         self._settings = settings
         self._adapter = adapter
@@ -110,6 +116,8 @@ class RadiusServer:
         self._waiting: asyncio.Queue[tuple[Datagram, bytes]] = asyncio.Queue(WAITING_MAX)
         self._answered: dict[bytes, float] = {}
         """The time at which each request was answered, by sender and content; the oldest first."""
+        self._invalid_ms: dict[str, int] = {}
+        """When each listed client last sent an invalid request, by the monotonic clock."""
         self._warned: set[tuple[str, str]] = set()
         self._log = structlog.get_logger().bind(part="radius", watch=settings.name)
 
@@ -121,16 +129,21 @@ class RadiusServer:
         if self._port is None:
             self._port = await ReplyingPort.open(self._settings.host, self._settings.port, self._queue_request)
             self.address = self._port.address
+            self.counters.note_caught_up()
             self._log.info("receiving RADIUS accounting", listen=f"{self.address[0]}:{self.address[1]}")
         try:
             async with asyncio.timeout(WAIT_S):
                 received = [await self._waiting.get()]
         except TimeoutError:
-            return True
+            received = []
         while len(received) < BATCH_RECORDS and not self._waiting.empty():
             received.append(self._waiting.get_nowait())
+        is_at_end = self._waiting.empty()
         await self._store_and_answer(received)
         self.counters.waiting = self._waiting.qsize()
+        self._update_warning()
+        if is_at_end:
+            self.counters.note_caught_up()
         return True
 
     async def close(self) -> None:
@@ -150,6 +163,19 @@ class RadiusServer:
         else:
             self._waiting.put_nowait((datagram, secret))
 
+    def _update_warning(self) -> None:
+        """Name the listed clients whose recent requests were invalid. Anybody else can send anything."""
+        since_ms = steady_ms() - RECENT_MS
+        self._invalid_ms = {host: time_ms for host, time_ms in self._invalid_ms.items() if time_ms > since_ms}
+        hosts = sorted(self._invalid_ms)
+        more = f" and {len(hosts) - CLIENTS_NAMED_MAX:,} more" if len(hosts) > CLIENTS_NAMED_MAX else ""
+        self.counters.warning = (
+            f"requests from {', '.join(hosts[:CLIENTS_NAMED_MAX])}{more} were dropped in the last hour, because they "
+            "were invalid or had a wrong secret"
+            if hosts
+            else ""
+        )
+
     def _warn_once(self, host: str, why: str) -> None:
         """Log why a request gets no answer, once for each device and reason."""
         if (host, why) not in self._warned and len(self._warned) < WARNED_MAX:
@@ -165,6 +191,8 @@ class RadiusServer:
                 requests.append((parse_request(datagram.data, secret, self._names, int(time.time())), datagram))
             except EncodingError as error:
                 self._packets.invalid += 1
+                if datagram.host in self._invalid_ms or len(self._invalid_ms) < WARNED_MAX:
+                    self._invalid_ms[datagram.host] = steady_ms()
                 self._warn_once(datagram.host, error.sentence())
             if time.monotonic() > until_s:
                 await asyncio.sleep(0)

@@ -82,7 +82,7 @@ class DatabaseWatch:
     ) -> None:
         """directory: for the files that list the rows read. Raises ConfigError for an unknown mapping."""
         self.name = settings.name
-        self.counters = WatchCounters(waiting_unit="rows")
+        self.counters = WatchCounters("database", waiting_unit="rows")
         self._address = settings.address
         self._by_name = by_name
         self._mapping = adapter_for_mapping(settings.source, by_name, where=f"watch.{settings.name}.source")
@@ -104,6 +104,8 @@ class DatabaseWatch:
             has_more = False
             for table in self._tables:
                 has_more |= await self._store(table, table.next_batch) or await self._store(table, table.reconcile)
+            if all(table.is_at_end for table in self._tables):
+                self.counters.note_caught_up()
             self._report_reconciliations()
             await self._update_unread_count(has_more=has_more)
         except StoreError:

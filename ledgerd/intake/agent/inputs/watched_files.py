@@ -244,7 +244,7 @@ class WatchedFolder:
     ) -> None:
         """directory: for the file with the position, in the spool's directory. read_file: by default, the adapter."""
         self.name = settings.name
-        self.counters = WatchCounters()
+        self.counters = WatchCounters("directory")
         self._settings = settings
         self._adapter = adapter
         self._read_file = read_file or (lambda read: read_documents(adapter, gunzip_reader(read)))
@@ -282,6 +282,7 @@ class WatchedFolder:
         for group in self._group(complete):
             await self._import_files(group)
             await self._report_moved()
+        self.counters.note_caught_up()
         return False
 
     async def close(self) -> None:

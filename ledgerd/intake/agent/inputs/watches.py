@@ -15,7 +15,9 @@ import structlog
 
 from ledger.errors import ConfigError, LedgerError
 from ledger.storage.durable_files import store_error_of
+from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.tasks import cancel_tasks
+from ledgerd.intake.agent.inputs.source_gaps import SourceGaps
 from ledgerd.intake.agent.inputs.table_reconciliation import Reconciliation
 from ledgerd.intake.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.intake.sip.tracker import MessageCounts
@@ -26,6 +28,7 @@ SAMPLE_S: Final = 0.2
 """Pause between two readings while a sample is collected."""
 RETRY_S: Final = 5.0
 """Pause after a source could not be read, or its documents could not be stored."""
+SourceKind = Literal["directory", "file", "database", "topic", "hep", "radius"]
 
 
 @dataclass(slots=True)
@@ -46,8 +49,9 @@ class PacketCounters:
 
 @dataclass(slots=True)
 class WatchCounters:
-    """Counts of what was read from one watched source since the start, and the source's state."""
+    """Counts of what was read from one watched source since the start, and the facts behind its ``SourceState``."""
 
+    kind: SourceKind
     documents: int = 0
     """Documents that were stored."""
     refused: int = 0
@@ -69,10 +73,41 @@ class WatchCounters:
     """What became of the SIP messages in mirrored traffic; None for other sources."""
     tables: dict[str, Reconciliation] = field(default_factory=dict)
     """The last reconciliation of each table of a database."""
-    is_failing: bool = False
-    """Whether the last reading ended with an error."""
     error: str = ""
     """The error of the last reading; empty if there was none."""
+    cause: str = ""
+    """That error without its hint, which may name an option or a command."""
+    failing_since_ms: int = 0
+    has_caught_up: bool = False
+    """Whether the source was read to its end since the start, and since its last error."""
+    caught_up_ms: int = field(default_factory=steady_ms)
+    """When it was last read to its end, or else when it was opened; by the monotonic clock."""
+    gaps: SourceGaps | None = None
+    """None if the source keeps its calls until they are stored."""
+    warning: str = ""
+    """A recent problem that stops no closing."""
+
+    @property
+    def is_failing(self) -> bool:
+        """Whether the last reading ended with an error."""
+        return bool(self.error)
+
+    def note_caught_up(self) -> None:
+        """Note that the source has just been read to its end."""
+        self.has_caught_up = True
+        self.caught_up_ms = steady_ms()
+
+    def note_error(self, error: str, cause: str) -> None:
+        """Note that a reading has failed."""
+        if not self.is_failing:
+            self.failing_since_ms = now_ms()
+        self.error = error
+        self.cause = cause
+        self.has_caught_up = False
+
+    def count_loss(self) -> None:
+        """Count a gap that was recorded."""
+        self.failed += 1
 
     def add_stored(self, faults: Sequence[LedgerError | None]) -> None:
         """Count documents that were just stored. faults: the fault of each, None if it can be read."""
@@ -102,7 +137,10 @@ class Watch(Protocol):
         """Return the counts since the start."""
 
     async def poll(self) -> bool:
-        """Store some of the new documents; return whether there are more. Raises LedgerError, OSError."""
+        """Store some of the new documents; return whether there are more. Raises LedgerError, OSError.
+
+        It calls ``counters.note_caught_up`` whenever it has reached the end of the source.
+        """
 
     async def close(self) -> None:
         """Close all open files and connections."""
@@ -133,8 +171,8 @@ class Watches:
             except Exception as error:  # noqa: BLE001 - one watch that fails must not end the others, nor the agent
                 fault = store_error_of(error, watch.name) if isinstance(error, OSError) else error
                 sentence = fault.sentence() if isinstance(fault, LedgerError) else type(fault).__name__
-                watch.counters.is_failing = True
-                watch.counters.error = sentence
+                hint = f". {fault.hint}" if isinstance(fault, LedgerError) else ""
+                watch.counters.note_error(sentence, sentence.removesuffix(hint))
                 if sentence != logged_error:
                     logged_error = sentence
                     is_ours = not isinstance(fault, LedgerError)
@@ -144,7 +182,6 @@ class Watches:
             if logged_error:
                 logged_error = ""
                 self._log.info("watch: reading works again", watch=watch.name)
-            watch.counters.is_failing = False
             watch.counters.error = ""
             await asyncio.sleep(0 if has_more else POLL_INTERVAL_S)
 

@@ -149,3 +149,17 @@ async def test_only_the_messages_that_no_reader_got_count_as_expired(tmp_path, s
             await read_all(reader)
     assert not offsets.gaps.was_replaced
     assert 0 < offsets.gaps.count_expired() == sent - len(disk.kept)
+
+
+@pytest.mark.parametrize("deleted", [0, 4])
+async def test_skipped_messages_stay_skipped_if_the_first_reader_loses_its_partition(tmp_path, deleted):
+    """The group's offset was set to the end, and the reader gets no further than asking where to continue."""
+    cluster, offsets = Cluster(1), SpoolOffsets(tmp_path, SETTINGS)
+    cluster.put(0, *map(cdr, range(10)))
+    ((partition, log),) = cluster.logs.items()
+    del log[:deleted]
+    await look(offsets, cluster)
+    for name in ("one", "two"):
+        reader = ReportedOffsets(SETTINGS.name, partial(offsets.report, name))
+        assert await reader.resume_at(cluster.open(), partition, 10) == 10
+    assert (offsets.stored, offsets.gaps.count_expired()) == ({0: 10}, 0)

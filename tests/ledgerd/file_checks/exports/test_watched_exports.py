@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+import gzip
 import itertools
+import os
 from datetime import UTC, datetime, timedelta
 from functools import partial
 
 import pytest
 from typer.testing import CliRunner
 
-from ledger.errors import EncodingError
+from ledger.errors import EncodingError, StoreError
 from ledgerd.cli.agent.agent import app
 from ledgerd.file_checks.exports.worker import read_export
 from ledgerd.intake.agent.inputs.followed_export import ExportFollower
 from ledgerd.intake.agent.inputs.followed_file import FileFollower
+from ledgerd.intake.agent.inputs.source_states import read_state
 from ledgerd.intake.agent.inputs.watched_files import WatchedFolder, parse_file_watch_settings
 from ledgerd.intake.agent.inputs.watches import DocumentSample
 from ledgerd.intake.cdr.platforms.mapping.adapter import export_adapter, preset_adapter
@@ -134,3 +137,25 @@ async def test_watch_reads_a_switchs_records_in_the_zone_that_they_state(tmp_pat
     assert connect(place).exit_code == 0
     calls = await Watching(WatchedFolder, tmp_path).new_calls()
     assert [call.setup_ms for call in calls] == [1000 * int(row.setup.timestamp()) for row in rows]
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+async def test_a_followed_export_continues_in_its_rotations_after_an_outage(tmp_path, is_deleted):
+    """It fails while it is gone, and has a gap if the rotation with its last rows was deleted."""
+    (file := tmp_path / "calls.csv").write_text(HEADER + row(100) + row(101))
+    assert connect(file, "--duration-unit", "seconds").exit_code == 0
+    watching = Watching(ExportFollower, tmp_path)
+    assert seconds(await watching.new_calls()) == [100, 101]
+    await watching.watch.close()
+    text, saved_s = file.read_text(), file.stat().st_mtime
+    file.unlink()
+    restarted = Watching(ExportFollower, tmp_path)
+    with pytest.raises(StoreError, match="the file is gone"):
+        await restarted.new_calls()
+    files = {"calls.csv.2.gz": text + row(110), "calls.csv.1": HEADER + row(120), "calls.csv": HEADER + row(130)}
+    for later_s, (name, rows) in list(enumerate(files.items(), 1))[is_deleted:]:
+        (tmp_path / name).write_bytes(gzip.compress(rows.encode()) if name.endswith(".gz") else rows.encode())
+        os.utime(tmp_path / name, (saved_s + later_s,) * 2)
+    assert seconds(await restarted.new_calls()) == [110, 120, 130][is_deleted:]
+    assert read_state(restarted.watch).state == ("gap" if is_deleted else "current")
+    await restarted.watch.close()

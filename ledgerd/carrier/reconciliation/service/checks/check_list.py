@@ -14,7 +14,16 @@ from enum import Flag, auto
 from typing import Final
 
 from ledgerd.carrier.reconciliation.findings import Finding
-from ledgerd.carrier.reconciliation.service.checks import decks, feeds, inputs, repeats, sequences, stages, topics
+from ledgerd.carrier.reconciliation.service.checks import (
+    decks,
+    feeds,
+    inputs,
+    repeats,
+    sequences,
+    sources,
+    stages,
+    topics,
+)
 from ledgerd.carrier.reconciliation.service.checks.facts import Facts
 
 Check = Callable[[Facts], Iterator[Finding] | AsyncIterator[Finding]]
@@ -39,7 +48,9 @@ CHECKS: Final[dict[Check, View]] = {
     # Calls that are not in an account. These follow the calls' way, so that none is missed between two stages.
     inputs.find_unfinished_imports: _ALL,
     inputs.find_unfinished_undos: _ALL,
-    inputs.find_unread_watches: _ALL,
+    sources.find_unread_watches: _ALL,
+    sources.find_former_watches: _ALL,
+    inputs.find_unread_watched_files: _ALL,
     topics.find_unread_messages: _PERIOD_OR_TASKS,
     stages.find_unjoined_calls: View.PERIOD,
     stages.find_unfinished_decisions: _PERIOD_OR_TASKS,

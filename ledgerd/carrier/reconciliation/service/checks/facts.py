@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
 from collections.abc import Callable, Mapping
 from functools import cached_property
+from typing import Final
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.base.runtime.clock import now_ms
@@ -21,7 +23,12 @@ from ledgerd.carrier.sources.service.import_progress import format_file_id
 from ledgerd.carrier.sources.source_counts import DAY_HOURS, HourCount, Hours, sum_counts
 from ledgerd.carrier.workers.hub import TopicCheck
 from ledgerd.intake.agent.call_counts import read_received_by_day
+from ledgerd.intake.agent.inputs.source_states import SourceState, read_state
 from ledgerd.rating.periods import Days
+
+STARTING_MS: Final = 10_000
+"""For this long after the start, a statement waits for the sources to be read for the first time."""
+STARTING_POLL_S: Final = 0.1
 
 
 class Facts:
@@ -49,6 +56,7 @@ class Facts:
         self.is_period = bool(partner) and self.has_start
         self.findings: list[Finding] = []
         self._topics: TopicCheck | None = None
+        self._sources: list[SourceState] | None = None
         self._balance: Balance | None = None
 
     @property
@@ -69,6 +77,19 @@ class Facts:
         if finding.is_passing and self.until_ms < min(finding.until_ms, now_ms() - PASSING_MS):
             return False
         return finding.from_ms < self.until_ms and self.from_ms < finding.until_ms
+
+    async def read_sources(self) -> list[SourceState]:
+        """Return the state of each configured source."""
+        while self._sources is None:
+            states = list(map(read_state, self.service.intake.watches))
+            is_starting = any(
+                state.state == "behind" and state.lag_ms < STARTING_MS and state.kind != "topic" for state in states
+            )
+            if self.partner and is_starting:
+                await asyncio.sleep(STARTING_POLL_S)
+            else:
+                self._sources = states
+        return self._sources
 
     async def read_topics(self) -> TopicCheck:
         """Return how far the Kafka topics have been read."""

@@ -11,8 +11,6 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-import msgspec
-
 from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.carrier.installation.reconciliation import ItemKind, Size
@@ -112,22 +110,21 @@ def find_unfinished_undos(facts: Facts) -> Iterator[Finding]:
             yield Finding("undoing" if delay else "waiting", "", 0, facts.now_ms, size, question=question)
 
 
-async def find_unread_watches(facts: Facts) -> AsyncIterator[Finding]:
+async def find_unread_watched_files(facts: Facts) -> AsyncIterator[Finding]:
     """Find the files in watched directories whose calls have not all been stored."""
     service = facts.service
     tables = service.platform.watch.items()
     watches = [parse_file_watch_settings(name, table) for name, table in tables if {"directory", "follow"} & set(table)]
-    states = msgspec.json.decode(service.intake.api.health().body).get("watches", {}) if watches else {}
-    errors = {name: state["error"] for name, state in states.items()}
-    for finding in await service.read_router(lambda _: list(_about_watches(facts, watches, errors))):
+    failing = {state.name for state in await facts.read_sources() if state.state == "failing"}
+    for finding in await service.read_router(lambda _: list(_about_watches(facts, watches, failing))):
         # A file that failed long ago stops only the periods of its time.
         yield finding._replace(is_task=finding.kind == "waiting" or finding.until_ms > facts.days[0] * DAY_MS)
 
 
 def _about_watches(
-    facts: Facts, watches: Sequence[FolderSettings | FollowedFileSettings], errors: Mapping[str, str]
+    facts: Facts, watches: Sequence[FolderSettings | FollowedFileSettings], failing: Collection[str]
 ) -> Iterator[Finding]:
-    """errors: by watch, why it fails."""
+    """failing: the watches that cannot be read."""
     log = facts.router.store.sources.files
     groups = defaultdict[tuple[str, Problem], list[UnreadFile]](list)
     imported = {(file.size, file.digest) for file in facts.files.values() if file.is_complete}
@@ -135,7 +132,7 @@ def _about_watches(
     for file in find_unread_files(watches, facts.now_ms):
         is_imported = file.size in sizes and any(digest_of(file).startswith(digest) for _, digest in imported)
         if not (is_imported or log.is_ignored(name_of_input(file))):
-            is_stuck = file.problem == "waiting" and errors.get(file.watch)
+            is_stuck = file.problem == "waiting" and file.watch in failing
             groups[file.watch, "stuck" if is_stuck else file.problem].append(file)
     failed = [file for (_, problem), files in groups.items() if problem == "failed" for file in files]
     directories = {each.name: each.directory for each in watches if isinstance(each, FolderSettings)}
@@ -148,12 +145,6 @@ def _about_watches(
         question = Question(question_id("files", inputs), "", text, partial(log.ignore, inputs))
         for file in files:
             yield Finding(kind, "", 0, file.modified_ms + 1, facts.size_of_rows(estimate_rows(file)), question=question)
-    for watch in (each.name for each in watches if errors.get(each.name) and (each.name, "stuck") not in groups):
-        name = f"{watch}/{errors[watch]}".encode(errors="replace")
-        if not log.is_ignored(name):
-            text = f"The files in the watched folder '{watch}' cannot be read. Ask your operator to check the log."
-            question = Question(question_id("watch", name), "", text, partial(log.ignore, [name]))
-            yield Finding("unread_files", "", 0, facts.now_ms, Size(1), question=question)
 
 
 def _about_removed(facts: Facts, files: Sequence[FailedFile]) -> Iterator[Finding]:

@@ -15,7 +15,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ledger.errors import LedgerError, StoreFull
+from ledger.errors import LedgerError, StoreError, StoreFull
 from ledgerd.intake.agent.inputs import followed_file
 from ledgerd.intake.agent.inputs.followed_file import FileFollower
 from ledgerd.intake.agent.inputs.watched_files import FollowedFileSettings
@@ -182,7 +182,7 @@ def test_late_writes_to_a_rotated_file_are_read(tmp_path: Path) -> None:
     asyncio.run(run())
 
 
-def test_file_compressed_before_it_was_read_is_reported(tmp_path: Path) -> None:
+def test_file_that_cannot_be_decompressed_is_reported(tmp_path: Path) -> None:
     log = Log(tmp_path)
 
     async def run() -> None:
@@ -192,7 +192,8 @@ def test_file_compressed_before_it_was_read_is_reported(tmp_path: Path) -> None:
         log.write(b"b\n")
         log.rotate()
         (tmp_path / "Master.csv.1").rename(tmp_path / "Master.csv.1.gz")
-        await log.poll()
+        with pytest.raises(StoreError, match="the file is gone, and was not read to its end"):
+            await log.poll()
         assert log.follower.counters.failed == 0
         log.write(b"c\n")
         await log.settle()

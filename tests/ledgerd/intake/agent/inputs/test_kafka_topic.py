@@ -21,6 +21,7 @@ from ledgerd.base.runtime.spool_gap import open_gap
 from ledgerd.intake.agent.inputs import kafka_topic
 from ledgerd.intake.agent.inputs.kafka_offsets import SavedOffsets
 from ledgerd.intake.agent.inputs.kafka_topic import KafkaTopicReader, TopicSettings, parse_topic_settings
+from ledgerd.intake.agent.inputs.source_states import read_state
 from ledgerd.intake.agent.inputs.watches import Watches
 from ledgerd.intake.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.intake.cdr.platforms.registry import Adapters
@@ -268,7 +269,8 @@ async def test_messages_that_the_topic_dropped_are_reported() -> None:
     topic = await joined(cluster, disk)
     await read_all(topic)
     assert disk.kept == [cdr(3), cdr(4)]
-    assert topic.counters.failed == 1
+    state = read_state(topic)
+    assert (topic.counters.failed, state.state, state.cause) == (1, "gap", "2 messages expired unread")
 
 
 async def test_damaged_messages_become_dead_letters_and_others_are_kept() -> None:

@@ -1,0 +1,96 @@
+"""The files that record what a source has lost, until ``ledgerctl resent`` deletes them.
+
+They are not the spool's gap: that one makes every source go back to the time of a backup.
+
+Source: docs/operate/sources.md, "Gaps".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from ledger.errors import StoreError
+from ledger.storage.durable_files import disk_errors
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.runtime.spool_gap import EXPIRED_SUFFIX
+from ledgerd.intake.agent.inputs.position_file import PositionFile
+
+
+class SourceGap(msgspec.Struct, frozen=True):
+    """Calls that a source has lost, or may have lost."""
+
+    cause: str
+    until_ms: int = 0
+    """They were set up before this; 0 if that is unknown."""
+
+
+_UNREADABLE: Final = SourceGap("CDRs were lost, and the file with the details cannot be read")
+
+
+class SourceGaps:
+    """Those of one watch. Methods block."""
+
+    def __init__(self, directory: Path, name: str, on_added: Callable[[], None] = lambda: None) -> None:
+        """on_added: is called for each loss that has been recorded."""
+        self._expired_path = directory / f"{name}{EXPIRED_SUFFIX}"
+        self._replaced_path = directory / f"{name}.replaced{EXPIRED_SUFFIX}"
+        self._lost_path = directory / f"{name}.lost{EXPIRED_SUFFIX}"
+        self._on_added = on_added
+
+    @property
+    def was_replaced(self) -> bool:
+        """Whether the topic was recreated or truncated."""
+        return self._replaced_path.exists()
+
+    def count_expired(self) -> int:
+        """Return how many messages were deleted unread; 1 if the count is damaged. Raises StoreError."""
+        file = PositionFile(self._expired_path, int)
+        with disk_errors(file.path):
+            return file.read() or int(file.is_damaged)
+
+    def read_lost(self) -> list[SourceGap]:
+        """Return the losses other than a topic's."""
+        try:
+            return msgspec.json.decode(self._lost_path.read_bytes(), type=list[SourceGap])
+        except FileNotFoundError:
+            return []
+        except (OSError, ValueError, msgspec.DecodeError):
+            return [_UNREADABLE]
+
+    def read(self) -> list[SourceGap]:
+        """Return all losses."""
+        gaps = self.read_lost()
+        try:
+            if self.was_replaced:
+                gaps.append(SourceGap("the topic was recreated or truncated"))
+            if expired := self.count_expired():
+                gaps.append(SourceGap(f"{format_count(expired, 'message')} expired unread"))
+        except (OSError, StoreError):
+            gaps.append(_UNREADABLE)
+        return gaps
+
+    def add(self, *, expired: int, is_replaced: bool) -> None:
+        """Record further losses of a topic, if there are any. Raises OSError, StoreError."""
+        if is_replaced:
+            PositionFile(self._replaced_path, bool).write(is_replaced)
+        if expired:
+            PositionFile(self._expired_path, int).write(self.count_expired() + expired)
+        if is_replaced or expired:
+            self._on_added()
+
+    def add_lost(self, cause: str) -> None:
+        """Record that calls up to now were lost. An earlier gap with the same cause is extended. Raises OSError."""
+        others = [gap for gap in self.read_lost() if gap.cause != cause]
+        PositionFile(self._lost_path, list[SourceGap]).write([*others, SourceGap(cause, now_ms())])
+        self._on_added()
+
+    def move_to(self, other: SourceGaps) -> None:
+        """Add a topic's losses to those of another watch, and delete them here. Raises OSError, StoreError."""
+        other.add(expired=self.count_expired(), is_replaced=self.was_replaced)
+        for path in self._expired_path, self._replaced_path:
+            path.unlink(missing_ok=True)
