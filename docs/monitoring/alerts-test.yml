@@ -847,6 +847,57 @@ tests:
           - labels: '{alertname="LedgerAgentFileFailed", instance="ill"}'
             value: 1
 
+  # LedgerAgentWatchGap: at once, also if it was found before the first scrape
+  - interval: 1m
+    input_series:
+      - series: 'ledger_agent_watch_state{job="ledgerd",instance="ill",watch="cdrs",state="gap"}'
+        values: "_ _ _ 1x5"
+      - series: 'ledger_agent_watch_state{job="ledgerd",instance="well",watch="cdrs",state="gap"}'
+        values: "0x8"
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 2m
+        exp_samples: []
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 4m
+        exp_samples:
+          - labels: '{alertname="LedgerAgentWatchGap", instance="ill"}'
+            value: 1
+
+  # LedgerAgentWatchBehind: for fifteen minutes
+  - interval: 1m
+    input_series:
+      - series: 'ledger_agent_watch_state{job="ledgerd",instance="ill",watch="cdrs",state="behind"}'
+        values: "1x20"
+      - series: 'ledger_agent_watch_state{job="ledgerd",instance="well",watch="cdrs",state="behind"}'
+        values: "1x9 0x10"
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 14m
+        exp_samples: []
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 16m
+        exp_samples:
+          - labels: '{alertname="LedgerAgentWatchBehind", instance="ill"}'
+            value: 1
+
+  # LedgerWorkerDown: for five minutes; a restart is shorter
+  - interval: 1m
+    input_series:
+      - series: 'ledgerd_service_worker_up{job="ledgerd",instance="ill",worker="one"}'
+        values: "0x10"
+      - series: 'ledgerd_service_worker_up{job="ledgerd",instance="well",worker="one"}'
+        values: "0 0 1x10"
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 4m
+        exp_samples: []
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 6m
+        exp_samples:
+          - labels: '{alertname="LedgerWorkerDown", instance="ill"}'
+            value: 1
+
   # LedgerAgentPacketsLost: one more than before; those that were read are not lost
   - interval: 1m
     input_series:

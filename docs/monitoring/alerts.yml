@@ -439,6 +439,35 @@ groups:
           description: "Look in failed/ for the file and its errors. If the source is a followed file or a Kafka topic, unread data was removed by rotation or retention. See docs/operate/runbook.md, CDRs were refused."
           runbook_url: "https://wiki.example/ledgerd/runbook#cdrs-were-refused"
 
+      - alert: LedgerAgentWatchGap
+        expr: ledger_agent_watch_state{state="gap"} == 1
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Agent {{ $labels.instance }} has lost calls of watch.{{ $labels.watch }}"
+          description: "Run ledgerctl doctor for the cause, import the missing CDRs, and run ledgerctl resent. See docs/operate/runbook.md, A source is behind or has a gap."
+          runbook_url: "https://wiki.example/ledgerd/runbook#a-source-is-behind-or-has-a-gap"
+
+      - alert: LedgerAgentWatchBehind
+        expr: ledger_agent_watch_state{state="behind"} == 1
+        for: 15m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Agent {{ $labels.instance }} is not catching up with watch.{{ $labels.watch }}"
+          description: "Messages, rows or files stay unread, and may be deleted before they are read. See docs/operate/runbook.md, A source is behind or has a gap."
+          runbook_url: "https://wiki.example/ledgerd/runbook#a-source-is-behind-or-has-a-gap"
+
+      - alert: LedgerWorkerDown
+        expr: ledgerd_service_worker_up == 0
+        for: 5m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Worker {{ $labels.worker }} of {{ $labels.instance }} is down or failing"
+          description: "Any other workers take over its partitions. Run ledgerctl worker list. See docs/operate/runbook.md, A source is behind or has a gap."
+          runbook_url: "https://wiki.example/ledgerd/runbook#a-source-is-behind-or-has-a-gap"
+
       - alert: LedgerAgentPacketsLost
         expr: increase(ledger_agent_watch_packets_total{outcome="lost"}[1h]) > 0
         labels:
