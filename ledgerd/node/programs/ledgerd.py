@@ -73,6 +73,7 @@ from ledgerd.node.backup.files_to_copy import ADOPTED_FILE, CLOSED_FILE, SPOOL_P
 from ledgerd.node.backup.live_backup import serve_backups
 from ledgerd.node.calls.service.call_options import CallOptions
 from ledgerd.node.calls.service.fraud_monitor import FILE as USUAL_CALLS
+from ledgerd.node.core.backfill.goal import FIRST_HEIGHT_FILE
 from ledgerd.node.core.node_keys import read_transparency_log_key
 from ledgerd.node.core.scrubber import describe_damage
 from ledgerd.node.programs.extensions import NO_EXTENSIONS, Extensions
@@ -97,6 +98,7 @@ DATA_NAMES = frozenset(
         "LOCK",
         SOCKET_NAME,
         SPOOL_PATH_FILE,
+        FIRST_HEIGHT_FILE,
         "db",
         "segments",
         "vault",
@@ -302,11 +304,11 @@ async def running_node(
         refuse_foreign_files(config.data)
         archive = open_archive(config)
         store = stack.enter_context(closing(LevelStore(config.data)))
+        keys = [key] if next_key is None else [key, next_key]
         if needs_snapshot(config, store):
-            keys = [key] if next_key is None else [key, next_key]
             api = await join_by_snapshot(config, genesis, store, keys, serve, stop or asyncio.Event())
             config = replace(config, api=api)
-        await asyncio.to_thread(plan_backfill, config, genesis, store, archive)
+        await asyncio.to_thread(plan_backfill, config, genesis, store, archive, [own.key_id for own in keys])
         node = Node(
             genesis,
             store,

@@ -6,7 +6,7 @@ Source: docs/operate/history.md.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import closing
 from functools import partial
 from pathlib import Path
@@ -24,7 +24,12 @@ from ledgerd.audit.archive.storage import ArchiveStorage, FolderStorage
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.intake.config.options import NodeConfig
 from ledgerd.node.core.backfill.backfill import Backfill
-from ledgerd.node.core.backfill.goal import has_dropped_history, set_backfill_goal
+from ledgerd.node.core.backfill.goal import (
+    had_agreement_at_join,
+    has_dropped_history,
+    save_first_height,
+    set_backfill_goal,
+)
 from ledgerd.node.core.peer_fetcher import PeerFetcher
 from ledgerd.node.service.node import Node
 
@@ -32,19 +37,24 @@ FREE_BYTES_MIN: Final = 4 * RESERVE_BYTES
 """Free disk space below which the backfill waits, so that it never makes the node refuse new records."""
 
 
-def plan_backfill(config: NodeConfig, genesis: Genesis, store: Store, archive: ArchiveStorage | None) -> None:
-    """Begin a backfill if the operator asks for one, or an earlier release has dropped blocks. Raises StoreError.
+def plan_backfill(
+    config: NodeConfig, genesis: Genesis, store: Store, archive: ArchiveStorage | None, key_ids: Collection[bytes]
+) -> None:
+    """Begin a backfill if the operator asks for one, or the node needs its earlier blocks. Raises StoreError.
 
-    This comes before the node starts, so that nothing mistakes its blocks for the whole history.
+    This comes before the node starts, so that nothing mistakes its blocks for the whole history. key_ids: its keys.
     """
-    if config.initial_sync == "backfill":
-        set_backfill_goal(store, 1)
-        return
     # A member that chose a snapshot may share its archive with older nodes, whose files prove nothing about this one.
     own_archive = FolderStorage(config.data / "archive") if config.initial_sync == "snapshot" else archive
-    if has_dropped_history(store, genesis, config.data, own_archive):
+    if config.initial_sync == "backfill":
+        set_backfill_goal(store, 1)
+    elif config.settle_folder is not None and had_agreement_at_join(store, key_ids):
+        get_log("backfill").info("agreements need the blocks before the snapshot, fetching them")
+        set_backfill_goal(store, 1)
+    elif has_dropped_history(store, genesis, config.data, own_archive):
         get_log("backfill").warning("an earlier repair dropped old blocks, fetching them again")
         set_backfill_goal(store, 1)
+    save_first_height(store, config.data)
 
 
 async def run_backfill(
@@ -61,7 +71,8 @@ async def run_backfill(
                     fetcher,
                     write=node.driver.run_between_writes,
                     replaced=replaced,
-                    archive=archive,
+                    # The operator may create this directory for a missing file while the backfill waits.
+                    archive=archive or FolderStorage(config.data / "archive"),
                     archiver=node.archiver,
                 )
                 node.backfill_obstacle = lambda: backfill.obstacle

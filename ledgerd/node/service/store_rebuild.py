@@ -38,6 +38,7 @@ from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.intake.config.options import NodeConfig
 from ledgerd.node.api.chain.checkpoints import NOTES_ROW
+from ledgerd.node.core.backfill.goal import read_first_height
 from ledgerd.node.core.decisions import DECISIONS_ROW
 from ledgerd.node.core.scrubber import describe_damage
 from ledgerd.node.core.snapshot_join import SnapshotJoin
@@ -150,6 +151,8 @@ async def _rebuild_index(
     keys = [read_key(path, is_dev=config.dev) for path in (config.key, config.next_key) if path is not None]
     key_ids = [key.key_id for key in keys]
     kept, unfinal = await asyncio.to_thread(_read_preserved, config.data, key_ids)
+    if kept.goal_height is None and (first_height := read_first_height(config.data)) > 1:
+        kept = kept._replace(goal_height=first_height)
     can_replay = not _lacks_blocks(config, kept)
     if not can_replay and not will_allow_snapshots(genesis):
         raise StoreError(

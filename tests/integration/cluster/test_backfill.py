@@ -11,6 +11,7 @@ from harness.earlier_releases import RELEASES
 from harness.local_processes import stop_all
 from harness.warm_start import run_program
 
+from ledger.util.time_units import DAY_MS
 from tests.integration.cluster.kit import damage_tables, restart
 from tests.integration.cluster.old_chain_kit import (
     FILES,
@@ -23,7 +24,7 @@ from tests.integration.cluster.old_chain_kit import (
     stop,
 )
 from tests.integration.cluster_kit import get
-from tests.integration.fault_kit import events
+from tests.integration.fault_kit import events, flip
 from tests.integration.release_kit import warm_release
 from tests.unpacking import install_release
 from tests.waiting import wait_until
@@ -115,3 +116,48 @@ def test_a_node_that_archives_keeps_its_history_through_repairs_by_both_releases
     assert any(path.exists() and path.stat().st_ino == inode for path, inode in table_files.items())
     wait_until("the damaged index is deleted", lambda: not (beta.place.data / "db.damaged").exists())
     audit("chain", beta.url, cluster)
+
+
+def test_repair_restores_only_the_blocks_that_a_node_from_a_snapshot_had(chain):
+    """Without its manifest, the index cannot tell which blocks those were."""
+    _, (alpha, beta, _), _ = chain
+    start(alpha)
+    start(beta, initial_sync="snapshot")
+    first_height = get(beta, "/v1/status")["first_height"]
+    assert first_height > 2_048
+    stop(beta)
+    for manifest in (beta.place.data / "db").glob("MANIFEST*"):
+        flip(manifest, 10)
+    beta.start()
+    wait_until("it repairs", lambda: events(beta, "damaged rows repaired"))
+    beta.wait_ready()
+    wait_until("settlement's lists are available", lambda: get(beta, "/v1/letters"))
+    status = get(beta, "/v1/status")
+    assert (status["first_height"], status["backfill"]) == (first_height, None)
+
+
+def test_backfill_uses_a_file_in_a_new_archive_directory_without_a_restart(chain, tmp_path):
+    _, (alpha, beta, _), tx_ids = chain
+    start(alpha, retention="5d")
+    wait_until("it archives", lambda: events(alpha, "archived blocks deleted"))
+    only_copy = (alpha.place.data / "archive" / FILES[0]).rename(tmp_path / FILES[0])
+    start(beta, initial_sync="backfill")
+    wait_until("only that file is missing", lambda: get(beta, "/v1/status")["first_height"] == 1_024)
+    wait_until("the backfill waits", lambda: events(beta, "backfill waits"))
+    (beta.place.data / "archive").mkdir()
+    shutil.copy(only_copy, beta.place.data / "archive")
+    wait_until("it has the history", lambda: has_history(beta, tx_ids))
+
+
+def test_clock_a_year_ahead_of_the_chain_drops_no_record_and_archives_no_block(chain):
+    _, (alpha, beta, _), tx_ids = chain
+    start(alpha)
+    start(beta, retention="30d", records_retention="30d")
+    wait_until("it has the history", lambda: has_history(beta, tx_ids))
+    stop(beta)
+    beta.set_clock(365 * DAY_MS, 1)
+    start(beta)
+    height = get(beta, "/v1/status")["final"]["height"]
+    wait_until("its jobs have had time", lambda: get(beta, "/v1/status")["final"]["height"] > height + 3)
+    assert get(beta, "/v1/status")["clock_skew_ms"] < -364 * DAY_MS
+    assert (has_history(beta, tx_ids), archived(beta.place.data / "archive")) == (True, [])
