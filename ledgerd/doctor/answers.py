@@ -254,6 +254,7 @@ class NodeAnswers:
     Attributes:
         asked_ms: when the node was asked, by this machine's clock.
         pending_since_ms: when the pending change of the voting set was scheduled.
+        unvoted_slots: by the key id of each voter that lags, the slot of the first final block after its last vote.
         proof: None without a genesis file.
         unanswered: the paths without an answer, each with the reason.
     """
@@ -272,6 +273,7 @@ class NodeAnswers:
     members: list[MemberAnswer] | None = None
     recent: RecentBlocks | None = None
     pending_since_ms: int | None = None
+    unvoted_slots: dict[str, int] = field(default_factory=dict)
     proof: ProofResult | None = None
     unanswered: dict[str, str] = field(default_factory=dict)
 
@@ -345,7 +347,7 @@ class Answers:
     """The answers of all nodes and agents.
 
     Attributes:
-        slot_ms, heartbeat_slots: parameters of the chain.
+        slot_ms, heartbeat_slots, epoch_slots: parameters of the chain.
         chain_id: the chain id of the genesis file in hex, or empty.
     """
 
@@ -357,6 +359,7 @@ class Answers:
     heartbeat_slots: int = 60
     chain_id: str = ""
     settlements: Sequence[SettlementAnswers] = ()
+    epoch_slots: int = 3_600
 
     @property
     def highest_node(self) -> NodeAnswers | None:

@@ -163,6 +163,9 @@ def _check_votes(answers: Answers, best: NodeAnswers) -> Iterator[DoctorFinding]
             "Ask the member to check that its node is up, connected and able to sign. Meanwhile, do not "
             "stop any other producer"
         )
+        # Without a quorum, no change of the members can become final.
+        if len(silent) <= tolerated:
+            todo += _advice_to_replace(answers, best, member_id)
         level = bad if len(silent) >= max(tolerated, 1) else warn
         yield level("votes", member_id, f"{what}; {bears}", todo)
     if unheard:
@@ -177,6 +180,25 @@ def _check_votes(answers: Answers, best: NodeAnswers) -> Iterator[DoctorFinding]
         )
     if not silent and not unheard:
         yield _check_tolerance(best.status.sole_relay, voters=voters, tolerated=tolerated)
+
+
+def _advice_to_replace(answers: Answers, best: NodeAnswers, member_id: str) -> str:
+    """Return further advice for a voter that has been silent for over an epoch, or for an unknown time; else empty."""
+    assert best.producers is not None
+    voter = next(voter for voter in best.producers.voting.producers if voter.member_id == member_id)
+    since_slots = [node.unvoted_slots[voter.key_id] for node in answers.nodes if voter.key_id in node.unvoted_slots]
+    if last_vote_height(answers, voter) is None:
+        opening = "If it is silent for over an epoch, note that"
+    elif since_slots and best.status.final.slot - max(since_slots) > answers.epoch_slots:
+        opening = "It has been silent for over an epoch, and"
+    else:
+        return ""
+    return (
+        f". {opening} no other candidate takes its vote automatically. Either members move their weight to running "
+        "candidates with ledgerctl delegate CANDIDATE=WEIGHT, until it loses its seat, or one runs "
+        f"ledgerctl propose remove {member_id} and the others ledgerctl approve ID. "
+        "See docs/operate/members.md, Replace a dead producer"
+    )
 
 
 def _check_tolerance(sole_relay: str, *, voters: int, tolerated: int) -> DoctorFinding:

@@ -100,6 +100,7 @@ def gather(urls: Sequence[str], *, genesis: Genesis | None, timeout_s: float) ->
         conflicts=_compare_histories([each.follower for each in found if each.follower is not None]),
         slot_ms=parameters.slot_ms if parameters is not None else 1_000,
         heartbeat_slots=parameters.heartbeat_slots if parameters is not None else 60,
+        epoch_slots=parameters.epoch_slots if parameters is not None else 3_600,
         chain_id=chain_id_of(genesis).hex() if genesis is not None else "",
     )
 
@@ -278,9 +279,12 @@ def _complete_node_answers(client: Client, node: NodeAnswers, timeout_s: float) 
     members = ask("/v1/members", list[MemberAnswer], "members")
     pending = ask(f"/v1/blocks/{producers.pending.height}", BlockAnswer) if producers and producers.pending else None
     recent = None
+    unvoted_slots: dict[str, int] = {}
     if producers is not None:
+        source = ApiSource(client.url, timeout_s=timeout_s)
         try:
-            recent = _recent_blocks(ApiSource(client.url, timeout_s=timeout_s), node.status.final.height, producers)
+            recent = _recent_blocks(source, node.status.final.height, producers)
+            unvoted_slots = _unvoted_slots(source, node.status, producers)
         except LedgerError as error:
             unanswered["/v1/light/headers"] = error.sentence()
     return replace(
@@ -294,6 +298,7 @@ def _complete_node_answers(client: Client, node: NodeAnswers, timeout_s: float) 
         keys=keys,
         members=members,
         recent=recent,
+        unvoted_slots=unvoted_slots,
         pending_since_ms=pending.time_ms if pending is not None else None,
         unanswered=unanswered,
     )
@@ -305,6 +310,17 @@ def _recent_blocks(source: ApiSource, final_height: int, producers: Producers) -
         return RecentBlocks()
     first = max(1, final_height - HEADERS_MAX + 1)
     return summarize_headers(source.headers(first, final_height - first + 1), producers.voting)
+
+
+def _unvoted_slots(source: ApiSource, status: StatusAnswer, producers: Producers) -> dict[str, int]:
+    """Request the first final block after the last vote of each voter that lags, and return its slot by key id."""
+    heights = {voter.key_id: voter.last_vote_height for voter in producers.voting.producers}
+    return {
+        key_id: sealed.header.slot
+        for key_id, height in heights.items()
+        if height is not None and (status.first_height or 1) <= height + 1 <= status.final.height
+        for sealed in source.headers(height + 1, 1)
+    }
 
 
 def _genesis_of(client: Client) -> Genesis | None:

@@ -110,6 +110,7 @@ ELSEWHERE = {
     ("docs/operate/node.md", "After a lost disk"): (1, NODE_PAGE),
     ("docs/operate/node.md", "Repair the store"): (1, NODE_PAGE),
     ("docs/operate/node.md", "Change keys and members"): (2, NODE_PAGE),
+    ("docs/operate/members.md", "Replace a dead producer"): (2, "tests/integration/cluster/test_dead_producer.py"),
     ("docs/operate/members.md", "Practise"): (1, "tests/integration/cluster/test_govern_alone.py"),
     ("docs/connect/own-number.md", "1. A key and a number certificate (5 minutes)"): (
         2,

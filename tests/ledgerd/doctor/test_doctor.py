@@ -556,6 +556,19 @@ def test_with_seven_voters_one_silent_can_wait_and_three_stop_the_chain() -> Non
     }
 
 
+@pytest.mark.parametrize(
+    ("silent_slots", "silent", "is_advised"), [(3_600, 1, False), (3_601, 1, True), (3_601, 2, False)]
+)
+def test_replacing_a_voter_is_advised_after_an_epoch_if_a_quorum_is_left(
+    silent_slots: int, silent: int, *, is_advised: bool
+) -> None:
+    answer = votes_of(**dict.fromkeys(NAMES[-silent:], 5))
+    slots = {voter.key_id: STATUS.final.slot - silent_slots for voter in answer.voting.producers[-silent:]}
+    findings = told(Answers([node("alpha", producers=answer, unvoted_slots=slots)]))
+    (todo,) = [each.todo for each in findings if (each.check, each.about) == ("votes", "delta")]
+    assert ("ledgerctl propose remove delta" in todo) == is_advised
+
+
 def test_voter_without_votes_is_bad_only_if_its_node_is_disconnected() -> None:
     assert said(Answers(everywhere(votes_of(delta=None)))) == [(Level.WARN, "votes", "delta")]
     peers = [PeerAnswer(name, "ledgerd/0.1.0", is_open_plaintext=False) for name in NAMES[1:3]]
