@@ -19,6 +19,7 @@ from ledger.genesis import Genesis, genesis_from_json
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import KeySpace, MemoryStore, Store, WriteBatch
 from ledgerd.audit.receipts.receipt import make_receipt, verify_receipt
+from ledgerd.carrier.settlement.disputes.evidence import EVIDENCE_BYTES_MAX, EVIDENCE_CALLS_MAX
 from tests.ledgerd.audit.chains import make_genesis
 from tests.ledgerd.audit.receipts.made_chain import World
 from tests.ledgerd.audit.receipts.receipt_changes import (
@@ -202,6 +203,18 @@ def test_receipt_size_is_bounded(producers: int, change_bytes_max: int) -> None:
         assert len(data) <= (8 << 10) + changes * change_bytes_max
         world.pending = sets[1 - changes % 2]
         assert len(world.receipt()) <= (8 << 10) + (changes + 1) * change_bytes_max
+
+
+def test_evidence_of_21_producers_reaches_its_limit_after_about_70_changes() -> None:
+    """As docs/settle/disputes.md says. Each change replaces one producer, and each call has two receipts."""
+    names = [f"carrier-{number}" for number in range(22)]
+    sets = [names[:21], names[1:]]
+
+    def receipts_bytes(changes: int) -> int:
+        world = World(names=sets[0], seats=21, changes=[sets[1 - number % 2] for number in range(changes)])
+        return 2 * EVIDENCE_CALLS_MAX * len(json.dumps(world.receipt().decode()))
+
+    assert receipts_bytes(65) < EVIDENCE_BYTES_MAX < receipts_bytes(75)
 
 
 # -- vectors ---------------------------------------------------------------------------------------------------------

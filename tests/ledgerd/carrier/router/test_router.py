@@ -176,6 +176,17 @@ async def test_unassigned_calls_expire_but_waiting_ones_do_not(tmp_path):
         assert alpha.router.seen_trunks() == []
 
 
+async def test_held_calls_expire_only_by_the_final_block_too(tmp_path):
+    final_ms = 0
+    async with Installation(tmp_path, final_time_ms=lambda: final_ms) as alpha:
+        await alpha.post(cdr("unassigned", "", "gamma"))
+        await alpha.settle()
+        alpha.ahead_ms = 365 * DAY_MS
+        for final_ms, state in ((0, "unassigned"), (now_ms(), "unassigned"), (now_ms() + 36 * DAY_MS, "expired")):
+            await alpha.router.delete_expired()
+            assert alpha.counts() == {state: 1}, final_ms
+
+
 async def test_other_calls_go_to_the_own_chain_and_later_to_a_partner(tmp_path):
     async with Installation(tmp_path) as alpha:
         alpha.keeps_other_calls = True
