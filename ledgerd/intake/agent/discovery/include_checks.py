@@ -59,6 +59,11 @@ def notes_on_dialogs(script: ProxyScript, platform: str) -> Iterator[str]:
             "dialog: dialogs are not stored, so the calls in progress get no CDR if the proxy restarts. See "
             f"docs/connect/{platform}.md, Store dialogs"
         )
+    elif parameters["dialog", "db_mode"] == "3":
+        yield (
+            "dialog: set db_mode to 1, or the calls in progress get no CDR if the proxy crashes. See "
+            f"docs/connect/{platform}.md, Store dialogs"
+        )
     timeout = parameters.get(("dialog", "default_timeout"), str(DEFAULT_DIALOG_TIMEOUT_S))
     if timeout.isdecimal() and int(timeout) > USUAL_DIALOG_TIMEOUT_S:
         yield (

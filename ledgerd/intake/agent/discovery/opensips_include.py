@@ -102,6 +102,13 @@ def _route_body(own: Sequence[ScriptLine], name: str) -> list[ScriptLine]:
 def _notes(script: ProxyScript, own: Sequence[ScriptLine]) -> Iterator[str]:
     if not calls_route(own, "LEDGER_QUALITY"):
         yield "quality: route(LEDGER_QUALITY) is never called, so calls have no MOS; see docs/connect/opensips.md"
-    if script.module_parameters().get(("tm", "onreply_avp_mode"), "0") == "0":
+    parameters = script.module_parameters()
+    if parameters.get(("tm", "onreply_avp_mode"), "0") == "0":
         yield "tm: set onreply_avp_mode to 1, or simultaneous responses can be recorded incorrectly"
+    is_stored = parameters.get(("dialog", "db_mode"), "0") != "0"
+    if is_stored and parameters.get(("dialog", "db_flush_vals_profiles"), "0") == "0":
+        yield (
+            "dialog: set db_flush_vals_profiles to 1, or the calls in progress get no CDR if the proxy crashes. See "
+            "docs/connect/opensips.md, Store dialogs"
+        )
     yield from notes_on_dialogs(script, "opensips")

@@ -19,7 +19,7 @@ loadmodule "dialog.so"
 loadmodule "json.so"
 loadmodule "rtpengine.so"
 modparam("tm", "onreply_avp_mode", 1)
-modparam("dialog", "default_timeout", 7200) modparam("dialog", "db_mode", 1)
+modparam("dialog", "default_timeout", 7200) modparam("dialog", "db_mode", 1) FLUSH
 include_file "ledger.cfg"
 startup_route { subscribe_event("E_LEDGER_CDR", "flatstore:/spool/cdrs"); }
 route {
@@ -31,7 +31,7 @@ route {
     t_on_reply("LEDGER_REPLY");
     t_on_failure("LEDGER_FAILURE");
 }
-"""
+""".replace("FLUSH", 'modparam("dialog", "db_flush_vals_profiles", 1)')
 
 
 def read(directory: Path, text: str) -> CallSource:
@@ -81,6 +81,23 @@ def test_own_hangup_route_must_write_the_cdr(tmp_path: Path) -> None:
 def test_limitation_is_noted(tmp_path: Path, removed: str, note: str) -> None:
     (added,) = read(tmp_path, CONNECTED.replace(removed, "other")).notes
     assert note in added
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "note"),
+    [
+        ('"db_mode", 1', '"db_mode", 0', "dialogs are not stored"),
+        ('"db_mode", 1', '"db_mode", 3', "set db_mode to 1"),
+        ('profiles", 1', 'profiles", 0', "set db_flush_vals_profiles to 1"),
+        ("db_flush_vals_profiles", "other", "set db_flush_vals_profiles to 1"),
+    ],
+)
+def test_dialogs_that_a_crash_would_lose_are_noted(tmp_path: Path, old: str, new: str, note: str) -> None:
+    """The note names a section that the manual has."""
+    (added,) = read(tmp_path, CONNECTED.replace(old, new)).notes
+    page, section = added.partition(" See ")[2].split(", ")
+    assert note in added
+    assert f"### {section}\n" in (CONFIGS.parents[1] / page).read_text()
 
 
 def test_supplied_configuration_with_calls_cfg_has_no_conflict(tmp_path: Path) -> None:
