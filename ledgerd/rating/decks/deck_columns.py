@@ -86,7 +86,7 @@ _CLOCK_TIME: Final = re.compile(r"(?:[01]?[0-9]|2[0-4])(?::[0-5][0-9]){1,2}")
 _TIME_OF_DAY: Final = re.compile(rf"{_CLOCK.pattern}.*|[0-9]{{1,2}}[.h]?[0-9]{{2}}|0\.[0-9]+")
 NOT_CHARGED: Final = re.compile(
     r"\b(?:buy\w*|old|prev\w*|former|last|change\w*|diff\w*|delta|margin|markup|vat|tax|asr|acd|pdd|sms|weight|pvt|"
-    r"internal|lat\w*|lon\w*)\b"
+    r"internal|lat(?:a|as|itude|ency)?|lon(?:g|gitude)?)\b"
 )
 """Names of amounts that are not part of a call's charge."""
 FREE_SECONDS: Final = re.compile(

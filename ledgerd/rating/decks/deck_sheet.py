@@ -28,6 +28,7 @@ from ledgerd.rating.decks.noted_increments import apply_noted_increments
 from ledgerd.rating.decks.price_list_reader import PriceListReader
 from ledgerd.rating.decks.row_places import find_lines
 from ledgerd.rating.decks.row_validity import DateOptions
+from ledgerd.rating.decks.unreadable_amounts import unreadable_amount_guesses
 from ledgerd.rating.decks.unused_columns import find_idle_columns, warn_of_unused_columns
 from ledgerd.rating.decks.unused_terms import UnusedTerms
 
@@ -118,7 +119,8 @@ def load_sheet(
             has_increment = TRUE WHERE part = {number} AND starts_with(prefix, '{prefix}')""")
     claimed = {found[0] for field, found in columns.candidates.items() if field not in {"origin", "status"}}
     comments = unused.read_comments(db, rows, claimed | asked)
-    figures = [*origins, *noted, *doubts.values(), *unused.note_guesses(seconds, comments)]
+    unreadable = unreadable_amount_guesses(db, reader, asked)
+    figures = [*origins, *noted, *doubts.values(), *unreadable, *unused.note_guesses(seconds, comments)]
     on_columns = column_guesses(reader, columns.doubts, choices.price_columns)
     guesses = [*on_columns, *figures, *rounding_guesses(reader, decimals), *times, *codes]
     return DeckSheet(
@@ -162,11 +164,13 @@ def _account_for_rows(
 def _notes_on_unused_columns(sheet: TableFile, rows: Sequence[Sequence[str]], used: set[int]) -> list[Text]:
     """Return a note if columns that may have amounts, billing increments or conditions were not used.
 
-    used: numbers of the columns that were used.
+    used: numbers of the columns that were used. A copy of one needs no note.
     """
     others = [place for place, name in enumerate(sheet.names) if name and place not in used]
     found = []
     for place in others:
+        if any(all(row[place] == row[other] for row in rows) for other in used):
+            continue
         cells = [row[place] for row in rows if row[place] and not _NOTHING.fullmatch(row[place])]
         if cells and (_TERMS.search(split_column_name(sheet.names[place])) or all(map(_AMOUNT.fullmatch, cells))):
             found.append(sheet.names[place])

@@ -30,7 +30,7 @@ two rows for the prefix 49: a ``prior`` rate of 2,000,000 until 11 December, and
 
 Invariants: amounts in ``deck_row`` are integers in 10^-8 of the currency, and rates are per minute, whatever the deck's
 unit. An unreadable fee is an error that names its line if it has a digit or begins with ``#``, as ``0.O5`` does. Other
-text, such as ``n/a``, counts as no fee.
+text counts as no fee, and ``unreadable_amounts`` asks about it unless it is a word such as ``n/a``.
 
 Tests: tests/ledgerd/rating/decks/test_price_list.py, and test_price_conditions.py, test_deck_terms.py,
 test_deck_reading.py, test_further_rates.py and test_ended_codes.py beside it.
@@ -102,7 +102,12 @@ _ANY_ORIGIN: Final = r"\W*|n/?a|none|row|(all|any|default|standard|base|general|
 """Matches the origins that stand for all remaining callers. "ROW" is the rest of the world."""
 _STATES_CURRENCY: Final = re.compile(r"\bcurrency\b|\b(?:rates|prices) (?:\w+ ){0,2}in\b", re.IGNORECASE)
 _IN_MINUTES: Final = re.compile(r"\((?:in )?min\w*\.?\)|\bminutes\b", re.IGNORECASE)
-_SINGLE_TERMS: Final = frozenset({"fee", "minimum_charge", "included"})
+_PRICE_FIELDS: Final = frozenset(
+    {"rate", "surcharge", "next_rate", "next_fee", "next_minimum", "next_increment", *FOLLOW_FIELDS.values()}
+).union(*CONDITION_KINDS)
+"""These apply only if a price has them."""
+_JOINT_FIELDS: Final = frozenset({"status", "valid_to", "origin"})
+"""All candidates for these are read."""
 _DESCRIBED_FIELDS: Final = (
     "country", "destination", "fee", "minimum_charge", "minimum", "increment", "grace", "included", "surcharge",
     "valid_from", "from_time", "valid_to", "to_time", "timezone", "status",
@@ -146,6 +151,7 @@ class PriceListReader:
 
     Attributes:
         stated: What the free text around the table says.
+        given_fields: The fields whose column the user has chosen.
         validity: The reader of the rows' dates and statuses.
         unit: The unit of the rates.
         increment: The increment of rows that have none; None if the user states none.
@@ -174,6 +180,7 @@ class PriceListReader:
         self._db = db
         self.sheet = sheet
         self._candidates = candidates
+        self.given_fields = set(choices.price_columns)
         terms = choices.deck_terms()
         self.stated = StatedTerms(sheet)
         self.validity = RowValidity(db, sheet, candidates, stated=self.stated, options=dates or DateOptions())
@@ -208,21 +215,38 @@ class PriceListReader:
         self.region = (
             " ".join([*map(split_column_name, sheet.names), *self._origin_samples()]) if self.conditions else ""
         )
+        self._used = self._find_used_columns()
 
     def used_columns(self) -> set[int]:
-        """Return the numbers of the columns that were read, or are known to have no prices."""
+        """Return the numbers of the columns that are applied."""
+        return set(self._used)
+
+    def _find_used_columns(self) -> set[int]:
+        """Of several candidates for a field, only the first is applied, unless all are read together."""
         applied = {"surcharge"} if self.has_surcharge else set()
         for price in self._prices:
             applied |= {price.rate, price.fee, price.minimum, price.increment, self.follow_field(price.rate)}
-        rate_fields = {"rate", "surcharge", "next_rate"}.union(*CONDITION_KINDS)
+        applied |= self._candidates.keys() - _PRICE_FIELDS
+        # A cell such as 60/1 is both the minimum and the increment, so the other column has no effect.
+        for field, other in (("increment", "minimum"), ("minimum", "increment")):
+            if self._has_pairs(field):
+                applied.discard(other)
+                break
+        if not self._has_row_conditions:
+            applied.discard("origin")
         used = set[int]()
-        for field, columns in self._candidates.items():
-            if field in applied or field in _SINGLE_TERMS:
-                # Of several columns for one of these fields, only the first is applied.
-                used.add(columns[0])
-            if field not in rate_fields and field not in _SINGLE_TERMS:
-                used.update(columns)
+        for field in applied & self._candidates.keys():
+            columns = self._candidates[field]
+            used.update(columns if field in _JOINT_FIELDS else columns[:1])
         return used
+
+    def _has_pairs(self, field: str) -> bool:
+        """Return whether every row with a rate has several durations in a field."""
+        if field not in self._candidates:
+            return False
+        query = f"""SELECT DISTINCT coalesce({self._column_sql(field)}, '') FROM price_list_text
+            WHERE regexp_matches({self._column_sql(self._prices[0].rate)}, '[0-9]') LIMIT {TERMS_MAX}"""
+        return all(len(parse_durations(cell) or ()) > 1 for (cell,) in self._db.execute(query).fetchall())
 
     def column_of(self, field: str) -> int | None:
         """Return the number of the column for a field; None if there is none."""

@@ -82,7 +82,8 @@ _FIGURE: Final = re.compile(r"\W{0,3}[0-9]+(?:[.,][0-9]+)? ?(?:\W|[A-Za-z]{1,7})
 _MONEY_NAME: Final = re.compile(r"\b(?:fees?|charges?|cents?|ct|pence|ppc|p|eur|usd|gbp)\b")
 _IDENTIFIER_NAME: Final = re.compile(
     r"\b(?:\w*id|no|nr|num\w*|codes?|index|row|line|lata|ocn|mcc|mnc|npa|nxx|zone|band|group|class|type|version|year|"
-    r"rank|order|digits|len|ref\w*|plan|active|enabled|flag|is|days?|routes?|trunks?|profile|vendor|carrier)\b"
+    r"rank|order|digits|len|ref\w*|plan|active|enabled|flag|is|days?|routes?|trunks?|profile|vendor|carrier|"
+    r"category|network|source|prefix\w*|npanxx\w*|lrn)\b"
 )
 """Names of numbers that identify or classify a row."""
 _TIME_NAME: Final = re.compile(r"\b(?:sec|secs|seconds|s)\b")
@@ -209,9 +210,7 @@ class UnusedTerms:
             field = _field_of_column(name, cells) if is_numeric and column not in used and not is_rate else ""
             if not field and cells and column not in used and self._may_have_seconds(rows, column):
                 reading = f"{self._file}: the values in {name}, such as {cells[0]}, are not applied"
-                options = {"price_columns": {"minimum": NO_COLUMN, "increment": name}}
-                other = Alternative("they are the billing increment", options)
-                yield column, Guess(DECK_COLUMN, reading, (other,), confirm=confirm)
+                yield column, Guess(DECK_COLUMN, reading, self._readings_of_seconds(rows, column), confirm=confirm)
             elif not field and is_numeric and column not in used and not is_rate and self._is_unexplained(rows, column):
                 reading = f"{self._file}: the values in {name}, such as {cells[0]}, are not applied"
                 yield column, note_question(reading, name, DECK_COLUMN)
@@ -224,6 +223,25 @@ class UnusedTerms:
                 meanings = _MEANINGS[field].items()
                 others = tuple(Alternative(words, {"price_columns": {term: name}}) for term, words in meanings)
                 yield column, Guess(DECK_COLUMN, reading, others, confirm=confirm)
+
+    def _readings_of_seconds(self, rows: Sequence[Sequence[str]], column: int) -> tuple[Alternative, ...]:
+        """Return what an unused column of durations may be, the most likely first."""
+        names = self._reader.sheet.names
+        name = names[column]
+        whole = Alternative(
+            "they are the billing increment", {"price_columns": {"minimum": NO_COLUMN, "increment": name}}
+        )
+        step = self._reader.column_of("increment")
+        if step is None or self._reader.column_of("minimum") is not None:
+            return (whole,)
+        durations = [(parse_durations(row[column]) or [0], parse_durations(row[step]) or [0]) for row in rows]
+        if any(len(own + applied) > 2 for own, applied in durations):
+            return (whole,)
+        # Two columns of single durations are a minimum and an increment, of which the minimum is the longer.
+        if sum(own[0] - applied[0] for own, applied in durations) >= 0:
+            return Alternative("they are the minimum duration", {"price_columns": {"minimum": name}}), whole
+        swapped = {"price_columns": {"minimum": names[step], "increment": name}}
+        return Alternative(f"they are the increment after the minimum in {names[step]}", swapped), whole
 
     def _is_unexplained(self, rows: Sequence[Sequence[str]], column: int) -> bool:
         """Return whether nothing shows that a named column of figures is irrelevant, and nobody has confirmed it.
@@ -246,14 +264,18 @@ class UnusedTerms:
 
     def _columns_of_seconds(self) -> list[int]:
         columns = map(self._reader.column_of, ("minimum", "increment", "grace"))
-        return [column for column in columns if column is not None]
+        return [column for column in columns if column is not None and column in self._reader.used_columns()]
 
     def _may_have_seconds(self, rows: Sequence[Sequence[str]], column: int) -> bool:
         """Return whether an unused column may have minimums or increments other than those that are applied."""
         name = self._reader.sheet.names[column]
         applied = self._columns_of_seconds()
         # The increment of a deck that has none is a guess of its own.
-        if not applied or "minimum" in self._given or "increment" in self._given or _is_other_figure(name):
+        if not applied or "minimum" in self._given or "increment" in self._given:
+            return False
+        # "Length" alone is that of the numbers, but "Interval length" is a duration.
+        is_named = not guess_columns([name], DECK_COLUMNS).keys().isdisjoint({"minimum", "increment"})
+        if NOT_CHARGED.search(split_column_name(name)) or (_is_other_figure(name) and not is_named):
             return False
         durations = [parse_durations(row[column]) for row in rows]
         if None in durations or _is_counter([value for own in durations for value in own or ()]):
