@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final
 
+from ledgerd.base.tables.column_names import split_column_name
 from ledgerd.file_checks.verdict.reconciliation import INBOUND, INTERNAL
 
 if TYPE_CHECKING:
@@ -30,6 +31,9 @@ _SIP_LOST_DIALOG: Final = "('408', '481')"
 """These responses may also end an answered call."""
 _Q850_FAILURE: Final = r"[1-3]|1[7-9]|2[0-278]|3[48]|4[127]"
 """The causes for a wrong number, a busy or absent user, a rejection and congestion."""
+_Q850_NO_ANSWER: Final = r"[13]|1[7-9]|2[0-28]|34"
+_SIP_NO_ANSWER: Final = r"40[34]|48[0467]|60[034]"
+"""Unlike a network failure or a timeout, these do not end a call that is under way."""
 _Q850_NAME: Final = re.compile(r"850|isdn|isup|cause", re.IGNORECASE)
 _YES_OR_NO: Final = re.compile(r"yes|no|true|false|[ytnf]|ja|nein", re.IGNORECASE)
 _ANSWERED_FLAG: Final = re.compile(r"answer|success|connected", re.IGNORECASE)
@@ -37,13 +41,28 @@ _ANSWERED: Final = (
     r"answer(?:ed)?|connected|beantwortet|angenommen|verbunden|r[ée]pondu|contestad[ao]|atendida|risposta|beantwoord"
     r"|отвечен\pL*"
 )
-_SUCCESS: Final = re.compile(
-    _ANSWERED.replace(r"\pL", r"\w") + "|ok|success|successful|completed|normal", re.IGNORECASE
-)
+_ANSWERED_WORDS: Final = _ANSWERED.replace(r"\pL", r"\w")
+_SUCCESS: Final = re.compile(f"{_ANSWERED_WORDS}|ok|success|successful|completed|normal", re.IGNORECASE)
 _NOT_ANSWERED: Final = (
     r"no.?ans|unans|busy|fail|cancel|reject|missed|congest|not |error|abandon|besetzt|nicht |keine |verpasst|occup|"
     r"non |sans |manqu|ocupad|no contest|sin resp|não |perdid|bezet|niet |занят|нет |не |пропущ"
 )
+_FAILED_ATTEMPT: Final = re.compile(
+    r"no ?answer(?: from user)?|(?:un|not )answered|no (?:user )?respon(?:se|ding)|"
+    r"(?:user )?busy(?: here| everywhere)?|"
+    r"(?:originator |caller )?cancel(?:l?ed)?|(?:call )?(?:rejected|declined?|failed|missed|abandoned)|"
+    r"(?:normal circuit |switch |switching equipment )?congest(?:ion|ed)|chanunavail|subscriber absent|"
+    r"un(?:allocated|assigned)(?: unassigned)? number|no route(?: to)?(?: destination| transit net\w*)?|"
+    r"invalid number(?: format)?|number changed|destination out of order|user not registered|lose race|"
+    r"no circuit(?: channel)? available|(?:outgoing |incoming )?call barred|request terminated|"
+    r"temporarily unavailable|not found|besetzt|keine antwort|nicht (?:beantwortet|angenommen|erreicht)|abgebrochen|"
+    r"occupé|occupato|ocupado|(?:sans|pas de|non) r[ée]ponse|non r[ée]pondu|no contesta(?:d[ao])?|sin respuesta|"
+    r"nessuna risposta|não atendida|bezet|geen antwoord|занято?|нет ответа"
+)
+"""The causes with which an attempt ends before it is answered, as whole words."""
+_CAUSE_AFFIXES: Final = re.compile(r"^(?:ast cause|cause|sip|q ?850) | ?\b[0-9]+\b ?")
+_CAUSE_NAME: Final = re.compile(r"850|isdn|isup|cause|reason", re.IGNORECASE)
+_NORMAL_END: Final = re.compile(r"normal (?:call )?clearing|normal unspecified")
 TIMED_OUT: Final = r"^44$|\b(?:102|0x66)\b|time.?out|timed.?out|timer.?expir|rtp.?conn\w*.broken"
 """How platforms say that a timer ended an answered call: the Q.850 cause, 44 for Asterisk's ``rtp_timeout``,
 ``RECOVERY_ON_TIMER_EXPIRE`` and ``MEDIA_TIMEOUT`` of FreeSWITCH, ``Lifetime Timeout`` of OpenSIPS, ``Idle-Timeout`` in
@@ -73,6 +92,31 @@ def is_success(cell: str) -> bool:
 def is_failure(cell: str) -> bool:
     """Return whether a status says in words that a call was not answered."""
     return re.search(_NOT_ANSWERED, cell, re.IGNORECASE) is not None
+
+
+def names_failed_attempt(cell: str, column_name: str) -> bool:
+    """Return whether a whole cell is a cause such as ``USER_BUSY``. A bare code is one only under a name for causes."""
+    if cell.isdecimal():
+        is_failure_code = re.fullmatch(f"{_Q850_NO_ANSWER}|{_SIP_NO_ANSWER}", cell)
+        return bool(is_failure_code and _CAUSE_NAME.search(column_name))
+    return _FAILED_ATTEMPT.fullmatch(_cause_words(cell)) is not None
+
+
+def has_causes(column: Column) -> bool:
+    """Return whether a column's name or its first cells show that it says how calls ended."""
+    if _CAUSE_NAME.search(column.name):
+        return True
+    words = (_cause_words(cell) for cell in column.values if not cell.isdecimal())
+    return any(_FAILED_ATTEMPT.fullmatch(text) or _NORMAL_END.fullmatch(text) for text in words)
+
+
+def confirms_answers(column: Column) -> bool:
+    """Return whether a status column says outright that calls were answered."""
+    return any(re.fullmatch(rf"{_ANSWERED_WORDS}|200(?: \D*)?", cell, re.IGNORECASE) for cell in column.values)
+
+
+def _cause_words(cell: str) -> str:
+    return _CAUSE_AFFIXES.sub("", split_column_name(cell)).strip()
 
 
 def has_answer_status(column: Column, *, is_named: bool, is_given: bool = False) -> bool:

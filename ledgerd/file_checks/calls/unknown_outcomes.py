@@ -1,4 +1,4 @@
-"""Finds the billed rows of a call file whose status or record type sets them apart from the answered calls.
+"""Finds the billed rows of a call file whose status, cause or record type sets them apart from the answered calls.
 
 They are not left out, because a cause such as ``USER_BUSY`` can also end a call that an announcement has answered.
 Imports and file checks both ask about them.
@@ -16,7 +16,13 @@ from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.tables.column_names import normalize_column_name
 from ledgerd.base.tables.guesses import Alternative, Guess
 from ledgerd.base.tables.sql import quote_sql
-from ledgerd.file_checks.calls.call_labels import is_failure, is_success
+from ledgerd.file_checks.calls.call_labels import (
+    confirms_answers,
+    has_causes,
+    is_failure,
+    is_success,
+    names_failed_attempt,
+)
 from ledgerd.file_checks.calls.direction_columns import is_class
 
 if TYPE_CHECKING:
@@ -25,8 +31,11 @@ if TYPE_CHECKING:
     from ledgerd.file_checks.calls.call_file import CallFile
     from ledgerd.file_checks.calls.column_contents import Column
 
+ANSWER_STATUS: Final = "answer status"
 VALUES_MAX: Final = 16
 """A column with more values describes calls rather than classifying them."""
+CAUSES_MAX: Final = 1_000
+"""Number of values among which known causes are sought."""
 _NAME: Final = re.compile(r"(?:call)?(?:status|state|result|outcome|disposition)|(?:record|rec|event|cdr)type")
 _ENDING: Final = re.compile(r"[0-9]{2}|normal|bye|clear|hang|hung|complet|ended|release|disconnect", re.IGNORECASE)
 """A code or a word for how an answered call ended."""
@@ -45,11 +54,17 @@ def outcome_columns(file: CallFile) -> dict[str, Column]:
     """Return the columns that may give a call's outcome, by the name that they get in the table of texts."""
     if file.switch is not None or file.is_from_platform:
         return {}
+    status = file.columns.get("status")
+    needs_causes = status is None or not confirms_answers(status)
     return {
         f"outcome_{place}": column
         for place, column in enumerate(file.sample.columns)
-        if _NAME.fullmatch(normalize_column_name(column.name))
+        if _is_named(column) or (needs_causes and has_causes(column))
     }
+
+
+def _is_named(column: Column) -> bool:
+    return _NAME.fullmatch(normalize_column_name(column.name)) is not None
 
 
 def find_unknown_outcomes(db: DuckDBPyConnection, file: CallFile) -> Iterator[UnknownOutcomes]:
@@ -59,11 +74,17 @@ def find_unknown_outcomes(db: DuckDBPyConnection, file: CallFile) -> Iterator[Un
         if column is file.columns.get("direction"):
             continue
         query = f"""SELECT {name}, count(*) FROM {side} JOIN {side}_text texts ON texts.rowid = row
-            WHERE talk_ms > 0 GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT {VALUES_MAX + 1}"""
+            WHERE talk_ms > 0 GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT {CAUSES_MAX}"""
         calls: dict[str, int] = dict(db.execute(query).fetchall())
-        unknown = {value: count for value, count in calls.items() if not _is_understood(value)}
+        # Any unknown word counts in a column that is named like a status, but only a known cause in any other.
+        is_classifying = _is_named(column) and len(calls) <= VALUES_MAX
+        unknown = {
+            value: count
+            for value, count in calls.items()
+            if (is_classifying and not _is_understood(value)) or names_failed_attempt(value, column.name)
+        }
         # The only value of all answered calls means that they were answered.
-        if unknown and 1 < len(calls) <= VALUES_MAX:
+        if unknown and len(calls) > 1:
             yield UnknownOutcomes(column, name, unknown)
 
 
@@ -89,4 +110,4 @@ def unknown_outcome_guesses(db: DuckDBPyConnection, file: CallFile) -> Iterator[
             other = Alternative("they are excluded", {"where": tuple(f"{column.name}!={value}" for value in calls)})
         listed = ", ".join(f"{value}: {format_count(count, 'call')}" for value, count in calls.items())
         reading = f"calls in {file.file} with the following {column.name} values are rated as answered ({listed})"
-        yield Guess("answer status", reading, (other,), confirm={"where": (confirmation,)})
+        yield Guess(ANSWER_STATUS, reading, (other,), confirm={"where": (confirmation,)})
