@@ -7,7 +7,7 @@ on which the invoice was issued and is due are not part of it.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
 from functools import lru_cache
@@ -20,6 +20,8 @@ from ledgerd.rating.periods import parse_period
 
 DAY: Final = timedelta(days=1)
 PERIOD_MAX: Final = timedelta(days=370)
+NEW_YEAR_RANGE_MAX: Final = timedelta(days=93)
+"""A longer range that seems to cross New Year is misread, like "05.01. - 04.02.2027" as May to April."""
 
 _MONTH_NAMES: Final = (
     "january jan januar jänner janvier janv enero ene gennaio janeiro januari styczeń stycznia leden январь января",
@@ -49,12 +51,18 @@ _DATE: Final = re.compile(
     rf"|[01]?[0-9][/.]{_YEAR}|{_YEAR}[-/][01][0-9](?![-/][0-9])))"
     r"(?:[ t,]{1,2}(?P<time>[0-9]{1,2}:[0-9]{2}(?::[0-9]{2})?)(?:\.[0-9]+)?(?P<half> ?[ap]m)?)?(?![0-9]|[.,][0-9])"
 )
+_DAY_AND_MONTH: Final = rf"{_DAY}[ -]?(?:of |de )?{_MONTH}"
+_SAME_YEAR: Final = " TO "
+"""Joins a range whose start was given the year of its end. The rest of the text is in lower case."""
 _SHORT_RANGES: Final = (
     (rf"({_DAY}){_JOIN}({_DAY}) ?((?:de )?{_MONTH},? (?:de )?{_YEAR})", r"\1 \3 - \2 \3"),
-    (rf"({_DAY} ?{_MONTH}){_JOIN}({_DAY} ?{_MONTH}),? ({_YEAR})", r"\1 \3 - \2 \3"),
-    (rf"({_MONTH} {_DAY}){_JOIN}({_MONTH} {_DAY}),? ({_YEAR})", r"\1 \3 - \2 \3"),
+    (rf"({_DAY_AND_MONTH}){_JOIN}({_DAY_AND_MONTH}),?[ -](?:de )?({_YEAR})", rf"\1 \3{_SAME_YEAR}\2 \3"),
+    (rf"({_MONTH} {_DAY}){_JOIN}({_MONTH} {_DAY}),? ({_YEAR})", rf"\1 \3{_SAME_YEAR}\2 \3"),
     (rf"({_MONTH}) ({_DAY}){_JOIN}({_DAY}),? ({_YEAR})", r"\1 \2 \4 - \1 \3 \4"),
-    (rf"([0-9]{{1,2}}([./])[0-9]{{1,2}})\.?{_JOIN}([0-9]{{1,2}}\2[0-9]{{1,2}})\2({_YEAR})", r"\1\2\4 - \3\2\4"),
+    (
+        rf"([0-9]{{1,2}}([./])[0-9]{{1,2}})\.?{_JOIN}([0-9]{{1,2}}\2[0-9]{{1,2}})\2({_YEAR})",
+        rf"\1\2\4{_SAME_YEAR}\3\2\4",
+    ),
     (rf"([0-9]{{1,2}})\.{_JOIN}([0-9]{{1,2}})(\.[0-9]{{1,2}}\.{_YEAR})", r"\1\3 - \2\3"),
 )
 """Ranges that name the month or the year only once, and how to complete them."""
@@ -157,16 +165,33 @@ def find_dates(text: str) -> tuple[WrittenDate, ...]:
     text = re.sub(r"([-/.]20[0-9]{2}|20[0-9]{2}-[0-9]{2}-[0-9]{2})[-\u2013](?=[0-9]+[-/.])", r"\1 - ", text)
     for pattern, whole in _SHORT_RANGES:
         text = re.sub(rf"(?<![\w./:-]){pattern}", whole, text)
-    dates = []
+    dates = list[WrittenDate]()
     end = 0
     for match in _DATE.finditer(text):
         if readings := _read_date(match):
             clock = [*map(int, (match["time"] or "0:0").split(":")), 0]
             hours = clock[0] % 12 + 12 * ("p" in match["half"]) if match["half"] else clock[0]
             offset = timedelta(hours=hours, minutes=clock[1], seconds=clock[2]) if match["time"] else None
-            dates.append(WrittenDate(readings, offset, text[end : match.start()], bool(match["month"])))
+            label = text[end : match.start()]
+            if label == _SAME_YEAR:
+                dates[-1] = _start_before(dates[-1], readings)
+            dates.append(WrittenDate(readings, offset, label.replace(_SAME_YEAR, " - "), bool(match["month"])))
             end = match.end()
     return tuple(dates)
+
+
+def _start_before(start: WrittenDate, ends: Mapping[str, Period]) -> WrittenDate:
+    """Return the start of a range in the year before its end if it crosses New Year, as "28 Dec - 3 Jan 2027" does."""
+    readings = dict(start.readings)
+    for order in readings.keys() & ends.keys():
+        first_day, _ = readings[order].days
+        last_day, _ = ends[order].days
+        # The year before has no 29 February.
+        with suppress(ValueError):
+            earlier = first_day.replace(year=first_day.year - 1)
+            if last_day - earlier <= NEW_YEAR_RANGE_MAX:
+                readings[order] = Period.of_days(earlier, earlier)
+    return start._replace(readings=readings)
 
 
 def _read_date(match: re.Match[str]) -> dict[str, Period]:

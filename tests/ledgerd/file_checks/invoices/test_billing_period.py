@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from ledgerd.file_checks.invoices.billing_period import Period, find_zone
+from ledgerd.file_checks.invoices.billing_period import Period, find_periods, find_zone
 from ledgerd.file_checks.invoices.invoice_table import InvoiceLine
 from ledgerd.file_checks.invoices.period_choice import HourSums, choose_period
 from ledgerd.file_checks.verdict.choices import Choices
@@ -68,3 +68,26 @@ def test_issue_and_due_dates_are_not_taken_for_the_billing_period(text):
 )
 def test_time_zone_is_detected_from_the_invoice_text(text, hours):
     assert datetime(2026, 11, 20, tzinfo=find_zone(["EST Telecom Ltd", text])).utcoffset() == timedelta(hours=hours)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "28 Dec - 3 Jan 2027",
+        "28th December to 3rd January, 2027",
+        "Dec 28 - Jan 3, 2027",
+        "28.12. - 03.01.2027",
+        "28/12-03/01/2027",
+        "12/28 - 01/03/2027",
+        "28-Dec - 03-Jan-2027",
+        "28. Dezember bis 3. Januar 2027",
+        "del 28 de diciembre al 3 de enero de 2027",
+    ],
+)
+def test_a_range_with_one_year_may_cross_new_year(text):
+    assert {str(stated.period) for stated in find_periods([f"Period: {text}"])} == {"2026-12-28 to 2027-01-03"}
+
+
+def test_a_range_within_a_year_gains_no_reading_across_new_year():
+    """With the month first, these would be May 2026 to April 2027."""
+    assert {str(stated.period) for stated in find_periods(["05.01. - 04.02.2027"])} == {"2027-01-05 to 2027-02-04"}
