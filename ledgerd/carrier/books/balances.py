@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from ledgerd.carrier.books.books import CarrierBooks
@@ -62,9 +62,27 @@ def usable_part(paid: int, owed: int) -> int:
 
 
 def compute_balances(books: CarrierBooks, today: int, open_periods: Mapping[str, Sequence[Days]] = {}) -> Balances:
-    """Return the state of all accounts. Money on account settles the periods that are due first.
+    """Return the state of all accounts.
 
     open_periods: those with calls, for each partner whose statements list fees and notes. These are not due before.
+    """
+    return settle_debts(books, today, find_awaiting(books, open_periods))
+
+
+def find_awaiting(books: CarrierBooks, open_periods: Mapping[str, Sequence[Days]]) -> set[str]:
+    """Return the IDs of the fees and notes that await a statement. open_periods: as for ``compute_balances``."""
+    return {
+        entry.id
+        for entry in books.entries_in_force
+        if entry.partner in open_periods and _awaits_statement(books, entry, open_periods[entry.partner])
+    }
+
+
+def settle_debts(books: CarrierBooks, today: int, awaiting: Collection[str], newest: Days | None = None) -> Balances:
+    """Return the state of all accounts. Money on account settles the periods that are due first.
+
+    awaiting: the IDs of the fees and notes that await a statement. They take credit last.
+    newest: a period that takes credit after the others, even if it is due before them.
     """
     billed, paid, held, credited, unstated = (Counter[PeriodKey]() for _ in range(5))
     unused = Counter[AccountKey]()
@@ -81,7 +99,7 @@ def compute_balances(books: CarrierBooks, today: int, open_periods: Mapping[str,
             else:
                 key = account, books.due_period(entry, share.days)
                 billed[key] += share.amount
-                if entry.partner in open_periods and _awaits_statement(books, entry, open_periods[entry.partner]):
+                if entry.id in awaiting:
                     unstated[key] += share.amount
                 elif entry.kind == "credit_note" and entry.creditor == "us":
                     credited[key] -= share.amount
@@ -100,11 +118,18 @@ def compute_balances(books: CarrierBooks, today: int, open_periods: Mapping[str,
         unpaid[account, days] -= used
         unused[account] += amount - used
 
-    debts = []
-    for due_day, account, days in sorted((books.due_day(key.partner, days), key, days) for key, days in billed):
-        used = usable_part(unused[account], unpaid[account, days])
+    due_days = {(account, days): books.due_day(account.partner, days) for account, days in billed}
+    order = sorted(billed, key=lambda key: (key[1] == newest, due_days[key], key))
+    stated_claims = [(key, unpaid[key] - unstated[key]) for key in order]
+    whole_claims = [(key, unpaid[key]) for key in order]
+    for (account, days), claim in (*stated_claims, *whole_claims):
+        used = usable_part(unused[account], usable_part(claim, unpaid[account, days]))
         unused[account] -= used
-        outstanding = unpaid[account, days] - used
+        unpaid[account, days] -= used
+
+    debts = []
+    for (account, days), due_day in due_days.items():
+        outstanding = unpaid[account, days]
         debt = Debt(
             due_day=due_day,
             partner=account.partner,

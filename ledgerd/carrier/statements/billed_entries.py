@@ -9,6 +9,7 @@ Source: docs/settle/own-statements.md, "The PDF".
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
@@ -31,6 +32,7 @@ class ClosedAt(NamedTuple):
     position: int | None
     """As ``Closing.books_position``."""
     entry_ids: frozenset[str]
+    takes_credit_in_turn: bool = False
 
     def knows(self, index: int, record: Record) -> bool:
         """Return whether a record of the log was entered before. Earlier releases noted only the closing's time."""
@@ -57,6 +59,7 @@ def list_closings(journal: OwnJournal) -> list[ClosedAt]:
             time_ms=step.time_ms,
             position=closing.books_position,
             entry_ids=frozenset(entry.id for entry in closing.fees_and_notes),
+            takes_credit_in_turn=closing.takes_credit_in_turn,
         )
         for step in journal.entries()
         if (closing := step.closing) is not None
@@ -87,6 +90,12 @@ def _iter_billed(books: CarrierBooks, partner: str, days: Days, earlier: Sequenc
         is_late = day <= closed_until and not any(each.covers(day) and each.knows(index, entry) for each in earlier)
         if day >= days[0] or (is_late and entry.is_our_charge):
             yield movement
+
+
+def find_awaiting_entries(books: CarrierBooks, partner: str, closings: Sequence[ClosedAt]) -> set[str]:
+    """Return the IDs of the fees and notes that are left for the statements after some closings."""
+    later_days = max(closing.days[1] for closing in closings) + 1, sys.maxsize
+    return {entry.id for entry in list_fees_and_notes(books, find_billed_entries(books, partner, later_days, closings))}
 
 
 def find_periods_of(days: Iterable[int], cycle: Cycle, listed: Sequence[Days], closed: Sequence[Days]) -> list[Days]:

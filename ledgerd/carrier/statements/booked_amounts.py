@@ -27,7 +27,7 @@ from ledgerd.carrier.billing.postings.books import Books
 from ledgerd.carrier.billing.postings.earlier_costs import find_earlier_costs
 from ledgerd.carrier.billing.postings.lines import make_lines
 from ledgerd.carrier.billing.postings.views import Line, Payment, StatementReview
-from ledgerd.carrier.books.balances import compute_balances, usable_part
+from ledgerd.carrier.books.balances import settle_debts, usable_part
 from ledgerd.carrier.books.books import CarrierBooks
 from ledgerd.carrier.books.books_file import BooksFile
 from ledgerd.carrier.books.facts import BilledPeriod
@@ -37,6 +37,7 @@ from ledgerd.carrier.books.records import Entry, PaymentTerm, Record
 from ledgerd.carrier.statements.account_state import NO_CURRENCY
 from ledgerd.carrier.statements.billed_entries import (
     ClosedAt,
+    find_awaiting_entries,
     find_billed_entries,
     list_closings,
     list_fees_and_notes,
@@ -130,7 +131,10 @@ def _book(review: StatementReview, present: CarrierBooks, closings: Sequence[Clo
     payments = {payment.currency: payment for payment in review.payments}
     for entry in entries:
         payments[entry.currency] = _payment_of(lines, entry.currency, review)
-    unpaid = _find_unpaid(books, partner, days, entries)
+    entry_ids = frozenset(entry.id for entry in list_fees_and_notes(books, entries))
+    draft = ClosedAt(review.digest, days, now_ms(), len(books.log), entry_ids, review.form.has_fees_and_notes)
+    closing = closings[index]._replace(days=days, entry_ids=entry_ids) if is_closed else draft
+    unpaid = _find_unpaid(books, partner, closing, closings[:index])
 
     movements = _with_title(_movements_until(books, partner, last_day), title)
     previous = _find_previous(present, closings, index, review)
@@ -183,17 +187,23 @@ def find_stated_entries(
     return find_billed_entries(books, partner, days, [] if is_of_earlier_release else closings[:index])
 
 
-def _find_unpaid(books: CarrierBooks, partner: str, days: Days, entries: Sequence[Movement]) -> Counter[str]:
+def _find_unpaid(books: CarrierBooks, partner: str, closing: ClosedAt, earlier: Sequence[ClosedAt]) -> Counter[str]:
     """Return by currency what the books leave to pay for a period, once its entries are due with it."""
-    entry_ids = tuple(entry.id for entry in list_fees_and_notes(books, entries))
+    days = closing.days
     periods = tuple(
-        replace(period, entry_ids=entry_ids) if period.days == days else period
+        replace(period, entry_ids=tuple(closing.entry_ids)) if period.days == days else period
         for period in books.periods
         if period.partner == partner
     )
     _, last_day = days
-    debts = compute_balances(replace(books, periods=periods), last_day).debts
-    return Counter({debt.currency: debt.outstanding for debt in debts if (debt.partner, debt.days) == (partner, days)})
+    books = replace(books, periods=periods)
+    if closing.takes_credit_in_turn:
+        # Earlier statements have deducted their credit already, even if they are due later than this one.
+        balances = settle_debts(books, last_day, find_awaiting_entries(books, partner, [*earlier, closing]), days)
+    else:
+        balances = settle_debts(books, last_day, awaiting=())
+    debts = (debt for debt in balances.debts if (debt.partner, debt.days) == (partner, days))
+    return Counter({debt.currency: debt.outstanding for debt in debts if not debt.awaits_statement})
 
 
 def _amount_due(payment: Payment, partner: str, unpaid: int) -> str:

@@ -161,6 +161,7 @@ class OwnAccountState(AccountState):
             overrides=list(map(normalize_comment, overrides)),
             books_position=position,
             fees_and_notes=list_fees_and_notes(books, entries),
+            takes_credit_in_turn=True,
             addresses=read_addresses(home_of_account(self._journal.path.parent), self.members),
             quality=describe_period_quality(self.tables, self.partner, days),
         )

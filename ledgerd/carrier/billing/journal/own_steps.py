@@ -104,6 +104,8 @@ class Closing(msgspec.Struct, frozen=True):
     """By short name, each company's name, address and bank details, if they had been entered."""
     quality: list[str] | None = None
     """The PDF's sentences on quality and emissions. None in the closings of earlier releases."""
+    takes_credit_in_turn: bool = False
+    """Whether it takes credit after earlier statements, and before entries that await one. Up to 1.7: by due date."""
 
 
 def in_name_order(own: str, partner: str, currencies: list[str]) -> list[str]:
