@@ -49,6 +49,7 @@ from ledgerd.file_checks.invoices.billing_period import Period, find_periods
 from ledgerd.file_checks.invoices.document import read_document
 from ledgerd.file_checks.invoices.electronic.documents import ElectronicInvoiceFile, read_electronic_documents
 from ledgerd.file_checks.invoices.invoice_file import InvoiceFile
+from ledgerd.file_checks.invoices.invoice_number import find_invoice_number
 from ledgerd.file_checks.invoices.totals import reconcile
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.intake.agent.spool import frames
@@ -321,7 +322,9 @@ def check_electronic_invoice(data: bytes) -> None:
 def check_invoice_lines(data: bytes) -> None:
     """Read the lines and the period of a supplier's invoice, and account for each line."""
     with folder_with("invoice.csv", data) as folder:
-        invoice = InvoiceFile(read_document(folder / "invoice.csv"), Choices(), Period.from_option("2026-11"))
+        document = read_document(folder / "invoice.csv")
+    assert len(find_invoice_number(document)) <= 45
+    invoice = InvoiceFile(document, Choices(), Period.from_option("2026-11"))
     lines = invoice.read_lines()
     assert sum(part.lines for part in reconcile(lines).parts) == len(lines)
     assert all(stated.period.start < stated.period.end for stated in find_periods(invoice.text_lines()))

@@ -10,18 +10,19 @@ from collections.abc import Callable, Mapping, Sequence
 from threading import Lock
 from typing import ClassVar, NamedTuple
 
-from ledger.errors import LedgerError
+from ledger.errors import LedgerError, StoreError
 from ledger.util.time_units import DAY_MS, MINUTE_MS, QUARTER_HOUR_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.accounts.account_money import account_facts, day_charges
 from ledgerd.carrier.accounts.period_sums import PeriodSums
+from ledgerd.carrier.accounts.unbilled_calls import list_unbilled_charges
 from ledgerd.carrier.billing.legs.call_database import CallDatabase, DatabaseReader
 from ledgerd.carrier.billing.postings.views import Account
 from ledgerd.carrier.billing.sums.call_sums import CallSums, DaySums
-from ledgerd.carrier.books.facts import AccountFacts
+from ledgerd.carrier.books.facts import AccountFacts, UnbilledCharge
 from ledgerd.carrier.books.positions import CHART_DAYS
 from ledgerd.carrier.statements.account_log import AccountLog
-from ledgerd.carrier.statements.account_state import AccountState
+from ledgerd.carrier.statements.account_state import NOT_SYNCED, AccountState
 from ledgerd.carrier.statements.account_views import VIEW_WAIT_S, describe_account
 
 
@@ -59,6 +60,16 @@ class AccountReader:
         except (LedgerError, duckdb.Error) as error:
             reason = error.what if isinstance(error, LedgerError) else "the settlement database cannot be read"
             return [AccountFacts(partner, is_synced=False, problem=reason) for partner in partners]
+
+    def read_unbilled(self, partners: Sequence[str], final_height: int) -> list[UnbilledCharge]:
+        """Return the charges that are on no statement yet. Raises LedgerError while calls are being read or priced."""
+        with self._lock:
+            day_versions = self._tables.read_versions()
+            with self._tables.snapshot() as tables:
+                accounts = self._open(tables, partners, final_height, day_versions)
+                if not all(account.is_synced for account in accounts):
+                    raise StoreError(NOT_SYNCED)
+                return [charge for account in accounts for charge in list_unbilled_charges(account)]
 
     def read_accounts(self, partners: Sequence[str]) -> list[Account | LedgerError]:
         """Return what ``account_views.read_account`` returns or raises for each partner. Raises LedgerError."""

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from ledger.codec import decode
-from ledger.errors import ConfigError, LedgerError, StoreDamaged, StoreLocked
+from ledger.errors import ConfigError, LedgerError, StoreDamaged, StoreError, StoreLocked
 from ledger.genesis import Genesis
 from ledger.partner_references import AgreementStarts, ReferenceSecret
 from ledger.texts import Setting
@@ -46,7 +46,7 @@ from ledgerd.carrier.billing.legs.rereading import (
 from ledgerd.carrier.billing.sums.account_calls import read_events
 from ledgerd.carrier.billing.terms.agreed_terms import AgreedTerms
 from ledgerd.carrier.billing.terms.partner_terms import PartnerTerms
-from ledgerd.carrier.books.facts import AccountFacts, OpenOffer
+from ledgerd.carrier.books.facts import AccountFacts, OpenOffer, UnbilledCharge
 from ledgerd.carrier.statements.account_log import AccountLog
 from ledgerd.carrier.statements.day_closing import DayCloser
 from ledgerd.carrier.statements.files.timestamping import Timestamper
@@ -205,6 +205,16 @@ class AccountFollower(ABC):
         with suppress(duckdb.Error):
             self.wait_until_synced(height, timeout_s)
         return self.accounts.read_money(sorted(self.billing_zones()), height)
+
+    def read_unbilled(self, height: int, timeout_s: float) -> list[UnbilledCharge]:
+        """Return the charges that are on no statement, after waiting as ``read_money`` does. Raises LedgerError."""
+        import duckdb
+
+        try:
+            self.wait_until_synced(height, timeout_s)
+            return self.accounts.read_unbilled(sorted(self.billing_zones()), height)
+        except duckdb.Error as error:
+            raise StoreError("the settlement database cannot be read") from error
 
     def is_idle(self) -> bool:
         """Return whether ``catch_up`` has nothing to do unless there is a new block."""

@@ -35,6 +35,7 @@ from ledgerd.carrier.app.access.moving_accounts import find_with_earlier_calls, 
 from ledgerd.carrier.app.access.routes import ACCESS_ROUTES
 from ledgerd.carrier.app.access.sign_in import SIGN_IN, SignIn, is_open
 from ledgerd.carrier.app.status import collect_metrics, service_status
+from ledgerd.carrier.books.service.ageing_routes import AGEING_ROUTES
 from ledgerd.carrier.books.service.confirmation import CONFIRMATION_ROUTE
 from ledgerd.carrier.books.service.entry_routes import BOOKS_ROUTES
 from ledgerd.carrier.books.service.journal_routes import JOURNAL_ROUTES
@@ -328,6 +329,7 @@ ROUTES: Final[tuple[Route, ...]] = (
     *MONEY_ROUTES,
     *BOOKS_ROUTES,
     *JOURNAL_ROUTES,
+    *AGEING_ROUTES,
     CLOSING_ROUTE,
     *CLOSING_JOB_ROUTES,
     CONFIRMATION_ROUTE,

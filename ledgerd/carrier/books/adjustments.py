@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from operator import attrgetter
 from typing import Final, NamedTuple
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
-from ledgerd.carrier.books.balances import AccountKey, compute_balances
+from ledgerd.carrier.books.balances import AccountKey, Balances, compute_balances
 from ledgerd.carrier.books.books import CarrierBooks
 from ledgerd.carrier.books.records import FEES_AND_NOTES, Entry, Party, Reversal, Share
 from ledgerd.carrier.books.requests import (
@@ -48,15 +48,29 @@ class _Effect(NamedTuple):
     on_held: int = 0
 
 
+class BookedCost(NamedTuple):
+    """Our own figure, which a supplier's invoice replaces."""
+
+    calls: int
+    fees: int
+
+
 def charge_by(creditor: Party | None, amount: int) -> int:
     """Return how much more the partner owes after a charge."""
     return amount if creditor == "us" else -amount
 
 
-def make_adjustment(books: CarrierBooks, request: EntryRequest, author: Author, currencies: Collection[str]) -> Entry:
+def make_adjustment(
+    books: CarrierBooks,
+    request: EntryRequest,
+    author: Author,
+    currencies: Collection[str],
+    open_periods: Mapping[str, Sequence[Days]] = {},
+) -> Entry:
     """Return the entry for a request: a new one, or the one that it repeats. Raises ConfigError.
 
     currencies: those of the account.
+    open_periods: as for ``compute_balances``, so that a write-off clears what its period shows.
     """
     reference = require_text(request.reference, "reference")
     day = check_date(request.date, author)
@@ -65,7 +79,7 @@ def make_adjustment(books: CarrierBooks, request: EntryRequest, author: Author, 
     days = _period_of(request, day)
     if request.hold_back and request.kind != "invoice":
         raise ConfigError("only a part of an invoice can be held back", where=_HOLD_BACK)
-    adjuster = _Adjuster(books, request, account, author.today)
+    adjuster = _Adjuster(books, request, account, compute_balances(books, author.today, open_periods))
 
     def has_same_details(entry: Entry) -> bool:
         details = entry.kind, entry.currency, entry.creditor, entry.shares[0].days
@@ -154,12 +168,12 @@ def _period_of(request: EntryRequest, day: int) -> Days | None:
 class _Adjuster:
     """Computes what one request does to an account."""
 
-    def __init__(self, books: CarrierBooks, request: EntryRequest, account: AccountKey, today: int) -> None:
+    def __init__(self, books: CarrierBooks, request: EntryRequest, account: AccountKey, balances: Balances) -> None:
+        self._books = books
         self._request = request
         self._account = account
-        self._balances = compute_balances(books, today)
+        self._balances = balances
         self._entries = [entry for entry in books.entries_in_force if (entry.partner, entry.currency) == account]
-        self._periods = [period for period in books.periods_in_force if (period.partner, period.currency) == account]
 
     def effect(self, days: Days | None) -> _Effect:
         """Return the amounts of the entry. Raises ConfigError."""
@@ -239,27 +253,30 @@ class _Adjuster:
                 problem = f"an invoice for {format_period(entry.periods[0])} has already been accepted"
                 raise ConfigError(problem, where=PERIOD, hint="Reverse that entry first")
         invoiced = self._stated_amount()
-        own_figure = self._booked_cost(days)
+        own_figure = sum(booked_cost(self._books, self._account, days))
         held = self.amount_to_hold(invoiced, own_figure)
         accepted = invoiced - held
         return _Effect(invoiced, on_balance=own_figure - accepted, on_held=held)
 
-    def _booked_cost(self, days: Days) -> int:
-        """Return the calls and fees that we have booked in the supplier's favour for some closed days."""
-        periods = [period for period in self._periods if is_within(period.days, days)]
-        closed_days = sum(period.days[1] - period.days[0] + 1 for period in periods)
-        if closed_days < days[1] - days[0] + 1:
-            problem = f"{format_period(days)} does not consist of agreed or closed periods"
-            raise ConfigError(problem, where=PERIOD, hint="Close the period first")
-        fees = (entry for entry in self._entries if (entry.kind, entry.creditor) == ("fee", "partner"))
-        for_fees = sum(fee.face_amount for fee in fees if days[0] <= fee.periods[0][1] <= days[1])
-        offsets = (entry for entry in self._entries if entry.kind == "invoice_offset")
-        invoiced_earlier = sum(offset.amount for offset in offsets if is_within(offset.periods[0], days))
-        return sum(period.cost for period in periods) + for_fees - invoiced_earlier
-
     def _release(self, days: Days) -> _Effect:
         amount = self._amount_up_to(self._balances.held.get((self._account, days), 0), "held back for this period")
         return _Effect(amount, on_balance=-amount, on_held=-amount)
+
+
+def booked_cost(books: CarrierBooks, account: AccountKey, days: Days) -> BookedCost:
+    """Return what we have booked in a supplier's favour for some days. Raises ConfigError unless they are closed."""
+    own_periods = (period for period in books.periods_in_force if (period.partner, period.currency) == account)
+    periods = [period for period in own_periods if is_within(period.days, days)]
+    closed_days = sum(period.days[1] - period.days[0] + 1 for period in periods)
+    if closed_days < days[1] - days[0] + 1:
+        problem = f"{format_period(days)} does not consist of agreed or closed periods"
+        raise ConfigError(problem, where=PERIOD, hint="Close the period first")
+    entries = [entry for entry in books.entries_in_force if (entry.partner, entry.currency) == account]
+    fees = (entry for entry in entries if (entry.kind, entry.creditor) == ("fee", "partner"))
+    for_fees = sum(fee.face_amount for fee in fees if days[0] <= fee.periods[0][1] <= days[1])
+    offsets = (entry for entry in entries if entry.kind == "invoice_offset")
+    invoiced_earlier = sum(offset.amount for offset in offsets if is_within(offset.periods[0], days))
+    return BookedCost(calls=sum(period.cost for period in periods) - invoiced_earlier, fees=for_fees)
 
 
 def accepted_invoices(entries: Iterable[Entry], account: AccountKey) -> list[Entry]:

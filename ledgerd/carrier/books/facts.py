@@ -101,6 +101,19 @@ class DayCharges(msgspec.Struct, frozen=True):
     cost: int
 
 
+class UnbilledCharge(msgspec.Struct, frozen=True):
+    """What a later statement will bill for a day."""
+
+    partner: str
+    currency: str
+    day: int
+    amount: int
+    """What the party that charges is owed."""
+    is_revenue: bool
+    is_late: bool
+    """Whether the day's period is closed."""
+
+
 class AccountFacts(msgspec.Struct, frozen=True):
     """The account with one partner on one chain."""
 

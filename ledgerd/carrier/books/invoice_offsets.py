@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import secrets
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -37,16 +37,22 @@ class InvoicedCost(NamedTuple):
     amount: int
 
 
-def with_expected_offsets(books: CarrierBooks, account: AccountFacts) -> AccountFacts:
-    """Return an account whose open amounts lack what its next statement will take off again."""
-    unbilled = tuple(
+def with_next_statements(books: CarrierBooks, accounts: Iterable[AccountFacts]) -> CarrierBooks:
+    """Add the period ``UNBILLED`` for each account whose next statement will have costs of earlier periods."""
+    unbilled = (
         BilledPeriod(account.partner, UNBILLED, "", currency, 0, 0, booked_day=UNBILLED[0], earlier_costs=costs)
+        for account in accounts
         for currency, costs in account.earlier_costs.items()
         if costs
     )
-    if not unbilled:
+    return replace(books, periods=(*books.periods, *unbilled))
+
+
+def with_expected_offsets(books: CarrierBooks, account: AccountFacts) -> AccountFacts:
+    """Return an account whose open amounts lack what its next statement will take off again."""
+    if not any(account.earlier_costs.values()):
         return account
-    offsets = due_offsets(replace(books, periods=(*books.periods, *unbilled)), 0)
+    offsets = due_offsets(with_next_statements(books, [account]), 0)
     expected = [OpenAmount("adjustments", each.currency, each.amount) for each in offsets if UNBILLED in each.periods]
     adjustments = Counter[str]()
     for item in (*expected, *(item for item in account.open if item.state == "adjustments")):

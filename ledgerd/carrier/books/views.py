@@ -231,7 +231,16 @@ class DisputedInvoice(msgspec.Struct, frozen=True):
     total: str
     """Without tax."""
     difference: str
-    """The supplier's amount for the calls, less ours."""
+    """The supplier's amount for the calls, less ours; and any other charges that are disputed."""
+
+
+class OwnFigure(msgspec.Struct, frozen=True):
+    """What the books have in a supplier's favour for some closed days. An accepted invoice replaces it."""
+
+    currency: str
+    calls: str
+    fees: str
+    total: str
 
 
 class MonthlyFeeView(msgspec.Struct, frozen=True):
@@ -258,3 +267,50 @@ class StatementOfAccount(msgspec.Struct, frozen=True):
     monthly_fees: list[MonthlyFeeView]
     problems: list[MoneyProblem]
     disputed_invoices: list[DisputedInvoice] = []
+
+
+class AgedBalance(msgspec.Struct, frozen=True):
+    """A balance, and the parts that add up to it. Each amount is negative if you owe it."""
+
+    partner: str
+    """Empty for the total of all partners."""
+    currency: str
+    balance: str
+    """The closing balance of the statement of account up to the day."""
+    not_due: str
+    overdue_1_30: str
+    """By the days since the due date."""
+    overdue_31_60: str
+    overdue_61_90: str
+    overdue_over_90: str
+    on_account: str
+    """Prepayments, overpayments and credits that no period had used up."""
+
+
+class AgedBalances(msgspec.Struct, frozen=True):
+    """All partners' balances at the end of a day."""
+
+    day: str
+    totals: list[AgedBalance]
+    partners: list[AgedBalance]
+    problems: list[MoneyProblem]
+
+
+class UnbilledAmount(msgspec.Struct, frozen=True):
+    """The revenue or cost with a partner that is on no statement yet. An amount is negative if it reduces them."""
+
+    partner: str
+    currency: str
+    type: Literal["revenue", "cost"]
+    open_periods: str
+    """The calls of periods that are not closed or agreed, by your records."""
+    closed_periods: str
+    """Late calls and other adjustments, unless an accepted invoice has included them."""
+    total: str
+
+
+class UnbilledAmounts(msgspec.Struct, frozen=True):
+    """The priced calls that the journal of some days lacks."""
+
+    amounts: list[UnbilledAmount]
+    problems: list[MoneyProblem]

@@ -13,6 +13,7 @@ import secrets
 import threading
 from collections.abc import Callable, Sequence
 from datetime import date
+from decimal import Decimal
 from itertools import product
 from operator import attrgetter
 from pathlib import Path
@@ -67,6 +68,15 @@ class CheckSummary(msgspec.Struct, frozen=True, kw_only=True):
     """The name of its days, e.g. ``2027-01``. Empty for a check by an earlier release."""
     net_total: str = ""
     """An invoice's calls and other charges, without tax and earlier balances. Empty if it is unknown."""
+    disputed_charges: str = ""
+    """By how much its other charges exceed the fees in the books, once a user has said that this was not agreed."""
+
+    @property
+    def claim(self) -> str:
+        """What is in doubt while it is disputed."""
+        if not self.disputed_charges:
+            return self.difference
+        return str(max(Decimal(self.difference), Decimal(0)) + Decimal(self.disputed_charges))
 
 
 def _replaces(new: CheckSummary, old: CheckSummary) -> bool:

@@ -17,6 +17,7 @@ import msgspec
 from ledger.cdr import read_records
 from ledger.errors import ConfigError, StoreError
 from ledger.state.validation import record_keys
+from ledger.util.time_units import DAY_MS
 from ledgerd.base.http.errors import NotFound, ServiceDown
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.count_format import format_count
@@ -28,6 +29,7 @@ from ledgerd.carrier.billing.legs.moved_calls import read_moved_keys
 from ledgerd.carrier.billing.legs.rereading import find_unapplied
 from ledgerd.carrier.billing.sums.account_calls import require_calls
 from ledgerd.carrier.billing.terms.partner_terms import PartnerTerms
+from ledgerd.carrier.books.books_file import BooksFile
 from ledgerd.carrier.installation.invoice_checks import FINDINGS, PACKAGE, CheckSummary, FileKind, StoredChecks
 from ledgerd.carrier.invoices import worker
 from ledgerd.carrier.invoices.account_files import (
@@ -46,15 +48,17 @@ from ledgerd.carrier.invoices.answers import (
     with_saved_choices,
 )
 from ledgerd.carrier.invoices.missing_calls import find_gaps, missing_call_questions
+from ledgerd.carrier.invoices.supplier_fees import SupplierFee
 from ledgerd.carrier.partners.own_rates import OwnRates
 from ledgerd.carrier.partners.partner_profiles import PartnerProfile
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.uploads.job_process import ShowProgress, run_in_process
+from ledgerd.carrier.statements.billed_entries import with_due_fees
 from ledgerd.carrier.statements.letterhead import read_addresses
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.web.controls import page_controls
-from ledgerd.file_checks.web.messages import Outcome, Question, WritePackage
+from ledgerd.file_checks.web.messages import Findings, Outcome, Question, ShortText, WritePackage
 from ledgerd.file_checks.web.open_checks import RUN_MINUTES_MAX, choose_file_name
 from ledgerd.file_checks.web.wording import page_error
 from ledgerd.intake.vault.vault import Vault
@@ -66,6 +70,8 @@ from ledgerd.rating.money import format_total
 from ledgerd.rating.periods import EPOCH, format_day, format_period
 
 SYNC_WAIT_S: Final = 20.0
+SCHEDULED_DAYS: Final = 370
+"""An invoice's period has calls, so it ends within this many days."""
 _RETRY: Final = "Retry in a few seconds"
 _NO_LETTER: Final = "There is no dispute letter until the open questions are resolved."
 _CALLS_CHANGED: Final = "Your calls in this period changed during the check. Check the file again."
@@ -83,6 +89,8 @@ class CheckSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     are saved there, apart from the period."""
     answers: tuple[str, ...] = ()
     """The `id` of each chosen answer that has one."""
+    invoice_number: ShortText = ""
+    """For the letter. By default, it is read from the invoice."""
 
 
 class CheckRequest(CheckSettings, frozen=True, kw_only=True):
@@ -160,10 +168,7 @@ async def check_file(
             totals = await asyncio.to_thread(CallTotals.read, follower.tables, request.partner)
             if totals.differs_from(prepared.totals, result.span_ms):
                 findings.questions.append(Question(_CALLS_CHANGED, []))
-        if findings.questions and findings.has_package:
-            findings.tone = "provisional"
-            findings.has_package = False
-            findings.package_note = _NO_LETTER
+        _withhold_letter(findings, result)
         if unknown := prepared.unknown_numbers:
             findings.notes.append(
                 f"The called number is erased or archived for {format_count(unknown, 'call')} in the account. "
@@ -178,6 +183,18 @@ async def check_file(
     store = StoredChecks(runner.chain.settlement)
     await asyncio.to_thread(store.add, check, parts, read_secret(runner.chain.member_secret))
     return CheckResult(check, _with_controls(result.outcome, choices))
+
+
+def _withhold_letter(findings: Findings, result: worker.JobResult) -> None:
+    """Make the findings provisional if a question is open. One about other charges holds up no claim for calls."""
+    is_provisional = bool(findings.questions)
+    if result.charges_question is not None:
+        findings.questions.append(result.charges_question)
+        is_provisional |= not result.has_claim
+    if is_provisional and findings.has_package:
+        findings.tone = "provisional"
+        findings.has_package = False
+        findings.package_note = _NO_LETTER
 
 
 async def _refuse(runner: ChainRunner, partner: str, outcome: Outcome, choices: Choices) -> CheckResult:
@@ -248,6 +265,17 @@ def _address_letter(runner: ChainRunner, partner: str) -> WritePackage:
     return WritePackage(sender=addresses.get(carrier.name, carrier.name), supplier=supplier or partner)
 
 
+def _read_fees(runner: ChainRunner, partner: str) -> list[SupplierFee] | None:
+    """Return a supplier's booked and scheduled fees. Damaged books do not prevent a check of the calls."""
+    try:
+        books = BooksFile(runner.chain.carrier.path).read()
+    except StoreError:
+        return None
+    entries = with_due_fees(books, now_ms() // DAY_MS + SCHEDULED_DAYS).entries_in_force
+    fees = (entry for entry in entries if (entry.partner, entry.kind, entry.creditor) == (partner, "fee", "partner"))
+    return [SupplierFee(fee.currency, fee.periods[0][1], fee.face_amount) for fee in fees]
+
+
 def _prepare(
     runner: ChainRunner,
     request: CheckSettings,
@@ -289,8 +317,14 @@ def _prepare(
 
     zone = follower.billing_zones()[partner]
     choices = msgspec.structs.replace(choices, timezone=choices.timezone or zone, memory_mib=0)
-    letter = _address_letter(runner, partner)
-    job = worker.Job(path.name, kind=request.kind, choices=choices, letter=letter, answers=request.answers)
+    job = worker.Job(
+        file=path.name,
+        kind=request.kind,
+        choices=choices,
+        letter=msgspec.structs.replace(_address_letter(runner, partner), reference=request.invoice_number),
+        answers=request.answers,
+        fees=_read_fees(runner, partner),
+    )
     folder = path.parent
     period = choices.checked().period
     if not period and request.kind != "invoice" and AccountCalls(follower.tables, partner, "").are_worth_narrowing:
@@ -331,7 +365,7 @@ def _summarise(request: CheckSettings, result: worker.JobResult, digest: str, ac
     assert findings is not None
     assert result.kind is not None
     assert result.days is not None
-    is_provisional = bool(findings.questions) or not findings.has_package
+    is_disputed = result.has_claim or result.disputed_charges
     first, last = ((day - EPOCH).days for day in result.days)
     net_total = format_total(result.amount_theirs + result.other_charges, iso_places(result.currency))
     return CheckSummary(
@@ -345,10 +379,11 @@ def _summarise(request: CheckSettings, result: worker.JobResult, digest: str, ac
         amount_theirs=format_total(result.amount_theirs),
         amount_ours=format_total(result.amount_ours),
         difference=format_total(result.amount_theirs - result.amount_ours),
-        state="provisional" if is_provisional else "disputed" if result.has_claim else "clear",
+        state="provisional" if not findings.has_package else "disputed" if is_disputed else "clear",
         has_package=findings.has_package,
         checked_by=actor,
         checked_ms=now_ms(),
         period=format_period((first, last)),
         net_total=net_total if result.kind == "invoice" else "",
+        disputed_charges=format_total(result.disputed_charges) if result.disputed_charges else "",
     )

@@ -16,6 +16,7 @@ from ledger.errors import LedgerError
 from ledger.util.time_units import HOUR_MS
 from ledgerd.base.tables.sql import open_duckdb
 from ledgerd.carrier.installation.invoice_checks import FileKind
+from ledgerd.carrier.invoices.supplier_fees import SupplierFee, ask_about_excess, with_fees
 from ledgerd.carrier.service.uploads.job_process import serve_job
 from ledgerd.file_checks.calls.call_file import CallFile
 from ledgerd.file_checks.calls.doubts import TRAFFIC
@@ -26,7 +27,7 @@ from ledgerd.file_checks.verdict.progress import report_progress
 from ledgerd.file_checks.web.checked_files import CheckedFiles, Line, check_files
 from ledgerd.file_checks.web.column_lists import column_lists, unread_column_lists
 from ledgerd.file_checks.web.findings import describe_findings
-from ledgerd.file_checks.web.messages import Answer, Outcome, WritePackage
+from ledgerd.file_checks.web.messages import Answer, Outcome, Question, WritePackage
 from ledgerd.file_checks.web.wording import page_error
 from ledgerd.rating.decks.rate_table import RateTable
 
@@ -34,6 +35,7 @@ CALLS_FILE: Final = "your calls"
 RATES_FILE: Final = "agreed rates"
 PACKAGE_FILE: Final = "dispute package"
 OWN_FILES: Final = (CALLS_FILE, RATES_FILE, f"{RATES_FILE}.terms", PACKAGE_FILE)
+_NO_NUMBER: Final = " No invoice number was found for the letter. Enter it under “Read the file differently”."
 _ROLES: Final = {"invoice": "invoice", "calls": "theirs"}
 
 
@@ -47,6 +49,8 @@ class Job(msgspec.Struct, frozen=True):
     answers: tuple[str, ...] = ()
     finds_days: bool = False
     """Only find the days for which our calls are needed."""
+    fees: list[SupplierFee] | None = None
+    """None if the books cannot be read."""
 
 
 class JobResult(msgspec.Struct, frozen=True):
@@ -59,7 +63,11 @@ class JobResult(msgspec.Struct, frozen=True):
     amount_theirs: int = 0
     amount_ours: int = 0
     other_charges: int = 0
+    disputed_charges: int = 0
+    charges_question: Question | None = None
+    """Unlike those in the findings, it does not put the figures for calls in doubt."""
     has_claim: bool = False
+    """Whether calls are disputed."""
     span_ms: tuple[int, int] = (0, 0)
     """When the first day begins and the last one ends."""
     is_rounded_up: bool = False
@@ -115,7 +123,7 @@ def run_job(job: Job) -> JobResult:
 
 def _describe(job: Job, kind: FileKind, checked: CheckedFiles) -> JobResult:
     report_progress("Preparing the results")
-    checked = _with_confirmations(checked, job.answers)
+    checked = with_fees(_with_confirmations(checked, job.answers), job.fees, job.answers)
     if checked.lacks_period:
         # Unlike an export, an account's calls were not selected for this invoice.
         return JobResult(
@@ -133,6 +141,9 @@ def _describe(job: Job, kind: FileKind, checked: CheckedFiles) -> JobResult:
             return JobResult(Outcome(refusal=page_error(error)))
     columns = {role: each for role, each in column_lists(checked.readings).items() if role == _ROLES[kind]}
     findings = describe_findings(checked)
+    findings.invoice_number = job.letter.reference.strip() or findings.invoice_number
+    if checked.has_invoice and not findings.invoice_number:
+        findings.package_note += _NO_NUMBER
     provisional = (assumption for assumption in checked.assumptions if assumption.is_provisional)
     for question, assumption in zip(findings.questions, provisional, strict=True):
         if answer_id := _confirmation_id(assumption):
@@ -147,7 +158,9 @@ def _describe(job: Job, kind: FileKind, checked: CheckedFiles) -> JobResult:
         currency=checked.currency,
         amount_theirs=checked.amount_theirs,
         amount_ours=checked.amount_ours,
-        other_charges=checked.other_charges,
+        other_charges=checked.other_charges.amount,
+        disputed_charges=checked.other_charges.disputed,
+        charges_question=ask_about_excess(checked.other_charges, job.choices),
         has_claim=checked.has_claim,
         has_more_traffic=any(map(_has_more_traffic, checked.lines)),
         span_ms=(int(start.timestamp()) * 1000, int(end.timestamp()) * 1000),

@@ -30,6 +30,7 @@ from ledgerd.cli.common.books_client import (
 )
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import CommandGroup
+from ledgerd.cli.common.day_names import resolve_days
 from ledgerd.cli.common.options import Json
 from ledgerd.cli.common.output import escape_unprintable, print_json, print_line, print_rows
 
@@ -93,6 +94,30 @@ def statement(
     if account["monthly_fees"]:
         _print_fees(account)
     warn_of(account["problems"])
+
+
+@books_app.command()
+def balances(
+    day: Annotated[str, typer.Argument(help="The last day that counts, e.g. 2026-12-31.")] = "today",
+    out: Annotated[Path | None, typer.Option(metavar="FILE", help="Write a new .csv or .xlsx file instead.")] = None,
+    home: Home = None,
+    as_json: Json = False,
+) -> None:
+    """Show all partners' balances at the end of a day, by days overdue. A negative amount is owed by you.
+
+    Example: ledgerctl books balances 2026-12-31
+    """
+    query = {"day": parse_day(resolve_days(day), "DAY")}
+    if out is not None:
+        save_export(home, "/v1/books/balances/export", query, out, suffixes=(".csv", ".xlsx"))
+        return
+    aged = connect(home).get(f"/v1/books/balances?{urlencode(query)}")
+    if as_json:
+        print_json(aged)
+        return
+    totals = [row | {"partner": "Total"} for row in aged["totals"]]
+    print_rows([*aged["partners"], *totals], empty="there are no accounts yet")
+    warn_of(aged["problems"])
 
 
 def _statement_row(line: dict[str, Any]) -> dict[str, str]:

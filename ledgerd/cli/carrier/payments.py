@@ -132,9 +132,17 @@ def journal(
     ] = False,
     home: Home = None,
 ) -> None:
-    """Export the journal of all partners for an accounting system.
+    """Export the journal of all partners for an accounting system, and list the calls that are on no statement yet.
 
     Example: ledgerctl payments journal 2027-02 journal.csv
     """
     flags = {"allow_incomplete": str(allow_incomplete).lower(), "balanced": str(balanced).lower()}
-    save_export(home, "/v1/journal", {**parse_range(period), **flags}, out, suffixes=(".csv", ".xlsx", ".journal"))
+    days = parse_range(period)
+    save_export(home, "/v1/journal", {**days, **flags}, out, suffixes=(".csv", ".xlsx", ".journal"))
+    unbilled = connect(home).get(f"/v1/journal/unbilled?{urlencode(days)}")
+    if unbilled["amounts"]:
+        print_line("The journal lacks these priced calls, which are on no statement yet. Accrue them separately:")
+        print_rows(unbilled["amounts"], empty="none")
+    if unbilled["problems"]:
+        print_line("Not all calls could be read, so the journal may lack further amounts.")
+        warn_of(unbilled["problems"])

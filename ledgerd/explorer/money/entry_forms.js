@@ -2,10 +2,10 @@
 // `account` has the partner, its currencies, its periods and its disputed invoices.
 // `done` takes a sentence about the result.
 
-import { fetchJson, viewUrl } from "../lib/api.js";
+import { fetchJson, queryString, viewUrl } from "../lib/api.js";
 import { field } from "../lib/components.js";
 import { dateInput } from "../lib/controls.js";
-import { h, notify } from "../lib/dom.js";
+import { h, notify, setContent } from "../lib/dom.js";
 import { utcDay } from "../lib/format.js";
 import { displayName, withDisplayNames } from "../lib/service_menu.js";
 import { runForm, select, signingForm, textInput } from "../settlement/forms.js";
@@ -80,7 +80,11 @@ async function bookCreditedInvoice({ period, currency, total }, values, partner,
   return { period, currency };
 }
 
-function entryForm({ title, fixed, fields, remark }, { partner, disputed = [] }, done) {
+function entryForm(
+  { title, fixed, fields, remark, summary = /** @type {Node | null} */ (null) },
+  { partner, disputed = [] },
+  done,
+) {
   const requestId = newRequestId();
   const submit = ({ dispute, credited, ...values }, form) =>
     runForm(form, async () => {
@@ -100,6 +104,7 @@ function entryForm({ title, fixed, fields, remark }, { partner, disputed = [] },
     title,
     submit,
     grid(...fields, dateField(), textField("Reference", "reference")),
+    summary,
     note(remark),
     saveOrCancel("Save the entry"),
   );
@@ -204,6 +209,46 @@ const closeFirst = (text, until) =>
     h("a", { href: viewUrl("closing", { until }) }, "Close the period first"),
   );
 
+/** Return our own figure, and how the total that was typed differs from it. */
+function ownFigureText({ calls, fees, total, currency }, typed) {
+  const money = (amount) => headlineMoney(amount, currency);
+  const own = [
+    "Your own figure is ",
+    h("strong", null, money(total)),
+    `: ${money(calls)} for calls and ${money(fees)} for fees.`,
+  ];
+  // The service reads other spellings too, but "1,250" could be either of two amounts.
+  if (!/^\d+([.,]\d{1,2})?$/.test(typed)) return own;
+  const difference = sumAmounts([typed.replace(",", "."), total.startsWith("-") ? total.slice(1) : `-${total}`]);
+  if (isZero(difference)) return [own, " The invoice is for the same amount."];
+  const size = `${money(difference.replace("-", ""))} ${difference.startsWith("-") ? "less" : "more"}`;
+  return [own, " The invoice is for ", h("strong", null, size), ". What you accept of that is posted as call costs."];
+}
+
+/** Keep our own figure in `summary`, for the period and currency that are chosen in an invoice's form. */
+function showOwnFigure(form, summary, partner) {
+  const { period, currency, amount } = form.elements;
+  const chosen = () => queryString({ period: period.value, currency: currency.value });
+  let figure = null;
+  const draw = () => figure && setContent(summary, ownFigureText(figure, amount.value.trim()));
+  const load = async () => {
+    figure = null;
+    setContent(summary);
+    if (!period.value || !currency.value) return;
+    const query = chosen();
+    const answer = await fetchJson(`v1/books/accounts/${encodeURIComponent(partner)}/own-figure${query}`).catch(
+      (error) => error,
+    );
+    if (query !== chosen()) return;
+    if (answer instanceof Error) setContent(summary, `Your own figure is not available: ${answer.message}`);
+    else figure = answer;
+    draw();
+  };
+  for (const control of [period, currency]) control.addEventListener("change", load);
+  amount.addEventListener("input", draw);
+  load();
+}
+
 /** `given` may have the period, days, currency and total of an invoice that was checked. */
 export function invoiceForm(account, done, given = {}) {
   const [first, last] = given.days?.split("..") ?? [];
@@ -219,9 +264,11 @@ export function invoiceForm(account, done, given = {}) {
   dispute.addEventListener("change", () => {
     heldBack.disabled = dispute.value !== "part";
   });
-  return entryForm(
+  const summary = h("p", { "aria-live": "polite" });
+  const form = entryForm(
     {
       title: "Supplier's invoice",
+      summary,
       fixed: { kind: "invoice" },
       fields: [
         periodField(account, "", given.period),
@@ -236,6 +283,8 @@ export function invoiceForm(account, done, given = {}) {
     account,
     done,
   );
+  showOwnFigure(form, summary, account.partner);
+  return form;
 }
 
 export const heldCreditForm = (account, { period, currency, amount }, done) =>

@@ -1,4 +1,4 @@
-// Agreed periods with their due dates, the payments for them, payment terms, and the journal.
+// Agreed periods with their due dates, the payments for them, payment terms, balances on a day, and the journal.
 
 import { fetchJson, queryString, viewUrl } from "../lib/api.js";
 import { choiceLinks, emptyCell, field, pageHeading } from "../lib/components.js";
@@ -9,6 +9,7 @@ import { displayName } from "../lib/service_menu.js";
 import { readOnlyNote, runForm, select, signingForm, textInput } from "../settlement/forms.js";
 import { longListing, section, tag, utcMinute } from "../settlement/parts.js";
 import { headlineMoney, periodName } from "../settlement/settlement_api.js";
+import { balancesForm } from "./ageing.js";
 import {
   amountField,
   buttons,
@@ -68,6 +69,7 @@ export async function mountPayments(page, { partner, mayEdit }, signal) {
         books.payments,
         mayEdit && ((payment) => reversalButton({ id: payment.id, noun: "payment", text: paymentText(payment) }, draw)),
       ),
+      balancesForm(),
       journalForm(books.problems.length > 0, mayEdit && (async () => edit(await accountNamesForm(partner, draw)))),
       mayEdit ? [termsForm(books, draw), creditForm(Object.keys(books.term_days), draw)] : readOnlyNote(),
     );

@@ -158,7 +158,7 @@ def _create_invoiced_view(
         rated_line AS (
             SELECT rated_prefix, min(cell) AS rated_cell FROM deck_code JOIN invoiced_prefix USING (prefix) GROUP BY 1
         )
-        SELECT row, answer_ms, caller_number, digits, seconds, billed, price, rate, day, party,
+        SELECT row, answer_ms, caller_number, digits, seconds, billed, price, rate, rated_prefix, day, party,
             coalesce(CASE WHEN prefix IN (SELECT prefix FROM deck_code) THEN rated_cell END, cell, '') AS prefixes,
             {country_code_sql("digits")} AS country_code,
             coalesce(compared.outcome, 'matched') AS outcome,

@@ -33,6 +33,8 @@ INVOICED_AMOUNTS: Final = frozenset({"credit", "charge", "no calls", "no price"}
 """Kinds of reasons whose amounts are on the invoice itself. Differences from rounding are not added to them."""
 PRICE_TOLERANCE: Final = Fraction(1, 200)
 """Prices that differ by no more than this share are equal, because invoices round them."""
+UNTIL: Final = " until "
+"""Precedes the last day of a rate."""
 _UNITS: Final = 60 * 10 ** (RATE_PLACES - CALL_PLACES)
 
 
@@ -178,11 +180,15 @@ def price_deviation(billed: LineSums, our_calls: CallSums, style: InvoiceStyle) 
 
 
 def explain_lines(
-    lines: Sequence[InvoiceLine], our_calls: CallSums, listed: Sequence[ListedPrice], style: InvoiceStyle
+    lines: Sequence[InvoiceLine],
+    our_calls: CallSums,
+    listed: Sequence[ListedPrice],
+    style: InvoiceStyle,
+    agreed: str = "",
 ) -> list[Reason]:
     """Return the reasons why lines of an invoice differ from what their calls cost by the rate deck.
 
-    listed: the prices that the deck has for these calls.
+    listed: the prices that the deck has for these calls. agreed: their rates, from ``AgreedRates.describe``.
     """
     usage = usage_lines(lines)
     others = [line for line in lines if not (line.seconds or line.calls)] if len(usage) < len(lines) else []
@@ -214,7 +220,7 @@ def explain_lines(
     # Neither does the amount, if there are connection fees for an unknown number of calls.
     is_comparable &= not (parts and billed.calls is None and average_fee(our_calls, rate))
     if abs(rest) > precision and billed.seconds and not (style.is_opaque and billed.rate is None):
-        prices = _explain_price(billed, our_calls, rate, listed, precision)
+        prices = _explain_price(billed, our_calls, listed, precision, agreed=agreed)
         parts += [part for part in prices if is_comparable or (part[0] == "price" and _has_other_rate(printed, listed))]
     explained = [Reason(kind, round(amount), text) for kind, amount, text in parts]
     if left := difference - sum(reason.amount for reason in explained):
@@ -338,16 +344,17 @@ def _fitting_increments(billed: LineSums, our_calls: CallSums, step_s: Fraction,
 
 
 def _explain_price(
-    billed: LineSums, our_calls: CallSums, rate: Fraction, listed: Sequence[ListedPrice], precision: Fraction
+    billed: LineSums, our_calls: CallSums, listed: Sequence[ListedPrice], precision: Fraction, *, agreed: str
 ) -> list[_ExactReason]:
     """Return reasons that concern the price: another price per minute, or an amount that is not minutes times price."""
     assert billed.seconds is not None
+    rate = Fraction(our_calls.worth, our_calls.billed)
     count = our_calls.calls if billed.calls is None else billed.calls
     fees = average_fee(our_calls, rate) * count
     rest = billed.amount - fees - cost_of(rate, billed.seconds)
     is_one_price = len({price.rate for price in listed}) == 1
-    own = describe_rate(rate if is_one_price else round(rate, 4 - RATE_PLACES))
-    own += "" if is_one_price else " on average"
+    average = f"{describe_rate(round(rate, 4 - RATE_PLACES))} on average"
+    own = agreed or (describe_rate(rate) if is_one_price else average)
     if billed.rate is None:
         made = round((billed.amount - fees) * _UNITS / billed.seconds, 4 - RATE_PLACES)
         return [("price", rest, f"billed at {describe_rate(made)} on average; the deck rate is {own}")]
@@ -358,11 +365,10 @@ def _explain_price(
         elsewhere = next((one for one in listed if abs(billed.rate - one.rate) <= one.rate * PRICE_TOLERANCE), None)
         text = f"billed at {describe_rate(billed.rate)}; the deck rate is {own}"
         if elsewhere is not None and len(listed) > 1:
-            text += (
-                f", and the billed rate applies {describe_condition(elsewhere.condition)}"
-                if elsewhere.condition
-                else ", and the billed rate applies at other times"
-            )
+            if elsewhere.condition:
+                text += f", and the billed rate applies {describe_condition(elsewhere.condition)}"
+            elif UNTIL not in agreed:
+                text += ", and the billed rate applies at other times"
         parts.append(("price", rest if is_made else cost_of(billed.rate - rate, billed.seconds), text))
     if not is_made:
         parts.append(("sum", off, "the amount does not equal the invoiced minutes times the invoiced rate"))

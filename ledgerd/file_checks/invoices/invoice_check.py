@@ -24,6 +24,7 @@ from ledgerd.file_checks.calls.call_file_pricing import PricedFiles
 from ledgerd.file_checks.calls.comparison import Comparison
 from ledgerd.file_checks.calls.doubts import TRAFFIC
 from ledgerd.file_checks.calls.numbering import COUNTRY
+from ledgerd.file_checks.calls.unknown_outcomes import ANSWER_STATUS
 from ledgerd.file_checks.invoices.call_sums import create_line_calls
 from ledgerd.file_checks.invoices.contents import read_invoice
 from ledgerd.file_checks.invoices.evidence import (
@@ -36,9 +37,11 @@ from ledgerd.file_checks.invoices.evidence import (
     unit_guesses,
 )
 from ledgerd.file_checks.invoices.invoice_file import FINAL_AMOUNT
+from ledgerd.file_checks.invoices.invoice_number import find_invoice_number
 from ledgerd.file_checks.invoices.invoice_table import InvoiceLine
 from ledgerd.file_checks.invoices.line_check import CheckedLines, InvoiceFiles, LineCheck
 from ledgerd.file_checks.invoices.line_kinds import CALLS, CHARGE_KINDS
+from ledgerd.file_checks.invoices.other_charges import OtherCharges
 from ledgerd.file_checks.invoices.totals import InvoiceReconciliation
 from ledgerd.file_checks.invoices.traffic import invoiced_countries
 from ledgerd.file_checks.verdict.assumptions import MATERIAL_SHARE, Assumption, Totals, price_guesses
@@ -50,8 +53,8 @@ from ledgerd.rating.decks.rate_table import RateTable
 
 ADOPTIONS_MAX: Final = 4
 """Number of guesses that the invoice may overturn, one after the other."""
-NEVER_SETTLED: Final = frozenset({INCREMENT, FINAL_AMOUNT})
-"""These are terms of the contract, which a good fit does not prove."""
+NEVER_SETTLED: Final = frozenset({INCREMENT, FINAL_AMOUNT, ANSWER_STATUS})
+"""A good fit does not prove these: an invoice that rounds up, or bills unanswered calls, fits the wrong reading."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,6 +76,7 @@ class InvoiceCheck(Closable):
         calls: what became of the rows of each call file.
         is_pdf: the lines were reconstructed from the layout of a PDF.
         files: the rated calls, for further queries.
+        number: the supplier's number of the invoice; empty if none was found.
     """
 
     amount: int
@@ -91,6 +95,12 @@ class InvoiceCheck(Closable):
     calls: list[Reconciliation]
     is_pdf: bool
     files: PricedFiles
+    number: str = ""
+
+    @property
+    def other_charges(self) -> OtherCharges:
+        """Return what the invoice charges besides calls, without tax and earlier balances."""
+        return OtherCharges.from_lines(self.others, self.currency)
 
     @property
     def difference(self) -> int:
@@ -234,7 +244,7 @@ def check_invoice(
             adopted.append(better.settled_guess)
         guesses = [*adopted, *(_settle(guess, check, trials) for guess in _open_guesses(check))]
         assumptions = price_guesses(guesses, check.choices, check.totals(), lambda other: trials.run(other).totals)
-        return _result(check, assumptions)
+        return _result(check, assumptions, find_invoice_number(document))
     except BaseException:
         check.files.close()
         raise
@@ -303,7 +313,7 @@ def _settle(guess: Guess, check: LineCheck, trials: _Trials) -> Guess:
     return guess._replace(evidence=current_fit.outweighs(material[0].fit))
 
 
-def _result(check: LineCheck, assumptions: list[Assumption]) -> InvoiceCheck:
+def _result(check: LineCheck, assumptions: list[Assumption], number: str) -> InvoiceCheck:
     return InvoiceCheck(
         amount=check.amount,
         amount_ours=check.amount_ours,
@@ -321,4 +331,5 @@ def _result(check: LineCheck, assumptions: list[Assumption]) -> InvoiceCheck:
         calls=check.files.reconciliations(),
         is_pdf=check.invoice.is_pdf,
         files=check.files,
+        number=number,
     )

@@ -44,6 +44,7 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from datetime import date
 from fractions import Fraction
+from functools import cached_property
 from typing import Final, NamedTuple, Self
 
 from ledger.errors import InputError
@@ -54,6 +55,7 @@ from ledgerd.base.tables.guesses import Alternative, Guess
 from ledgerd.base.tables.table_file import Files
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles, rate_calls
 from ledgerd.file_checks.calls.comparison import Comparison
+from ledgerd.file_checks.invoices.agreed_rates import AgreedRates
 from ledgerd.file_checks.invoices.call_sums import CallGroup, day_sql, sum_calls
 from ledgerd.file_checks.invoices.columns import MinutesReading, join_names
 from ledgerd.file_checks.invoices.deck_facts import DeckFacts
@@ -417,6 +419,10 @@ class LineCheck:
             )
         return checked
 
+    @cached_property
+    def _agreed_rates(self) -> AgreedRates:
+        return AgreedRates(self.files, self._base, self.zone)
+
     def _explain_group(self, group: LineGroup, listed: Mapping[str, list[ListedPrice]]) -> CheckedLines:
         """Return a group's totals, and the reasons why its lines differ from what our calls cost."""
         lines = group.lines
@@ -439,13 +445,14 @@ class LineCheck:
         elif group.by_rate:
             # A price increase that was applied early moves minutes from the old rate's line to the new one's. That is a
             # difference in price, and not extra calls on one line and missing ones on the other.
-            reasons, calls = find_moved_minutes(group.by_rate)
-            for part, sums in zip(group.by_rate, calls, strict=True):
-                reasons += explain_lines(
-                    part.lines, sums, _prices_of(part if part.calls else group, listed), self.style
-                )
+            agreed = [self._agreed_rates.describe(part.calls) for part in group.by_rate]
+            reasons, calls = find_moved_minutes(group.by_rate, agreed)
+            for part, sums, rates in zip(group.by_rate, calls, agreed, strict=True):
+                prices = _prices_of(part if part.calls else group, listed)
+                reasons += explain_lines(part.lines, sums, prices, self.style, agreed=rates)
         else:
-            reasons = explain_lines(lines, base, _prices_of(group, listed), self.style)
+            rates = self._agreed_rates.describe(group.calls)
+            reasons = explain_lines(lines, base, _prices_of(group, listed), self.style, agreed=rates)
         if self._base == "theirs":
             reasons += _explain_calls(group)
         return CheckedLines(

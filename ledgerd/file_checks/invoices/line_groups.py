@@ -42,11 +42,11 @@ class LineGroup:
         return reduce(CallSums.add, sums) if sums else CallSums()
 
 
-def find_moved_minutes(by_rate: Sequence[LineGroup]) -> MovedMinutes:
-    """Compare the lines at each rate with the supplier's calls, or else with ours."""
+def find_moved_minutes(by_rate: Sequence[LineGroup], agreed: Sequence[str] = ()) -> MovedMinutes:
+    """Compare the lines at each rate with the supplier's calls, or else with ours. agreed: as for ``move_minutes``."""
     side = "theirs" if any(call.side == "theirs" for part in by_rate for call in part.calls) else "ours"
     invoiced = [LineSums.from_lines(usage_lines(part.lines)) for part in by_rate]
-    return move_minutes(invoiced, [part.sums(side) for part in by_rate])
+    return move_minutes(invoiced, [part.sums(side) for part in by_rate], agreed or [""] * len(by_rate))
 
 
 def group_lines(lines: Sequence[InvoiceLine], calls: Sequence[CallGroup], listed: Iterable[str]) -> list[LineGroup]:

@@ -30,8 +30,11 @@ class MovedMinutes(NamedTuple):
     calls: list[CallSums]
 
 
-def move_minutes(invoiced: Sequence[LineSums], our_calls: Sequence[CallSums]) -> MovedMinutes:
-    """Move our minutes from rates at which the invoice has fewer to rates at which it has more."""
+def move_minutes(invoiced: Sequence[LineSums], our_calls: Sequence[CallSums], agreed: Sequence[str]) -> MovedMinutes:
+    """Move our minutes from rates at which the invoice has fewer to rates at which it has more.
+
+    agreed: the rates of each of ``our_calls``, from ``AgreedRates.describe``.
+    """
     reasons = list[Reason]()
     calls = list(our_calls)
     for old, new in permutations(range(len(calls)), 2):
@@ -53,7 +56,8 @@ def move_minutes(invoiced: Sequence[LineSums], our_calls: Sequence[CallSums]) ->
         added = _make_calls(count, seconds, more.rate, fee)
         calls[old], calls[new] = calls[old].add(removed), calls[new].add(added)
         minutes = f"{seconds / 60:,.1f} minutes" + (f" in {format_count(count, 'call')}" if more.calls else "")
-        text = f"{minutes} are billed at {describe_rate(more.rate)}; the deck rate for them is {describe_rate(rate)}"
+        own = agreed[old] or describe_rate(rate)
+        text = f"{minutes} are billed at {describe_rate(more.rate)}; the deck rate for them is {own}"
         reasons.append(Reason("price", added.price + removed.price, text))
     return MovedMinutes(reasons, calls)
 

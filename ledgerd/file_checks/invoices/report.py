@@ -43,7 +43,7 @@ _UNCOUNTED_LINES: Final = {
 
 
 def invoice_verdict(check: InvoiceCheck) -> str:
-    """Return the result in one sentence, marked as provisional if an open question may change it."""
+    """Return the result and what was not checked, marked as provisional if an open question may change it."""
     amount, ours, difference = (
         f"{format_total(abs(units))} {check.currency}".strip()
         for units in (check.amount, check.amount_ours, check.difference)
@@ -57,7 +57,7 @@ def invoice_verdict(check: InvoiceCheck) -> str:
         how = f"{difference}{share} {'more' if check.difference > 0 else 'less'}"
         verdict = f"The invoice charges {amount} for calls, {how} than the {ours} that your calls cost"
         verdict += "." if reasons else ", because of rounding."
-    return mark_provisional(verdict, check.assumptions)
+    return mark_provisional(verdict + check.other_charges.describe(), check.assumptions)
 
 
 def describe_reading(check: InvoiceCheck) -> list[str | Text]:

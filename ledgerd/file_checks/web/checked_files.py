@@ -20,7 +20,7 @@ from ledgerd.file_checks.calls.report import PAGE_ROWS, ComparisonReport
 from ledgerd.file_checks.invoices.explanation import Reason, round_amount, round_reasons
 from ledgerd.file_checks.invoices.invoice_check import InvoiceCheck, check_invoice
 from ledgerd.file_checks.invoices.line_check import CALL_REASONS
-from ledgerd.file_checks.invoices.line_kinds import INBOUND, MESSAGES, OTHER
+from ledgerd.file_checks.invoices.other_charges import OtherCharges
 from ledgerd.file_checks.invoices.report import invoice_report
 from ledgerd.file_checks.verdict.assumptions import Assumption
 from ledgerd.file_checks.verdict.choices import Choices
@@ -30,6 +30,7 @@ from ledgerd.rating.decks.price_conditions import country_code_sql
 from ledgerd.rating.money import TOTAL_PLACES
 
 ROUNDING: Final = "rounding"
+_NO_OTHER_CHARGES: Final = OtherCharges()
 _REASONS: Final = CALL_REASONS | {
     "mischarged": ("price", "{} billed differently from the rate deck"),
     "unrated": ("no price", "{} without a rate in the deck"),
@@ -81,6 +82,7 @@ class CheckedFiles:
         days: the first and last day of the period; None if there are no answered calls.
         lacks_period: the invoice states no period, so all calls are included.
         other_charges: what the invoice charges besides ``amount_theirs``, without tax and earlier balances.
+        invoice_number: empty if none was found.
         repeated: their rows that charge for a call again, which are in neither amount; None beside an invoice.
     """
 
@@ -98,7 +100,8 @@ class CheckedFiles:
     zone: tzinfo
     days: tuple[date, date] | None
     lacks_period: bool = False
-    other_charges: int = 0
+    other_charges: OtherCharges = _NO_OTHER_CHARGES
+    invoice_number: str = ""
     repeated: Usage | None = None
 
     @property
@@ -115,6 +118,11 @@ class CheckedFiles:
     def has_claim(self) -> bool:
         """Return whether the supplier's amount is higher than ours, and not only because of rounding."""
         return self.difference > 0 and bool(self.disputed)
+
+    @property
+    def claim(self) -> int:
+        """Return what the letter disputes. Neither calls nor other charges reduce it if they are too low."""
+        return (self.difference if self.has_claim else 0) + self.other_charges.disputed
 
     @property
     def disputed(self) -> list[int]:
@@ -189,7 +197,8 @@ def _from_invoice(check: InvoiceCheck) -> CheckedFiles:
         zone=check.zone,
         days=check.period or check.days,
         lacks_period=check.period is None,
-        other_charges=sum(line.amount for line in check.others if line.kind in {INBOUND, MESSAGES, OTHER}),
+        other_charges=check.other_charges,
+        invoice_number=check.number,
     )
 
 

@@ -83,5 +83,9 @@ def _summary_rows(checked: CheckedFiles, subject: str) -> Iterator[tuple[str, st
         yield "Invoiced for calls" if checked.has_invoice else "Supplier's records", to_decimal(checked.amount_theirs)
         yield "Our records", to_decimal(checked.amount_ours)
         yield "Difference", to_decimal(checked.difference)
+    if checked.other_charges.disputed:
+        yield "Invoiced for other charges", to_decimal(checked.other_charges.amount)
+        yield "Agreed fees", to_decimal(checked.other_charges.fees or 0)
+        yield "Total disputed", to_decimal(checked.claim)
     if checked.open_subjects:
         yield "Provisional", f"To be confirmed: {', '.join(checked.open_subjects)}"

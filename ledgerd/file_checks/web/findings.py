@@ -76,7 +76,7 @@ def describe_findings(checked: CheckedFiles) -> Findings:
     shown = {each.sentence() for each in provisional} | {reading.sentence() for reading in checked.readings}
     tables = [table for table in report.tables if table.rows]
     reconciliations = 2 if checked.has_invoice else 1
-    differs = any(line.differs for line in checked.lines)
+    differs = any(line.differs for line in checked.lines) or checked.other_charges.disputed
     return Findings(
         title=report.title,
         verdict=page_verdict(report.verdict.removeprefix(mark_provisional("", provisional))),
@@ -94,6 +94,7 @@ def describe_findings(checked: CheckedFiles) -> Findings:
         lines=[_page_line(checked, line) for line in checked.lines],
         has_package=checked.is_same_traffic,
         package_note=_package_note(checked),
+        invoice_number=checked.invoice_number,
     )
 
 
@@ -229,12 +230,21 @@ def _package_note(checked: CheckedFiles) -> str:
     if not checked.is_same_traffic:
         return "No letter can be written, because the files may not describe the same calls. See the open questions."
     differing = format_count(len(checked.disputed), "line" if checked.has_invoice else "destination")
-    if checked.has_claim:
+    charges = checked.other_charges
+    if charges.disputed:
+        claim, excess = (f"{format_amount(units)} {checked.currency}" for units in (checked.claim, charges.disputed))
+        note = f"The letter disputes {claim}" + (f", of which {excess} is" if checked.has_claim else "")
+        note += " for other charges."
+    elif checked.has_claim:
         amount = f"{format_amount(checked.difference)} {checked.currency}".strip()
         note = f"The letter disputes the net difference of {amount}. The package includes the calls for {differing}."
     elif checked.disputed:
         note = f"The letter does not claim an amount. It asks the supplier to review {differing}."
     else:
         agreeing = "amounts" if any(line.differs for line in checked.lines) else "records"
-        note = f"There is nothing to dispute: the {agreeing} agree{', apart from rounding' * bool(checked.difference)}."
+        scope = " for calls" if charges.fees is None and charges.describe() else ""
+        rounding = ", apart from rounding" if checked.difference else ""
+        note = f"There is nothing to dispute{scope}: the {agreeing} agree{rounding}."
+    if charges.is_open:
+        note += " It leaves out the other charges, unless you confirm that they were not agreed."
     return note + (" It states that the figures are provisional." if checked.open_subjects else "")

@@ -60,7 +60,11 @@ def describe_period(checked: CheckedFiles) -> str:
 def compose_letter(checked: CheckedFiles, details: WritePackage, calls: int, today: date) -> Letter:
     """Return the letter. calls: the number of enclosed calls."""
     differs = bool(checked.disputed)
-    what = f"invoice {details.reference}".strip() if checked.has_invoice else "call records"
+    what = (
+        f"invoice {details.reference.strip() or checked.invoice_number}".strip()
+        if checked.has_invoice
+        else "call records"
+    )
     what += f" (reference {details.reference})" if details.reference and not checked.has_invoice else ""
     period = f" for {describe_period(checked)}" if checked.days else ""
     basis = ", priced according to your rate deck" if checked.has_rates else ""
@@ -69,7 +73,13 @@ def compose_letter(checked: CheckedFiles, details: WritePackage, calls: int, tod
         f"We have checked your {what}{period} against our own call records{basis}. {_compare(checked)}",
     ]
     closing = []
-    if checked.has_claim:
+    if checked.other_charges.disputed:
+        opening += _dispute_other_charges(checked)
+        closing.append(
+            f"Please issue a credit note for {_money(checked, checked.claim)}, or send us the agreement and records "
+            "that support your charges."
+        )
+    elif checked.has_claim:
         remedy = "issue a credit note for this amount" if checked.has_invoice else "correct your billing accordingly"
         opening.append(f"We therefore dispute {_money(checked, checked.difference)}. The differences are as follows.")
         closing.append(f"Please {remedy}, or send us the call records and rates that support your charges.")
@@ -87,11 +97,22 @@ def compose_letter(checked: CheckedFiles, details: WritePackage, calls: int, tod
         sender=details.sender.strip(),
         supplier=details.supplier.strip(),
         day=_format_day(today),
-        subject=f"{'Dispute' if checked.has_claim else 'Review'} of {what}{period}",
+        subject=f"{'Dispute' if checked.claim else 'Review'} of {what}{period}",
         opening=opening,
         rows=_table_rows(checked) if differs else [],
         closing=[*closing, *filter(None, [details.remarks.strip()]), f"Yours faithfully,\n\n{signature}", enclosures],
     )
+
+
+def _dispute_other_charges(checked: CheckedFiles) -> list[str]:
+    charges = checked.other_charges
+    excess = _money(checked, charges.disputed)
+    agreed = f"the agreed fees are {_money(checked, charges.fees)}" if charges.fees else "no such charges were agreed"
+    found = f"The invoice also has other charges of {_money(checked, charges.amount)} ({charges.names}), but {agreed}."
+    claim = f"We therefore dispute {_money(checked, checked.claim)}"
+    if checked.has_claim:
+        claim += f": {_money(checked, checked.difference)} for calls, and {excess} for other charges"
+    return [found, f"{claim}." + (" The differences for calls are as follows." if checked.disputed else "")]
 
 
 def _money(checked: CheckedFiles, units: int) -> str:

@@ -149,6 +149,8 @@ class Findings(Struct, kw_only=True):
     has_package: bool
     """Whether a dispute package can be written."""
     package_note: str
+    invoice_number: str = ""
+    """The one that the letter names unless the user enters another."""
 
 
 class Outcome(Struct, kw_only=True):

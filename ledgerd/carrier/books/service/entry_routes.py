@@ -20,25 +20,26 @@ from ledgerd.base.runtime.typed_numbers import mask_telephone_numbers
 from ledgerd.base.schemas.types import MemberName
 from ledgerd.carrier.books.account_statement import STATEMENT_COLUMNS, make_statement, statement_rows
 from ledgerd.carrier.books.adjustments import (
+    booked_cost,
     make_adjustment,
     warn_of_duplicate,
     warn_of_number,
     warn_of_unbooked_invoice,
 )
-from ledgerd.carrier.books.balances import compute_balances
+from ledgerd.carrier.books.balances import AccountKey, compute_balances
 from ledgerd.carrier.books.books import CarrierBooks
 from ledgerd.carrier.books.monthly_fees import end_fee, last_days, start_fee
 from ledgerd.carrier.books.movements import entry_movement
 from ledgerd.carrier.books.records import Entry, MonthlyFee
-from ledgerd.carrier.books.requests import EntryRequest, MonthlyFeeRequest, ShortText
+from ledgerd.carrier.books.requests import EntryRequest, MonthlyFeeRequest, ShortText, choose_currency
 from ledgerd.carrier.books.service.journal_routes import WORKBOOK, check_range, download
 from ledgerd.carrier.books.service.money_routes import MONEY, ReversalRequest, author_of, check_partner, reverse_entry
 from ledgerd.carrier.books.table_files import render_csv, render_workbook
-from ledgerd.carrier.books.views import HeldAmount, MonthlyFeeView, StatementOfAccount
+from ledgerd.carrier.books.views import HeldAmount, MonthlyFeeView, OwnFigure, StatementOfAccount
 from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json, read_query
 from ledgerd.rating.currencies import format_money
-from ledgerd.rating.periods import EPOCH, format_period, period_of
+from ledgerd.rating.periods import EPOCH, format_period, parse_period_days, period_of
 
 
 class RecordedEntry(msgspec.Struct, frozen=True):
@@ -82,6 +83,11 @@ class _Range(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 class _ExportQuery(_Range, frozen=True):
     format: Literal["csv", "xlsx"] = "csv"
+
+
+class _FigureQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    period: str
+    currency: str = ""
 
 
 def _describe_entry(books: CarrierBooks, entry: Entry, *, is_new: bool) -> RecordedEntry:
@@ -163,6 +169,21 @@ async def get_statement_file(request: web.Request) -> web.Response:
     return download(body, f"account-{statement.partner}", query.format)
 
 
+async def get_own_figure(request: web.Request) -> OwnFigure:
+    """Return what a supplier's invoice for a period would replace."""
+    request.app[SERVICE].tokens.require(request, "settle-read")
+    keeper = request.app[MONEY]
+    partner = request.match_info["partner"]
+    query = read_query(request, _FigureQuery)
+    check_partner(request, partner)
+    await keeper.refresh()
+    books = keeper.books.read()
+    with as_invalid_input():
+        currency = choose_currency(query.currency, keeper.currencies(partner))
+        cost = booked_cost(books, AccountKey(partner, currency), parse_period_days(query.period))
+    return OwnFigure(currency, *(format_money(amount, currency) for amount in (cost.calls, cost.fees, sum(cost))))
+
+
 async def post_entry(request: web.Request) -> RecordedEntry:
     """Make an entry."""
     bearer = request.app[SERVICE].tokens.require(request, "settle")
@@ -172,8 +193,11 @@ async def post_entry(request: web.Request) -> RecordedEntry:
     await keeper.refresh()
     author = author_of(bearer.name, asked.person)
     currencies = keeper.currencies(asked.partner)
+    open_periods = keeper.open_periods()
     with as_invalid_input():
-        entry, is_new = keeper.books.enter(lambda books: make_adjustment(books, asked, author, currencies))
+        entry, is_new = keeper.books.enter(
+            lambda books: make_adjustment(books, asked, author, currencies, open_periods)
+        )
     recorded = _describe_entry(keeper.books.read(), entry, is_new=is_new)
     warnings = warn_of_unbooked_invoice(entry, keeper.disputed_invoices(asked.partner))
     return msgspec.structs.replace(recorded, warnings=[*recorded.warnings, *warnings])
@@ -247,6 +271,20 @@ BOOKS_ROUTES: Final = (
             Parameter("format", Literal["csv", "xlsx"], "The file format.", default="csv"),
         ],
         responses={200: Content(Binary, "See docs/settle/books.md.", media_types=["text/csv", WORKBOOK])},
+        roles=["settle-read"],
+        errors=[404, 503],
+    ),
+    Route(
+        "GET",
+        "/v1/books/accounts/{partner}/own-figure",
+        get_own_figure,
+        "getOwnFigure",
+        "Get the calls and fees that a supplier's invoice would replace",
+        parameters=[
+            Parameter("partner", MemberName, "The partner's name."),
+            Parameter("period", str, "It must consist of closed periods.", is_required=True, example="2027-01"),
+            Parameter("currency", str, "Required if the account has several currencies."),
+        ],
         roles=["settle-read"],
         errors=[404, 503],
     ),

@@ -31,16 +31,21 @@ from ledgerd.carrier.books.records import AccountNames, AccountRole
 from ledgerd.carrier.books.requests import ShortText
 from ledgerd.carrier.books.service.money_routes import MONEY, author_of, check_partner
 from ledgerd.carrier.books.table_files import render_csv, render_workbook
+from ledgerd.carrier.books.views import UnbilledAmounts
 from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json, read_query
+from ledgerd.rating.periods import EPOCH
 
 WORKBOOK: Final = "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet"
 _MEDIA_TYPES: Final = {"csv": "text/csv; charset=utf-8", "xlsx": WORKBOOK, "journal": "text/plain; charset=utf-8"}
 
 
-class _JournalQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class _Range(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     first_day: date
     last_day: date
+
+
+class _JournalQuery(_Range, frozen=True):
     format: Literal["csv", "xlsx", "journal"] = "csv"
     balanced: bool = False
     allow_incomplete: bool = False
@@ -101,6 +106,14 @@ async def get_journal(request: web.Request) -> web.Response:
     return download(body, f"journal-{query.first_day}-{query.last_day}", query.format)
 
 
+async def get_unbilled(request: web.Request) -> UnbilledAmounts:
+    """Return the priced calls that the journal of a range of days lacks."""
+    request.app[SERVICE].tokens.require(request, "settle-read")
+    query = read_query(request, _Range)
+    check_range(query.first_day, query.last_day)
+    return await request.app[MONEY].read_unbilled(((query.first_day - EPOCH).days, (query.last_day - EPOCH).days))
+
+
 async def get_accounts(request: web.Request) -> JournalAccounts:
     """Return the accounts of the balanced journal."""
     request.app[SERVICE].tokens.require(request, "settle-read")
@@ -123,6 +136,10 @@ async def post_accounts(request: web.Request) -> JournalAccounts:
     return JournalAccounts(account_names(books, asked.partner))
 
 
+_RANGE: Final = (
+    Parameter("first_day", str, "The first day, in UTC.", is_required=True, example="2027-02-01"),
+    Parameter("last_day", str, "The last day, included.", is_required=True, example="2027-02-28"),
+)
 JOURNAL_ROUTES: Final = (
     Route(
         "GET",
@@ -131,13 +148,22 @@ JOURNAL_ROUTES: Final = (
         "getJournal",
         "Download the journal for an accounting system",
         parameters=[
-            Parameter("first_day", str, "The first day, in UTC.", is_required=True, example="2027-02-01"),
-            Parameter("last_day", str, "The last day, included.", is_required=True, example="2027-02-28"),
+            *_RANGE,
             Parameter("format", Literal["csv", "xlsx", "journal"], "`journal` is for hledger.", default="csv"),
             Parameter("balanced", bool, "Export balanced entries, as `journal` always does.", default=False),
             Parameter("allow_incomplete", bool, "Export even if a chain cannot be read.", default=False),
         ],
         responses={200: Content(Binary, "See docs/settle/books.md.", media_types=["text/csv", WORKBOOK, "text/plain"])},
+        roles=["settle-read"],
+        errors=[503],
+    ),
+    Route(
+        "GET",
+        "/v1/journal/unbilled",
+        get_unbilled,
+        "getUnbilledCalls",
+        "Get the priced calls that the journal lacks, by partner",
+        parameters=_RANGE,
         roles=["settle-read"],
         errors=[503],
     ),

@@ -19,14 +19,15 @@ from ledger.errors import LedgerError, StoreError
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.accounts.follower import AccountFollower
-from ledgerd.carrier.books.balances import Balances, compute_balances
+from ledgerd.carrier.books.balances import AccountKey, Balances, compute_balances
 from ledgerd.carrier.books.books import CarrierBooks
 from ledgerd.carrier.books.books_file import BooksFile
-from ledgerd.carrier.books.facts import FINAL_PERIODS_FILE, AccountFacts, BilledPeriod, OpenAmount
+from ledgerd.carrier.books.facts import FINAL_PERIODS_FILE, AccountFacts, BilledPeriod, OpenAmount, UnbilledCharge
 from ledgerd.carrier.books.invoice_offsets import due_offsets, with_expected_offsets
 from ledgerd.carrier.books.monthly_fees import due_fees, find_upcoming_fees
 from ledgerd.carrier.books.positions import find_tasks, sum_days, sum_positions
-from ledgerd.carrier.books.views import DisputedInvoice, MoneyOverview, MoneyProblem
+from ledgerd.carrier.books.unbilled import sum_unbilled
+from ledgerd.carrier.books.views import DisputedInvoice, MoneyOverview, MoneyProblem, UnbilledAmounts
 from ledgerd.carrier.installation.directory import Chain
 from ledgerd.carrier.installation.invoice_checks import CheckSummary, StoredChecks, open_disputes
 from ledgerd.carrier.service.carrier_service import CarrierService
@@ -138,9 +139,7 @@ class MoneyKeeper:
             problems.append(MoneyProblem(name, error.what))
             return []
         return [
-            AccountFacts(
-                each.partner, open=[OpenAmount("claim", each.currency, to_call_units(Decimal(each.difference)))]
-            )
+            AccountFacts(each.partner, open=[OpenAmount("claim", each.currency, to_call_units(Decimal(each.claim)))])
             for each in disputes
         ]
 
@@ -161,7 +160,7 @@ class MoneyKeeper:
                 period=format_period(((check.first_day - EPOCH).days, (check.last_day - EPOCH).days)),
                 currency=check.currency,
                 total=check.net_total or check.amount_theirs,
-                difference=check.difference,
+                difference=check.claim,
             )
             for check in disputes
             if check.partner == partner and check.kind == "invoice"
@@ -200,6 +199,26 @@ class MoneyKeeper:
         accounts = (account for reading in self._readings.values() for account in reading.accounts)
         agreed = {currency for account in accounts if account.partner == partner for currency in account.currencies}
         return sorted(agreed | self.books.read().currencies(partner))
+
+    def list_accounts(self) -> set[AccountKey]:
+        """Return the accounts by the partners' terms, as they were last read."""
+        accounts = (account for reading in self._readings.values() for account in reading.accounts)
+        return {AccountKey(account.partner, currency) for account in accounts for currency in account.currencies}
+
+    async def read_unbilled(self, days: Days) -> UnbilledAmounts:
+        """Return the priced calls of some days that are on no statement yet. Raises StoreError."""
+        problems = await self.refresh()
+        running, _ = self._find_running()
+        charges = list[UnbilledCharge]()
+        accounts = list[AccountFacts]()
+        for name, (follower, height) in running.items():
+            try:
+                charges += await asyncio.to_thread(follower.read_unbilled, height, SYNC_WAIT_S)
+            except LedgerError as error:
+                problems.append(MoneyProblem(name, error.what))
+            else:
+                accounts += self._readings[name].accounts if name in self._readings else ()
+        return UnbilledAmounts(sum_unbilled(self.books.read(), accounts, charges, days), problems)
 
     def book_due_entries(self) -> CarrierBooks:
         """Book the monthly fees and the offsets of invoices that are due, and return the books. Raises StoreError."""

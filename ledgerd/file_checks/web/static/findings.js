@@ -27,6 +27,7 @@ import { h, setContent, table } from "./explorer/lib/dom.js";
  * @property {Line[]} lines
  * @property {boolean} has_package
  * @property {string} package_note
+ * @property {string} invoice_number
  */
 /**
  * @typedef {object} Outcome

@@ -1,7 +1,7 @@
 // Connects the parts of the page: files, choices, the running check and its outcome.
 
 import { Check, RequestError, UNUSED_MINUTES, hasToken, send, sendForJson, setToken } from "./api.js";
-import { h, setContent } from "./explorer/lib/dom.js";
+import { h, resumeFocus, setContent } from "./explorer/lib/dom.js";
 import { fileBox, formatSize } from "./file_boxes.js";
 import { findingPanels, sentenceList } from "./findings.js";
 import { fileSection } from "./reading.js";
@@ -48,6 +48,7 @@ function showProgress(step, share) {
  */
 async function attempt(action) {
   const [started, current] = [Date.now(), check];
+  const focused = document.activeElement;
   const timer = setInterval(
     () => setContent(element("elapsed"), `${Math.round((Date.now() - started) / 1000)} s`),
     1000,
@@ -61,6 +62,7 @@ async function attempt(action) {
   } finally {
     clearInterval(timer);
     if (check === current) hideProgress();
+    resumeFocus(focused);
   }
 }
 
@@ -125,6 +127,7 @@ function showOutcome(next) {
   element("package").hidden = !findings;
   element("package-details").hidden = !findings?.has_package;
   setContent(element("package-note"), findings?.package_note);
+  letter.reference.placeholder = findings?.invoice_number ?? "";
   showReading();
   markStale(false);
   showProblem(outcome?.refusal ?? "", "The files could not be checked");

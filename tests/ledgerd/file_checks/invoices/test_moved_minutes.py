@@ -10,16 +10,16 @@ from ledgerd.cli import ledgerctl
 CALLS = "Answer Time,Calling Number,Called Number,Billsec\n" + "".join(
     f"2026-11-{day:02} 12:00:00,+33199000001,+4420794600{day:02},600\n" for day in range(1, 31)
 )
-EARLY = "70.0 minutes in 7 calls are billed at 0.1500; the deck rate for them is 0.1000"
+EARLY = "70.0 minutes in 7 calls are billed at 0.1500; the deck rate for them is 0.1000 until {} November 2026"
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("increase", "old", "new", "expected"),
     [
-        ("2026-11-18", 10, 20, {EARLY: 3.5}),
-        ("2026-12-01", 23, 7, {EARLY: 3.5}),
-        ("2026-11-18", 10, 22, {EARLY: 3.5, "2 more calls and 20.0 more minutes": 3}),
+        ("2026-11-18", 10, 20, {EARLY.format(17): 3.5}),
+        ("2026-12-01", 23, 7, {EARLY.format(30): 3.5}),
+        ("2026-11-18", 10, 22, {EARLY.format(17): 3.5, "2 more calls and 20.0 more minutes": 3}),
         ("2026-11-18", 19, 11, {"20.0 minutes in 2 calls are billed at 0.1000; the deck rate for them is 0.1500": -1}),
         ("2026-11-18", 17, 15, {"2 more calls and 20.0 more minutes": 3}),
     ],
