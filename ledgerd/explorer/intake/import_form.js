@@ -1,7 +1,7 @@
 // The form of one or more call files that share their settings: the open question, the preview, and one button that imports them all.
 
 import { setZone } from "../lib/controls.js";
-import { ask, h, setContent } from "../lib/dom.js";
+import { ask, h, resumeFocus, setContent } from "../lib/dom.js";
 import { runForm, signingForm } from "../settlement/forms.js";
 import {
   hasQuestions,
@@ -76,11 +76,12 @@ export function importForm(files, request, { carrier, onImported, addGroup }) {
     });
   }
 
-  function answer(choices, report) {
+  async function answer(choices, report) {
     const changes = Object.entries(choices).filter(
       ([name, value]) => JSON.stringify(value) !== JSON.stringify(report.choices[name]),
     );
-    preview({ ...entered(), choices: { ...entered().choices, ...Object.fromEntries(changes) } });
+    await preview({ ...entered(), choices: { ...entered().choices, ...Object.fromEntries(changes) } });
+    resumeFocus(form.querySelector("h2"));
   }
 
   async function importReady() {
@@ -100,6 +101,8 @@ export function importForm(files, request, { carrier, onImported, addGroup }) {
     });
     removeEventListener("beforeunload", warnOfLeaving);
     content.disabled = false;
+    const summary = content.querySelector(".banner[role=status]");
+    resumeFocus(summary?.querySelector("a"), summary, form.querySelector("h2"));
   }
 
   function separate(file) {

@@ -1,6 +1,6 @@
 // Components that several views use.
 
-import { h, setContent } from "./dom.js";
+import { h, resumeFocus, setContent } from "./dom.js";
 import * as f from "./format.js";
 
 /** Return a page heading, which gets the focus when the view changes. */
@@ -135,6 +135,7 @@ export function downloadButton(label, file, load) {
       setContent(trouble, ` ${error.message}`);
     } finally {
       pressed.disabled = false;
+      resumeFocus(pressed);
     }
   };
   return [h("button", { type: "button", class: "plain", onclick }, label), trouble];

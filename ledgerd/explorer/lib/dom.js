@@ -76,6 +76,21 @@ function syncAttributes(old, child) {
   }
 }
 
+/**
+ * Give the focus to the first of `places` that is on the page, if it was lost with a control that was disabled or removed.
+ * A user who has moved on meanwhile keeps it.
+ */
+export function resumeFocus(...places) {
+  const active = document.activeElement;
+  if (active && active !== document.body && !active.matches(":disabled")) return;
+  const place = places.find((each) => each?.isConnected && each !== document.body && !each.matches(":disabled"));
+  if (!place) return;
+  if (place.tabIndex < 0) place.tabIndex = -1;
+  place.focus({ preventScroll: true });
+  // Only the keyboard's user needs to see where the focus is.
+  if (place.matches(":focus-visible")) place.scrollIntoView({ block: "nearest" });
+}
+
 /** Return a link to a view of this page. */
 export function link(path, ...children) {
   return h("a", { href: `#/${path}` }, ...children);

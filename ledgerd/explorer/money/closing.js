@@ -3,7 +3,7 @@
 import { fetchJson } from "../lib/api.js";
 import { field, muted, pageHeading } from "../lib/components.js";
 import { dateInput } from "../lib/controls.js";
-import { h, link, setContent } from "../lib/dom.js";
+import { h, link, resumeFocus, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { displayName } from "../lib/service_menu.js";
 import { readOnlyNote, runForm, signingForm, statusArea } from "../settlement/forms.js";
@@ -51,13 +51,19 @@ export function mountClosing(page, { own, partners, chains, mayEdit, lastDay, ga
     return;
   }
   const result = h("div");
+  const statements = allStatementsForm(chains, signal);
   const day = dateInput("last_day", { value: lastDay ?? f.utcDay(new Date().setUTCDate(0)), required: true });
   let check = new AbortController();
   const onsubmit = (event) => {
     event?.preventDefault();
     check.abort();
     check = new AbortController();
-    showReports(page, result, { own, partners, lastDay: day.value }, AbortSignal.any([signal, check.signal]));
+    showReports(
+      page,
+      result,
+      { own, partners, lastDay: day.value, statements },
+      AbortSignal.any([signal, check.signal]),
+    );
   };
   const dayForm = h(
     "form",
@@ -69,7 +75,7 @@ export function mountClosing(page, { own, partners, chains, mayEdit, lastDay, ga
     page,
     h("div", { class: "panel-head" }, pageHeading("Closing"), mayEdit ? dayForm : null),
     mayEdit ? result : readOnlyNote(),
-    allStatementsForm(chains, signal),
+    statements,
     mayEdit ? statementMailsForm(own, chains, signal) : null,
     h(
       "p",
@@ -97,7 +103,7 @@ export function mountClosing(page, { own, partners, chains, mayEdit, lastDay, ga
 }
 
 /** Check the periods of all partners, show the outcome in `result`, and offer to close those that are ready. */
-function showReports(page, result, { own, partners, lastDay }, signal) {
+function showReports(page, result, { own, partners, lastDay, statements }, signal) {
   const reports = new Map();
   const findings = h("div");
   const amounts = h("div");
@@ -133,10 +139,14 @@ function showReports(page, result, { own, partners, lastDay }, signal) {
     await selectClosed(page, inState("closed"), signal);
     draw(await readStatementNumbers("", signal));
   }
-  const close = () =>
-    runForm(panel, async () =>
+  const close = async () => {
+    await runForm(panel, async () =>
       showJob(await startJob(lastDay, [...new Set(inState("ready").map((row) => row.partner))])),
     );
+    // With anything left open, the work continues at the list, and otherwise with the statements.
+    const isDone = inState("closed").length && !inState("blocked").length && !inState("ready").length;
+    resumeFocus(isDone ? statements.querySelector("button") : null, panel.querySelector("h2"));
+  };
   const panel = section(`Periods up to ${periodName(lastDay)}`, null, amounts, confirmation, statusArea());
   setContent(result, progress, lastJob, findings, panel);
   runForm(panel, async () => {

@@ -2,7 +2,7 @@
 
 import { field } from "../lib/components.js";
 import { zoneSelect } from "../lib/controls.js";
-import { h, setContent } from "../lib/dom.js";
+import { h, resumeFocus, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { problemText } from "../lib/problems.js";
 import { displayName } from "../lib/service_menu.js";
@@ -145,6 +145,7 @@ function showError(form, error) {
 /** Run `action` with the buttons of a form disabled. Errors appear in the form. */
 export async function runForm(form, action) {
   const status = form.querySelector("[data-status]");
+  const focused = document.activeElement;
   const buttons = [...form.querySelectorAll("button:enabled")];
   for (const button of buttons) button.disabled = true;
   for (const control of form.querySelectorAll("[aria-invalid]")) control.removeAttribute("aria-invalid");
@@ -156,5 +157,6 @@ export async function runForm(form, action) {
     showError(form, error);
   } finally {
     for (const button of buttons) button.disabled = false;
+    resumeFocus(focused);
   }
 }

@@ -3,12 +3,12 @@
 import { fetchFile, fetchJson, serviceUrl, viewUrl } from "../lib/api.js";
 import { field, pageHeading, save } from "../lib/components.js";
 import { dateInput } from "../lib/controls.js";
-import { h, setContent, table } from "../lib/dom.js";
+import { h, resumeFocus, setContent, table } from "../lib/dom.js";
 import { displayName, withDisplayNames } from "../lib/service_menu.js";
 import { tokenWith } from "../lib/sign_in.js";
 import { acceptFiles, progressBar, uploadedFile } from "../lib/uploads.js";
 import { periodOf } from "./disputes.js";
-import { controlField, controlValue, runForm, select, signingForm, statusArea } from "./forms.js";
+import { controlField, controlValue, runForm, select, signingForm, statusArea, textInput } from "./forms.js";
 import { settlementPage } from "./frame.js";
 import { amountText, listing, section, tag, utcMinute } from "./parts.js";
 import { periodName, requestSettlement } from "./settlement_api.js";
@@ -47,7 +47,9 @@ export const showInvoices = settlementPage(TITLE, async (page, { query, session 
   const [result, list] = [h("div"), h("div")];
   const showList = async () => setContent(list, checkList((await fetchJson(checksPath(), { signal })).checks));
   const show = async (answer, retry) => {
+    const isRedrawn = result.hasChildNodes();
     setContent(result, resultPanels(answer, session, retry, show));
+    if (isRedrawn) resumeFocus(result.querySelector("[role=alert], h2"));
     await showList();
   };
   const { accounts } = await requestSettlement("/accounts", { signal });
@@ -84,12 +86,13 @@ function uploadForm(accounts, show) {
         { partner: partner.value, ...settings },
         progressBar(form),
       );
-      const { kind, answers = [] } = settings;
+      const { kind, answers = [], invoice_number: number = "" } = settings;
       await show(result, {
         kind,
         answers,
+        number,
         choices: result.outcome.choices,
-        run: (changed) => check(file, { answers, ...changed }),
+        run: (changed) => check(file, { answers, invoice_number: number, ...changed }),
       });
     });
   const input = h("input", { type: "file", name: "file" });
@@ -136,9 +139,20 @@ const checkList = (checks) =>
         displayName(check.partner),
         KINDS[check.kind],
         stateTag(check),
-        ...[check.amount_theirs, check.amount_ours, check.difference].map((amount) =>
-          amountText(amount, check.currency),
-        ),
+        amountText(check.amount_theirs, check.currency),
+        amountText(check.amount_ours, check.currency),
+        [
+          amountText(check.difference, check.currency),
+          check.disputed_charges
+            ? h(
+                "span",
+                { class: "second" },
+                "and ",
+                amountText(check.disputed_charges, check.currency),
+                " in other charges",
+              )
+            : null,
+        ],
         check.checked_by,
       ]),
       "No files have been checked yet.",
@@ -263,7 +277,7 @@ function actions(check, session, refresh) {
 }
 
 /** Return the form with which the user says what the file is, which days it covers, and how to read it. */
-function settingsForm({ files, controls = [] }, { kind, choices, run }, isOpen) {
+function settingsForm({ files, findings, controls = [] }, { kind, number, choices, run }, isOpen) {
   const [first, last] = choices.period?.includes("..") ? choices.period.split("..") : [];
   const lists = Object.entries(files).flatMap(([role, { names, columns }]) =>
     (names.length ? columns : []).map((column) => ({ ...column, key: `${role}_columns`, names })),
@@ -274,7 +288,7 @@ function settingsForm({ files, controls = [] }, { kind, choices, run }, isOpen) 
     for (const key of ["invoice_columns", "theirs_columns"]) if (key.split("_")[0] in files) changed[key] = {};
     for (const { key, field: name } of lists)
       if (values[`${key}.${name}`]) changed[key][name] = values[`${key}.${name}`];
-    run({ kind: values.kind || null, choices: changed });
+    run({ kind: values.kind || null, choices: changed, invoice_number: values.invoice_number });
   };
   const columnField = ({ key, field: name, label, column, names }) =>
     field(
@@ -295,7 +309,7 @@ function settingsForm({ files, controls = [] }, { kind, choices, run }, isOpen) 
       h(
         "p",
         { class: "soft" },
-        "These settings, apart from the kind of file and the days, are saved for this partner's next file.",
+        "These settings, apart from the kind of file, the days and the number, are saved for this partner's next file.",
       ),
       h(
         "div",
@@ -303,6 +317,10 @@ function settingsForm({ files, controls = [] }, { kind, choices, run }, isOpen) 
         field("The file is", select("kind", [["", "Automatic"], ...Object.entries(KINDS)], kind)),
         field("First day", dateInput("first", { value: first })),
         field("Last day", dateInput("last", { value: last })),
+        field(
+          "Invoice number",
+          textInput("invoice_number", { value: number, placeholder: findings?.invoice_number, maxlength: 100 }),
+        ),
         controls.map((control) => controlField(control, choices[control.field])),
         lists.map(columnField),
       ),

@@ -2,7 +2,7 @@
 
 import { fetchJson, serviceUrl } from "../lib/api.js";
 import { pageHeading } from "../lib/components.js";
-import { ask, h, link, notify, setContent } from "../lib/dom.js";
+import { ask, h, link, notify, resumeFocus, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { displayName } from "../lib/service_menu.js";
 import { earlierCallsForm } from "./earlier_calls.js";
@@ -242,6 +242,8 @@ export async function mountTrunks(page, { path, own, partners, mayEdit, unshared
     );
     await draw();
     if (warning) notice.scrollIntoView({ block: "nearest" });
+    const nextTrunk = warning ? null : page.querySelector("form.assign select");
+    resumeFocus(nextTrunk, warning ?? notice.querySelector("a"), notice);
   }
 
   async function draw() {
