@@ -160,7 +160,8 @@ def _describe(job: Job, kind: FileKind, checked: CheckedFiles) -> JobResult:
         amount_ours=checked.amount_ours,
         other_charges=checked.other_charges.amount,
         disputed_charges=checked.other_charges.disputed,
-        charges_question=ask_about_excess(checked.other_charges, job.choices),
+        # An answer about how to read the file may change the excess, so those come first.
+        charges_question=None if checked.open_subjects else ask_about_excess(checked.other_charges, job.choices),
         has_claim=checked.has_claim,
         has_more_traffic=any(map(_has_more_traffic, checked.lines)),
         span_ms=(int(start.timestamp()) * 1000, int(end.timestamp()) * 1000),

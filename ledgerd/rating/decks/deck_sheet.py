@@ -28,8 +28,7 @@ from ledgerd.rating.decks.noted_increments import apply_noted_increments
 from ledgerd.rating.decks.price_list_reader import PriceListReader
 from ledgerd.rating.decks.row_places import find_lines
 from ledgerd.rating.decks.row_validity import DateOptions
-from ledgerd.rating.decks.unreadable_amounts import unreadable_amount_guesses
-from ledgerd.rating.decks.unused_columns import find_idle_columns, warn_of_unused_columns
+from ledgerd.rating.decks.unused_columns import find_idle_columns, unreadable_amount_guesses, warn_of_unused_columns
 from ledgerd.rating.decks.unused_terms import UnusedTerms
 
 if TYPE_CHECKING:

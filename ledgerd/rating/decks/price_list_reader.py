@@ -30,7 +30,7 @@ two rows for the prefix 49: a ``prior`` rate of 2,000,000 until 11 December, and
 
 Invariants: amounts in ``deck_row`` are integers in 10^-8 of the currency, and rates are per minute, whatever the deck's
 unit. An unreadable fee is an error that names its line if it has a digit or begins with ``#``, as ``0.O5`` does. Other
-text counts as no fee, and ``unreadable_amounts`` asks about it unless it is a word such as ``n/a``.
+text counts as no fee, and ``unused_columns`` asks about it unless it is a word such as ``n/a``.
 
 Tests: tests/ledgerd/rating/decks/test_price_list.py, and test_price_conditions.py, test_deck_terms.py,
 test_deck_reading.py, test_further_rates.py and test_ended_codes.py beside it.

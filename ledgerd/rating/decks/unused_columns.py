@@ -1,4 +1,6 @@
-"""Finds the columns of a deck that have no effect. One that the user named is refused; dates or codes get a warning.
+"""Finds the columns and cells of a deck that have no effect.
+
+A column that the user named is refused, dates or codes get a warning, and text in place of a fee is a doubt.
 
 Source: docs/settle/rate-decks.md, "Columns".
 """
@@ -7,15 +9,19 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from ledger.errors import InputError
 from ledger.texts import Setting, Text
-from ledgerd.base.tables.column_names import split_column_name
+from ledgerd.base.tables.column_names import guess_columns, split_column_name
+from ledgerd.base.tables.guesses import Guess
 from ledgerd.base.tables.time_columns import MONTH_FIRST, read_time
-from ledgerd.rating.decks.column_names import FOLLOW_FIELDS
+from ledgerd.rating.decks.column_names import DECK_COLUMNS, FOLLOW_FIELDS
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.deck_columns import NO_COLUMN, is_code_name, is_unnamed
+from ledgerd.rating.decks.deck_guesses import DECK_COLUMN
+from ledgerd.rating.decks.deck_questions import note_question
 from ledgerd.rating.decks.increments import parse_durations
 from ledgerd.rating.decks.price_conditions import CONDITION_KINDS
 
@@ -32,6 +38,20 @@ _CONDITIONS: Final = frozenset(name for kind in CONDITION_KINDS for name in kind
 _FOLLOWED: Final = {follow: field for field, follow in FOLLOW_FIELDS.items()}
 _DATES: Final = {"from_time": ("valid_from",), "to_time": ("valid_to",), "timezone": ("valid_from", "valid_to")}
 """The fields that complete a date, with those that they complete."""
+TEXTS_MAX: Final = 200
+"""Number of different texts that are read from a column."""
+EXAMPLES_MAX: Final = 3
+_CHARGES: Final = ("fee", "next_fee", "minimum_charge", "surcharge")
+_NONE: Final = re.compile(
+    r"n ?[./]? ?[adc]|k\. ?a|s[./]o|\\n|nan|nil|null|none|no|n|false|zero|free(?: of charge)?|foc|waived|incl(?:uded)?|"
+    r"(?:no|without) (?:\w+ )?(?:fees?|charges?|costs?|surcharges?|minimum)|not (?:applicable|charged|applied)|"
+    r"keine?|nein|ohne|frei|kostenlos|entfällt|inkl(?:usive)?|aucune?|néant|non|sans(?: frais)?|gratuit[eoa]?|inclus|"
+    r"gr[aá]tis|ningun[oa]|sin (?:cargo|coste?o?)|no aplica|incluido|nessun[oa]|nenhuma?|não|geen|nee|n\.?v\.?t|"
+    r"ingen|brak|нет|бесплатно|无|免费",
+    re.IGNORECASE,
+)
+_NO_LATER_RATE: Final = re.compile(r"no change|unchanged|same|blocked|closed|deleted?|removed?", re.IGNORECASE)
+_DASHES_AND_SIGNS: Final = " -\u2010\u2011\u2012\u2013\u2014\u2212_./()\u00d7\u00a0€$£∅"
 
 
 def find_idle_columns(reader: PriceListReader, choices: DeckChoices) -> dict[str, str]:
@@ -137,3 +157,45 @@ def _find_further_code(rows: Sequence[Sequence[str]], place: int, code_columns: 
         if _CODES.fullmatch(row[place]) and re.sub(r"\D", "", row[place]).lstrip("0") not in applied:
             return row[place]
     return ""
+
+
+def unreadable_amount_guesses(db: DuckDBPyConnection, reader: PriceListReader, asked: Collection[int]) -> list[Guess]:
+    """Return a doubt for each column of fees or the like that has text in place of an amount, which counts as none.
+
+    asked: the columns that are in doubt already. A cell with a digit needs no doubt here: it is refused if its column
+    is applied, and asked about as a figure otherwise.
+    """
+    sheet = reader.sheet
+    has_rate = " OR ".join(f"regexp_matches(c{reader.column_of(field)}, '[0-9]')" for field in reader.rate_fields())
+    guesses = []
+    for column, field in dict(_amount_columns(reader)).items():
+        if column in asked:
+            continue
+        query = f"""SELECT DISTINCT trim(c{column}) FROM {sheet.rows_sql()}
+            WHERE NOT regexp_matches(c{column}, '[0-9]') AND ({has_rate})
+                AND NOT regexp_matches(coalesce(c{reader.column_of("prefix")}, ''), '^\\W*\\pL')
+            ORDER BY 1 LIMIT {TEXTS_MAX}"""
+        name = sheet.names[column]
+        # Files that were joined repeat their header.
+        if texts := [text for (text,) in db.execute(query).fetchall() if text != name and not _means_none(text, field)]:
+            quoted = ", ".join(f'"{text[:EXAMPLE_CHARACTERS]}"' for text in texts[:EXAMPLES_MAX])
+            reading = f"{Path(sheet.name).name}: no amount can be read from {quoted} in {name}, so none is applied"
+            guesses.append(note_question(reading, " ".join([name, *texts]), DECK_COLUMN))
+    return guesses
+
+
+def _amount_columns(reader: PriceListReader) -> Iterator[tuple[int, str]]:
+    """Yield the columns that are applied as amounts besides the rates, or that only their cells have ruled out."""
+    used = reader.used_columns()
+    named = guess_columns(reader.sheet.names, DECK_COLUMNS)
+    for field in _CHARGES:
+        if field not in reader.given_fields:
+            yield from ((column, field) for column in named.get(field, ()) if column not in used)
+    for field in (*_CHARGES, "next_rate", *FOLLOW_FIELDS.values()):
+        if (column := reader.column_of(field)) is not None:
+            yield column, field
+
+
+def _means_none(text: str, field: str) -> bool:
+    words = text.strip(_DASHES_AND_SIGNS)
+    return not words or bool(_NONE.fullmatch(words) or (field == "next_rate" and _NO_LATER_RATE.fullmatch(words)))
