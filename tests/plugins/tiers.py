@@ -79,6 +79,9 @@ CI_TESTS = (
     "tests/integration/carrier/statements/test_closing_job.py",
     "tests/integration/legs/test_repricing.py::test_a_closing_waits_for_a_deck_and_then_closes_every_account",
     "tests/integration/carrier/books/service/test_books.py",
+    "tests/integration/carrier/books/service/test_other_charges.py",
+    "tests/integration/carrier/books/service/test_year_end.py",
+    "tests/integration/carrier/statements/test_amounts_asked.py",
     # Passphrases, tokens and TLS.
     "tests/integration/keys/test_protected_carrier.py",
     "tests/integration/keys/test_protected_members.py",
