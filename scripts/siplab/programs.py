@@ -79,13 +79,13 @@ def free_udp_port() -> int:
     raise LabError("no free UDP port on 127.0.0.1")
 
 
-def free_udp_range() -> int:
-    """Reserve PORT_SPAN UDP ports in a row; return the first, which is even."""
-    firsts = RTP_PORTS[::PORT_SPAN]
+def free_udp_range(count: int = PORT_SPAN) -> int:
+    """Reserve some UDP ports in a row; return the first, which is even."""
+    firsts = range(RTP_PORTS.start, RTP_PORTS.stop - count + 1, PORT_SPAN)
     for first in random.sample(firsts, len(firsts)):
-        if _reserve(range(first, first + PORT_SPAN)):
+        if _reserve(range(first, first + count)):
             return first
-    raise LabError(f"no range of {PORT_SPAN} free UDP ports on 127.0.0.1")
+    raise LabError(f"no range of {count} free UDP ports on 127.0.0.1")
 
 
 def _reserve(ports: range) -> bool:
@@ -167,17 +167,19 @@ async def start_rtpengine(
     *,
     hep_port: int = 0,
     options: Sequence[str] = (),
+    ports: int = PORT_SPAN,
 ) -> tuple[Program, int]:
     """Start rtpengine in user space; return it and its control port.
 
     host: the address that receives media. silence_s: rtpengine ends a call after so many seconds without packets.
     delete_delay_s: it keeps an ended call this long; its own default is 30, but the lab has few ports.
     hep_port: if set, copies of RTCP reports go to this port on loopback. options: further arguments.
+    ports: how many it has for media.
     """
-    control, media = free_udp_port(), free_udp_range()
+    control, media = free_udp_port(), free_udp_range(ports)
     arguments = ["--foreground", "--log-stderr", "--log-level=5", "--table=-1", f"--interface={host}"]
     arguments += [f"--listen-ng=127.0.0.1:{control}", f"--pidfile={folder}/rtpengine.pid"]
-    arguments += [f"--port-min={media}", f"--port-max={media + PORT_SPAN - 1}"]
+    arguments += [f"--port-min={media}", f"--port-max={media + ports - 1}"]
     arguments += ["--config-file=none", "--num-threads=2", f"--delete-delay={delete_delay_s}", f"--timeout={silence_s}"]
     arguments += [f"--homer={LOOPBACK}:{hep_port}"] if hep_port else []
     started = await Program.start("rtpengine", [*arguments, *options], folder / "rtpengine.log")

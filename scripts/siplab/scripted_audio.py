@@ -123,6 +123,7 @@ class ScriptedAudio:
         is_held: it sends nothing, not even RTCP.
         sent: the RTP packets that it has sent, including those lost on their way.
         received: the RTP packets that it has heard.
+        ignored: the SSRCs whose packets are not counted in ``received``.
     """
 
     def __init__(self, place: Place, codec: Codec, script: AudioScript, *, report_s: float, is_muxed: bool) -> None:
@@ -132,6 +133,7 @@ class ScriptedAudio:
         self.is_held = False
         self.sent = 0
         self.received = 0
+        self.ignored: set[bytes] = set()
         self._codec = codec
         self._script = script
         self._report_s = report_s
@@ -180,10 +182,15 @@ class ScriptedAudio:
             elif packet[1] in RTCP_TYPES:
                 continue
             elif not (self._script.lossy.covers(at_s) and self._loss_after.takes_packet()):
-                self.received += 1
+                self.received += packet[8:12] not in self.ignored
                 self._heard.setdefault(packet[8:12], Reception(clock_hz=self._codec.clock_hz)).take_rtp(
                     packet, arrived_s
                 )
+
+    @property
+    def source(self) -> bytes:
+        """Return its SSRC, as in a packet."""
+        return self._ssrc.to_bytes(4)
 
     def skipped_percent(self) -> float:
         """Return the share of sequence numbers that it has not heard, from the first that it did."""

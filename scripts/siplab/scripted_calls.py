@@ -26,6 +26,18 @@ _SRTP_KEY = "a=crypto:1 AES_CM_128_HMAC_SHA1_80 inline:" + "A" * 40
 _ANSWERING_MODES = {"sendonly": "recvonly", "inactive": "inactive"}
 
 
+class OtherGateway(NamedTuple):
+    """A gateway that sends ringback, but does not answer. It is in the Request-URI, and the callee in a header."""
+
+    is_parallel: bool = False
+    """Both get the INVITE at once (``X-Also``). Otherwise the callee gets it after this one has failed (``X-Next``)."""
+    ringback_s: float = RINGBACK_S
+    callee_rings: str = ""
+    """When the callee begins ringback of its own: ``before`` or ``after`` this gateway; empty for never."""
+    lingers_s: float = 0
+    """For how long its ringback goes on after the callee's answer."""
+
+
 @dataclass(frozen=True)
 class CallScript:
     """One call to make."""
@@ -42,6 +54,7 @@ class CallScript:
     is_late_offer: bool = False
     is_forked: bool = False
     """Another phone, which does not answer, first sends ringback."""
+    other_gateway: OtherGateway | None = None
     video: str = ""
     """The position of a video line: ``first``, ``second``, or ``declined`` for a first one that is refused."""
     offers_srtp: bool = False
@@ -201,17 +214,29 @@ async def _connect(caller: _Phone, callee: _Phone, stack: ExitStack) -> tuple[Di
     near = Dialog(call_id, f"<sip:{CALLER}@lab.test>;tag={caller.tag}", f"<sip:{CALLEE}@lab.test>", target, [])
     branch = new_branch()
     offer = "" if is_late else caller.describe(is_offer=True)
-    inviting = asyncio.create_task(caller.final(caller.request("INVITE", near, branch, offer), branch))
-    invite = await callee.next_request()
+    request = caller.request("INVITE", near, branch, offer)
+    if caller.script.other_gateway:
+        gateway = _Phone(callee.proxy, callee.place, caller.script, AudioScript(), stack)
+        await gateway.open()
+        stack.callback(gateway.close)
+        caller.audio.ignored.add(gateway.audio.source)
+        request.start = f"INVITE sip:{CALLEE}@{gateway.host}:{gateway.port} SIP/2.0"
+        request.headers.append(("X-Also" if caller.script.other_gateway.is_parallel else "X-Next", target))
+    inviting = asyncio.create_task(caller.final(request, branch))
+    if caller.script.other_gateway:
+        invite = await _ring_back(caller.script.other_gateway, gateway, callee, stack)
+    else:
+        invite = await callee.next_request()
     if caller.script.is_forked:
         other = _Phone(callee.proxy, callee.place, caller.script, AudioScript(), stack)
         callee.respond(invite, 183, other.describe(is_offer=False), tag=other.tag)
         other.aim_at(invite.body)
         await other.audio.play(RINGBACK_S)
-        caller.audio.read(0)
-        caller.audio.received = 0
     callee.respond(invite, 180)
     await asyncio.sleep(RINGING_S)
+    caller.audio.read(0)
+    caller.audio.received = 0
+    callee.audio.sent = 0
     callee.respond(invite, 200, callee.describe(is_offer=is_late))
     answer = await inviting
     near.remote = answer.one("To")
@@ -222,6 +247,37 @@ async def _connect(caller: _Phone, callee: _Phone, stack: ExitStack) -> tuple[Di
     caller.aim_at(answer.body)
     callee.aim_at(ack.body or invite.body)
     return near, Dialog(call_id, near.remote, near.local, uri_of(invite.one("Contact")), invite.all("Record-Route"))
+
+
+async def _ring_back(script: OtherGateway, gateway: _Phone, callee: _Phone, stack: ExitStack) -> Message:
+    """Play the part of a gateway that does not answer, and return the INVITE that the callee has received."""
+    is_late = callee.script.is_late_offer
+
+    async def ring(phone: _Phone, invite: Message, seconds: float) -> None:
+        phone.respond(invite, 183, phone.describe(is_offer=is_late))
+        # Without an offer, it does not know where to send audio.
+        if invite.body:
+            phone.aim_at(invite.body)
+        await (phone.audio.play(seconds) if invite.body else asyncio.sleep(seconds))
+
+    first = await gateway.next_request()
+    if not script.is_parallel:
+        await ring(gateway, first, script.ringback_s)
+        gateway.respond(first, 503)
+        return await callee.next_request()
+    invite = await callee.next_request()
+    own_ringback = None
+    if script.callee_rings == "before":
+        own_ringback = asyncio.create_task(ring(callee, invite, script.ringback_s))
+        await asyncio.sleep(RINGING_S)
+    until_answer_s = script.ringback_s + (0 if own_ringback else RINGING_S)
+    ringback = asyncio.create_task(ring(gateway, first, until_answer_s + script.lingers_s))
+    stack.callback(ringback.cancel)
+    if script.callee_rings == "after":
+        await asyncio.sleep(RINGING_S)
+        own_ringback = asyncio.create_task(ring(callee, invite, script.ringback_s - RINGING_S))
+    await (own_ringback or asyncio.sleep(script.ringback_s))
+    return invite
 
 
 async def _change_media(caller: _Phone, callee: _Phone, dialog: Dialog) -> None:

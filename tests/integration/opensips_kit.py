@@ -23,7 +23,7 @@ sys.path.insert(0, str(ROOT / "scripts"))
 
 from siplab.calls import BUSY, Exchange, Outcome, Plan, ask_rtpengine, plans  # noqa: E402 - by the line above
 from siplab.lab import ping_proxy, place_all, until  # noqa: E402
-from siplab.programs import Program, free_udp_port, program, start_rtpengine  # noqa: E402
+from siplab.programs import PORT_SPAN, Program, free_udp_port, program, start_rtpengine  # noqa: E402
 from siplab.sip import Dialog, new_branch, reply, sdp  # noqa: E402
 
 __all__ = [
@@ -49,7 +49,13 @@ def modules() -> Path | None:
     """Return the folder of OpenSIPS's modules, None where OpenSIPS is not installed."""
     if not shutil.which("opensips", path=os.environ.get("PATH", "") + ":/usr/sbin:/sbin"):
         return None
-    places = (Path(os.environ.get("OPENSIPS_MODULES", "/nowhere")), *Path("/usr/lib").glob("*/opensips/modules"))
+    packaged = Path("/usr/lib").glob("*/opensips/modules")
+    places = (
+        Path(os.environ.get("OPENSIPS_MODULES", "/nowhere")),
+        *packaged,
+        Path("/usr/local/lib/opensips/modules"),
+        Path("/usr/local/lib64/opensips/modules"),
+    )
     return next((place for place in places if (place / "event_flatstore.so").exists()), None)
 
 
@@ -87,9 +93,9 @@ class OpenSips:
         self.config = config
         self._folder = folder
 
-    async def open(self) -> None:
+    async def open(self, relay_ports: int = PORT_SPAN) -> None:
         """Start all of it."""
-        self._rtpengine, self._control = await start_rtpengine(self._folder)
+        self._rtpengine, self._control = await start_rtpengine(self._folder, ports=relay_ports)
         await until(lambda: ask_rtpengine(self._control, timeout_s=0.2), self._rtpengine, "rtpengine to answer")
         self._port = free_udp_port()
         self.exchange = Exchange(("127.0.0.1", self._port), self._control)

@@ -212,6 +212,9 @@ static int read_call(const Maker *self, const Part *values, Call *call) {
         if ((call->figures[i] = figure_of(&values[HEARD + i], &known[HEARD + i])) < NONE) return 0;
     for (int i = RELAYED; i <= NEGOTIATED; i++)
         if ((call->relayed[i - RELAYED] = figure_of(&values[i], &known[i])) < NONE) return 0;
+    /* In these calls, the figures of a side may not have been found. */
+    int has_relayed = values[RELAYED + LAST_RTP].at || values[RELAYED + RELAYED_FIGURES + LAST_RTP].at;
+    if (has_relayed && (missing || call->relayed[FORKED - RELAYED] > 0)) return 0;
     return !values[MORE].size || read_more(self, values, call);
 }
 

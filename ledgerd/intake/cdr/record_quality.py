@@ -34,7 +34,7 @@ from ledgerd.intake.cdr.platforms.quality.implausible_figures import (
     remove_implausible,
     remove_signal_level,
 )
-from ledgerd.intake.cdr.platforms.quality.relayed_audio import correct_relay_qualities
+from ledgerd.intake.cdr.platforms.quality.relayed_audio import SIDE_NOT_FOUND, correct_relay_qualities
 from ledgerd.intake.cdr.platforms.quality.rtpengine_formulas import METHODS as _RTPENGINE
 from ledgerd.intake.cdr.platforms.quality.rtpengine_formulas import is_listening_quality, likely_formulas
 from ledgerd.intake.cdr.platforms.quality.side_quality import rank_worst_first
@@ -84,6 +84,8 @@ def add_quality(record: CallRecord, call: SourceCall, warnings: list[str]) -> Ca
     """
     order = correct_relay_qualities(call)
     if not order:
+        if call.qualities:
+            warnings.append(f"{LEFT_OUT_PREFIX}{SIDE_NOT_FOUND}")
         return record
     if len(order) == 1:
         return _add_first_usable(record, order, call.qualities, warnings)

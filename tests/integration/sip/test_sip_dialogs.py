@@ -101,13 +101,13 @@ async def routed_without_parameters(proxy: Proxy) -> None:
 
 
 async def forked(proxy: Proxy) -> None:
-    """Where another branch rang with media first, the callee's packets are unknown, not none."""
+    """Where another branch rang with media first, the callee's packets are still found."""
     dialog = await begin(proxy, FORKS)
     await asyncio.sleep(1)
     await proxy.near.bye(dialog)
     call = await proxy.cdr(dialog)
     assert call.caller_packets
-    assert call.callee_packets is None
+    assert call.callee_packets
 
 
 PLAYS = (

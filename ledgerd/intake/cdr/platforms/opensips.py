@@ -40,7 +40,7 @@ from ledgerd.intake.cdr.platforms.outgoing_attempts import (
     lost_call_error,
 )
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall, SourceQuality, SourceQualityReading
-from ledgerd.intake.cdr.platforms.quality.relayed_audio import read_relayed_audio
+from ledgerd.intake.cdr.platforms.quality.relayed_audio import has_relayed_fields, read_relayed_audio
 from ledgerd.intake.cdr.platforms.row_documents import split_json_lines
 from ledgerd.intake.cdr.redundant_figures import compare_durations
 
@@ -122,7 +122,9 @@ def read_event(method: QualityMethod, document: bytes) -> SourceCall:
         request_uri=values.text("ruri"),
         lrn=read_lrn(values.names(), values.text),
         post_dial_ms=parse_delay_ms(values.raw_text(POST_DIAL_FIELD)),
-        relayed=read_relayed_audio(values.optional_number, method) if values.contains_field("last_rtp_a") else None,
+        relayed=read_relayed_audio(values.optional_number, method)
+        if has_relayed_fields(values.contains_field)
+        else None,
         caller_post_dial_ms=parse_delay_ms(values.raw_text(CALLER_POST_DIAL_FIELD)),
     )
     return as_attempt(call, position)

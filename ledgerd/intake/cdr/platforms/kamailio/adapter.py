@@ -81,7 +81,7 @@ from ledgerd.intake.cdr.platforms.outgoing_attempts import (
     lost_call_error,
 )
 from ledgerd.intake.cdr.platforms.parsed_calls import Source, SourceCall, SourceQuality, SourceQualityReading
-from ledgerd.intake.cdr.platforms.quality.relayed_audio import read_relayed_audio
+from ledgerd.intake.cdr.platforms.quality.relayed_audio import has_relayed_fields, read_relayed_audio
 from ledgerd.intake.cdr.platforms.quality.rtpengine_formulas import method_of_options
 from ledgerd.intake.cdr.redundant_figures import compare_durations
 
@@ -306,7 +306,9 @@ def _make_call(
         is_mistyped=is_mistyped,
         lrn=read_lrn(values, text),
         post_dial_ms=parse_delay_ms(text(POST_DIAL_FIELD)),
-        relayed=read_relayed_audio(partial(_integer, values), method) if "last_rtp_a" in values else None,
+        relayed=read_relayed_audio(partial(_integer, values), method)
+        if has_relayed_fields(values.__contains__)
+        else None,
         caller_post_dial_ms=parse_delay_ms(text(CALLER_POST_DIAL_FIELD)),
     )
     return as_attempt(call, _integer(values, ATTEMPT_FIELD, ATTEMPTS_MAX))

@@ -7,8 +7,11 @@ rtpengine's MOS is a mean over the RTCP reports that arrived, so it misses the t
 - That loss, less the listener's key presses, counts only up to the loss in its worst report, or the share by which the
   sender's packets fall short of the talk time. rtpengine adds the gaps in the listener's own audio, which include its
   key presses, until its next report. From mr26.1 on, the count has only those gaps, and so is of the other direction.
-- Outside hold and forks, a direction is dead if its sender sent no RTP at all, or stopped both RTP and RTCP 15 s before
-  the end, while the other side went on. The time for which it was dead counts as loss.
+- Outside hold, a direction is dead if its sender sent no RTP at all, or stopped both RTP and RTCP 15 s before the end,
+  while the other side went on. The time for which it was dead counts as loss. In a fork, packets from before the answer
+  may be another branch's, and do not count.
+- If the relay's figures of one side were not found, the other side's MOS counts only if it is bad: the call is at
+  least that bad, but may be worse than any good MOS.
 - Above 15 % loss, where the formula of rtpengine 13 rises again, the MOS falls in a straight line instead.
 
 The method stays that of the source, because averages are by method. ``cdr/_usual_records.c`` leaves each CDR to this
@@ -19,7 +22,7 @@ Source: docs/reference/quality.md, "Calls through rtpengine".
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -54,6 +57,10 @@ LATE_START_US: Final = 1_000_000
 """By how much audio without loss may be shorter than the talk time."""
 REINVITE_MS_MIN: Final = 2_000
 """The relay's times are whole seconds, so an offer or answer sooner after the answer may belong to the first INVITE."""
+ANSWER_SLACK_MS: Final = 1_500
+"""For the same reason, a packet this soon after the answer may have arrived before it."""
+BAD_BELOW_MILLI: Final = 3_600
+SIDE_NOT_FOUND: Final = "rtpengine's figures for one side were not found, so the call may be worse than the other side"
 
 RELAYED_SIDE_FIELDS: Final = {"cumulative_loss": U32_MAX, "last_rtp": U32_MAX, "last_rtcp": U32_MAX, "on_hold": 1}
 """The fields that both ledger.cfg files write for each side, with ``_a`` or ``_b``, and their largest values."""
@@ -61,6 +68,11 @@ FORKED_FIELD: Final = "media_forked"
 NEGOTIATED_FIELD: Final = "media_negotiated_at"
 
 _NO_FIGURES: Final = SourceQualityReading(0, 0, 0, 0)
+
+
+def has_relayed_fields(contains: Callable[[str], bool]) -> bool:
+    """Return whether a proxy's CDR describes at least one side at the relay. contains: whether it has a field."""
+    return contains("last_rtp_a") or contains("last_rtp_b")
 
 
 def read_relayed_audio(read_number: Callable[[str, int], int | None], method: QualityMethod) -> RelayedAudio:
@@ -104,6 +116,44 @@ class _Missed(NamedTuple):
 
 def correct_relay_qualities(call: SourceCall) -> Sequence[SourceQuality]:
     """Return the qualities of a call, with those of rtpengine corrected by the rule."""
+    qualities = _rate_missed_audio(call)
+    unfound = _find_sides_without_packets(call)
+    if not unfound and not _lacks_reports_of_fork(call):
+        return qualities
+    return without_good_relay_mos(
+        quality for quality in qualities if quality.method not in METHODS or quality.observer not in unfound
+    )
+
+
+def without_good_relay_mos(qualities: Iterable[SourceQuality]) -> list[SourceQuality]:
+    """Return the qualities that still count if the relay's figures may lack a side."""
+    return [
+        quality
+        for quality in qualities
+        if quality.method not in METHODS or 0 < quality.average.mos_milli < BAD_BELOW_MILLI or _has_heavy_loss(quality)
+    ]
+
+
+def _find_sides_without_packets(call: SourceCall) -> set[Observer]:
+    """Return the sides whose packets were not found. In a fork, rtpengine may count them under another branch."""
+    if call.relayed is None:
+        return set()
+    is_forked = call.relayed.is_forked
+    counted = {Observer.CALLER: call.caller_packets, Observer.CALLEE: call.callee_packets}
+    return {side for side, packets in counted.items() if packets is None or (is_forked and not packets)}
+
+
+def _lacks_reports_of_fork(call: SourceCall) -> bool:
+    """Return whether a side of a forked call sent RTCP, but has no figures. rtpengine 10 loses them at random."""
+    relayed = call.relayed
+    if relayed is None or not relayed.is_forked:
+        return False
+    rated = {quality.observer for quality in call.qualities}
+    sides = {Observer.CALLER: relayed.caller, Observer.CALLEE: relayed.callee}
+    return any(side.last_rtcp_s is not None and observer not in rated for observer, side in sides.items())
+
+
+def _rate_missed_audio(call: SourceCall) -> Sequence[SourceQuality]:
     missed = _find_missed_audio(call)
     has_heavy_loss = any(map(_has_heavy_loss, call.qualities))
     if not missed and not has_heavy_loss:
@@ -140,7 +190,7 @@ def _find_missed_audio(call: SourceCall) -> list[_Missed]:
     talk_ms = call.end_ms - call.answer_ms
     if relayed is None or not call.answer_ms or talk_ms < RATABLE_MS:
         return []
-    must_flow = not (relayed.is_forked or relayed.caller.is_held or relayed.callee.is_held)
+    must_flow = not (relayed.caller.is_held or relayed.callee.is_held)
     from_caller = call.caller_packets, call.caller_octets
     from_callee = call.callee_packets, call.callee_octets
     missed = []
@@ -150,7 +200,7 @@ def _find_missed_audio(call: SourceCall) -> list[_Missed]:
     ):
         may_be_hold = (direction.listener.lost or 0) * PACKET_MS_MIN <= _before_reinvite_ms(call)
         lost_ppm = 0 if may_be_hold else _cumulative_loss_ppm(direction, call)
-        dead_ms = _dead_ms(direction, talk_ms) if must_flow else 0
+        dead_ms = _dead_ms(direction, talk_ms, is_forked=relayed.is_forked) if must_flow else 0
         if lost_ppm or dead_ms:
             missed.append(_Missed(direction.observer, lost_ppm, dead_ms))
     return missed
@@ -200,7 +250,7 @@ def _shortfall_ppm(direction: _Direction, call: SourceCall, lost: int) -> int:
     return PPM * missing_us // talk_us
 
 
-def _dead_ms(direction: _Direction, talk_ms: int) -> int:
+def _dead_ms(direction: _Direction, talk_ms: int, *, is_forked: bool) -> int:
     """Return for how long a direction was dead at the end of the call; 0 if it was not.
 
     The end is the listener's last packet, so that only the relay's clock is used. If nothing came from the listener
@@ -212,11 +262,18 @@ def _dead_ms(direction: _Direction, talk_ms: int) -> int:
     if not sender.last_rtp_s or direction.sender_packets is None:
         return 0
     silent_ms = 1000 * (end_s - sender.last_rtp_s)
-    if not direction.sender_packets:
+    if is_forked and not direction.sender_packets:
+        # They may be counted under another branch.
+        return 0
+    since_answer_ms = talk_ms - ANSWER_SLACK_MS
+    has_only_ringback = is_forked and silent_ms >= since_answer_ms
+    if not direction.sender_packets or has_only_ringback:
         # The time is that of the sender's last offer or answer, which may have ended a hold a moment ago.
         return talk_ms if silent_ms >= RATABLE_MS else 0
     # A phone that never sends RTCP cannot be told from a muted one.
-    has_stopped = sender.last_rtcp_s is not None and end_s - max(sender.last_rtp_s, sender.last_rtcp_s) >= DEAD_S
+    if sender.last_rtcp_s is None or (is_forked and 1000 * (end_s - sender.last_rtcp_s) >= since_answer_ms):
+        return 0
+    has_stopped = end_s - max(sender.last_rtp_s, sender.last_rtcp_s) >= DEAD_S
     return min(silent_ms, talk_ms) if has_stopped else 0
 
 

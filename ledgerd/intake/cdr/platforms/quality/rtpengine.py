@@ -34,6 +34,7 @@ from ledgerd.intake.cdr.platforms.parsed_calls import (
     SourceQuality,
     SourceQualityReading,
 )
+from ledgerd.intake.cdr.platforms.quality.relayed_audio import without_good_relay_mos
 from ledgerd.intake.cdr.platforms.quality.rtpengine_formulas import method_of_options
 
 NAME: Final = "rtpengine"
@@ -120,6 +121,8 @@ def read_rtpengine_response(method: QualityMethod, document: bytes) -> SourcePar
     qualities = tuple(
         replace(quality, samples=min(quality.samples or 0, U32_MAX), method=method) for quality in measured
     )
+    if is_forked and not known and sum(side.heard is not None for side in sides) < 2:
+        qualities = tuple(without_good_relay_mos(qualities))
     notes = tuple(fields.notes)
     return SourcePart(
         platform=NAME,

@@ -16,6 +16,7 @@ from ledgerd.intake.cdr.platforms.kamailio.adapter import parse_cdr
 from ledgerd.intake.cdr.platforms.opensips import read_event
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.intake.cdr.platforms.quality.heard_audio import AudioFault, find_audio_fault
+from ledgerd.intake.cdr.platforms.quality.relayed_audio import SIDE_NOT_FOUND
 from ledgerd.intake.cdr.platforms.quality.rtpengine import read_rtpengine_response
 from ledgerd.intake.cdr.platforms.quality.side_quality import find_side_gains
 from tests.ledgerd.intake.cdr.builder_kit import KEY, SALTS
@@ -121,6 +122,32 @@ def test_one_report_after_a_hold_is_no_heavy_loss(offered_s: int, loss_percent: 
     assert (quality and quality.mean.mos_milli) == mos_milli
 
 
+@pytest.mark.parametrize("method", [OLD, NEW])
+@pytest.mark.parametrize("read", [from_kamailio, from_opensips, from_answer])
+@pytest.mark.parametrize("unfound", [NO_RTP, Side(loss_percent=None)], ids=["no packets", "RTCP without figures"])
+def test_fork_with_a_side_that_was_not_found_has_no_good_mos(unfound: Side, read, method: QualityMethod) -> None:
+    """The other side's MOS is recorded only if it is bad, because the call may be worse than that side."""
+    for order in (1, -1):
+        good, bad = (
+            build_record(read((found, unfound)[::order], method, 60, is_forked=True), CarrierProfile(KEY), SALTS)
+            for found in (FINE, Side(loss_percent=12))
+        )
+        assert (good.record.quality, good.warnings) == (None, [f"quality left out: {SIDE_NOT_FOUND}"])
+        assert holds(bad).quality.mean.mos_milli < 3_600
+
+
+@pytest.mark.parametrize("suffix", ["_a", "_b"])
+def test_side_that_the_relay_does_not_list_leaves_no_good_mos(suffix: str) -> None:
+    cdr = kamailio_cdr((FINE, FINE), OLD, 60, is_forked=False)
+    without_side = {name: value for name, value in cdr.items() if not name.endswith(suffix)}
+    assert build_record(parse_cdr(without_side), CarrierProfile(KEY), SALTS).record.quality is None
+
+
+def test_ringback_does_not_hide_a_callee_that_sends_nothing() -> None:
+    only_ringback = Side(packets=300, last_rtp_s=0, last_rtcp_s=None)
+    assert find_audio_fault(rate(FINE, only_ringback, OLD, is_forked=True)) is AudioFault.ONE_WAY
+
+
 def test_dead_directions_are_named_by_their_worst_reading() -> None:
     assert find_audio_fault(rate(UNREPORTED, NO_RTP, OLD)) is AudioFault.ONE_WAY
     assert find_audio_fault(rate(NO_RTP, NO_RTP, OLD)) is AudioFault.DEAD_AIR
@@ -142,7 +169,8 @@ def test_dead_end_of_a_long_call_counts_by_its_length() -> None:
         pytest.param(FINE, replace(GONE, is_held=True), {}, id="held"),
         pytest.param(Side(is_held=True), GONE, {}, id="holding"),
         pytest.param(FINE, replace(NO_RTP, last_rtp_s=57), {}, id="held until just before the end"),
-        pytest.param(FINE, NO_RTP, {"is_forked": True}, id="fork"),
+        pytest.param(FINE, FINE, {"is_forked": True}, id="fork"),
+        pytest.param(FINE, replace(GONE, loss_percent=0, last_rtcp_s=57), {"is_forked": True}, id="mute in a fork"),
         pytest.param(FINE, replace(GONE, last_rtcp_s=57), {}, id="mute or voicemail"),
         pytest.param(FINE, replace(GONE, loss_percent=None, last_rtcp_s=None), {}, id="mute without RTCP"),
         pytest.param(Side(lost=1_000, offered_s=32), Side(packets=2_000), {}, id="numbers advance on hold"),
