@@ -47,6 +47,11 @@ WITHHELD: Final = "withheld"
 log = logging.getLogger("ledgerd")
 
 
+def _new_call_commitment() -> str:
+    """Return a random commitment that begins with the mark of a user's record, so that the call counts only once."""
+    return (b"user-rec" + secrets.token_bytes(8)).hex()
+
+
 class Call(NamedTuple):
     """An incoming call to the user's number, of which the carrier tells the user before the phone rings."""
 
@@ -204,7 +209,7 @@ class OwnNumber(Client):
             service="voice",
             leg="terminating",
             party_commitment=private.commitment,
-            call_commitment=secrets.token_hex(16),
+            call_commitment=_new_call_commitment(),
             setup_ms=min(call.at_ms, answer_ms or end_ms),
             answer_ms=answer_ms,
             end_ms=end_ms,
@@ -225,7 +230,7 @@ class OwnNumber(Client):
             service="webrtc",
             leg="terminating" if joint.callee == self.digits else "originating",
             party_commitment=private.commitment,
-            call_commitment=secrets.token_hex(16),
+            call_commitment=_new_call_commitment(),
             setup_ms=joint.setup_ms,
             answer_ms=joint.answer_ms,
             end_ms=joint.end_ms,

@@ -26,6 +26,7 @@ from ledgerd.node.api.explorer.page import CONTENT_SECURITY_POLICY, HEADERS, pag
 from tests.browser.kit import vectors
 
 DAY_MS = 86_400_000
+RTCP_TYPES = range(192, 224)
 
 
 def now_ms() -> int:
@@ -51,6 +52,54 @@ def response(request: str, status: int, *headers: str) -> str:
     return "\r\n".join([f"SIP/2.0 {status} Status", *lines, *headers, "Content-Length: 0", "", ""])
 
 
+class _LossyEnd(asyncio.DatagramProtocol):
+    """The address at which one browser reaches the other."""
+
+    other: _LossyEnd
+    browser: tuple[str, int] | None = None
+    """The browser that sends to this end."""
+
+    def __init__(self, loss_percent: int) -> None:
+        self.loss_percent = loss_percent
+        self.owed_percent = 0
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = transport
+
+    def datagram_received(self, data: bytes, addr: tuple[str, int]) -> None:
+        self.browser = self.browser or addr
+        is_rtp = data[0] >> 6 == 2 and data[1] not in RTCP_TYPES
+        self.owed_percent += self.loss_percent * is_rtp
+        if self.owed_percent >= 100:
+            self.owed_percent -= 100
+        elif addr == self.browser and self.other.browser:
+            self.other.transport.sendto(data, self.other.browser)
+
+
+@asynccontextmanager
+async def lossy_path(loss_percent: int) -> AsyncIterator[tuple[int, int]]:
+    """Give two loopback ports that pass each other's packets on, except for a share of the RTP."""
+    ends = _LossyEnd(loss_percent), _LossyEnd(loss_percent)
+    ends[0].other, ends[1].other = ends[1], ends[0]
+    for end in ends:
+        await asyncio.get_running_loop().create_datagram_endpoint(lambda end=end: end, local_addr=("127.0.0.1", 0))
+    try:
+        yield tuple(end.transport.get_extra_info("sockname")[1] for end in ends)
+    finally:
+        for end in ends:
+            end.transport.close()
+
+
+def with_only_candidate(message: str, port: int) -> str:
+    """Return a SIP message whose session description names only a loopback port for its media."""
+    head, _, body = message.partition("\r\n\r\n")
+    if "a=ice-ufrag" not in body:
+        return message
+    body = re.sub(r"a=candidate:.*\r\n", "", body)
+    body = body.replace("a=ice-ufrag", f"a=candidate:1 1 udp 2122260223 127.0.0.1 {port} typ host\r\na=ice-ufrag")
+    return re.sub(r"(?im)^(content-length:) *\d+", rf"\1 {len(body)}", head) + "\r\n\r\n" + body
+
+
 @dataclass
 class StandIn:
     """A carrier of two customers.
@@ -59,6 +108,7 @@ class StandIn:
         verdict: of all calls.
         is_ordinary: each page takes the other one for an ordinary telephone.
         can_record: otherwise the node is busy.
+        media_ports: of a ``lossy_path`` that the audio must take.
         records: that pages handed in.
     """
 
@@ -66,6 +116,7 @@ class StandIn:
     verdict: str = "announced"
     is_ordinary: bool = False
     can_record: bool = True
+    media_ports: tuple[int, int] | None = None
     records: asyncio.Queue[dict[str, Any]] = field(default_factory=asyncio.Queue)
     refused: set[str] = field(default_factory=set)
     sockets: dict[str, web.WebSocketResponse] = field(default_factory=dict)
@@ -155,6 +206,8 @@ class StandIn:
             self.sockets[user_in(header(message, "To"))] = self.sockets[user_in(header(message, "Contact"))] = socket
             await socket.send_str(response(message, 200, f"Contact: {header(message, 'Contact')}"))
             return
+        if self.media_ports:
+            message = with_only_candidate(message, self.media_ports[method == "INVITE"])
         if self.is_ordinary:
             message = re.sub("(?im)^recv-info:.*?\r\n", "", message)
         if method == "INVITE" and "tag=" not in header(message, "To"):

@@ -9,18 +9,21 @@ from typing import Any
 import pytest_asyncio
 from playwright.async_api import Page
 
-from ledger.cdr import CallRecord, call_commitment
+from ledger.cdr import AudioBand, CallRecord, Observer, QualityMethod, call_commitment
 from ledger.codec import decode
 from ledger.commitment import PRIVATE_FIELDS, PrivateField, PrivatePart, party_commitment
 from ledger.crypto import is_valid_signature, key_id_of
 from ledger.genesis import Role
 from ledger.models import emodel
+from ledger.models.mos_scales import mos_of_r
 from ledger.models.tables import CODECS
 from ledger.readable_json import from_readable
 from ledger.rules.ruleset import RuleSet, default_rule_set_pin
 from ledger.state.validation import check_transaction
 from ledger.state_entries import KeyEntry, KeyStatus
 from ledger.transaction import Transaction, tx_id_of
+from ledgerd.intake.cdr.platforms.quality.codec_values import find_values
+from ledgerd.intake.cdr.platforms.quality.heard_audio import Heard, rate_r_milli
 from tests.browser.kit import BROWSER, serve_modules
 from tests.ledger.models.ratable_codecs import is_ratable
 
@@ -112,7 +115,7 @@ async def test_browser_stats_determine_the_codec_and_whether_a_call_is_rated(mod
         "no RTCP": ([report(roundTripTimeMeasurements=0)], call(), (2, True)),
         "nobody measured": ([[one for one in report() if one["type"] not in WITH_RTT]], call(), (2, False)),
         "short": ([report(seconds=4)], call(4), (2, False)),
-        "Opus": ([report("opus", frame=90)], call(), (80, False)),
+        "Opus": ([report("opus", frame=90)], call(), (80, True)),
         "G.722": ([report("G722")], call(), (71, False)),
         "another codec": ([report("telepathy")], call(), (0, False)),
         "never answered": ([report(seconds=0)], call(answer_ms=0, end_ms=SETUP_MS + 9_000), (2, False)),
@@ -162,6 +165,47 @@ async def test_random_counters_give_ratings_that_match_the_e_model(modules: Page
         )
         assert (quality.r_milli, quality.mean.mos_milli) == expected
     assert rated > 100
+
+
+async def test_opus_is_rated_as_the_agent_rates_it(modules: Page) -> None:
+    """For any loss, delay and size of packets, the record is valid and has the agent's MOS for the default bit rate."""
+    rng = random.Random(11)
+    cases = []
+    expected = []
+    for _ in range(400):
+        seconds = rng.choice([6, 60, 3_600])
+        packets = 50 * seconds
+        lost = rng.choice([0, rng.randint(0, packets // 10), rng.randint(0, packets - 1)])
+        half_trip_ms = rng.choice([1, 40, rng.randint(1, 2_500)])
+        buffer_ms = rng.randint(30, 400)
+        changes = {
+            "packetsReceived": packets - lost,
+            "bytesReceived": (packets - lost) * rng.choice([3, 25, 80, 160]),
+            "packetsLost": lost,
+            "packetsDiscarded": rng.randint(0, 20),
+            "concealmentEvents": rng.randint(0, packets),
+            "jitter": rng.randint(0, buffer_ms) / 1000,
+            "jitterBufferDelay": 20 * buffer_ms,
+            "totalRoundTripTime": 4 * half_trip_ms / 1000,
+        }
+        cases.append([[report("opus", seconds, frame=80, **changes)], call(seconds)])
+        one_way_us = min(1000 * (half_trip_ms + buffer_ms + 20), emodel.ONE_WAY_US_MAX)
+        r_milli = rate_r_milli(find_values("opus"), Heard(Observer.CALLER, packets, lost), one_way_us)
+        expected.append((QualityMethod.MEASURED, AudioBand.FULLBAND, r_milli, mos_of_r(r_milli, AudioBand.FULLBAND)))
+    qualities = [record.quality for record in await records_of(modules, cases)]
+    assert [(each.method, each.band, each.r_milli, each.mean.mos_milli) for each in qualities] == expected
+
+
+async def test_silence_mute_and_hold_do_not_lower_the_mos_of_opus(modules: Page) -> None:
+    """Small packets, few packets and concealed silence all get the MOS of a call without loss."""
+    reports = [
+        report("opus", 60, frame=80),
+        report("opus", 60, frame=3),
+        report("opus", 60, frame=30, packetsReceived=400, concealmentEvents=90),
+        report("opus", 20, frame=80, concealmentEvents=1),
+    ]
+    records = await records_of(modules, [[[each], call(60)] for each in reports])
+    assert [(record.quality.mean.mos_milli, record.quality.packets_lost) for record in records] == [(4_444, 0)] * 4
 
 
 async def test_javascript_e_model_matches_the_python_one(modules: Page) -> None:

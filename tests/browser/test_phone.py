@@ -9,8 +9,11 @@ import pytest
 import pytest_asyncio
 from playwright.async_api import Browser, Page, Route, expect
 
+from ledger.cdr import CallRecord
+from ledger.readable_json import from_readable
+from ledger.rules.user_records import is_user_record
 from tests.browser.kit import BROWSER
-from tests.browser.phone_kit import StandIn, running_stand_in
+from tests.browser.phone_kit import StandIn, lossy_path, running_stand_in
 
 pytestmark = BROWSER
 ANNA, BEN = "442071838750", "442079460000"
@@ -97,6 +100,25 @@ async def test_answered_call_is_signed_and_recorded_by_both_ends(carrier: StandI
         ("originating", "callee"),
         ("terminating", "callee"),
     ]
+
+
+@pytest.mark.parametrize(("loss_percent", "mos_milli"), [(0, range(4_000, 4_445)), (10, range(2_200, 3_100))])
+async def test_ordinary_call_is_rated_by_its_loss_even_if_muted(
+    carrier: StandIn, telephone: Open, loss_percent: int, mos_milli: range
+) -> None:
+    anna, ben = await telephone(ANNA), await telephone(BEN)
+    async with lossy_path(loss_percent) as carrier.media_ports:
+        await talk(anna, ben)
+        await anna.get_by_role("button", name="Mute").click()
+        await asyncio.sleep(9)
+        await ben.get_by_role("button", name="Hang up").click()
+        records = await carrier.next_records(2)
+    for record in records:
+        quality = record["quality"]
+        assert (quality["method"], quality["band"]) == ("measured", "fullband")
+        assert round(quality["mean"]["loss_ppm"] / 10_000) == loss_percent
+        assert quality["mean"]["mos_milli"] in mos_milli
+        assert is_user_record(from_readable(record, CallRecord))
 
 
 @pytest.mark.parametrize(

@@ -135,9 +135,9 @@ class CallPage {
       field("Caller", h("input", { name: "caller", value: "sip:me@browser.invalid", maxlength: 200 })),
       field("Callee", h("input", { name: "callee", value: "sip:echo@browser.invalid", maxlength: 200 })),
       field("Codec", h("select", { name: "codec" },
-        h("option", { value: "PCMU" }, "G.711 \u00b5-law (with quality rating)"),
-        h("option", { value: "PCMA" }, "G.711 A-law (with quality rating)"),
-        h("option", { value: "opus" }, "Opus (no quality rating)"))),
+        h("option", { value: "PCMU" }, "G.711 \u00b5-law"),
+        h("option", { value: "PCMA" }, "G.711 A-law"),
+        h("option", { value: "opus" }, "Opus"))),
       field("Audio", h("select", { name: "source" },
         h("option", { value: "tone" }, "Test tone"), h("option", { value: "microphone" }, "Microphone"))));
     this.button = h("button", { type: "button", class: "primary", onclick: () => this.startCall() }, "Start the call");

@@ -3,7 +3,7 @@
 // Source: docs/connect/own-number.md; docs/spec/protocol.md, "Registrations" and "What users say of calls".
 
 import { ApiError, fetchAnswer, fetchJson, request } from "../lib/api.js";
-import { makePrivatePart, partyCommitment, privateToJson, readableRecord, recordFromStats } from "../protocol/callrecord.js";
+import { makePrivatePart, partyCommitment, privateToJson, readableRecord, recordFromStats, userCallCommitment } from "../protocol/callrecord.js";
 import { readGenesis } from "../protocol/genesis.js";
 import { asStruct, checkSide, jointCallText, provenKeys } from "../protocol/joint_call.js";
 import { publicKeyOf, sign } from "../protocol/p256.js";
@@ -159,7 +159,7 @@ export class OwnNumber {
     const record = {
       version: 1, service: "voice", leg: "terminating",
       party_commitment: await partyCommitment(fields),
-      call_commitment: crypto.getRandomValues(new Uint8Array(16)),
+      call_commitment: userCallCommitment(),
       setup_ms: Math.min(call.at_ms, ended.answer_ms || ended.end_ms),
       answer_ms: ended.answer_ms, end_ms: ended.end_ms, sip_code: ended.sip_code,
       q850_cause: 0, released_by: "unknown", codec: 0,
@@ -198,7 +198,7 @@ export class OwnNumber {
     });
     const record = recordFromStats(stats, {
       ...call, leg, party_commitment: await partyCommitment(fields),
-      call_commitment: crypto.getRandomValues(new Uint8Array(16)),
+      call_commitment: userCallCommitment(),
     });
     return {
       record: readableRecord({ ...record, sip_code: call.sip_code }), kept: privateToJson(fields),

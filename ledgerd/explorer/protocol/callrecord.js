@@ -1,7 +1,7 @@
 // Creates a call record from the statistics of a browser's getStats(), and the transaction that contains it.
 // Source: docs/start/explorer.md, "A record of my own call"; docs/spec/protocol.md, "Call record", "Private part", "Transaction".
 
-import { rate } from "./e_model.js";
+import { ONE_WAY_US_MAX, rate, rateFullband } from "./e_model.js";
 import { rootOf } from "./merkle.js";
 import { keyIdOf, publicKeyOf, sign } from "./p256.js";
 import { encodeAs } from "./schema.js";
@@ -10,7 +10,7 @@ import { encode, hashOf, taggedBytes, toHex } from "./wire.js";
 
 /**
  * Rows of the codec registry (codecs-1) for the codecs of browsers: by name, the row for each packet time in ms.
- * Browsers conceal losses, so G.711 is the row with concealment. The other codecs have no confirmed values.
+ * Browsers conceal losses, so G.711 is the row with concealment.
  */
 export const CODEC_ROWS = {
   pcmu: { 10: 6, 20: 2, 30: 10 },
@@ -19,6 +19,10 @@ export const CODEC_ROWS = {
   opus: { 10: 81, 20: 80 },
 };
 const G711 = { ieMilli: 0, bplMilli: 25_100, octetsPerMs: 8, codecUs: 125 };
+/** The defaults of `ledgerctl mos --codec opus`. Bytes do not show the bit rate, because silence needs very few. */
+const OPUS = { ieMilli: 7_200, bplMilli: 11_400 };
+/** The first eight bytes of the call commitment of a user's record. */
+const USER_RECORD_PREFIX = new TextEncoder().encode("user-rec");
 const SHORTEST_TALK_MS = 5_000; // shorter calls, or calls with fewer packets, have no MOS, like in ledger-agent
 const FEWEST_PACKETS = 250;
 const U32_MAX = 0xffffffff;
@@ -129,27 +133,44 @@ function soundPackets(packets, octets, { row, packetMs, name }) {
   return whole(Math.min(packets, octets / (packetMs * G711.octetsPerMs)));
 }
 
+function rateG711(packets, { pathUs, bufferedUs }) {
+  const oneWayUs = whole(pathUs + bufferedUs + G711.codecUs, U32_MAX);
+  const rated = rate(G711.ieMilli, G711.bplMilli, { ...packets, oneWayUs });
+  return rated && { ...rated, method: "g107", band: "narrowband", oneWayUs };
+}
+
+/** Nodes cannot recompute this MOS, so its method is `measured`. They assume that a buffer is as long as the jitter. */
+function rateOpus(packets, { pathUs, bufferedUs, jitterUs }) {
+  const oneWayUs = whole(pathUs + Math.max(bufferedUs || 2 * jitterUs, jitterUs), ONE_WAY_US_MAX);
+  const rated = rateFullband(OPUS.ieMilli, OPUS.bplMilli, { ...packets, oneWayUs });
+  return { ...rated, method: "measured", band: "fullband", oneWayUs };
+}
+
+const RATINGS = { pcmu: rateG711, pcma: rateG711, opus: rateOpus };
+
+/** Only gaps in the sequence numbers are loss, so silence, mute and hold are not. */
 function qualityOf(reports, received, codec, media, call) {
-  const isG711 = codec.row !== 0 && codec.name.startsWith("pcm");
+  const rateCodec = codec.row !== 0 && RATINGS[codec.name];
   const talkMs = call.answer_ms ? call.end_ms - call.answer_ms : 0;
   const late = sum(received, "packetsLost"); // negative if packets arrived twice
   const lost = whole(late);
   const expected = media.packets_received + Math.round(late);
-  if (!isG711 || talkMs < SHORTEST_TALK_MS || expected < FEWEST_PACKETS || !media.packets_received) return null;
+  if (!rateCodec || talkMs < SHORTEST_TALK_MS || expected < FEWEST_PACKETS || !media.packets_received) return null;
   const rttUs = roundTripUs(reports);
   if (rttUs === null) return null;
   const lossEvents = lost ? Math.min(Math.max(1, sum(received, "concealmentEvents")), lost, media.packets_received + 1) : 0;
-  const oneWayUs = whole(rttUs / 2 + bufferUs(received) + 1000 * codec.packetMs + G711.codecUs, U32_MAX);
-  const rated = rate(G711.ieMilli, G711.bplMilli, { lost, expected, lossEvents, oneWayUs });
+  const jitterUs = meanJitterUs(reports);
+  const delays = { pathUs: rttUs / 2 + 1000 * codec.packetMs, bufferedUs: bufferUs(received), jitterUs };
+  const rated = rateCodec({ lost, expected, lossEvents }, delays);
   if (rated === null) return null;
   return {
-    method: "g107",
-    band: "narrowband",
+    method: rated.method,
+    band: rated.band,
     kind: "cq",
     observer: call.leg === "terminating" ? "callee" : "caller",
     samples: Math.min(reports.length, Math.floor((call.end_ms - call.setup_ms) / 1000) + 1),
     r_milli: rated.r_milli,
-    one_way_us: oneWayUs,
+    one_way_us: rated.oneWayUs,
     packets_expected: expected,
     packets_lost: lost,
     packets_discarded: whole(sum(received, "packetsDiscarded"), expected - lost),
@@ -157,7 +178,7 @@ function qualityOf(reports, received, codec, media, call) {
     mean: {
       mos_milli: rated.mos_milli,
       rtt_us: rttUs,
-      jitter_us: meanJitterUs(reports),
+      jitter_us: jitterUs,
       loss_ppm: Math.floor((2_000_000 * lost + expected) / (2 * expected)),
       at_ms: 0,
     },
@@ -224,6 +245,13 @@ export function generateRecordKey() {
 export async function callCommitment(recordKey, callId, fromTag, inviteCseq = 0) {
   const mac = await crypto.subtle.sign("HMAC", recordKey, encode([callId, fromTag, inviteCseq]));
   return new Uint8Array(mac).slice(0, 16);
+}
+
+/** Return a random call commitment that marks a user's own record of a call which the carrier records too. */
+export function userCallCommitment() {
+  const commitment = crypto.getRandomValues(new Uint8Array(16));
+  commitment.set(USER_RECORD_PREFIX);
+  return commitment;
 }
 
 // -- transaction ----------------------------------------------------------------------------------------------------------

@@ -1,11 +1,14 @@
-// Calculates R and MOS by ITU-T G.107 (06/2015), narrowband. It uses only integers, so that every node gets the same
-// result.
+// Calculates R and MOS by ITU-T G.107 (06/2015), narrowband, and G.107.2, fullband. It uses only integers, so that every
+// node gets the same result.
 // Source: docs/spec/rules.md, "Models".
 
 const R0_MILLI = 93_206n;
 const R_MILLI_MAX = 100_000n;
+const R_MILLI_OF_MOS_1 = 6_515n;
 const IE_MILLI_MAX = 95_000n;
-const ONE_WAY_US_MAX = 2_000_000;
+export const ONE_WAY_US_MAX = 2_000_000;
+const FULLBAND = { r0Milli: 148_000n, ieMilliMax: 132_000n, percent: 148n };
+const PPM = 1_000_000n;
 
 const divideHalfUp = (numerator, denominator) => (numerator + denominator / 2n) / denominator;
 const clamp = (value, least, greatest) => (value < least ? least : value > greatest ? greatest : value);
@@ -34,11 +37,41 @@ function ieEffMilli(ieMilli, bplMilli, lost, expected, lossEvents) {
   );
 }
 
-function mosMilli(rMilli) {
-  if (rMilli <= 0n) return 1000n;
+function mosMicro(rMilli) {
+  if (rMilli <= 0n) return 1_000_000n;
   const r = clamp(rMilli, 0n, R_MILLI_MAX);
   const cubic = 10n ** 15n + 35n * 10n ** 9n * r + 7n * r * (r - 60_000n) * (100_000n - r);
-  return divideHalfUp(clamp(divideHalfUp(cubic, 10n ** 9n), 1_000_000n, 4_500_000n), 1000n);
+  return clamp(divideHalfUp(cubic, 10n ** 9n), 1_000_000n, 4_500_000n);
+}
+
+const mosMilli = (rMilli) => divideHalfUp(mosMicro(rMilli), 1000n);
+const fullbandMosMilli = (rMilli) => mosMilli(divideHalfUp(100n * rMilli, FULLBAND.percent));
+
+/** Return the least narrowband R that gives at least a MOS. Below R 6.5, the MOS is always 1. */
+function leastRMilli(targetMosMilli) {
+  let [low, high] = [R_MILLI_OF_MOS_1, R_MILLI_MAX];
+  while (low < high) {
+    const middle = (low + high) / 2n;
+    if (mosMicro(middle) < 1000n * targetMosMilli) low = middle + 1n;
+    else high = middle;
+  }
+  return low;
+}
+
+/**
+ * Return {r_milli, mos_milli} of a fullband call with random loss, as `rate_r_milli` of the agent does.
+ *
+ * The arguments are those of `rate`, with packets expected and a delay of at most ONE_WAY_US_MAX.
+ */
+export function rateFullband(ieMilli, bplMilli, { lost, expected, oneWayUs }) {
+  const [ie, bpl, missing, all] = [ieMilli, bplMilli, lost, expected].map(BigInt);
+  const ieEff = ie + divideHalfUp((FULLBAND.ieMilliMax - ie) * 100_000n * missing, 100_000n * missing + bpl * all);
+  const idd = divideHalfUp(iddMilli(oneWayUs) * FULLBAND.percent, 100n);
+  let r = clamp(FULLBAND.r0Milli - idd - ieEff, 0n, FULLBAND.r0Milli);
+  // The model stays above MOS 1 even if nothing arrives, which the chain's limits do not allow.
+  const limitMilli = 1000n + (3500n * (PPM - divideHalfUp(PPM * missing, all))) / PPM;
+  if (fullbandMosMilli(r) > limitMilli) r = (leastRMilli(limitMilli) * FULLBAND.percent) / 100n;
+  return { r_milli: Number(r), mos_milli: Number(fullbandMosMilli(r)) };
 }
 
 /**
