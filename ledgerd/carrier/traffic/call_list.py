@@ -4,20 +4,26 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import chain
-from typing import Any, Final
+from typing import Annotated, Any, Final, NamedTuple
 
 import msgspec
 
+from ledger.cdr import Quality
+from ledgerd.base.schemas.types import JsonObject, Readable
 from ledgerd.base.tables.sql import quote_sql
+from ledgerd.carrier.billing.legs.call_quality import POOR_MILLI
 from ledgerd.carrier.billing.legs.leg_table import SPLIT_PLACE
 from ledgerd.carrier.traffic.figures import MJ_PER_WH, UG_PER_G
 from ledgerd.carrier.traffic.leg_reader import SLOT_MS, Span
+from ledgerd.carrier.traffic.legs import NO_CALLS
 from ledgerd.carrier.traffic.selection import Extent, Selection
 from ledgerd.carrier.traffic.table import TrafficTable
 from ledgerd.rating.money import format_price
 
 PAGE_CALLS: Final = 100
 _LATEST_FIRST: Final = "start_ms DESC, is_failover DESC, customer_record, supplier_record"
+_MOS_STEPS_MILLI: Final = (2_000, 3_000, POOR_MILLI, 4_000)
+"""The worst calls are looked for below each of these in turn, because pairing the legs of all calls is slow."""
 _SAFETY_FACTOR: Final = 1.3
 _GROWTH_FACTOR: Final = 4
 
@@ -58,6 +64,61 @@ class TrafficCall(msgspec.Struct, frozen=True, kw_only=True):
     """With ``callee`` and ``call_id``, set only in the results of a search."""
     callee: str | None = None
     call_id: str | None = None
+    quality: Annotated[JsonObject, Readable(Quality)] | None = None
+    """From the record that gave the MOS, with its loss, jitter and round trip; null if that cannot be read."""
+
+
+class MosChoice(NamedTuple):
+    """Selects answered calls by their MOS, as the figures count them."""
+
+    below_milli: int | None = None
+    scale: str = ""
+    side: str = ""
+    """``customer`` or ``supplier`` for the MOS of that side, where it is known; empty for that of the whole call."""
+    is_worst_first: bool = False
+
+    @property
+    def mos_sql(self) -> str:
+        """The MOS of an attempt, times 1000."""
+        return f"coalesce({self.side}_mos_milli, mos_milli)" if self.side else "mos_milli"
+
+    @property
+    def condition(self) -> str:
+        """The choice in SQL."""
+        tests = ["seconds > 0", "mos_milli > 0"]
+        tests += [f"mos_scale = {quote_sql(self.scale)}"] if self.scale else []
+        tests += [f"{self.mos_sql} < {self.below_milli:d}"] if self.below_milli is not None else []
+        return " AND ".join(tests)
+
+    @property
+    def seed(self) -> str:
+        """A condition that one leg of each of these calls meets: no side is worse than the worse leg."""
+        return "" if self.below_milli is None else f"facts.mos_milli < {self.below_milli:d}"
+
+
+def list_rated_calls(table: TrafficTable, selection: Selection, choice: MosChoice, offset: int) -> list[TrafficCall]:
+    """Return as ``list_calls`` does the calls that have a MOS, and match a choice."""
+    selection = selection.as_spelt_in(table)
+    are_bad = choice.below_milli is not None and choice.below_milli <= POOR_MILLI
+    if (extent := selection.read_extent(table, "bad" if are_bad else "measured")) is None:
+        return []
+    own_seed = selection.seed(table)
+    if not choice.is_worst_first:
+        parts = table.legs.latest_first(extent.span, choice.seed or own_seed)
+        return _read_page(table, parts, f"{selection.condition} AND {choice.condition}", selection.values, offset)
+    wanted = offset + PAGE_CALLS + 1
+    lower_steps = [step for step in _MOS_STEPS_MILLI if choice.below_milli is None or step < choice.below_milli]
+    # If there are few calls, reading them all at once is quicker.
+    steps = lower_steps if extent.calls > _GROWTH_FACTOR * wanted else []
+    for narrowed in (*(choice._replace(below_milli=step) for step in steps), choice):
+        parts = table.legs.latest_first(extent.span, narrowed.seed or own_seed)
+        calls = " UNION ALL ".join(f"FROM {part}" for part in (NO_CALLS, *parts))
+        query = f"""FROM ({calls}) WHERE {selection.condition} AND {narrowed.condition}
+            ORDER BY {choice.mos_sql}, {_LATEST_FIRST} LIMIT {PAGE_CALLS + 1} OFFSET {offset:d}"""
+        rows = table.fetch_dicts(query, selection.values)
+        if len(rows) > PAGE_CALLS:
+            break
+    return list(map(_call_of, rows))
 
 
 def list_calls(table: TrafficTable, selection: Selection, *, offset: int, is_answered: bool) -> list[TrafficCall]:

@@ -1,4 +1,4 @@
-"""A month's energy by customer: the modelled figures, and the metered one allocated by minutes.
+"""The energy of a month, or of several, by customer: the modelled figures, and the metered one allocated by minutes.
 
 Source: docs/reference/energy.md, "The monthly report".
 """
@@ -63,6 +63,7 @@ class MonthEnergy(NamedTuple):
     customers: list[CustomerEnergy]
     methods: list[EnergyByMethod]
     left_out: list[Omission]
+    sums: list[_Sums]
 
 
 class _Sums(NamedTuple):
@@ -93,14 +94,42 @@ def read_month_energy(
         return None if wh is None else Footprint(wh, wh * intensity_mg_per_kwh / _MG_WH_PER_G_KWH)
 
     customers = [_energy_of(name, own, metered(shares_wh.get(name))) for name, own in by_customer.items()]
-    left_out = []
-    if calls := sum(row.answered for row in rows if not row.method):
-        text = f"The estimates exclude {format_count(calls, 'answered call')} recorded without an energy figure."
-        left_out.append(Omission("energy", text))
+    left_out = _find_calls_without_energy(rows)
     if metered_wh and not shares_wh:
         left_out.append(Omission("energy", "The metered energy is not allocated, because the month has no minutes."))
     customers.sort(key=lambda each: -each.seconds)
-    return MonthEnergy(_energy_of("", rows, metered(metered_wh)), customers, _by_method(rows), left_out)
+    return MonthEnergy(_energy_of("", rows, metered(metered_wh)), customers, _by_method(rows), left_out, rows)
+
+
+def add_months(months: Sequence[MonthEnergy]) -> MonthEnergy:
+    """Return the energy of several months. Each reading stays allocated by the minutes of its own month."""
+    by_customer = defaultdict[str, list[CustomerEnergy]](list)
+    for month in months:
+        for each in month.customers:
+            by_customer[each.customer].append(each)
+    customers = [_add_energies(name, own) for name, own in sorted(by_customer.items())]
+    customers.sort(key=lambda each: -each.seconds)
+    rows = [row for month in months for row in month.sums]
+    total = _add_energies("", [month.total for month in months])
+    return MonthEnergy(total, customers, _by_method(rows), _find_calls_without_energy(rows), rows)
+
+
+def _add_energies(customer: str, energies: Sequence[CustomerEnergy]) -> CustomerEnergy:
+    def add_part(name: str) -> Footprint | None:
+        return _add((part.energy_wh, part.co2e_g) for each in energies if (part := getattr(each, name)) is not None)
+
+    return CustomerEnergy(
+        customer=customer,
+        answered=sum(each.answered for each in energies),
+        seconds=sum(each.seconds for each in energies),
+        **{name: add_part(name) for name in _PARTS},
+    )
+
+
+def _find_calls_without_energy(rows: Sequence[_Sums]) -> list[Omission]:
+    calls = sum(row.answered for row in rows if not row.method)
+    text = f"The estimates exclude {format_count(calls, 'answered call')} recorded without an energy figure."
+    return [Omission("energy", text)] if calls else []
 
 
 def allocate(total: int, weights: Mapping[str, int]) -> dict[str, int]:
@@ -150,3 +179,14 @@ def energy_table(customers: Sequence[CustomerEnergy], notes: str) -> tuple[list[
         figures = [value for part in parts for value in ((part.energy_wh, part.co2e_g) if part else (None, None))]
         rows.append([each.customer, each.answered, each.seconds, *figures, "" if rows else notes])
     return ["customer", "answered", "seconds", *columns, "notes_on_all_rows"], rows
+
+
+def months_table(
+    months: Mapping[str, MonthEnergy], total: CustomerEnergy, notes: str
+) -> tuple[list[str], list[list[object]]]:
+    """Return the same with a row for each month and customer, and a last one with the total."""
+    # A month without calls has a row too, because it may have a reading.
+    labelled = [(month, each) for month, energy in months.items() for each in energy.customers or [energy.total]]
+    labelled.append(("total", total))
+    columns, rows = energy_table([each for _, each in labelled], notes)
+    return ["month", *columns], [[month, *row] for (month, _), row in zip(labelled, rows, strict=True)]

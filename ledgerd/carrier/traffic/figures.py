@@ -42,6 +42,7 @@ class ScaleQuality(msgspec.Struct, frozen=True):
     mean: float
     bad_percent: float | None
     """The share of these calls with a MOS below 3.6."""
+    bad_calls: int
 
 
 class TrafficFigures(msgspec.Struct, frozen=True, kw_only=True):
@@ -100,7 +101,9 @@ def figures_of(row: Mapping[str, Any], currency: str) -> TrafficFigures:
     answered = row["answered"]
     has_causes = row["unexplained"] <= UNEXPLAINED_SHARE_MAX * attempts
     scales = [
-        ScaleQuality(scale, calls, mean=round(mos_milli / calls / 1000, 3), bad_percent=_ratio(100 * bad, calls))
+        ScaleQuality(
+            scale, calls, mean=round(mos_milli / calls / 1000, 3), bad_percent=_ratio(100 * bad, calls), bad_calls=bad
+        )
         for scale, calls, mos_milli, bad in row["scales"] or ()
     ]
     return TrafficFigures(

@@ -50,12 +50,17 @@ def metered(
 
 
 def report(
-    month: Annotated[str, typer.Argument(help="Such as 2027-01, in UTC. [default: the current month]")] = "",
+    month: Annotated[
+        str,
+        typer.Argument(
+            help="A month in UTC, a year or a range: 2027-01, 2026 or 2026-04..2027-03. [default: the current month]"
+        ),
+    ] = "",
     out: Annotated[Path | None, typer.Option(metavar="FILE", help="Write a .csv or .xlsx file.")] = None,
     home: Home = None,
     as_json: Json = False,
 ) -> None:
-    """Show a month's energy and CO2e by customer, with your own servers apart from networks and devices."""
+    """Show energy and CO2e by customer, with your own servers apart from networks and devices."""
     if out is not None:
         save_export(home, "/v1/energy/export", {"month": month}, out, suffixes=(".csv", ".xlsx"))
     else:
@@ -64,6 +69,10 @@ def report(
 
 def _print_report(energy: dict[str, Any]) -> None:
     print_line(f"{energy['month']}, UTC. {energy['estimates']}")
+    if [each["month"] for each in energy["months"]] != [energy["month"]]:
+        print_line("\nBy month")
+        totals = [*((each["month"], each["total"]) for each in energy["months"]), ("total", energy["total"])]
+        print_rows([_month_row(month, total) for month, total in totals])
     named = [*((each["customer"] or "-", each) for each in energy["customers"]), ("total", energy["total"])]
     for part, title in _PARTS.items():
         if energy["total"][part] is not None:
@@ -77,6 +86,20 @@ def _print_report(energy: dict[str, Any]) -> None:
         warnings.append("Calls are recorded without energy until you run: ledgerctl energy country CODE")
     for warning in warnings:
         typer.echo(escape_unprintable(f"Warning: {warning}"), err=True)
+
+
+def _month_row(month: str, total: dict[str, Any]) -> dict[str, str | None]:
+    def figure(part: str, name: str, unit: int = 1) -> str | None:
+        return f"{total[part][name] / unit:.3f}" if total[part] else None
+
+    return {
+        "month": month,
+        "minutes": f"{total['seconds'] / 60:.1f}",
+        "reading, kWh": figure("own_servers_metered", "energy_wh", 1000) or "no reading",
+        "reading, kg CO2e": figure("own_servers_metered", "co2e_g", 1000),
+        "own servers, estimated Wh": figure("own_servers", "energy_wh"),
+        "networks and devices, estimated Wh": figure("networks_and_devices", "energy_wh"),
+    }
 
 
 def _row(name: str, seconds: int, part: dict[str, float] | None) -> dict[str, str | None]:

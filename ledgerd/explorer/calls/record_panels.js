@@ -4,6 +4,7 @@
 import { localAndUtcTime, muted, panel } from "../lib/components.js";
 import { factList, h, table } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { energyElsewhere } from "./energy_figures.js";
 
 const ALL_LOST_PPM = 1_000_000;
 const ONE_WAY_PPM = 950_000;
@@ -63,22 +64,35 @@ function mediaFacts(record, codecs) {
   );
 }
 
-function mosWithLabel(mos) {
+/** Return the round trip, jitter and loss of a reading, as texts. */
+function networkFigures(mos) {
   const roundTrip = mos.rtt_us ? f.usAsMs(mos.rtt_us) : "not measured";
   // A record has zeros for the figures that its CDR lacks.
-  if (!(mos.rtt_us || mos.jitter_us || mos.loss_ppm)) return [h("strong", null, f.milli(mos.mos_milli)), muted(" · no delay, jitter or loss reported")];
-  return [h("strong", null, f.milli(mos.mos_milli)), muted(` · round trip ${roundTrip} · jitter ${f.usAsMs(mos.jitter_us)} · `
-    + `loss ${f.ppm(mos.loss_ppm)}`)];
+  if (!(mos.rtt_us || mos.jitter_us || mos.loss_ppm)) return ["no delay, jitter or loss reported"];
+  return [`round trip ${roundTrip}`, `jitter ${f.usAsMs(mos.jitter_us)}`, `loss ${f.ppm(mos.loss_ppm)}`];
 }
 
-/** Return a warning if the record shows one-way audio or dead air. Source: docs/reference/quality.md. */
-function audioFault(quality) {
+const mosWithLabel = (mos) => [h("strong", null, f.milli(mos.mos_milli)), muted(` · ${networkFigures(mos).join(" · ")}`)];
+
+/** Return what a call's page says about the cause of its MOS, for a cell in a list. */
+export function causeOfMos(quality) {
+  const [name] = describeFault(quality) ?? [];
+  return [name ? h("strong", { class: "warn" }, name) : null,
+    networkFigures(quality.mean).toReversed().map((text) => h("span", { class: "second" }, text))];
+}
+
+/** Return [name, text] if the record shows one-way audio or dead air. Source: docs/reference/quality.md. */
+function describeFault(quality) {
   if (quality?.worst?.loss_ppm !== ALL_LOST_PPM) return null;
   const side = { caller: "the caller", callee: "the callee" }[quality.observer] ?? "one side";
-  const [name, text] = quality.mean.loss_ppm >= ONE_WAY_PPM && quality.observer !== "both"
+  return quality.mean.loss_ppm >= ONE_WAY_PPM && quality.observer !== "both"
     ? ["One-way audio.", `No audio was seen to reach ${side}.`]
     : ["Dead air.", `The audio stopped ${f.duration(quality.worst.at_ms)} after setup.`];
-  return h("p", { class: "banner warn" }, h("strong", null, name), ` ${text}`);
+}
+
+function audioFault(quality) {
+  const [name, text] = describeFault(quality) ?? [];
+  return name ? h("p", { class: "banner warn" }, h("strong", null, name), ` ${text}`) : null;
 }
 
 /** Return a note if an R factor was calculated for a codec that has no published values. */
@@ -123,7 +137,7 @@ const NETWORK_METHODS = {
 };
 
 function energyFacts(energy) {
-  if (!energy) return h("p", { class: "empty-note" }, "Not reported.");
+  if (!energy) return h("p", { class: "empty-note" }, "Not in this record. ", energyElsewhere());
   const server = Math.floor((energy.server_mj * energy.pue_milli + 500) / 1000);
   return [
     h("p", { class: "score" }, h("strong", null, f.mass(energy.co2_ug)), " CO\u2082e",

@@ -1,13 +1,26 @@
 // Single attempts with both their sides, and the search by number.
 
+import { causeOfMos } from "../calls/record_panels.js";
 import { fetchJson, queryString, serviceUrl } from "../lib/api.js";
-import { emptyCell, field } from "../lib/components.js";
+import { choiceLinks, emptyCell, field } from "../lib/components.js";
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { displayName } from "../lib/service_menu.js";
 import { runForm, signingForm, textInput } from "../settlement/forms.js";
 import { listing, section } from "../settlement/parts.js";
-import { DAY_MS, delay, energy, FILTERS, omissionBanner, scaleName, second, selectionOf } from "./parts.js";
+import {
+  ANY_MOS,
+  BAD_MOS,
+  changed,
+  DAY_MS,
+  delay,
+  energy,
+  FILTERS,
+  omissionBanner,
+  scaleName,
+  second,
+  selectionOf,
+} from "./parts.js";
 
 const PAGE_CALLS = 100;
 const COLUMNS = [
@@ -18,6 +31,7 @@ const COLUMNS = [
   ["Outcome"],
   ["PDD", "n"],
   ["MOS", "n"],
+  ["Cause"],
   ["Revenue", "n"],
   ["Cost", "n"],
   ["Energy", "n"],
@@ -30,6 +44,9 @@ let number = "";
 export async function callsView(query, signal) {
   const results = h("div");
   let [answered, isAllDays] = [false, false];
+  const byMos = Object.fromEntries(Object.keys(ANY_MOS).map((name) => [name, query[name] ?? ""]));
+  const isWorstFirst = byMos.order === "worst";
+  const isRatedOnly = Boolean(byMos.mos_below || byMos.mos_scale || isWorstFirst);
   const load = async (offset) => {
     const request = {
       ...selectionOf(isAllDays ? { ...query, from: FIRST_DAY, until: f.utcDay(Date.now() + DAY_MS) } : query),
@@ -41,7 +58,7 @@ export async function callsView(query, signal) {
       left_out: omissions,
     } = await (number
       ? fetchJson("v1/traffic/search", { signal, body: { ...request, number } })
-      : fetchJson(`v1/traffic/calls${queryString({ ...request, answered })}`, { signal }));
+      : fetchJson(`v1/traffic/calls${queryString({ ...request, ...byMos, answered })}`, { signal }));
     const button = (label, action) =>
       h("button", { type: "button", class: "plain", onclick: () => runForm(form, action) }, label);
     const toggle = button(answered ? "Show all attempts" : "Show only answered calls", () => {
@@ -58,20 +75,22 @@ export async function callsView(query, signal) {
         ? `on ${f.dayName(query.from)} (UTC)`
         : `from ${f.dayName(query.from)} to ${f.dayName(query.until)} (UTC)`;
     const scope = `${days}${Object.keys(FILTERS).some((name) => query[name]) ? " that match the filters" : ""}`;
+    const [back, onward] = isWorstFirst && !number ? ["Worse", "Better"] : ["Newer", "Older"];
     setContent(
       results,
       omissionBanner(omissions),
       section(
-        number ? `Attempts to or from ${number}` : "Attempts",
-        !number ? toggle : isAllDays ? null : widen,
+        number ? `Attempts to or from ${number}` : isRatedOnly ? "Calls with a MOS" : "Attempts",
+        number ? !isAllDays && widen : !isRatedOnly && toggle,
+        !number && mosChoices(query),
         number && calls.length ? h("p", { class: "note" }, `These are the attempts ${scope}.`) : null,
         attemptList(calls, number ? `This number has no attempts ${scope}.` : "No calls match these days and filters."),
         h(
           "p",
           { class: "downloads" },
-          offset ? button("Newer", () => load(offset - PAGE_CALLS)) : null,
+          offset ? button(back, () => load(offset - PAGE_CALLS)) : null,
           " ",
-          hasMore ? button("Older", () => load(offset + PAGE_CALLS)) : null,
+          hasMore ? button(onward, () => load(offset + PAGE_CALLS)) : null,
         ),
       ),
     );
@@ -97,6 +116,32 @@ export async function callsView(query, signal) {
   );
   await (number ? runForm(form, () => load(0)) : load(0));
   return [form, results];
+}
+
+/** Return the links that filter and sort the list by MOS, and a note on what is in force. */
+function mosChoices(query) {
+  const { mos_below: below, mos_scale: scale, mos_side: side, order } = query;
+  const notes = [
+    below && `Only calls with a MOS below ${below} are listed.`,
+    scale && `The scale is ${scaleName(scale)}.`,
+    side && `The MOS is that of the ${side}'s side, where the records show it.`,
+    order === "worst" && !scale && "MOS values on different scales are not comparable.",
+  ].filter(Boolean);
+  return [
+    h(
+      "div",
+      { class: "tools" },
+      choiceLinks("Quality", [
+        ["Any MOS", changed(query, { ...ANY_MOS, order }), !below && !scale],
+        ["Bad calls", changed(query, { mos_below: BAD_MOS }), below === BAD_MOS],
+      ]),
+      choiceLinks("Sort order", [
+        ["Newest", changed(query, { order: "" }), order !== "worst"],
+        ["Worst MOS", changed(query, { order: "worst" }), order === "worst"],
+      ]),
+    ),
+    notes.length > 0 && h("p", { class: "note" }, notes.join(" ")),
+  ];
 }
 
 addEventListener("hashchange", () => {
@@ -149,6 +194,7 @@ function callRow(call) {
     ],
     delay(call.post_dial_ms),
     call.mos ? h("span", { title: scaleName(call.mos_scale) }, call.mos.toFixed(2), sideScores(call)) : emptyCell(),
+    call.quality && call.mos < Number(BAD_MOS) ? causeOfMos(call.quality) : emptyCell(),
     price(call.customer),
     price(call.supplier),
     call.energy_wh ? energy(call.energy_wh) : emptyCell(),

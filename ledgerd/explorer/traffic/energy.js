@@ -1,7 +1,7 @@
-// The Energy page: the site's country, and a month's energy by customer, estimated and metered.
+// The Energy page: the site's country, and the energy of some months by customer, estimated and metered.
 
 import { fetchFile, fetchJson, queryString, viewUrl } from "../lib/api.js";
-import { downloadButton, emptyCell, field, muted, pageHeading, tile } from "../lib/components.js";
+import { choiceLinks, downloadButton, emptyCell, field, muted, pageHeading, tile } from "../lib/components.js";
 import { dateInput } from "../lib/controls.js";
 import { h, setContent } from "../lib/dom.js";
 import { readOnlyNote, runForm, signingForm, textInput } from "../settlement/forms.js";
@@ -31,7 +31,7 @@ export async function mountEnergy(page, { month, mayEdit }, notice = "") {
       )
     : [section("Assumptions for new calls", null, assumptions(report.site)), readOnlyNote()];
   const meter =
-    mayEdit && report.site.country
+    mayEdit && report.site.country && isOneMonth(report)
       ? meterForm(report, save("v1/energy/metered", "The meter reading was updated."))
       : null;
   page.classList.add("traffic");
@@ -42,6 +42,8 @@ export async function mountEnergy(page, { month, mayEdit }, notice = "") {
     report.site.country ? [figures(report), meter, site] : [site, report.total.answered ? figures(report) : null],
   );
 }
+
+const isOneMonth = ({ month, months }) => month === months[0].month;
 
 function countryName(zone) {
   const [country, state] = zone.split("-");
@@ -105,33 +107,62 @@ function meterForm({ month, reading }, onSubmit) {
   );
 }
 
-function figures({ month, total, customers, methods, estimates, left_out: omissions }) {
-  const parts = Object.entries(PARTS).filter(([name]) => name !== "undivided" || total.undivided);
+/** Return the form that chooses a month or a range, and links to the last years. */
+function periodForm(report) {
+  const { month, months } = report;
   const onsubmit = (event) => {
     event.preventDefault();
-    location.hash = viewUrl("energy", { month: event.target.month.value });
+    const [first, last] = [event.target.month.value, event.target.until.value].filter(Boolean).sort();
+    location.hash = viewUrl("energy", { month: last && last !== first ? `${first}..${last}` : first });
   };
+  const year = new Date().getUTCFullYear();
+  const years = [year - 2, year - 1, year].map(String);
+  return h(
+    "form",
+    { class: "panel", "aria-label": "Month", onsubmit },
+    h(
+      "div",
+      { class: "filter-row wide" },
+      field("Month (UTC)", dateInput("month", { unit: "month", value: months[0].month, required: true })),
+      field(
+        "Until (optional)",
+        dateInput("until", { unit: "month", value: isOneMonth(report) ? "" : months.at(-1).month }),
+      ),
+      h("button", { class: "primary" }, "Show"),
+    ),
+    choiceLinks(
+      "Year",
+      years.map((each) => [each, viewUrl("energy", { month: each }), each === month]),
+    ),
+  );
+}
+
+const cell = (part) => (part ? [energy(part.energy_wh), second(`${mass(part.co2e_g)} CO₂e`)] : emptyCell());
+
+function monthTable(months, parts) {
+  const rows = months.map(({ month, reading, total }) => [
+    h("a", { href: viewUrl("energy", { month }) }, month),
+    minutes(total.seconds),
+    ...parts.map(([name]) => (name === "own_servers_metered" && !reading ? muted("no reading") : cell(total[name]))),
+  ]);
+  const columns = [["Month", "long"], ["Minutes", "n"], ...parts.map(([, title]) => [title, "n"])];
+  return section("By month", null, listing("Energy by month", columns, rows, ""));
+}
+
+function figures(report) {
+  const { month, total, customers, methods, estimates, left_out: omissions } = report;
+  const parts = Object.entries(PARTS).filter(([name]) => name !== "undivided" || total.undivided);
   const download = (label, format) =>
-    downloadButton(label, `energy-${month}.${format}`, () =>
+    downloadButton(label, `energy-${month.replace("..", "-to-")}.${format}`, () =>
       fetchFile(`v1/energy/export${queryString({ month, format })}`),
     );
-  const cell = (part) => (part ? [energy(part.energy_wh), second(`${mass(part.co2e_g)} CO₂e`)] : emptyCell());
   const rows = customers.map((each) => [
     each.customer || muted("none"),
     minutes(each.seconds),
     ...parts.map(([name]) => cell(each[name])),
   ]);
   return [
-    h(
-      "form",
-      { class: "panel", "aria-label": "Month", onsubmit },
-      h(
-        "div",
-        { class: "filter-row wide" },
-        field("Month (UTC)", dateInput("month", { unit: "month", value: month, required: true })),
-        h("button", { class: "primary" }, "Show"),
-      ),
-    ),
+    periodForm(report),
     omissionBanner(omissions),
     h(
       "section",
@@ -144,6 +175,7 @@ function figures({ month, total, customers, methods, estimates, left_out: omissi
         ),
       ),
     ),
+    isOneMonth(report) ? null : monthTable(report.months, parts),
     section(
       "By customer",
       h("p", { class: "downloads" }, "Download ", download("CSV", "csv"), " ", download("Excel", "xlsx")),
@@ -151,7 +183,7 @@ function figures({ month, total, customers, methods, estimates, left_out: omissi
         "Energy by customer",
         [["Customer", "long"], ["Minutes", "n"], ...parts.map(([, title]) => [title, "n"])],
         rows,
-        "This month has no answered calls.",
+        `This ${isOneMonth(report) ? "month" : "period"} has no answered calls.`,
       ),
       h(
         "p",

@@ -9,6 +9,7 @@ import { listing, minutes, section } from "../settlement/parts.js";
 import { methodTable } from "./energy_methods.js";
 import {
   amount,
+  BAD_MOS,
   changed,
   delay,
   DIMENSIONS,
@@ -44,7 +45,7 @@ export async function figuresView(query, signal) {
     );
   return [
     banner,
-    totals(report),
+    totals(report, query),
     seriesCharts(report),
     section(
       `By ${GROUPINGS[by].toLowerCase()}`,
@@ -72,7 +73,14 @@ export async function figuresView(query, signal) {
   ];
 }
 
-function totals({ total, currency, energy: methods, mos_side: side }) {
+/** Return the share of bad calls on a scale, as a link to those calls, the worst first. */
+function badShare({ scale, bad_percent: share, bad_calls: calls }, query, side) {
+  const text = `${percent(share)} bad`;
+  const list = { view: "calls", mos_below: BAD_MOS, mos_scale: scale, mos_side: side, order: "worst" };
+  return calls ? h("a", { href: changed(query, list), title: `List ${f.plural(calls, "bad call")}` }, text) : text;
+}
+
+function totals({ total, currency, energy: methods, mos_side: side }, query) {
   const withoutEnergy = total.answered - methods.reduce((sum, each) => sum + each.answered, 0);
   const energyGap = withoutEnergy
     ? `; excludes ${f.count(withoutEnergy)} of ${f.count(total.answered)} answered calls`
@@ -104,8 +112,12 @@ function totals({ total, currency, energy: methods, mos_side: side }) {
     !main
       ? null
       : tile(side ? `MOS, ${side}s' side` : "MOS", main.mean.toFixed(2), [
-          `${scaleName(main.scale)}: ${percent(main.bad_percent)} bad. `,
-          otherScales.map((each) => `${scaleName(each.scale)}: ${each.mean.toFixed(2)}. `),
+          [`${scaleName(main.scale)}: `, badShare(main, query, side), ". "],
+          otherScales.map((each) => [
+            `${scaleName(each.scale)}: ${each.mean.toFixed(2)}, `,
+            badShare(each, query, side),
+            ". ",
+          ]),
           side && total.whole_call_percent ? `${percent(total.whole_call_percent)} whole call, ` : "",
           `${percent(total.unmeasured_percent)} unmeasured`,
         ]),
@@ -175,7 +187,7 @@ function groupRow(group, query, namesScales, side) {
         ? group.mos.map((each) => [
             each.mean.toFixed(2),
             namesScales ? second(scaleName(each.scale)) : null,
-            second(`${percent(each.bad_percent)} bad`),
+            second(badShare(each, narrowed, side)),
           ])
         : emptyCell(),
       side && group.whole_call_percent ? second(`${percent(group.whole_call_percent)} whole call`) : null,

@@ -23,6 +23,11 @@ export const NONE = "-";
 /** Return the address of the page with some changes. */
 export const changed = (query, changes) => viewUrl("traffic", { ...query, ...changes });
 
+/** The values of an address by which the list of calls is filtered and sorted by MOS, all unset. */
+export const ANY_MOS = { mos_below: "", mos_scale: "", mos_side: "", order: "" };
+/** Below this MOS, a call is bad. */
+export const BAD_MOS = "3.6";
+
 /** Return the days and filters of the page as the routes take them. */
 export const selectionOf = (query) => ({
   first_day: query.from,

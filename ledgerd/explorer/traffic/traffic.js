@@ -9,7 +9,7 @@ import { textInput } from "../settlement/forms.js";
 import { callsView } from "./calls.js";
 import { figuresView } from "./figures.js";
 import { lossesView } from "./losses.js";
-import { changed, DAY_MS, FILTERS, NONE } from "./parts.js";
+import { ANY_MOS, changed, DAY_MS, FILTERS, NONE } from "./parts.js";
 
 const FIGURES = { title: "Figures", load: figuresView };
 const VIEWS = new Map([
@@ -62,7 +62,7 @@ function toolbar(query, view) {
     "div",
     { class: "tools" },
     choiceLinks("View", [
-      ...[...VIEWS].map(([name, each]) => [each.title, changed(query, { view: name }), each === view]),
+      ...[...VIEWS].map(([name, each]) => [each.title, changed(query, { ...ANY_MOS, view: name }), each === view]),
       ["Energy report", viewUrl("energy", { month: query.until.slice(0, 7) }), false],
     ]),
     choiceLinks(

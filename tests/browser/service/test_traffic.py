@@ -14,6 +14,7 @@ from tests.browser.kit import BROWSER
 from tests.browser.month_kit import Analyst
 from tests.integration.service.test_traffic import ENERGY
 from tests.integration.service.whole_way_kit import Service, speed_up, until_equal
+from tests.ledgerd.intake.cdr.platforms.quality.relayed_calls import relayed_cdr
 
 pytestmark = BROWSER
 TODAY = datetime.now(UTC).date()
@@ -141,3 +142,32 @@ async def test_the_four_questions(alpha, page, faults, tmp_path):
 
     assert re.search(r"total +30.0 +3.00 +3.40 +-0.40", alpha.command("traffic", "--by", "supplier-trunk"))
     assert json.loads(alpha.command("traffic", "--json")) == alpha.request("GET", "/v1/traffic?by=destination")
+
+
+async def test_three_clicks_lead_to_the_worst_call_and_its_cause(alpha, page, faults):
+    noon_s = datetime.combine(TODAY - timedelta(1), time(13), UTC).timestamp()
+    ends = {"to": "sip:+447700900009@sbc", "src_ip": ADDRESSES["buyer"], "dst_ip": ADDRESSES["dear"]}
+    alpha.send([relayed_cdr(noon_s + 100 * loss, to_supplier=loss) | ends for loss in (10, 25, 15, 0)])
+    until_equal(lambda: alpha.request("GET", "/v1/traffic")["total"]["answered"], 7)
+    analyst = Analyst(page)
+    await page.goto(alpha.carrier.api_url)
+    await page.get_by_label("Token").fill(alpha.carrier.read_admin_token())
+    await analyst.press("Sign in")
+    await analyst.sees("Balance")
+    faults[:] = [fault for fault in faults if "401" not in fault]
+
+    await page.get_by_role("link", name="Traffic", exact=True).click()
+    await page.get_by_role("region", name="Totals").get_by_role("link", name="% bad").click()
+    rows = page.get_by_role("region", name="Calls", exact=True).locator("tbody tr")
+    await expect(rows).to_contain_text(["loss 25", "loss 15", "loss 10"])
+    await expect(rows).to_have_count(3)
+    await rows.first.get_by_role("link", name="Details").last.click()
+    await analyst.sees("Call with dear", "loss 25", "on the customer's account")
+
+    await page.goto(f"{alpha.carrier.api_url}/chains/dear-own/#/")
+    await analyst.sees("on the customer's account")
+    await expect(page.get_by_role("main")).not_to_contain_text(re.compile(r"\b0\sWh"))
+    await page.goto(f"{alpha.carrier.api_url}/#/energy")
+    await page.get_by_role("link", name=str(TODAY.year - 1), exact=True).click()
+    await analyst.sees(f"which have no reading: {TODAY.year - 1}-01, ")
+    await expect(page.get_by_role("region", name="Energy by month").locator("tbody tr")).to_have_count(12)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import re
 from calendar import monthrange
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from datetime import date
 from functools import partial
@@ -34,9 +35,18 @@ from ledgerd.carrier.installation.site_energy import (
 )
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json, read_query
-from ledgerd.carrier.traffic.energy_report import ESTIMATES, CustomerEnergy, energy_table, read_month_energy
+from ledgerd.carrier.traffic.energy_report import (
+    ESTIMATES,
+    CustomerEnergy,
+    MonthEnergy,
+    add_months,
+    energy_table,
+    months_table,
+    read_month_energy,
+)
 from ledgerd.carrier.traffic.report import EnergyByMethod, Omission
 from ledgerd.carrier.traffic.service.omissions import find_omissions
+from ledgerd.carrier.traffic.table import TrafficTable
 from ledgerd.intake.cdr.energy_defaults import SITE_BASIS, describe_assumptions, site_zones
 from ledgerd.intake.cdr.energy_profile import EnergyProfile
 from ledgerd.intake.config.energy_options import parse_energy_profile
@@ -46,6 +56,8 @@ APPLY_WAIT_S: Final = 30.0
 """How long a request waits for the chains to restart with a new country."""
 APPLY_POLL_S: Final = 0.1
 _MONTH: Final = re.compile(r"(2[01][0-9]{2})-(0[1-9]|1[0-2])", re.ASCII)
+_MONTH_OR_YEAR: Final = re.compile(r"(2[01][0-9]{2})(?:-(0[1-9]|1[0-2]))?", re.ASCII)
+MONTHS_MAX: Final = 120
 _SAVING: Final = Lock()
 
 
@@ -74,19 +86,32 @@ class MeteredMonth(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Empty to remove the reading."""
 
 
-class EnergyReport(msgspec.Struct, frozen=True, kw_only=True):
-    """The energy of one month in UTC."""
+class EnergyMonth(msgspec.Struct, frozen=True):
+    """One month of a report."""
 
     month: str
+    reading: MeterReading | None
+    total: CustomerEnergy
+
+
+class EnergyReport(msgspec.Struct, frozen=True, kw_only=True):
+    """The energy of a month, a year or a range of months, in UTC."""
+
+    month: str
+    """The period, as it was requested."""
     site: EnergySite
     reading: MeterReading | None
+    """Null for a year or a range, whose readings are in ``months``."""
     total: CustomerEnergy
     customers: list[CustomerEnergy]
     methods: list[EnergyByMethod]
-    """How the estimates of this month were calculated."""
+    """How the estimates of this period were calculated."""
     estimates: str
     """Says which figures are estimates."""
     left_out: list[Omission]
+    months: list[EnergyMonth]
+    months_without_reading: list[str]
+    """The metered total leaves these out."""
 
 
 class _ReportQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -105,6 +130,26 @@ def _parse_month(text: str) -> Days:
     return first_day, first_day + monthrange(year, month)[1] - 1
 
 
+def _parse_months(period: str, current_month: str) -> list[str]:
+    """Return the months of a month, a year, or a range of either. Raises FieldError.
+
+    Months that have not begun are left out, unless none has.
+    """
+    ends = [_MONTH_OR_YEAR.fullmatch(end) for end in period.split("..", 1)]
+    first = ends[0]
+    last = ends[-1]
+    if first is None or last is None:
+        expected = "a month, a year or a range, e.g. 2027-01, 2026 or 2026-04..2027-03"
+        raise FieldError("invalid month", where=Setting("month"), expected=expected, actual=period[:40])
+    numbers = range(12 * int(first[1]) + int(first[2] or 1) - 1, 12 * int(last[1]) + int(last[2] or 12))
+    if not numbers:
+        raise FieldError("the last month is before the first", where=Setting("month"), actual=period[:40])
+    if len(numbers) > MONTHS_MAX:
+        raise FieldError(f"a report covers at most {MONTHS_MAX} months", where=Setting("month"), actual=period[:40])
+    months = [f"{number // 12}-{number % 12 + 1:02}" for number in numbers]
+    return [month for month in months if month <= current_month] or months
+
+
 def _profile_of(service: CarrierService) -> EnergyProfile | None:
     return parse_energy_profile(service.platform.energy, carbon_basis=SITE_BASIS)
 
@@ -116,22 +161,52 @@ def _site_of(service: CarrierService) -> EnergySite:
     )
 
 
-async def _read_report(service: CarrierService, month: str) -> EnergyReport:
-    days = _parse_month(month := month or f"{now_utc():%Y-%m}")
+async def _read_report(service: CarrierService, period: str) -> tuple[EnergyReport, dict[str, MonthEnergy]]:
+    """Return the report of a month, a year or a range, and the energy of each of its months."""
+    current_month = f"{now_utc():%Y-%m}"
+    period = period.replace(" ", "") or current_month
+    months = _parse_months(period, current_month)
+    days = _parse_month(months[0])[0], _parse_month(months[-1])[1]
     omissions = await find_omissions(service, days, is_summed=await service.traffic.catch_up())
-    reading = (await asyncio.to_thread(read_meter_readings, service.carrier)).get(month)
-    metered = (reading.wh, reading.intensity_mg_per_kwh) if reading else (None, 0)
-    energy = await service.traffic.read(lambda table: read_month_energy(table, days, *metered))
-    return EnergyReport(
-        month=month,
+    readings = await asyncio.to_thread(read_meter_readings, service.carrier)
+
+    def read_month(table: TrafficTable, month: str) -> MonthEnergy:
+        reading = readings.get(month)
+        metered = (reading.wh, reading.intensity_mg_per_kwh) if reading else (None, 0)
+        return read_month_energy(table, _parse_month(month), *metered)
+
+    by_month = await service.traffic.read(lambda table: {month: read_month(table, month) for month in months})
+    without_reading = [month for month in months if month not in readings]
+    is_one_month = period in by_month
+    if is_one_month:
+        energy = by_month[period]
+    else:
+        energy = add_months(list(by_month.values()))
+        omissions += _describe_meter_gaps(by_month, without_reading)
+    report = EnergyReport(
+        month=period,
         site=_site_of(service),
-        reading=reading,
+        reading=readings.get(period),
         total=energy.total,
         customers=energy.customers,
         methods=energy.methods,
         estimates=ESTIMATES,
         left_out=[*omissions, *energy.left_out],
+        months=[EnergyMonth(month, readings.get(month), by_month[month].total) for month in months],
+        months_without_reading=without_reading,
     )
+    return report, by_month
+
+
+def _describe_meter_gaps(by_month: Mapping[str, MonthEnergy], without_reading: Sequence[str]) -> list[Omission]:
+    unallocated = [
+        month for month, energy in by_month.items() if energy.total.own_servers_metered and not energy.total.seconds
+    ]
+    gaps = (
+        ("The metered total excludes these months, which have no reading", without_reading),
+        ("The readings of these months are in the total, but are not allocated for lack of minutes", unallocated),
+    )
+    return [Omission("energy", f"{text}: {', '.join(months)}.") for text, months in gaps if months]
 
 
 def _authorise(request: web.Request, role: str) -> CarrierService:
@@ -140,19 +215,24 @@ def _authorise(request: web.Request, role: str) -> CarrierService:
 
 
 async def get_energy(request: web.Request) -> EnergyReport:
-    """Return a month's energy by customer."""
-    return await _read_report(_authorise(request, "settle-read"), read_query(request, _ReportQuery).month)
+    """Return the energy of a month, a year or a range by customer."""
+    report, _ = await _read_report(_authorise(request, "settle-read"), read_query(request, _ReportQuery).month)
+    return report
 
 
 async def get_energy_export(request: web.Request) -> web.Response:
-    """Return a month's energy by customer as a file."""
+    """Return the energy of a month, a year or a range by customer as a file."""
     service = _authorise(request, "settle-read")
     query = read_query(request, _ExportQuery)
-    report = await _read_report(service, query.month)
+    report, by_month = await _read_report(service, query.month)
     notes = [report.estimates, *(each.text for each in report.left_out), *(each.describe() for each in report.methods)]
     render = render_csv if query.format == "csv" else partial(render_workbook, "Energy")
-    body = await asyncio.to_thread(lambda: render(*energy_table(report.customers, " ".join(notes))))
-    return download(body, f"energy-{report.month}", query.format)
+    if report.month in by_month:
+        columns, rows = energy_table(report.customers, " ".join(notes))
+    else:
+        columns, rows = months_table(by_month, report.total, " ".join(notes))
+    body = await asyncio.to_thread(render, columns, rows)
+    return download(body, f"energy-{report.month.replace('..', '-to-')}", query.format)
 
 
 def _save_country(carrier: Carrier, country: str) -> dict[str, object]:
@@ -207,17 +287,23 @@ async def post_metered(request: web.Request) -> EnergyReport:
         raise FieldError("the month has not begun", where=Setting("month"), actual=entered.month)
     wh = parse_kwh(entered.kwh) if entered.kwh else None
     await asyncio.to_thread(_save_reading, service.carrier, entered.month, wh, _profile_of(service))
-    return await _read_report(service, entered.month)
+    report, _ = await _read_report(service, entered.month)
+    return report
 
 
-_MONTH_PARAMETER: Final = Parameter("month", str, "In UTC. Defaults to the current month.", example="2027-01")
+_MONTH_PARAMETER: Final = Parameter(
+    "month",
+    str,
+    "In UTC; also a year, or a range such as `2026-04..2027-03`. Defaults to the current month.",
+    example="2027-01",
+)
 ENERGY_ROUTES: Final = (
     Route(
         "GET",
         "/v1/energy",
         get_energy,
         "getEnergy",
-        "Get a month's energy and CO2e by customer",
+        "Get the energy and CO2e of a month, a year or a range by customer",
         parameters=[_MONTH_PARAMETER],
         roles=["settle-read"],
         errors=[503],
@@ -227,7 +313,7 @@ ENERGY_ROUTES: Final = (
         "/v1/energy/export",
         get_energy_export,
         "getEnergyExport",
-        "Download a month's energy and CO2e by customer",
+        "Download the energy and CO2e of a month, a year or a range by customer",
         parameters=[_MONTH_PARAMETER, Parameter("format", Literal["csv", "xlsx"], "The kind of file.", default="csv")],
         responses={200: Content(Binary, "See docs/reference/energy.md.", media_types=["text/csv", WORKBOOK])},
         roles=["settle-read"],

@@ -6,9 +6,11 @@ Source: docs/settle/traffic.md.
 from __future__ import annotations
 
 import asyncio
+import math
 import re
 from collections.abc import Collection
 from datetime import date, timedelta
+from decimal import Decimal
 from functools import partial
 from typing import Annotated, Final, Literal
 
@@ -26,7 +28,15 @@ from ledgerd.carrier.books.table_files import render_csv, render_workbook
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import read_json, read_query
 from ledgerd.carrier.service.partner_rates import rates_of
-from ledgerd.carrier.traffic.call_list import PAGE_CALLS, TrafficCall, TrafficSide, find_attempts, list_calls
+from ledgerd.carrier.traffic.call_list import (
+    PAGE_CALLS,
+    MosChoice,
+    TrafficCall,
+    TrafficSide,
+    find_attempts,
+    list_calls,
+    list_rated_calls,
+)
 from ledgerd.carrier.traffic.exchange_rate_files import parse_currency
 from ledgerd.carrier.traffic.exchange_rates import ExchangeRates
 from ledgerd.carrier.traffic.losses import TrafficLosses, read_losses
@@ -35,6 +45,7 @@ from ledgerd.carrier.traffic.report_table import report_table
 from ledgerd.carrier.traffic.selection import FILTERS, Selection
 from ledgerd.carrier.traffic.service.number_search import search_number
 from ledgerd.carrier.traffic.service.omissions import find_omissions
+from ledgerd.carrier.traffic.service.recorded_quality import with_recorded_quality
 from ledgerd.carrier.traffic.sums import DIMENSIONS
 from ledgerd.rating.periods import EPOCH
 
@@ -44,6 +55,7 @@ GROUPS_MAX: Final = 50_000
 NAMES_MAX: Final = 3_000
 _LAST_YEAR: Final = 2199
 Offset = Annotated[int, msgspec.Meta(ge=0, le=100_000)]
+Mos = Annotated[float, msgspec.Meta(ge=1, le=5)]
 Limit = Annotated[int, msgspec.Meta(ge=1, le=GROUPS_MAX)]
 
 
@@ -103,6 +115,21 @@ class _CallsQuery(_Selected, frozen=True, kw_only=True):
     offset: Offset = 0
     answered: bool = False
     record: Annotated[str, msgspec.Meta(pattern=r"^(?:[0-9a-f]{64}/[0-9]{1,6})?\Z")] = ""
+    mos_below: Mos | None = None
+    mos_scale: Annotated[str, msgspec.Meta(pattern=r"^[a-z0-9_,]{0,60}\Z")] = ""
+    mos_side: Literal["", "customer", "supplier"] = ""
+    order: Literal["newest", "worst"] = "newest"
+
+    def mos_choice(self) -> MosChoice | None:
+        """Return None if calls without a MOS are listed too."""
+        if self.mos_below is None and not self.mos_scale and self.order == "newest":
+            return None
+        return MosChoice(
+            below_milli=None if self.mos_below is None else math.ceil(Decimal(str(self.mos_below)) * 1000),
+            scale=self.mos_scale,
+            side=self.mos_side,
+            is_worst_first=self.order == "worst",
+        )
 
 
 class TrafficSearch(_Selected, frozen=True, kw_only=True):
@@ -113,7 +140,7 @@ class TrafficSearch(_Selected, frozen=True, kw_only=True):
 
 
 class TrafficCalls(msgspec.Struct, frozen=True):
-    """Up to 100 attempts, the latest first."""
+    """Up to 100 attempts, by default the latest first."""
 
     calls: list[TrafficCall]
     has_more: bool
@@ -194,12 +221,12 @@ async def get_calls(request: web.Request) -> TrafficCalls:
     query = read_query(request, _CallsQuery)
     omissions = await _catch_up(service, selection := query.selection())
     if query.record:
-        attempts = await service.traffic.read(lambda table: find_attempts(table, selection, query.record))
-        return _page_of(service, attempts, omissions)
-    calls = await service.traffic.read(
-        lambda table: list_calls(table, selection, offset=query.offset, is_answered=query.answered)
-    )
-    return _page_of(service, calls, omissions)
+        read = partial(find_attempts, selection=selection, record=query.record)
+    elif (choice := query.mos_choice()) is not None:
+        read = partial(list_rated_calls, selection=selection, choice=choice, offset=query.offset)
+    else:
+        read = partial(list_calls, selection=selection, offset=query.offset, is_answered=query.answered)
+    return await _page_of(service, await service.traffic.read(read), omissions, query.mos_side)
 
 
 async def post_search(request: web.Request) -> TrafficCalls:
@@ -209,10 +236,13 @@ async def post_search(request: web.Request) -> TrafficCalls:
     search = await read_json(request, TrafficSearch)
     omissions = await _catch_up(service, selection := search.selection())
     calls, unsearched = await search_number(service, search.number, selection, search.offset)
-    return _page_of(service, calls, [*omissions, *unsearched])
+    return await _page_of(service, calls, [*omissions, *unsearched])
 
 
-def _page_of(service: CarrierService, calls: list[TrafficCall], omissions: list[Omission]) -> TrafficCalls:
+async def _page_of(
+    service: CarrierService, calls: list[TrafficCall], omissions: list[Omission], mos_side: str = ""
+) -> TrafficCalls:
+    calls = await asyncio.to_thread(with_recorded_quality, service, calls, mos_side)
     own_chain = service.carrier.own_chain
 
     def in_view(side: TrafficSide | None) -> TrafficSide | None:
@@ -282,6 +312,19 @@ TRAFFIC_ROUTES: Final = (
             *_SELECTION,
             Parameter("offset", Offset, "How many attempts to skip.", default=0),
             Parameter("answered", bool, "Only answered calls.", default=False),
+            Parameter("mos_below", Mos, "Only answered calls with a MOS below this value.", example="3.6"),
+            Parameter("mos_scale", str, "Only calls with a MOS on this `scale` of the figures."),
+            Parameter(
+                "mos_side",
+                Literal["customer", "supplier"],
+                "Filter and sort by the MOS of this side, where it is known. Defaults to that of the whole call.",
+            ),
+            Parameter(
+                "order",
+                Literal["newest", "worst"],
+                "`worst` lists the lowest MOS first, and omits calls without one.",
+                default="newest",
+            ),
             Parameter("record", str, "Instead of the filters, the attempts of the call with this `TX_ID/INDEX`."),
         ],
     ),

@@ -4,6 +4,7 @@ import csv
 import io
 import json
 import tomllib
+from datetime import timedelta
 
 import pytest
 from typer.testing import CliRunner
@@ -71,7 +72,35 @@ def test_calls_have_energy_once_the_country_is_set_and_a_reading_is_allocated_by
         first, _ = csv.DictReader(io.StringIO(file.read_text("utf-8-sig")))
         assert (first["own_servers_metered_allocated_wh"], first["own_servers_estimated_wh"]) == ("667", "0.1")
         assert "is estimated" in first["notes_on_all_rows"]
+        check_range_adds_up_its_months(alpha, report, tmp_path / "range.csv")
         assert alpha.request("POST", "/v1/energy/metered", {"month": MONTH, "kwh": ""})["reading"] is None
+
+
+def check_range_adds_up_its_months(alpha, month_report, file):
+    """The month has calls and a reading of 1 kWh. Of the two before it, the first gets a reading without calls."""
+    second = NOON.replace(day=1) - timedelta(1)
+    first, second = f"{second.replace(day=1) - timedelta(1):%Y-%m}", f"{second:%Y-%m}"
+    alpha.command("energy", "metered", first, "2.5")
+    period = f"{first}..{MONTH}"
+    report = json.loads(alpha.command("energy", "report", period, "--json"))
+    readings = [(each["month"], each["reading"] and each["reading"]["wh"]) for each in report["months"]]
+    assert readings == [(first, 2_500), (second, None), (MONTH, 1_000)]
+    assert report["total"]["own_servers_metered"] == footprint(3_500)
+    assert report["months_without_reading"] == [second]
+    assert (report["customers"], report["methods"]) == (month_report["customers"], month_report["methods"])
+    printed = alpha.command("energy", "report", period)
+    assert f"which have no reading: {second}." in printed
+    assert f"not allocated for lack of minutes: {first}." in printed
+    alpha.command("energy", "report", period, "--out", file)
+    rows = list(csv.DictReader(io.StringIO(file.read_text("utf-8-sig"))))
+    metered = [(row["month"], row["own_servers_metered_allocated_wh"].removesuffix(".0")) for row in rows]
+    assert metered == [(first, "2500"), (second, ""), (MONTH, "667"), (MONTH, "333"), ("total", "3500")]
+    last_year = alpha.request("GET", f"/v1/energy?month={NOON.year - 1}")["months"]
+    assert [each["month"] for each in last_year] == [f"{NOON.year - 1}-{month:02}" for month in range(1, 13)]
+    assert alpha.request("GET", f"/v1/energy?month={NOON.year}")["total"]["seconds"] == 3_600
+    for invalid in (f"{MONTH}..{first}", "2000..2100", "2026..", "2026-1", "2025..2026..2027"):
+        with pytest.raises(RefusedError, match=r"^400"):
+            alpha.request("GET", f"/v1/energy?month={invalid}")
 
 
 def test_init_connect_and_energy_take_the_country_and_keep_other_settings(tmp_path):

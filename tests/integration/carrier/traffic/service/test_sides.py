@@ -1,6 +1,7 @@
 """From CDRs to the Traffic routes: each partner gets the quality, delay and NER of its own side."""
 
 from contextlib import closing
+from random import Random
 
 import duckdb
 import pytest
@@ -10,6 +11,7 @@ from ledgerd.carrier.billing.legs.database_schema import VIEWS
 from ledgerd.carrier.billing.legs.leg_facts import FACT_TYPES
 from ledgerd.carrier.billing.legs.leg_table import VIEWS as LEG_VIEWS
 from tests.integration.carrier.trunks.service.transit_kit import DAY, NOON, OWN, PARTNERS, cdr, transit_carrier
+from tests.integration.service.whole_way_kit import RefusedError
 from tests.ledgerd.intake.cdr.platforms.quality.relayed_calls import relayed_cdr
 
 ADDRESSES = {name: f"10.0.1.{number}" for number, name in enumerate((*PARTNERS, OWN), 1)}
@@ -82,6 +84,44 @@ def test_each_partner_has_the_quality_of_its_own_side_also_after_a_rebuild_and_a
     alpha.post_cdrs([relayed_cdr(noon_s + 300, from_customer=10) | between("beta", "gamma")])
     alpha.wait_until_idle()
     assert figures(alpha, "supplier", quality)["gamma"] == ((3.85, 50), 50)
+
+
+def test_each_share_of_bad_calls_leads_to_those_calls_with_their_loss(alpha, monkeypatch):
+    """In every view, the list has as many calls as the figure, the worst first, whatever the size of a page."""
+    draw = Random(4)
+    paths = ("from_customer", "to_customer", "from_supplier", "to_supplier")
+    losses = [draw.choice([0, 0, 2, 10, 15, 25]) for _ in range(30)]
+    alpha.post_cdrs([
+        relayed_cdr(NOON.timestamp() + 100 * number, **{draw.choice(paths): loss})
+        | between(draw.choice(["beta", "omega"]), draw.choice(["gamma", "delta"]))
+        for number, loss in enumerate(losses)
+    ] + [failed(1, 9, 486, **between("beta", "gamma"))])  # fmt: skip
+    alpha.wait_until_idle()
+    for module in ("call_list", "service.routes"):
+        monkeypatch.setattr(f"ledgerd.carrier.traffic.{module}.PAGE_CALLS", 3)
+
+    def listed(query):
+        calls = []
+        while True:
+            page = alpha.request("GET", f"/v1/traffic/calls?first_day={DAY}&offset={len(calls)}&{query}")
+            calls += page["calls"]
+            if not page["has_more"]:
+                return calls
+
+    worst_first = listed("order=worst")
+    assert [call["quality"]["mean"]["loss_ppm"] for call in worst_first] == sorted(10_000 * n for n in losses)[::-1]
+    newest_bad = [call["start_ms"] for call in listed("mos_below=3.6")]
+    assert newest_bad == sorted((call["start_ms"] for call in worst_first if call["mos"] < 3.6), reverse=True)
+    assert listed("mos_scale=g107,cq,narrowband") == []
+    for side in ("customer", "supplier"):
+        for partner, (scale,) in figures(alpha, side, lambda group: group["mos"]).items():
+            calls = listed(f"{side}={partner}&mos_side={side}&mos_scale={scale['scale']}&mos_below=3.6&order=worst")
+            scores = [call[side]["mos"] or call["mos"] for call in calls]
+            assert (len(calls), scores) == (scale["bad_calls"], sorted(scores))
+            assert scale["bad_percent"] == pytest.approx(100 * len(calls) / scale["calls"], abs=0.05)
+    for query in ("mos_below=9", "mos_below=nan", "mos_side=both", "order=best", "mos_scale=%27"):
+        with pytest.raises(RefusedError, match=r"^400"):
+            listed(query)
 
 
 def test_delay_leaves_out_refusals_and_includes_a_customers_failover_and_ner_follows_the_cause(alpha):
