@@ -48,6 +48,10 @@ class Filters(TypedDict, total=False):
     """Name of the codec, such as "PCMA" or "opus"."""
     mos_method: str
     """The MOS method, such as "g107" or "p1203_0"; "none" selects records without a MOS."""
+    mos_kind: str
+    """"cq" for conversational quality, or "lq" for listening quality."""
+    mos_band: str
+    """The audio band of the MOS, such as "narrowband" or "fullband"."""
     mos_above: float
     mos_below: float
     talk_above: float
@@ -137,6 +141,7 @@ class FoundRecord(dict[str, Any]):
     audio_kbps = _KeyAttribute[int | None]()
     stream_mos_method = _KeyAttribute[str | None]()
     stream_mos_milli = _KeyAttribute[int | None]()
+    is_user_record = _KeyAttribute[bool]()
 
     @property
     def setup(self) -> datetime:

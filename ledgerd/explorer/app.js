@@ -70,6 +70,7 @@ const ROUTES = [
   [/^tx\/(?<tx>[0-9a-f]{64})$/, showTransaction, "blocks"],
   [/^record\/(?<tx>[0-9a-f]{64})\/(?<index>\d+)$/, lazyView("./calls/record.js", "showRecord"), "calls"],
   [/^(?:governance|members)$/, lazyView("./chain/governance.js", "showGovernance"), "governance"],
+  [/^matches$/, lazyView("./chain/rule_matches.js", "showMatches"), "governance"],
   [/^member\/(?<member>.+)$/, showMember, "governance"],
   [/^key\/(?<key>[0-9a-f]{40})$/, showKey, "governance"],
   [/^search\/(?<text>.+)$/, showSearch, ""],

@@ -17,6 +17,7 @@ from ledger.errors import StoreDamaged
 from ledger.genesis import Parameters, RuleSetPin
 from ledger.readable_json import from_readable
 from ledger.rules.base import Violation
+from ledger.rules.user_records import is_user_record
 from ledger.rules.written_rule_compiler import (
     compile_condition,
     compile_written_rule,
@@ -197,6 +198,8 @@ def _check_records_of(trial: RuleTrial, rules: RecordRules, transaction: _Counte
 class ShareCounter:
     """Counts the answered calls that match a rule, by member and by the UTC month in which they were set up.
 
+    Users' own records are counted apart.
+
     Attributes:
         records: number of records counted so far.
     """
@@ -216,7 +219,12 @@ class ShareCounter:
                 if key not in self._shares:
                     self._shares[key] = MonthlyShare(*key)
                 share = self._shares[key]
-                is_match = self._find((record,)) is not None
+                is_match = self._is_match(record)
+                if is_user_record(record):
+                    share.user_records += 1
+                    share.user_answered += bool(record.answer_ms)
+                    share.user_matched += bool(record.answer_ms) and is_match
+                    continue
                 if not record.answer_ms:
                     share.matched_unanswered += is_match
                     continue
@@ -224,6 +232,23 @@ class ShareCounter:
                 share.matched += is_match
                 if is_match and len(share.examples) < EXAMPLES_MAX:
                     share.examples.append(f"{tx_id}/{index}")
+
+    def matches(self, block: RawBlock, member_id: str, month: str) -> Iterator[tuple[str, int, CallRecord]]:
+        """Yield the transaction, index and record of each call that ``add`` counts as matched for a member.
+
+        month: empty for all. Raises LedgerError if the block cannot be read.
+        """
+        for transaction in _counted_records(block):
+            self.records += len(transaction.records)
+            if transaction.member_id != member_id:
+                continue
+            for index, record in transaction.records.items():
+                is_in_share = record.answer_ms and not is_user_record(record)
+                if is_in_share and month in {"", _month_of(record.setup_ms // DAY_MS)} and self._is_match(record):
+                    yield transaction.tx_id, index, record
+
+    def _is_match(self, record: CallRecord) -> bool:
+        return self._find((record,)) is not None
 
     def shares(self) -> list[MonthlyShare]:
         """Return the counts, ordered by member and month."""

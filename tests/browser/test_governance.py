@@ -76,6 +76,14 @@ async def test_page_and_audit_give_the_shares_of_an_adopted_rule(page: Page, tmp
         await expect(page.get_by_text("Counted up to block")).to_be_visible()
         assert [text.split()[:4] for text in await rows.all_inner_texts()] == expected
         assert (await page.evaluate(CONTRAST))["faults"] == []
+        await rows.first.get_by_title("List these calls").click()
+        listed = page.get_by_role("region", name="Matching calls").locator("tbody tr")
+        await expect(listed).to_have_count(int(expected[0][3]))
+        await listed.last.get_by_role("link").click()
+        await expect(page.get_by_text("Flagged by the members' rules: poor")).to_be_visible()
+        await page.get_by_role("link", name="poor", exact=True).click()
+        await month.fill("")
+        await page.get_by_role("button", name="Show shares for poor").click()
         await page.get_by_role("link", name="call 1").first.click()
         await expect(page.get_by_text("Flagged by the members' rules: poor")).to_be_visible()
 

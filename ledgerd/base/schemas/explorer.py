@@ -58,6 +58,8 @@ class SampleTotals(Struct):
     """Totals computed from individual records. They are based on a sample if blocks are very large or old."""
 
     records: Count
+    user_records: Count
+    """How many of them are users' own records, which the other fields leave out."""
     answered: Count
     talk_ms: Count
     mos: list[MosSpread]

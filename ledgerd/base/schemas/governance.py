@@ -9,7 +9,7 @@ from msgspec import Meta, Struct, field
 from ledger import genesis, state_entries
 from ledger.state.erasures import ErasureNote
 from ledger.state.governance_payloads import Evidence
-from ledgerd.base.schemas.chain import Point, ReadableProof
+from ledgerd.base.schemas.chain import Point, ReadableProof, ReadableRecord
 from ledgerd.base.schemas.types import (
     Count,
     Hex,
@@ -334,6 +334,12 @@ class MonthlyShare(Struct):
     """Unanswered calls that match. They are not part of the share."""
     examples: list[str] = field(default_factory=list)
     """The first answered calls that match, each as TX_ID/INDEX."""
+    user_records: Count = 0
+    """Users' own records of calls, which all fields above leave out."""
+    user_answered: Count = 0
+    """Those of answered calls."""
+    user_matched: Count = 0
+    """Those of answered calls that match."""
 
 
 class RuleShares(Struct):
@@ -350,6 +356,27 @@ class RuleShares(Struct):
     shares: list[MonthlyShare]
     last_height: Count
     """The last final block that can contain a call of the month. Without a month, it equals `final_height`."""
+    lacks_earlier_blocks: bool
+    """Whether calls may be missing, because this node does not have the blocks before its first one."""
+
+
+class MatchingCall(Struct):
+    """An answered call that matches a rule."""
+
+    tx_id: Id
+    index: Count
+    record: ReadableRecord
+
+
+class RuleMatches(Struct):
+    """Some of the calls that count as `matched` in a member's share, in the order in which they became final."""
+
+    words: str
+    calls: list[MatchingCall]
+    """Up to 100. The list may be empty although later blocks have some."""
+    next_from: Count | None
+    """With `next_skip`, the parameters `from` and `skip` with which to continue. Null after the last block."""
+    next_skip: Count
     lacks_earlier_blocks: bool
     """Whether calls may be missing, because this node does not have the blocks before its first one."""
 

@@ -22,7 +22,7 @@ from ledgerd.base.schemas.types import (
 
 
 class FoundRecord(Struct, gc=False):
-    """A final record, flattened. The fields from `content` onwards are null except for streaming sessions."""
+    """A final record, flattened. Only streaming sessions have the fields from `content` to `stream_mos_milli`."""
 
     height: Count
     """Height of the block that contains the record."""
@@ -83,6 +83,8 @@ class FoundRecord(Struct, gc=False):
     audio_kbps: Count | None
     stream_mos_method: Annotated[str, names_of(StreamMethod)] | None
     stream_mos_milli: Count | None
+    is_user_record: bool = False
+    """True for a user's own record of a call that its carrier has recorded too. Figures leave it out."""
 
 
 class SearchedBlocks(Struct, kw_only=True):
@@ -176,6 +178,8 @@ class Figures(RecordSums, kw_only=True):
     """Setup time of the first call."""
     until_ms: int | None
     """Setup time of the last call."""
+    user_records: Count
+    """The matching records that are users' own. All other figures, also those of groups, leave them out."""
 
 
 class GroupFigures(RecordSums):

@@ -50,6 +50,12 @@ class Filters:
             metavar="METHOD", help="MOS method, e.g. g107 or rtpengine_10, or 'none' for calls without a MOS."
         ),
     ] = ""
+    mos_kind: Annotated[
+        str, typer.Option(metavar="KIND", help="Kind of MOS, e.g. cq for conversational or lq for listening quality.")
+    ] = ""
+    mos_band: Annotated[
+        str, typer.Option(metavar="BAND", help="Audio band of the MOS, e.g. narrowband or fullband.")
+    ] = ""
     mos_above: Annotated[str, typer.Option(metavar="MOS", help="Only calls with a MOS above this value.")] = ""
     mos_below: Annotated[str, typer.Option(metavar="MOS", help="Only calls with a MOS below this value.")] = ""
     talk_above: Annotated[
@@ -164,5 +170,6 @@ def _table_row(record: dict[str, Any]) -> dict[str, Any]:
         "zone": record["grid_zone"],
         "wh": None if energy_mj is None else format_significant(energy_mj / 3_600_000),
         **({} if record["counts"] else {"counts": False}),
+        **({"by": "user"} if record.get("is_user_record") else {}),
         "record": f"{record['tx_id']}/{record['index']}",
     }

@@ -2,9 +2,9 @@
 // shared.
 
 import { ApiError, fetchJson, queryString, viewUrl } from "../lib/api.js";
-import { choiceLinks, emptyCell, pageHeading, syncNotices } from "../lib/components.js";
+import { choiceLinks, emptyCell, pageHeading, syncNotices, userRecordsNote } from "../lib/components.js";
 import { h, link, setContent, table } from "../lib/dom.js";
-import { ALL_TIME, filterPanel, filtersWithPeriod, loadChoices } from "./filters.js";
+import { ALL_TIME, filterPanel, filtersWithPeriod, loadChoices, scaleFilters } from "./filters.js";
 import * as f from "../lib/format.js";
 
 const PAGE_RECORDS = 100;
@@ -64,13 +64,14 @@ function totalsView(total, filters, order) {
   const methods = [...new Set(total.mos.map((mos) => mos.method))];
   const hasBands = total.mos.some((mos) => mos.band !== total.mos[0].band);
   const scales = total.mos.map((mos) => [
-    h("a", { href: viewUrl("calls", { ...filters, mos_method: mos.method, order: "worst" }), title: "Show these calls, sorted by MOS" },
+    h("a", { href: viewUrl("calls", { ...filters, ...scaleFilters(mos), order: "worst" }), title: "Show these calls, sorted by MOS" },
       f.milli(mos.sum_milli / mos.count)), ` ${f.methodName(mos.method)}`, hasBands ? ` (${f.words(mos.band)})` : ""]);
   return [
     h("p", { class: "lead" }, h("strong", null, f.count(total.records)), total.records === 1 ? " record" : " records",
       !total.records ? null : [" · ", f.percent(total.answered, total.records), " answered",
         total.answered ? [" · ", h("strong", null, f.count(total.billed_s)), " s billed"] : null,
         scales.length ? [" · MOS ", scales.map((scale, place) => [place ? ", " : "", scale])] : null]),
+    userRecordsNote(total.user_records),
     order === "worst" && !filters.mos_method && methods.length > 1 ? h("p", { class: "note" },
       "MOS values from different methods are not comparable. Show only: ", methods.map((method, place) => [place ? " · " : "",
         h("a", { href: viewUrl("calls", { ...filters, mos_method: method, order }) }, f.methodName(method))])) : null,
@@ -120,7 +121,8 @@ export function callsTable(records, codecs, caption = "Calls") {
       const talk = f.talkMs(record);
       return [
         [link(`record/${record.tx_id}/${record.index}`, at(record.setup_ms)),
-          record.counts ? null : [" ", h("span", { class: "tag bad" }, "void")]],
+          record.counts ? null : [" ", h("span", { class: "tag bad" }, "void")],
+          record.is_user_record ? [" ", h("span", { class: "tag" }, "user's record")] : null],
         record.member_id, record.leg, sipResponseText(record.sip_code),
         record.answer_ms ? f.duration(talk) : emptyCell(), record.answer_ms ? [f.count(f.billedSeconds(talk)), h("span", { class: "unit" }, " s billed")] : emptyCell(),
         record.codec ? names.get(record.codec) ?? record.codec : emptyCell(), mosText(record),

@@ -1,12 +1,20 @@
 // The Energy page of a chain: the estimated energy and CO2e of the calls that a filter finds, in total and by group.
 
 import { fetchJson, queryString, viewUrl } from "../lib/api.js";
-import { choiceLinks, downloadButtons, pageHeading, panel, syncNotices, tile } from "../lib/components.js";
+import {
+  choiceLinks,
+  downloadButtons,
+  pageHeading,
+  panel,
+  syncNotices,
+  tile,
+  userRecordsNote,
+} from "../lib/components.js";
 import { isoTime } from "../lib/dates.js";
 import { h, setContent, table } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { filterProblem, filterProblemBanner } from "./call_list.js";
-import { energyMj, hasEnergy, MJ_PER_WH, perMinute, UG_PER_G } from "./energy_figures.js";
+import { energyElsewhere, energyMj, hasEnergy, MJ_PER_WH, perMinute, UG_PER_G } from "./energy_figures.js";
 import { filterPanel, filtersWithPeriod, loadChoices } from "./filters.js";
 import { carbonChart, energyChart, PERIODS } from "./period_charts.js";
 
@@ -50,7 +58,7 @@ export async function showEnergy(main, { query }, signal) {
   const form = filterPanel({ path: "energy", query: filters, more, choices, wrong: found.wrong });
   const content = found.problem
     ? filterProblemBanner(found.problem)
-    : [syncNotices(found), figuresView(found, by, period, address)];
+    : [syncNotices(found), figuresView(found, by, period, address), userRecordsNote(found.total.user_records)];
   setContent(main, pageHeading("Energy"), form, content);
   return "Energy";
 }
@@ -58,7 +66,10 @@ export async function showEnergy(main, { query }, signal) {
 function figuresView({ total, groups, carbon_basis: basis }, by, period, address) {
   if (!hasEnergy(total)) {
     const text = total.records
-      ? `No energy is recorded for these calls (${f.plural(total.records, "record")}). A carrier records it only after choosing its grid zone.`
+      ? [
+          `No energy is recorded for these calls (${f.plural(total.records, "record")}). A carrier records it only after choosing its grid zone. `,
+          energyElsewhere(),
+        ]
       : "No final records match this filter.";
     return panel(null, h("p", { class: "empty-note" }, text));
   }
@@ -84,6 +95,7 @@ function figuresView({ total, groups, carbon_basis: basis }, by, period, address
   ];
   return [
     totalsView(total),
+    total.records_without_energy > 0 && h("p", { class: "note" }, energyElsewhere()),
     h(
       "section",
       { class: "panel", "aria-label": "By group" },

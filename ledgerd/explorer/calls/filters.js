@@ -11,6 +11,8 @@ const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;
 const SERVICES = ["voice", "video", "conference", "webrtc", "emergency", "streaming"];
 const LEGS = ["originating", "terminating", "transit"];
+const MOS_KINDS = ["cq", "lq", "tq", "vq", "avq"];
+const MOS_BANDS = ["narrowband", "wideband", "super_wideband", "fullband"];
 const COUNTS = [["", "counted"], ["no", "void"], ["any", "all"]];
 const RESPONSES = ["200", "4xx", "404", "408", "480", "486", "487", "5xx", "503", "6xx", "603"];
 const RECENT_PERIODS = [["Last hour", HOUR_MS], ["Last 24 hours", DAY_MS], ["Last 7 days", 7 * DAY_MS], ["Last 30 days", 30 * DAY_MS]];
@@ -20,11 +22,14 @@ export const ALL_TIME = "1970-01-01";
 
 /** Names of the filters in addresses and in the node's API. */
 export const NAMES = [
-  "from", "until", "carrier", "leg", "sip", "service", "codec", "zone", "mos_method", "mos_above", "mos_below",
+  "from", "until", "carrier", "leg", "sip", "service", "codec", "zone", "mos_method", "mos_kind", "mos_band", "mos_above", "mos_below",
   "talk_above", "talk_below", "energy_above", "energy_below", "counts",
 ];
 /** Number of filters that are always visible; the others are behind "More". */
 const VISIBLE_FILTERS = 5;
+
+/** Return the filters that select the calls with a MOS on the scale of some figures. */
+export const scaleFilters = ({ method, kind, band }) => ({ mos_method: method, mos_kind: kind, mos_band: band });
 
 /** Return the filters among the values of an address. */
 export function selectFilters(query) {
@@ -61,6 +66,8 @@ const DESCRIPTIONS = {
   codec: (text) => text,
   zone: (text) => `grid zone ${text}`,
   mos_method: (text) => (text === "none" ? "without a MOS" : `MOS method ${f.methodName(text)}`),
+  mos_kind: (text) => f.kindName(text),
+  mos_band: (text) => f.words(text),
   mos_above: (text) => `MOS above ${text}`,
   mos_below: (text) => `MOS below ${text}`,
   talk_above: (text) => (text === "0" ? "answered" : `longer than ${text} s`),
@@ -151,6 +158,8 @@ function filterForm({ path, query, more = {}, choices, wrong = "" }) {
       pair("MOS", number("mos_above", query.mos_above, "above"), number("mos_below", query.mos_below, "below")),
       label("MOS method", select("mos_method", query.mos_method,
         any([...[...f.METHODS.slice(1), ...f.STREAM_METHODS].map((name) => [name, f.methodName(name)]), ["none", "none (no MOS)"]]))),
+      label("MOS kind", select("mos_kind", query.mos_kind, any(MOS_KINDS.map((name) => [name, f.kindName(name)])))),
+      label("MOS band", select("mos_band", query.mos_band, any(MOS_BANDS.map((name) => [name, f.words(name)])))),
       label("Codec", select("codec", query.codec, any(optionsWith(query.codec, choices.codecs)))),
       pair("Duration in seconds", number("talk_above", query.talk_above, "above"), number("talk_below", query.talk_below, "below")),
       pair("Energy in Wh", number("energy_above", query.energy_above, "above"), number("energy_below", query.energy_below, "below")),

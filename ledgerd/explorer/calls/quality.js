@@ -4,10 +4,10 @@
 import { fetchJson, queryString, viewUrl } from "../lib/api.js";
 import { callsTable, POOR_MILLI, filterProblem, filterProblemBanner } from "./call_list.js";
 import { barChart, fillGaps, lineChart, shareBar } from "../lib/charts.js";
-import { choiceLinks, downloadButtons, pageHeading, panel } from "../lib/components.js";
+import { choiceLinks, downloadButtons, pageHeading, panel, userRecordsNote } from "../lib/components.js";
 import { isoTime } from "../lib/dates.js";
 import { h, setContent, table } from "../lib/dom.js";
-import { filterPanel, filtersWithPeriod, loadChoices } from "./filters.js";
+import { filterPanel, filtersWithPeriod, loadChoices, scaleFilters } from "./filters.js";
 import * as f from "../lib/format.js";
 
 const WORST_CALLS = 10;
@@ -43,7 +43,7 @@ export async function showQuality(main, { query }, signal) {
   }
   const scales = [...found.total.mos].sort((one, other) => other.count - one.count);
   const scale = scales.find((mos) => keyOf(mos) === query.scale) ?? scales[0];
-  const worst = scale ? await fetchJson(`v1/records${queryString({ ...filters, mos_method: scale.method, order: "worst", limit: WORST_CALLS })}`, { signal }) : null;
+  const worst = scale ? await fetchJson(`v1/records${queryString({ ...filters, ...scaleFilters(scale), order: "worst", limit: WORST_CALLS })}`, { signal }) : null;
   const address = (values) => viewUrl("quality", { ...filters, ...more, ...values });
   setContent(main, pageHeading("Quality"), form,
     !scale ? panel(null, h("p", { class: "empty-note" }, found.total.records
@@ -54,9 +54,9 @@ export async function showQuality(main, { query }, signal) {
       groups(by, found.groups[by].rows, scale, filters, address),
       h("section", { class: "panel calls", "aria-labelledby": "worst" },
         h("div", { class: "panel-head" }, h("h2", { id: "worst" }, "Worst calls"),
-          h("a", { href: viewUrl("calls", { ...filters, mos_method: scale.method, order: "worst" }) }, "Show all, sorted by MOS")),
+          h("a", { href: viewUrl("calls", { ...filters, ...scaleFilters(scale), order: "worst" }) }, "Show all, sorted by MOS")),
         callsTable(worst.records, choices.rows, "Worst calls")),
-    ]);
+    ], userRecordsNote(found.total.user_records));
   return "Quality";
 }
 
@@ -107,7 +107,7 @@ const rank = ({ mos }) => (mos ? mean(mos) : Infinity);
 /** Return the mean MOS of a group, as a link to its worst calls. */
 function meanMosLink(row, mos, by, filters) {
   const { by: _, ...group } = GROUPS[by].next(row);
-  return h("a", { href: viewUrl("calls", { ...filters, ...group, mos_method: mos.method, order: "worst" }), title: "Show these calls, sorted by MOS",
+  return h("a", { href: viewUrl("calls", { ...filters, ...group, ...scaleFilters(mos), order: "worst" }), title: "Show these calls, sorted by MOS",
     class: mean(mos) < POOR_MILLI ? "poor" : null }, f.milli(mean(mos)));
 }
 

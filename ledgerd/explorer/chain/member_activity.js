@@ -1,10 +1,10 @@
 // On a member's page: its calls, answer ratio, MOS and energy by day, and the slots that it has missed.
 
-import { energyMj, hasEnergy, perMinute } from "../calls/energy_figures.js";
+import { energyElsewhere, energyMj, hasEnergy, perMinute } from "../calls/energy_figures.js";
 import { ALL_TIME } from "../calls/filters.js";
 import { energyChart, periodBars, periodLine, PERIODS } from "../calls/period_charts.js";
 import { fetchJson, queryString, viewUrl } from "../lib/api.js";
-import { choiceLinks, muted, panel, syncNotices } from "../lib/components.js";
+import { choiceLinks, muted, panel, syncNotices, userRecordsNote } from "../lib/components.js";
 import { h, table } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 
@@ -45,8 +45,10 @@ export async function activityPanel(member, query, signal) {
     return panel(title, h("p", { class: "banner warn" }, `Call statistics are not available: ${reason}`));
   }
   const days = found.groups.day.rows;
+  const userNote = userRecordsNote(found.total.user_records);
   if (!days.length) {
-    return panel(title, syncNotices(found), h("p", { class: "empty-note" }, "This member has no final records."));
+    const emptyNote = userNote ?? h("p", { class: "empty-note" }, "This member has no final records.");
+    return panel(title, syncNotices(found), emptyNote);
   }
   const rows = days.filter((row) => row.start_ms > days.at(-1).start_ms - DAYS_SHOWN * DAY_MS);
   const shownScales = new Set(rows.flatMap((row) => row.mos.map(scaleKey)));
@@ -67,6 +69,8 @@ export async function activityPanel(member, query, signal) {
     scales.length > 1 && choiceLinks("MOS scale", scales.map(scaleLink)),
     chartsView(rows, scale && meanMos),
     dayTable(member, rows, meanMos),
+    userNote,
+    !rows.some(hasEnergy) && h("p", { class: "note" }, energyElsewhere()),
     h(
       "p",
       { class: "note" },

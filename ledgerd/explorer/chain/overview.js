@@ -1,8 +1,9 @@
 // The first page: the present state of the chain, and the totals of the calls on it.
 
+import { energyElsewhere, hasEnergy } from "../calls/energy_figures.js";
 import { fetchJson, queryString, viewUrl } from "../lib/api.js";
 import { barChart, fillGaps, lineChart, shareBar } from "../lib/charts.js";
-import { muted, syncNotices, tile, utcTimeCell, voteStatus } from "../lib/components.js";
+import { muted, syncNotices, tile, userRecordsNote, utcTimeCell, voteStatus } from "../lib/components.js";
 import { isoTime } from "../lib/dates.js";
 import { h, link, setContent, table, update as change } from "../lib/dom.js";
 import * as f from "../lib/format.js";
@@ -214,7 +215,8 @@ function callsView(calls, period) {
       stat("Total duration", f.duration(total.talk_ms), `${f.octets(total.octets)} of media`),
       stat("Void", calls.void ? h("a", { href: viewUrl("calls", { from: calls.from && isoTime(calls.from), counts: "no" }) }, f.count(calls.void)) : "0",
         "duplicates, not counted"),
-      stat("CO\u2082e", f.mass(total.co2_ug), f.energy(energy))),
+      hasEnergy(total) ? stat("CO\u2082e", f.mass(total.co2_ug), f.energy(energy)) : stat("CO\u2082e", "–", "not in these records")),
+    userRecordsNote(total.user_records),
     syncNotices(calls),
   ];
 }
@@ -258,7 +260,7 @@ function energyView({ total, groups }) {
   const energyOf = (row) => row.device_mj + row.network_mj + row.server_mj;
   // Records that state no energy have no zone.
   const zones = groups.zone.rows.filter((row) => row.grid_zone !== null).sort((one, other) => energyOf(other) - energyOf(one));
-  if (!zones.length) return h("p", { class: "empty-note" }, "No energy data for this period.");
+  if (!zones.length) return h("p", { class: "empty-note" }, "No energy data for this period. ", total.records ? energyElsewhere() : null);
   const all = energyOf(total) || 1;
   return [
     h("p", { class: "lead" }, h("strong", null, f.energy(energyOf(total))), muted(

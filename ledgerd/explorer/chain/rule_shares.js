@@ -1,8 +1,8 @@
 // Counts a rule over the chain on request, and shows each member's share by month.
 
-import { fetchJson, queryString } from "../lib/api.js";
+import { fetchJson, queryString, viewUrl } from "../lib/api.js";
 import { shareBar } from "../lib/charts.js";
-import { errorBanner, field, panel } from "../lib/components.js";
+import { errorBanner, field, panel, userRecordsNote } from "../lib/components.js";
 import { dateInput } from "../lib/controls.js";
 import { h, link, setContent, table } from "../lib/dom.js";
 import * as f from "../lib/format.js";
@@ -92,6 +92,7 @@ function addShare(sums, share) {
   sum.answered += share.answered;
   sum.matched += share.matched;
   sum.matched_unanswered += share.matched_unanswered;
+  sum.user_records += share.user_records;
   sum.examples = [...sum.examples, ...share.examples].slice(0, EXAMPLES_MAX);
 }
 
@@ -109,7 +110,9 @@ function sharesView({
     link(`member/${member}`, member),
     month,
     f.count(answered),
-    f.count(matched),
+    matched
+      ? h("a", { href: viewUrl("matches", { rule, member, month }), title: "List these calls" }, f.count(matched))
+      : "0",
     [f.percent(matched, answered, 2), shareBar(answered ? matched / answered : 0)],
     examples.map((record, place) => [place ? ", " : "", link(`record/${record}`, `call ${place + 1}`)]),
   ]);
@@ -129,6 +132,7 @@ function sharesView({
           { class: "empty-note" },
           selectedMonth ? `There are no final records for ${selectedMonth}.` : "There are no final records yet.",
         ),
+    userRecordsNote(shares.reduce((sum, share) => sum + share.user_records, 0)),
     unanswered > 0 &&
       h("p", { class: "note" }, `Unanswered calls that match, which are not part of any share: ${f.count(unanswered)}`),
     h(

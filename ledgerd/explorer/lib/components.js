@@ -68,6 +68,10 @@ export function voteStatus({ votes, last_vote_height: last }, finalHeight) {
 /** Blocks by which the table of records may lag behind the final block. */
 const BEHIND_BLOCKS = 10;
 
+/** Return a note on the users' own records that some figures leave out; null if there are none. */
+export const userRecordsNote = (count) => (count ? h("p", { class: "note" },
+  `These figures leave out ${f.plural(count, "record")} that users made of their own calls, which the carrier has recorded too.`) : null);
+
 /** Return notices if a node lacks the beginning of its chain, or has not read or compared all of it yet. */
 export function syncNotices({ from_height: first, to_height: height, final_height: final, unverified_height: unverified }) {
   return [

@@ -148,6 +148,9 @@ def _check_own_record(call: UserCall, end: CallEnd, record: CallRecord) -> None:
     if record.leg == Leg.TRANSIT or record.service == Service.EMERGENCY:
         expected = "the originating or terminating leg of a non-emergency call"
         raise FieldError("users cannot submit this type of record", where="record.leg", expected=expected)
+    if record.energy is not None:
+        hint = "Leave it out: the carrier records the energy of the call"
+        raise FieldError("a user's record cannot have energy", where="record.energy", expected="null", hint=hint)
     if not call.began_ms - CLOCK_TOLERANCE_MS <= record.setup_ms <= record.end_ms <= end.end_ms + CLOCK_TOLERANCE_MS:
         expected = f"setup_ms at or after {call.began_ms}, and end_ms before {end.end_ms}"
         raise FieldError(

@@ -415,6 +415,7 @@ def _record_figures_view(read: RecordFigures) -> schemas.SampleTotals:
     zones = sorted(read.zones.items(), key=lambda item: (-item[1].energy_mj, item[0]))
     return schemas.SampleTotals(
         records=read.records,
+        user_records=read.user_records,
         answered=read.answered,
         talk_ms=read.talk_ms,
         mos=[_mos_view(*key, figures) for key, figures in sorted(read.mos.items())],

@@ -100,6 +100,23 @@ ROUTES: Final = (
     ),
     Route(
         "GET",
+        "/v1/governance/matches",
+        rule_shares.get_rule_matches,
+        "getRuleMatches",
+        "List a member's answered calls that match a rule",
+        parameters=[
+            Parameter("rule", str, "A condition, as in a written rule.", is_required=True, example="mos < 3.6"),
+            Parameter("member", str, "The member that recorded the calls.", is_required=True, example="alpha"),
+            Parameter("from", Number, "Height of the first block to read."),
+            Parameter("skip", Number, "How many matching calls of that block to leave out."),
+            Parameter(
+                "month", text(matching(f"^{MONTH_PATTERN}$", "2026-11")), "Only calls set up in this month (UTC)."
+            ),
+        ],
+        errors=[404, 503],
+    ),
+    Route(
+        "GET",
         "/v1/decisions",
         endpoints.get_decisions,
         "getDecisions",

@@ -102,7 +102,15 @@ COLUMNS: Final = {
     "stream_mos_method": "stream_mos_method",
     "stream_mos_milli": "USMALLINT",
 }
-"""The type of each column in DuckDB. ``server_mj`` includes the PUE, as in the totals of a block."""
+"""The type of each column in DuckDB. ``server_mj`` includes the PUE, as in the totals of a block.
+
+``counts`` is false for a duplicate, and null for a user's own record of a call. A column for that mark would need a new
+``TABLE_FORMAT``, and so a rebuild. This way, ``WHERE counts`` also counts each call once in an archived partition.
+"""
+
+IS_ORIGINAL: Final = "counts IS NOT false"
+"""SQL that is true unless the record is a duplicate."""
+IS_USER_RECORD: Final = "counts IS NULL"
 
 TALK_MS: Final = "CASE WHEN answer_ms > 0 THEN end_ms - answer_ms ELSE 0 END"
 ENERGY_MJ: Final = "device_mj + network_mj + server_mj"
@@ -110,7 +118,10 @@ MOS_MILLI: Final = "coalesce(mos_milli, stream_mos_milli)"
 """SQL for the MOS of a call or a stream."""
 
 LISTED_COLUMNS: Final = {
-    name: {"position": f"position >> {BLOCK_BITS}", "setup_ms": "setup_ms"}.get(name, f'"{name}"') for name in COLUMNS
+    **{name: f'"{name}"' for name in COLUMNS},
+    "position": f"position >> {BLOCK_BITS}",
+    "counts": IS_ORIGINAL,
+    "is_user_record": IS_USER_RECORD,
 }
 """SQL expression for each field of a record in search results, which have integers and names."""
 
@@ -148,7 +159,7 @@ EXPORTED_COLUMNS: Final = {
     "grid_zone": "grid_zone",
     "co2_g": "co2_ug / 1000000",
     "co2_g_per_kwh": "intensity_mg_per_kwh / 1000",
-    "counts": "counts",
+    "counts": IS_ORIGINAL,
     "height": f"position >> {BLOCK_BITS}",
     "tx_id": "tx_id",
     "index": '"index"',
@@ -196,11 +207,14 @@ def transaction_rows(raw: bytes, item: BodyItem, position: int) -> Iterator[tupl
     void = item.void_bitmap
     for index, encoded in enumerate(transaction.items):
         record = decode_record(encoded)
+        counts: bool | None = not (void and is_void(void, index))
+        if counts and record.is_users:
+            counts = None
         yield (
             position + index,
             tx_id,
             index,
-            not (void and is_void(void, index)),
+            counts,
             member_id,
             _SERVICE[record.service],
             _LEG[record.leg],

@@ -15,6 +15,7 @@ from ledger.block import BodyItem
 from ledger.errors import StoreDamaged
 from ledger.genesis import VERSION_NEWEST
 from ledger.rules import record_checks_in_c
+from ledger.rules.user_records import USER_RECORD_PREFIX
 from ledgerd.base.tables.sql import quote_sql
 from ledgerd.node.api.records.columns import BLOCK_BITS, COLUMNS, NATIVE_NAMES, transaction_rows
 
@@ -42,7 +43,8 @@ def encode_rows(height: int, items: Iterable[BodyItem], transactions: Iterable[b
     plan = _native_plan()
     position = height << BLOCK_BITS
     for group in _split(zip(items, transactions, strict=True)):
-        raws = [raw for _, raw in group]
+        # The C module does not know users' records, and leaves a transaction that it is not given to Python.
+        raws = [None if raw is None or USER_RECORD_PREFIX in raw else raw for _, raw in group]
         ids = [item.tx_id for item, _ in group]
         bitmaps = [item.void_bitmap for item, _ in group]
         index = 0

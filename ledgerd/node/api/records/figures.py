@@ -24,6 +24,7 @@ from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.base.runtime.spelling import suggest_name
 from ledgerd.base.schemas import records as schemas
 from ledgerd.node.api.context import CONTEXT
+from ledgerd.node.api.records.columns import IS_USER_RECORD
 from ledgerd.node.api.records.filters import Filters
 from ledgerd.node.api.records.record_endpoints import QUERIES, TABLE, filters_of, sync_heights
 from ledgerd.node.api.records.table.connections import Session
@@ -193,13 +194,19 @@ def compute_figures(session: Session, filters: Filters, by: Sequence[str]) -> Co
     total = Figures()
     times = list[int]()
     bins = dict[tuple[Any, ...], list[int]]()
+    user_records = 0
     keys = "mos_bin", AGGREGATES["first_ms"], AGGREGATES["last_ms"]
-    for mos_bin, first_ms, last_ms, *row in _read_sums(session, filters, keys, DAY_MS):
+    for is_users, mos_bin, first_ms, last_ms, *row in _read_sums(session, filters, keys, DAY_MS):
+        if is_users:
+            user_records += int(row[0])
+            continue
         total.add(row)
         times += first_ms, last_ms
         if mos_bin is not None:
             bins.setdefault(tuple(row[len(_SUMS) :][:3]), [0] * BINS)[mos_bin] += int(row[0])
-    view = schemas.Figures(**total.view(), from_ms=min(times, default=None), until_ms=max(times, default=None))
+    view = schemas.Figures(
+        **total.view(), from_ms=min(times, default=None), until_ms=max(times, default=None), user_records=user_records
+    )
     for scale in view.mos:
         scale.bins = bins[scale.method, scale.kind, scale.band]
     groups = {name: _group_figures(session, filters, GROUPINGS[name], view.until_ms) for name in by}
@@ -214,7 +221,9 @@ def _group_figures(session: Session, filters: Filters, by: Grouping, last_ms: in
     first_ms = max(0, (last_ms // by.width_ms - GROUPS_MAX + 1) * by.width_ms) if by.width_ms else 0
     groups: dict[tuple[Any, ...], tuple[dict[str, Any], Figures]] = {}
     size = len(by.columns)
-    for row in _read_sums(session, filters.since(first_ms), by.columns, by.width_ms or DAY_MS):
+    for is_users, *row in _read_sums(session, filters.since(first_ms), by.columns, by.width_ms or DAY_MS):
+        if is_users:
+            continue
         key = by.key(*row[:size])
         groups.setdefault(tuple(key.values()), (key, Figures()))[1].add(row[size:])
     rows = [{**key, **figures.view()} for key, figures in groups.values()]
@@ -223,6 +232,10 @@ def _group_figures(session: Session, filters: Filters, by: Grouping, last_ms: in
 
 
 def _read_sums(session: Session, filters: Filters, keys: Sequence[str], width_ms: int) -> Iterator[tuple[Any, ...]]:
-    """Yield rows with the keys and the values for ``Figures.add``. A group may have several rows."""
+    """Yield rows: whether they are of users' records, the keys, and the values for ``Figures.add``.
+
+    A group may have several rows.
+    """
+    columns = ", ".join([IS_USER_RECORD, *keys, _FIGURES_SQL])
     for sql, parameters in sums_sql(session, filters, width_ms):
-        yield from session.rows(f"SELECT {', '.join(keys)}, {_FIGURES_SQL} FROM ({sql}) GROUP BY ALL", parameters)
+        yield from session.rows(f"SELECT {columns} FROM ({sql}) GROUP BY ALL", parameters)

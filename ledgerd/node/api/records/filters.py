@@ -15,14 +15,14 @@ from decimal import Decimal, InvalidOperation
 from enum import IntEnum
 from typing import Any, Final, NamedTuple
 
-from ledger.cdr import Leg, QualityMethod, Service
+from ledger.cdr import AudioBand, Leg, MosKind, QualityMethod, Service
 from ledger.errors import FieldError
 from ledger.models.tables import CODECS
 from ledger.streaming_session import StreamMethod
 from ledgerd.base.runtime.clock import parse_time_ms
 from ledgerd.base.runtime.spelling import TEXT_MAX, suggest_name
 from ledgerd.intake.cdr.account_tags import account_tag
-from ledgerd.node.api.records.columns import ENERGY_MJ, MOS_MILLI, TALK_MS
+from ledgerd.node.api.records.columns import ENERGY_MJ, IS_ORIGINAL, MOS_MILLI, TALK_MS
 
 MJ_PER_WH: Final = 3_600_000
 TIME_MS_MAX: Final = 4_102_444_800_000
@@ -200,7 +200,7 @@ def _amount_filter(column: str, sign: str, factor: int) -> Callable[[str, str], 
 
 
 def _counts_filter(name: str, text: str) -> Condition:
-    choices = {"yes": "counts", "no": "NOT counts", "any": "true"}
+    choices = {"yes": IS_ORIGINAL, "no": "NOT counts", "any": "true"}
     if text not in choices:
         raise FieldError("invalid value", where=name, expected="yes, no or any", actual=text[:TEXT_MAX])
     return Condition(choices[text], ())
@@ -215,6 +215,8 @@ FILTERS: Final[dict[str, Callable[[str, str], Condition]]] = {
     "zone": _zone_filter,
     "codec": _codec_filter,
     "mos_method": _mos_method_filter,
+    "mos_kind": _name_filter(MosKind),
+    "mos_band": _name_filter(AudioBand),
     "mos_above": _amount_filter(MOS_MILLI, ">", 1_000),
     "mos_below": _amount_filter(MOS_MILLI, "<", 1_000),
     "talk_above": _amount_filter(f"({TALK_MS})", ">", 1_000),

@@ -35,6 +35,7 @@ from ledgerd.node.api import views
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.chain.endpoints import record_document
 from ledgerd.node.api.context import CONTEXT, VIEWED_PARTNER
+from ledgerd.node.api.records.columns import IS_ORIGINAL
 from ledgerd.node.api.records.filters import FOREVER_MS, TIME_MS_MAX, Condition, read_time_ms
 from ledgerd.node.api.records.record_endpoints import QUERIES, TABLE
 from ledgerd.node.api.records.search_pages import ORDERS, first_keys, read_rows
@@ -199,7 +200,7 @@ class _SearchRun:
             setup_ms = own.setup_ms if is_void else None
         if setup_ms is not None:
             same_time = RecordSearch("", b"", setup_ms, setup_ms + 1)
-            for position in self._positions_by_time(same_time, "counts"):
+            for position in self._positions_by_time(same_time, IS_ORIGINAL):
                 record = self._record_at(*position)
                 if record is not None and record_key_of(self._node.member_id or "", record) == record_key:
                     return position

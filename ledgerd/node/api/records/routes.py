@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final, Literal
 
-from ledger.cdr import Leg, QualityMethod, Service
+from ledger.cdr import AudioBand, Leg, MosKind, QualityMethod, Service
 from ledger.models.tables import CODECS
 from ledger.streaming_session import StreamMethod
 from ledgerd.base.http.routes import Content, Parameter, Route, between, file_response, text
@@ -31,6 +31,8 @@ _FILTERS: Final = (
         "The codec. Matches all packet times and loss concealment variants.",
     ),
     Parameter("mos_method", text(choices(*_MOS_METHODS, "none")), "The MOS method; `none` for records without a MOS."),
+    Parameter("mos_kind", MosKind, "The kind of MOS, e.g. `cq` for conversational or `lq` for listening quality."),
+    Parameter("mos_band", AudioBand, "The audio band of the MOS."),
     *(
         Parameter(f"{name}_{side}", _Decimal, f"Only calls whose {quantity} is {side} this value.")
         for name, quantity in (("mos", "MOS"), ("talk", "duration in seconds"), ("energy", "energy in watt-hours"))

@@ -78,10 +78,12 @@ class RecordFigures:
 
     Attributes:
         records: number of records read, without duplicates.
+        user_records: how many of them are users' own, which the other figures leave out.
         answered, talk_ms: number and total duration of answered calls.
     """
 
     records: int = 0
+    user_records: int = 0
     answered: int = 0
     talk_ms: int = 0
     mos: dict[MosKey, MosFigures] = field(default_factory=dict)
@@ -90,6 +92,7 @@ class RecordFigures:
     def add(self, other: RecordFigures) -> None:
         """Add the figures of ``other``."""
         self.records += other.records
+        self.user_records += other.user_records
         self.answered += other.answered
         self.talk_ms += other.talk_ms
         for key, figures in other.mos.items():
@@ -104,6 +107,9 @@ class RecordFigures:
                 continue
             record = decode_record(item)
             self.records += 1
+            if record.is_users:
+                self.user_records += 1
+                continue
             if record.answer_ms:
                 self.answered += 1
                 self.talk_ms += max(0, record.end_ms - record.answer_ms)

@@ -1,6 +1,6 @@
 """Fast decoding of final transactions and call records for statistics and tables.
 
-Limits of values are not checked again. Commitments (salted hashes) and voice metrics (RFC 3611) stay encoded.
+Limits of values are not checked again. The party commitment and voice metrics (RFC 3611) stay encoded.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from typing import Final
 import msgspec
 
 from ledger.cdr import CallRecord
+from ledger.rules.user_records import has_user_mark
 from ledger.streaming_session import Stream
 from ledger.transaction import Envelope, Transaction
 
@@ -124,7 +125,7 @@ class LeanRecord(msgspec.Struct, array_like=True, gc=False):
     service: int
     leg: int
     party_commitment: msgspec.Raw
-    call_commitment: msgspec.Raw
+    call_commitment: bytes
     setup_ms: int
     answer_ms: int
     end_ms: int
@@ -141,6 +142,11 @@ class LeanRecord(msgspec.Struct, array_like=True, gc=False):
     energy: LeanEnergy | None
     added: bytes | LeanStream | None = None
     """The partner reference or the stream."""
+
+    @property
+    def is_users(self) -> bool:
+        """Return whether this is a user's own record of a call."""
+        return has_user_mark(self.version, self.call_commitment, has_energy=self.energy is not None)
 
 
 assert LeanRecord.__struct_fields__ == (*CallRecord.__struct_fields__, "added")

@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat,
 
 from ledgerd.audit.receipts.receipt import verify_receipt
 from ledgerd.cli.verify.verify_joint_call import describe_signatures
-from ledgerd.client.call_record import CallRecord
+from ledgerd.client.call_record import CallRecord, Energy
 from ledgerd.client.errors import NodeError, NotFound, TokenRefused, WrongArgument
 from ledgerd.client.genesis import read_genesis
 from ledgerd.client.json_structs import protocol_values
@@ -263,6 +263,12 @@ def test_user_record_is_accepted_only_if_it_matches_the_call(node: DevNode, tmp_
     assert "the numbers do not match this call" in told(anna, "/record", record(anna, one, callee=FRIEND))
     unseen = {name: value for name, value in record(anna, one).items() if name != "revealed"}
     assert "must be a non-empty array" in told(anna, "/record", unseen)
+    energy = Energy(
+        method="metered", boundary="core", device_mj=1, network_mj=0, server_mj=0, pue_milli=1000, grid_zone="GB",
+        intensity_mg_per_kwh=1, intensity_table="ember-2026", co2_ug=0,
+    )  # fmt: skip
+    assert "a user's record cannot have energy" in told(anna, "/record", record(anna, one, energy=energy))
+    # The record has no mark, like those of earlier clients.
     assert anna._post_signed("/record", record(anna, one))["outcome"] == "stored"
     assert "a different record of this call" in told(anna, "/record", record(anna, one, call_commitment="11" * 16))
 
@@ -292,6 +298,10 @@ def test_a_program_proves_a_call_that_it_has_signed(node: DevNode, tmp_path: Pat
     signature = sign_joint_call(call, "caller", key=anna.key, certificate=certificate, chain_id=anna.chain_id)
     receipt = anna.prove_call(call_id, SignedCall(call=call, signatures=[signature]))
     assert receipt.revealed["callee"] == FRIEND
+    query = f"from={call.setup_ms}&until={call.setup_ms + 1}"
+    assert [each["is_user_record"] for each in node.client.get(f"/v1/records?{query}")["records"]] == [True]
+    total = node.client.get(f"/v1/records/figures?{query}")["total"]
+    assert (total["records"], total["user_records"]) == (0, 1)
     assert describe_signatures(verify_receipt(receipt.data, node.genesis()), node.genesis()) == [
         f"the caller signed the call; a key of dev certified {NUMBER}",
         "the callee did not sign the call",

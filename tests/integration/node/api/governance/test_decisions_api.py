@@ -157,6 +157,34 @@ async def test_approve_signs_no_other_decision_than_the_one_with_the_id(
     assert (status, "approves" in output) == (1, False)
 
 
+@pytest.mark.parametrize(("matches_max", "records_max"), [(100, 100_000), (2, 100_000), (3, 1)])
+async def test_listed_calls_are_those_that_a_share_counts(
+    api: Api, monkeypatch: pytest.MonkeyPatch, matches_max: int, records_max: int
+) -> None:
+    """However the list is divided, it has each matching call once, and no user's record."""
+    expected = []
+    for first in (0, 15, 30):
+        records = [make_record(call, end_ms=api.node.now_ms - 5_000) for call in range(first, first + 15)]
+        records[0] = replace(records[0], call_commitment=b"user-rec" + first.to_bytes(8), energy=None)
+        expected += [record.call_commitment.hex() for record in records[1:] if record.quality]
+        assert (await api.post("/v1/records", [{"record": to_readable(record)} for record in records]))[0] == 201
+        await api.node.tick()
+    await api.node.tick(3)
+    shares = (await api.get("/v1/governance/shares?rule=has(mos)"))[1]["shares"]
+    sums = [sum(share[name] for share in shares) for name in ("matched", "answered", "user_records", "user_matched")]
+    assert sums == [12, 42, 3, 3]
+    monkeypatch.setattr(rule_shares, "MATCHES_PER_REQUEST", matches_max)
+    monkeypatch.setattr(rule_shares, "RECORDS_PER_REQUEST", records_max)
+    path = f"/v1/governance/matches?rule=has(mos)&member={MEMBER}"
+    parts = [(await api.get(path))[1]]
+    while parts[-1]["next_from"] is not None:
+        parts.append((await api.get(f"{path}&from={parts[-1]['next_from']}&skip={parts[-1]['next_skip']}"))[1])
+    assert [call["record"]["call_commitment"] for part in parts for call in part["calls"]] == expected
+    assert (await api.get(f"{path}&month=2001-01"))[1]["calls"] == []
+    status, problem = await api.get(f"{path}x")
+    assert (status, problem["field"]) == (400, "member")
+
+
 async def test_shares_are_counted_in_parts_that_add_up(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     for call in range(6):
         record = make_record(call, end_ms=api.node.now_ms - 5_000)

@@ -57,6 +57,14 @@ def split_by(key: Callable[[CallRecord], Hashable]) -> dict[Hashable, list[CallR
     return groups
 
 
+async def test_each_scale_of_the_figures_can_be_searched(api):
+    for scale in (await figures(api))["total"]["mos"]:
+        query = f"mos_method={scale['method']}&mos_kind={scale['kind']}&mos_band={scale['band']}"
+        assert (await figures(api, query))["total"]["records"] == scale["count"]
+        for other in ("mos_band=super_wideband", "mos_kind=tq"):
+            assert (await figures(api, f"mos_method={scale['method']}&{other}"))["total"]["records"] == 0
+
+
 async def test_totals_sum_all_counted_records(api):
     total = (await figures(api))["total"]
     assert total["records"] == 290
