@@ -23,7 +23,6 @@ from ledger.storage.store import Store
 from ledgerd.audit.chain.month_blocks import MonthBounds, is_month
 from ledgerd.audit.chain.raw_blocks import RawBlock, read_final_block_range, read_raw_block
 from ledgerd.base.http.errors import Overloaded
-from ledgerd.base.runtime.spelling import suggest_name
 from ledgerd.base.schemas.governance import MatchingCall, RuleMatches, RuleShares
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.chain.streamed_responses import EXPORT_SLOTS, EXPORTS_MAX
@@ -62,11 +61,9 @@ async def get_rule_shares(request: web.Request) -> RuleShares:
 
 async def get_rule_matches(request: web.Request) -> RuleMatches:
     """List a member's answered calls that match `rule`, in the final blocks from height `from` on."""
-    member_id = request.query.get("member", "")
-    members = request.app[CONTEXT].node.engine.head.chain.state.members
-    if member_id not in members:
-        raise FieldError("unknown member", where="member", expected=suggest_name(member_id, sorted(members)))
-    return await _answer(request, partial(_list_matches, member_id, number_in(request, "skip", 0)))
+    if "member" not in request.query:
+        raise FieldError("a member is required", where="member")
+    return await _answer(request, partial(_list_matches, request.query["member"], number_in(request, "skip", 0)))
 
 
 async def _answer(request: web.Request, read: Callable[[Store, _Question], T]) -> T:

@@ -83,11 +83,11 @@ class RecordFigures:
     """
 
     records: int = 0
-    user_records: int = 0
     answered: int = 0
     talk_ms: int = 0
     mos: dict[MosKey, MosFigures] = field(default_factory=dict)
     zones: dict[str, GridZoneEnergy] = field(default_factory=dict)
+    user_records: int = 0
 
     def add(self, other: RecordFigures) -> None:
         """Add the figures of ``other``."""
