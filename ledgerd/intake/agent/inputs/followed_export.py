@@ -114,7 +114,7 @@ class ExportFollower:
         if self._refusal is not None:
             raise self._refusal.with_traceback(None)
         # A file that is still being written is not overdue, unless it has not been read since the start or an error.
-        is_reading_current = self._file is None or self._file.path == self._settings.file
+        is_reading_current = self._file is not None and self._file.path == self._settings.file
         if is_reading_current and (not self.counters.waiting or self.counters.has_caught_up):
             self.counters.note_caught_up()
         return False
@@ -180,6 +180,7 @@ class ExportFollower:
             self._close_file()
         if (file := self._file or self._open_next()) is None:
             self.counters.waiting = 0
+            self.counters.note_caught_up()
             return 0
         self._file = file
         status = file.status()

@@ -154,7 +154,7 @@ class FileFollower:
             has_grown = looked.used and not looked.is_last
             if has_grown or await asyncio.to_thread(self._leave_rotated, looked.left - looked.used):
                 return True
-        if not await asyncio.to_thread(self._has_newer_rows):
+        if self._file is None or not await asyncio.to_thread(self._has_newer_rows):
             self.counters.waiting = 0
             self.counters.note_caught_up()
         return False
@@ -461,9 +461,12 @@ class FileFollower:
         return now is not None and os.path.samestat(now, self._open_file.status())
 
     def _has_newer_rows(self) -> bool:
-        """Return whether rows are waiting in the file that the platform writes to, while a rotated one is open."""
+        """Return whether rows are waiting in a later file than the open, rotated one."""
+        ours = self._open_file.status()
         now = _stat(self._settings.file)
-        return now is not None and now.st_size > 0
+        others = (each for each in list_rotations(self._settings.file) if each.inode != ours.st_ino)
+        has_later_rotation = any(each.has_usual_name and each.modified_ns >= ours.st_mtime_ns for each in others)
+        return has_later_rotation or (now is not None and now.st_size > 0)
 
     def _is_settled(self, left: int) -> bool:
         """Return whether the number of unread bytes, now ``left``, has been the same for ``settle_s`` seconds."""

@@ -104,7 +104,9 @@ class DatabaseWatch:
             has_more = False
             for table in self._tables:
                 has_more |= await self._store(table, table.next_batch) or await self._store(table, table.reconcile)
-            if all(table.is_at_end for table in self._tables):
+            # After an outage, only the first reconciliation shows that no late rows are left.
+            is_reconciled = all(table.reconciliation is not None for table in self._tables)
+            if is_reconciled and all(table.is_at_end for table in self._tables):
                 self.counters.note_caught_up()
             self._report_reconciliations()
             await self._update_unread_count(has_more=has_more)
@@ -117,7 +119,7 @@ class DatabaseWatch:
         except (LedgerError, OSError):
             await self.close()
             raise
-        return has_more
+        return has_more or not is_reconciled
 
     async def close(self) -> None:
         """Close the connection and the files."""

@@ -173,6 +173,21 @@ async def test_a_damaged_rotation_is_read_as_far_as_possible_and_reported_once(s
     assert switch.kept == switch.written[: len(switch.kept) - 2] + switch.written[-2:]
 
 
+@needs_logrotate
+async def test_a_file_is_behind_until_its_last_rotation_is_read(switch: Switch) -> None:
+    """Also while an older rotation is given time to settle, and there is no new file."""
+    switch.call()
+    await switch.catch_up()
+    await switch.restart()
+    for _ in range(2):
+        switch.call()
+        switch.logrotate("nocreate")
+    while read_state(switch.follower).state == "behind":
+        switch.now_ms += 500
+        await switch.poll()
+    assert switch.kept == switch.written
+
+
 async def test_other_files_beside_a_followed_one_are_not_read(switch: Switch) -> None:
     switch.call()
     await switch.catch_up()
