@@ -46,18 +46,17 @@ class StepGuard:
         self._step_max_ms = 0
         self._latest_ms = 0
         """The latest time that was accepted. A clock that was behind may return to it."""
-        self._last_ms = 0
-        """The time that was returned last."""
-        self._held_offset_ms: int | None = None
-        """While a step is ignored, the time minus the monotonic clock."""
+        self._offset_ms = 0
+        """The wall clock minus the monotonic clock, when the wall clock was last accepted."""
+        self._is_holding = False
 
     @contextmanager
     def guarding(self, step_max_ms: int) -> Iterator[None]:
         """Accept the present time, and ignore steps of more than ``step_max_ms`` while the context is open."""
         with self._lock:
             self._step_max_ms = step_max_ms
-            self._latest_ms = self._last_ms = system_ms()
-            self._held_offset_ms = None
+            self._latest_ms = system_ms()
+            self._offset_ms = self._latest_ms - steady_ms()
             self.users += 1
         try:
             yield
@@ -74,15 +73,14 @@ class StepGuard:
         """Return the machine's time, or the time without the step that is being ignored."""
         with self._lock:
             shown_ms = system_ms()
-            if self._held_offset_ms is not None:
-                self._last_ms = steady_ms() + self._held_offset_ms
-            self._latest_ms = max(self._latest_ms, self._last_ms)
-            if shown_ms - self._latest_ms <= self._step_max_ms:
-                self._held_offset_ms = None
-                self._last_ms = shown_ms
-            elif self._held_offset_ms is None:
-                self._held_offset_ms = self._last_ms - steady_ms()
-            return self._last_ms
+            monotonic_ms = steady_ms()
+            expected_ms = monotonic_ms + self._offset_ms
+            self._latest_ms = max(self._latest_ms, expected_ms)
+            self._is_holding = shown_ms - self._latest_ms > self._step_max_ms
+            if self._is_holding:
+                return expected_ms
+            self._offset_ms = shown_ms - monotonic_ms
+            return shown_ms
 
     @property
     def is_holding(self) -> bool:
@@ -91,7 +89,7 @@ class StepGuard:
             return False
         with self._lock:
             self.now_ms()
-            return self._held_offset_ms is not None
+            return self._is_holding
 
 
 STEP_GUARD = StepGuard()

@@ -75,8 +75,8 @@ def describe_clock_step() -> str:
     if not STEP_GUARD.is_holding:
         return ""
     return (
-        f"the clock has jumped from {format_time(now_ms())} to {format_time(system_ms())}. The service keeps the "
-        "earlier time and accepts CDRs, but deletes nothing, and seals no blocks on its own chain"
+        f"the clock has jumped, and shows {format_time(system_ms())} instead of {format_time(now_ms())}. The service "
+        "keeps the earlier time and accepts CDRs, but deletes nothing, and seals no blocks on its own chain"
     )
 
 

@@ -145,3 +145,20 @@ def test_service_with_an_agreement_backfills_after_a_snapshot(two):
     beta.start()
     until(lambda: beta.request("GET", "/chains/alpha/v1/status")["first_height"] == 1)
     until(lambda: [balance["period"] for balance in beta.settlement("/balances")] == [str(AGREED_DAY)])
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_call_that_was_signed_a_day_ahead_is_final_soon_after_the_correction(virtual_machine, two, restarts):
+    """The step is too small for the service to ignore. Both carriers share the clock here, so beta is stopped."""
+    alpha = two.alpha
+    two.beta.stop()
+    with clock_ahead(virtual_machine, 1):
+        call(alpha, BETA, "meanwhile", START.timestamp() - 600)
+        until(lambda: alpha.request("GET", "/chains/beta/v1/status")["pool_records"])
+        if restarts:
+            alpha.stop()
+    if restarts:
+        alpha.start()
+    two.beta.start()
+    until_equal(alpha.outcomes, {"in_account": (2, 120)})
+    until(lambda: not alpha.request("GET", "/chains/beta/v1/status")["pool_records"])

@@ -19,9 +19,11 @@ What else can happen to a transaction (see ``_apply_outcome`` and ``_apply_statu
   are rebuilt from their documents. Only those that were built from several documents are signed again unchanged.
 - The transaction is too large, or has calls that are too old. It is divided, or those calls become dead letters.
 - The transaction expires, or its key is no longer valid. Its records are signed again.
+- It was signed while the clock was far ahead, and cannot get into a block yet. Its records are signed again.
 
 Two transactions with the same records should never both be able to get into a block. Expiry by the agent's clock
 is therefore not enough to replace a transaction: a node must have a final block that is at least as late as the expiry.
+One that was signed ahead is the exception: its replacement is final long before, and nodes then drop it as a duplicate.
 
 Nothing is lost by a crash. What is known about nodes is only in memory, so the agent submits the whole outbox again. A
 node recognises the transactions that it has, and the ledger counts a record once.
@@ -97,6 +99,8 @@ EMPTY_QUEUE_PAUSE_S: Final = 10.0
 """Replaces ``IDLE_S`` while there is nothing to deliver. A new transaction ends the pause at once."""
 CLOCK_CHECK_MS: Final = 60_000
 """How often a node is asked for its time if there are no other requests."""
+SIGNED_AHEAD_MS_MAX: Final = 600_000
+"""A transaction that is dated further ahead is replaced. With a smaller error, it simply waits for its time."""
 CLOCK_ERROR_MIN_MS: Final = 60_000
 """The smallest error of the clock that is logged."""
 
@@ -423,6 +427,8 @@ class Delivery:
             loaded.node = url
             loaded.poll_interval_ms = POLL_INTERVAL_MS
             loaded.not_before_ms = self._steady_ms() + FIRST_POLL_DELAY_MS
+        elif outcome.fate is SubmitOutcome.LATER and self._is_signed_ahead(loaded.entry):
+            await self._sign_again(loaded, _keep_together, reason="")
         elif outcome.fate is SubmitOutcome.LATER:
             self._log.warning("delivery too early, records kept", node=url, why=outcome.reason)
             loaded.not_before_ms = self._steady_ms() + RETRY_DELAY_MS
@@ -536,7 +542,7 @@ class Delivery:
                 # All records are duplicates. A node only reports this once the blocks with the earlier records are
                 # final.
                 finished.append((loaded, entry.records))
-            elif loaded.key_id in revoked and status.state != "included":
+            elif status.state != "included" and (loaded.key_id in revoked or self._is_signed_ahead(entry)):
                 await self._sign_again(loaded, _keep_together, reason="")
             elif status.state in {"expired", "unknown"}:
                 has_expired_for_good = report.final_time_ms >= entry.expires_ms
@@ -550,6 +556,12 @@ class Delivery:
                     loaded.not_before_ms = 0
         if finished:
             await self._delete_final(finished)
+
+    def _is_signed_ahead(self, entry: OutboxEntry) -> bool:
+        """Return whether a transaction is dated far after the present, as both clocks and the chain have it."""
+        # A recent final block shows that the clocks are right now, and not behind.
+        is_present_confirmed = self._clock.is_confirmed and 0 <= self._final_age_ms <= STALL_MS
+        return is_present_confirmed and entry.created_ms > max(self._clock.now_ms(), now_ms()) + SIGNED_AHEAD_MS_MAX
 
     async def _delete_final(self, finished: list[tuple[_LoadedTransaction, int]]) -> None:
         """Delete final transactions from the outbox; each is given with the number of duplicates among its records."""
@@ -634,7 +646,8 @@ class Delivery:
         """
         groups, refused = split(self._records_of(entry))
         # A later time gives the new transaction another id, even if its records and key are the same.
-        now_ms = max(self._clock.now_ms(), entry.created_ms + 1)
+        earliest_ms = 0 if self._is_signed_ahead(entry) else entry.created_ms + 1
+        now_ms = max(self._clock.now_ms(), earliest_ms)
         outgoing = [signed for group in groups for signed in self._signer.pack(group, now_ms=now_ms)]
         dead_letters = [self._dead_letter_of(item, reason) for item in refused]
         if dead_letters:

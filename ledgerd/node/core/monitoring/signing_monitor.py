@@ -12,7 +12,7 @@ from typing import Annotated, Any, Final
 from consensus.engine import Engine
 from consensus.restart_guard import SigningStatus, SigningWait
 from ledger.state.transition import block_time_ms
-from ledgerd.base.runtime.clock import STEP_GUARD, format_time, system_ms
+from ledgerd.base.runtime.clock import STEP_GUARD, format_time
 from ledgerd.base.runtime.repeated_log_events import Reminder
 from ledgerd.base.schemas.types import choices
 from ledgerd.node.core.monitoring.clock_skew import FAR_MS, ClockMonitor, median_skew
@@ -104,13 +104,10 @@ class SigningMonitor:
             date = format_time(until_ms)
             reason = f"the node's guard lies in the future, so it cannot seal a block before {date}"
             if is_voting:
-                return SigningPermission(CLOCK_OFF, reason, "that time, or a new store", until_ms)
+                return SigningPermission(CLOCK_OFF, reason, "that time", until_ms)
             return replace(permission, reason=f"{permission.reason}; {reason}")
         if is_voting and self._is_held:
-            reason = (
-                f"the clock has jumped from {format_time(now_ms)} to {format_time(system_ms())}, so the node is not "
-                "sealing blocks"
-            )
+            reason = "the clock has jumped far ahead, so the node is not sealing blocks"
             return SigningPermission(CLOCK_OFF, reason, "the clock to be corrected or confirmed")
         if permission.state == SigningStatus.ALLOWED.value and self._is_stopped_by_skew(now_ms):
             reason = "the node's clock is far from its peers' clocks, so it is not sealing blocks"

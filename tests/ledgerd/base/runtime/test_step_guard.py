@@ -33,9 +33,11 @@ def test_time_continues_from_before_a_far_step_and_nothing_is_old(step):
     for days in (3, -3):
         step(days)
         before_ms = now_ms()
+    # Nor may the time between the last reading and the step be lost: peers would see it as a skew.
+    time.sleep(1)
     step(365)
-    assert now_ms() == before_ms
-    time.sleep(10 * DAY_MS / 1000)
+    assert now_ms() == before_ms + 1_000
+    time.sleep(10 * DAY_MS / 1000 - 1)
     assert (now_ms(), confirmed_ms(now_ms(), now_ms())) == (before_ms + 10 * DAY_MS, 0)
     step(-365)
     assert (now_ms(), STEP_GUARD.is_holding) == (system_ms(), False)
