@@ -19,7 +19,7 @@ import structlog
 
 from ledger.errors import ConfigError, EncodingError
 from ledger.util.time_units import HOUR_MS
-from ledgerd.base.runtime.clock import steady_ms
+from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.intake.agent.inputs.intake import BATCH_RECORDS, TIME_SLICE_S
 from ledgerd.intake.agent.inputs.radius_packets import (
     AccountingRequest,
@@ -188,7 +188,7 @@ class RadiusServer:
         until_s = time.monotonic() + TIME_SLICE_S
         for datagram, secret in received:
             try:
-                requests.append((parse_request(datagram.data, secret, self._names, int(time.time())), datagram))
+                requests.append((parse_request(datagram.data, secret, self._names, now_ms() // 1000), datagram))
             except EncodingError as error:
                 self._packets.invalid += 1
                 if datagram.host in self._invalid_ms or len(self._invalid_ms) < WARNED_MAX:

@@ -30,7 +30,8 @@ CHECKSUM_BYTES: Final = 12
 MARK_INTERVAL_S: Final = 10
 """The interval at which positions are stored. After an hour, only one for each hour is kept."""
 HOUR_S: Final = 3600
-MARK_RETENTION_S: Final = 40 * 86_400
+DAY_S: Final = 86_400
+MARK_RETENTION_S: Final = 40 * DAY_S
 QUIET_S: Final = HOUR_S
 """An old segment is remembered for this long after its last new row, because a backlog arrives bit by bit."""
 NEVER_FORGOTTEN: Final = 2**63 - 1
@@ -252,14 +253,20 @@ class TableProgress:
             db.executemany("DELETE FROM seen WHERE segment = ?", quiet)
             if quiet:
                 self._set_position(forgotten_before=before)
+            expired_s = self._steady_time_s(now_s) - MARK_RETENTION_S
             # The reconciliation begins at the first tally, and would take all rows after it without one for late.
-            expired = takewhile(lambda segment: changed_s[segment] < now_s - MARK_RETENTION_S, old)
+            expired = takewhile(lambda segment: changed_s[segment] < expired_s, old)
             db.executemany("DELETE FROM tally WHERE segment = ?", [(segment,) for segment in expired])
             db.execute(
                 "DELETE FROM mark WHERE at_s < ? OR"
                 " (at_s < ? AND at_s NOT IN (SELECT MAX(at_s) FROM mark GROUP BY at_s / ?))",
-                (now_s - MARK_RETENTION_S, now_s - HOUR_S, HOUR_S),
+                (expired_s, now_s - HOUR_S, HOUR_S),
             )
+
+    def _steady_time_s(self, now_s: int) -> int:
+        """Return the time by which positions expire. A clock that has jumped counts only once it has run for a day."""
+        (earlier_s,) = self._db.execute("SELECT max(at_s) FROM mark WHERE at_s <= ?", (now_s - DAY_S,)).fetchone()
+        return min(now_s, (earlier_s or 0) + 2 * DAY_S)
 
     def positions(self) -> Iterator[ReadPosition]:
         """Yield the stored positions, the newest first."""

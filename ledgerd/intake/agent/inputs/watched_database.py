@@ -22,6 +22,7 @@ import structlog
 
 from ledger.errors import LedgerError, StoreError
 from ledger.util.time_units import HOUR_MS
+from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.threads import run_in_thread
 from ledgerd.intake.agent.inputs.database_cdrs import adapter_for_mapping, rows_to_documents
 from ledgerd.intake.agent.inputs.followed_table import RowBatch, TableFollower
@@ -183,7 +184,7 @@ class DatabaseWatch:
 
     async def _store(self, follower: TableFollower, read: Callable[[int], RowBatch]) -> bool:
         """Read a batch of rows, store their documents and save the progress; return whether there are more rows."""
-        now_s = int(time.time())
+        now_s = now_ms() // 1000
         batch = await self._run_in_thread(partial(read, now_s))
         tallies = await self._store_rows(follower.table, batch)
         await self._run_in_thread(partial(follower.save, batch, now_s, tallies))

@@ -12,7 +12,6 @@ from contextlib import chdir, closing, suppress
 from dataclasses import asdict
 from datetime import datetime, timedelta
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -393,7 +392,7 @@ async def test_attempts_that_failed_count_once(
 ) -> None:
     """Kamailio writes a row for each gateway that it tried, also if a later one answered."""
     now_s = time.time()
-    monkeypatch.setattr(watched_database, "time", SimpleNamespace(time=lambda: now_s, monotonic=time.monotonic))
+    monkeypatch.setattr(watched_database, "now_ms", lambda: int(1000 * now_s))
     server = server_of(MariaDB, servers)
     server.make_database("attempts", *_kamailio(_AUTO, "DATETIME")[:2])
     names = "method, from_tag, to_tag, callid, sip_code, time"

@@ -330,3 +330,18 @@ def test_rows_that_an_earlier_release_has_read_are_recognised_until_they_are_old
         db.executescript("DROP INDEX seen_by_segment; ALTER TABLE seen DROP COLUMN segment")
     reader.fill(range(8, 48))
     assert (set(reader.stored.values()), reader.count_remembered() <= REMEMBERED_MAX) == ({1}, True)
+
+
+def test_positions_outlast_a_jump_of_the_clock_but_expire_once_the_new_time_lasts(tmp_path):
+    day_s = 86_400
+    with closing(TableProgress(tmp_path / "state", "calls")) as progress:
+
+        def days_kept_after(day):
+            progress.save(day * day_s, read={}, mark=(str(day), b"row"))
+            progress.purge(day * day_s, before="0", newest="0")
+            return [position.at_s // day_s for position in progress.positions()]
+
+        days_kept_after(1_000)
+        days_kept_after(1_001)
+        assert days_kept_after(1_366) == [1_366, 1_001, 1_000]
+        assert days_kept_after(1_367) == [1_367, 1_366]
