@@ -32,6 +32,7 @@ class OtherGateway(NamedTuple):
     is_parallel: bool = False
     """Both get the INVITE at once (``X-Also``). Otherwise the callee gets it after this one has failed (``X-Next``)."""
     ringback_s: float = RINGBACK_S
+    """0 if it fails at once."""
     callee_rings: str = ""
     """When the callee begins ringback of its own: ``before`` or ``after`` this gateway; empty for never."""
     lingers_s: float = 0
@@ -262,7 +263,8 @@ async def _ring_back(script: OtherGateway, gateway: _Phone, callee: _Phone, stac
 
     first = await gateway.next_request()
     if not script.is_parallel:
-        await ring(gateway, first, script.ringback_s)
+        if script.ringback_s:
+            await ring(gateway, first, script.ringback_s)
         gateway.respond(first, 503)
         return await callee.next_request()
     invite = await callee.next_request()

@@ -1,4 +1,4 @@
-"""The page of a call names one-way audio and dead air, and says when its MOS is an estimate."""
+"""The page of a call names one-way audio and dead air, and the Quality page lists the worst calls of each band."""
 
 from __future__ import annotations
 
@@ -31,3 +31,11 @@ async def test_faults_of_captured_calls_are_named(page: Page, node: DevNode) -> 
         await expect(panel.get_by_text("This MOS is an estimate")).to_have_count(int(codec is OPUS))
     await page.goto(f"{node.url}/#/calls")
     await expect(page.locator("p.lead")).to_contain_text("measured (fullband)")
+    await page.goto(f"{node.url}/#/quality")
+    for band, codec in (("fullband", "opus"), ("narrowband", "PCM")):
+        await page.get_by_role("link", name=f"(measured), {band}").click()
+        worst = page.locator("section.calls tbody tr")
+        await expect(worst).to_contain_text([codec])
+        await expect(worst).to_have_count(1)
+    await page.get_by_title("List these calls").click()
+    await expect(page.locator("p.lead")).to_contain_text("1 record")

@@ -50,7 +50,7 @@ export async function showQuality(main, { query }, signal) {
       ? "None of these calls has a MOS. Either the carrier does not measure voice quality, or the calls were too short."
       : "No final records match this filter.")) : [
       scales.length > 1 ? choiceLinks("Scale", scales.map((mos) => [scaleName(mos), address({ scale: keyOf(mos) }), mos === scale])) : null,
-      mosDistribution(scale, found.total),
+      mosDistribution(scale, found.total, filters),
       groups(by, found.groups[by].rows, scale, filters, address),
       h("section", { class: "panel calls", "aria-labelledby": "worst" },
         h("div", { class: "panel-head" }, h("h2", { id: "worst" }, "Worst calls"),
@@ -60,14 +60,20 @@ export async function showQuality(main, { query }, signal) {
   return "Quality";
 }
 
-function mosDistribution(mos, total) {
+/** Return the share of bad calls, as a link to them. */
+function poorShare(mos, filters) {
+  const href = viewUrl("calls", { ...filters, ...scaleFilters(mos), mos_below: Math.min(POOR_MILLI / 1000, filters.mos_below ?? Infinity), order: "worst" });
+  return mos.poor ? h("a", { href, title: "List these calls" }, f.percent(mos.poor, mos.count)) : f.percent(0, mos.count);
+}
+
+function mosDistribution(mos, total, filters) {
   const part = (place) => `${(1 + place / 10).toFixed(1)} to ${(1.1 + place / 10).toFixed(1)}`;
   return h("section", { class: "panel spread", "aria-label": scaleName(mos) },
     h("div", null,
       h("p", { class: "score" }, h("strong", null, f.milli(mean(mos))), ` mean ${f.kindName(mos.kind)}`),
       h("p", { class: "note" }, f.count(mos.count), ` of ${f.count(total.answered)} answered calls rated by `, h("code", null, f.methodName(mos.method)),
         `, lowest ${f.milli(mos.minimum_milli)}`),
-      h("p", { class: "note" }, h("strong", null, f.percent(mos.poor, mos.count)), " below 3.6, the level at which " +
+      h("p", { class: "note" }, h("strong", null, poorShare(mos, filters)), " below 3.6, the level at which " +
         "many users are dissatisfied")),
     barChart({
       values: mos.bins, height: 80, kind: "mos", ticks: ["1", "2", "3", "4", "5"], axes: ["MOS", "Calls"],

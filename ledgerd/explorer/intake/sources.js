@@ -178,7 +178,11 @@ function questionView(question, { mayEdit, refresh }) {
   const form = signingForm(
     title,
     () => decide({}, `Confirm that ${question.finding}? ${effect}`),
-    h("p", { class: question.stops_closing ? "banner warn" : "banner" }, question.is_size_known ? `${question.text} ${size}.` : question.text),
+    h(
+      "p",
+      { class: question.stops_closing ? "banner warn" : "banner" },
+      question.is_size_known ? `${question.text} ${size}.` : question.text,
+    ),
     mayEdit && question.can_confirm
       ? h(
           "p",

@@ -129,10 +129,10 @@ function periodForm(report) {
         dateInput("until", { unit: "month", value: isOneMonth(report) ? "" : months.at(-1).month }),
       ),
       h("button", { class: "primary" }, "Show"),
-    ),
-    choiceLinks(
-      "Year",
-      years.map((each) => [each, viewUrl("energy", { month: each }), each === month]),
+      choiceLinks(
+        "Year",
+        years.map((each) => [each, viewUrl("energy", { month: each }), each === month]),
+      ),
     ),
   );
 }

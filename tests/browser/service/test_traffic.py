@@ -165,6 +165,8 @@ async def test_three_clicks_lead_to_the_worst_call_and_its_cause(alpha, page, fa
     await analyst.sees("Call with dear", "loss 25", "on the customer's account")
 
     await page.goto(f"{alpha.carrier.api_url}/chains/dear-own/#/")
+    await page.get_by_role("button", name="All", exact=True).click()
+    await analyst.sees("not in these records")
     await analyst.sees("on the customer's account")
     await expect(page.get_by_role("main")).not_to_contain_text(re.compile(r"\b0\sWh"))
     await page.goto(f"{alpha.carrier.api_url}/#/energy")

@@ -43,13 +43,14 @@ PROXIES = [
     "kamailio",
     pytest.param("opensips", marks=pytest.mark.skipif(modules() is None, reason="OpenSIPS is not installed")),
 ]
-RELAY_PORTS = 400
+RELAY_PORTS = 600
 USUAL = CallScript(talk_s=14)
 ROUTINGS = {
     "one gateway": USUAL,
     "late offer": replace(USUAL, is_late_offer=True),
     "fork further on": replace(USUAL, is_forked=True),
     "failover": replace(USUAL, other_gateway=OtherGateway()),
+    "failover without ringback": replace(USUAL, other_gateway=OtherGateway(ringback_s=0), is_ended_by_callee=True),
     "failover after long ringback": replace(USUAL, other_gateway=OtherGateway(ringback_s=7)),
     "failover with a late offer": replace(USUAL, other_gateway=OtherGateway(), is_late_offer=True),
     "parallel": replace(USUAL, other_gateway=OtherGateway(is_parallel=True)),
@@ -70,6 +71,9 @@ CALLS = {
     "one gateway: silent callee": replace(USUAL, callee=AudioScript(outage=Span())),
     "failover: silent callee": replace(ROUTINGS["failover after long ringback"], callee=AudioScript(outage=Span())),
     "fork further on: silent callee": replace(ROUTINGS["fork further on"], callee=AudioScript(outage=Span())),
+    "failover without ringback: silent callee": replace(
+        ROUTINGS["failover without ringback"], callee=AudioScript(outage=Span())
+    ),
     "failover: hold": replace(ROUTINGS["failover"], hold=Span(9, 11)),
 }
 
@@ -179,11 +183,11 @@ async def test_supplied_configuration_rates_every_call(name: str, tmp_path: Path
 
 @pytest.mark.parametrize("name", PROXIES)
 async def test_own_configuration_never_gets_a_wrong_mos(name: str, tmp_path: Path) -> None:
-    """If rtpengine confuses the gateways, a call may lack its MOS. Calls with one gateway keep theirs."""
+    """If rtpengine confuses the gateways, a call may lack its MOS. Calls with one gateway's audio keep theirs."""
     faults = await faults_of_calls(name, tmp_path, is_supplied=False)
-    has_one_gateway = ("one gateway", "late offer")
+    has_one_source = ("one gateway", "late offer", "failover without ringback")
     unexpected = {
-        call: fault for call, fault in faults.items() if call.startswith(has_one_gateway) or "no MOS" not in fault
+        call: fault for call, fault in faults.items() if call.startswith(has_one_source) or "no MOS" not in fault
     }
     assert unexpected == {}
 
