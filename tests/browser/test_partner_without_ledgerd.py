@@ -79,6 +79,9 @@ async def test_an_invoice_has_a_package_only_after_its_questions_are_answered(al
         await expect(confirm).to_have_count(open_questions)
         await expect(package).to_have_count(0)
         await confirm.last.click()
+    await expect(page.get_by_role("main")).to_contain_text("0.50 EUR have no matching fee in your books")
+    await expect(package).to_have_count(0)
+    await page.get_by_role("button", name="It was agreed").click()
     await expect(package).to_be_visible()
 
     await page.get_by_text("Read the file differently").click()

@@ -35,7 +35,7 @@ CALLS_FILE: Final = "your calls"
 RATES_FILE: Final = "agreed rates"
 PACKAGE_FILE: Final = "dispute package"
 OWN_FILES: Final = (CALLS_FILE, RATES_FILE, f"{RATES_FILE}.terms", PACKAGE_FILE)
-_NO_NUMBER: Final = " No invoice number was found for the letter. Enter it under “Read the file differently”."
+_NO_NUMBER: Final = " No invoice number was found for the letter. Enter it in the settings below the findings."
 _ROLES: Final = {"invoice": "invoice", "calls": "theirs"}
 
 

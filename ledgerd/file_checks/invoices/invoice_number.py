@@ -17,7 +17,8 @@ _NUMBER_WORD: Final = r"(?:number|nummer|n[uú]m[eé]ro|num|no|nr|n ?[°º]|n(?=
 _LABEL: Final = rf"(?:{_INVOICE}[ _-]?{_NUMBER_WORD}|{_NUMBER_WORD} (?:de |da |della )?(?:la )?{_INVOICE})"
 _NUMBER: Final = r"(?P<number>(?:(?-i:[A-Z]{1,4}) )?(?=[\w./-]*[0-9])[^\W_][\w./-]{0,39})(?<![./-])(?![\w/-]|[.,][0-9])"
 _LABELLED: Final = re.compile(rf"(?<!\w){_LABEL}(?![a-z])[\s:#]*{_NUMBER}", re.IGNORECASE)
-_TITLED: Final = re.compile(rf"(?<!\w){_INVOICE}[\s:]+{_NUMBER}", re.IGNORECASE)
+_TITLED: Final = re.compile(rf"(?<!\w){_INVOICE}[\s:]+(?![0-9]{{1,2}}(?:st|nd|rd|th|\.)? \S){_NUMBER}", re.IGNORECASE)
+"""Matches "Invoice 77", but not "Invoice 1 December" or "Invoice 1 of 3"."""
 _ONLY_LABEL: Final = re.compile(rf"{_LABEL}:?", re.IGNORECASE)
 _OTHER_INVOICE: Final = re.compile(
     r"\b(?:previous|prior|last|earlier|original|replaces|corrects|unpaid|overdue|payment|paid|credit|balance|total|"
@@ -25,8 +26,8 @@ _OTHER_INVOICE: Final = re.compile(
     re.IGNORECASE,
 )
 _DATE_OR_AMOUNT: Final = re.compile(
-    r"(?:[A-Z]{3,4} )?(?:[0-9]{1,2}|20[0-9]{2}|[0-9]+\.[0-9]{2})|[0-9]{1,2}[./-]20[0-9]{2}|20[0-9]{2}[/-][01][0-9]|"
-    r"[0-9]{1,4}([./-])\w{1,3}\1(?:[0-9]{2}|20[0-9]{2})"
+    r"[A-Z]{3,4} [0-9]{1,2}|(?:[A-Z]{3,4} )?(?:20[0-9]{2}|[0-9]+\.[0-9]{2})|"
+    r"[0-9]{1,2}[./-]20[0-9]{2}|20[0-9]{2}[/-][01][0-9]|[0-9]{1,4}([./-])\w{1,3}\1(?:[0-9]{2}|20[0-9]{2})"
 )
 
 

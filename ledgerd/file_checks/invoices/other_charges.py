@@ -78,7 +78,12 @@ class OtherCharges(NamedTuple):
             return f"{kind} of {self._money(abs(self.amount))} were not checked." if self.amount else ""
         fees = f"the {self._money(self.fees)} of fees in your books"
         if self.excess:
-            more = f"Other charges of {amount} are {self._money(self.excess)} more than {fees}"
+            how = (
+                f"are {self._money(self.excess)} more than {fees}"
+                if self.fees
+                else "have no matching fee in your books"
+            )
+            more = f"Other charges of {amount} {how}"
             if self.decision is None:
                 return f"{more}. Was that agreed?"
             return f"{more}. You have confirmed that this was {self.decision}."

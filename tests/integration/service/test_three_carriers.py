@@ -222,9 +222,12 @@ def test_the_services_responses_fit_its_openapi_document(carriers):
         "/v1/money",
         "/v1/payments",
         "/v1/journal/accounts",
+        "/v1/books/balances",
+        "/v1/journal/unbilled?first_day=2020-01-01&last_day=2099-12-31",
         "/healthz",
     ):
-        schema = document["paths"][path]["get"]["responses"]["200"]["content"]["application/json"]["schema"]
+        operation = document["paths"][path.partition("?")[0]]["get"]
+        schema = operation["responses"]["200"]["content"]["application/json"]["schema"]
         assert list(faults(carriers.alpha.get(path), schema, document=document)) == []
 
 

@@ -75,6 +75,7 @@ def test_without_books_the_verdict_names_the_other_charges(tmp_path):
     [
         ("Invoice number:,INV-2026-12", "INV-2026-12"),
         ("Invoice #4711", "4711"),
+        ("Invoice 1 December 2026\nInvoice 1 of 3\nInvoice 77", "77"),
         ("INVOICE 2026-0042.", "2026-0042"),
         ("Invoice No: INV 1042 Date: 02/01/2027", "INV 1042"),
         ("Customer no,Invoice no,Invoice date\n88,A/17,2027-01-02", "A/17"),

@@ -8,7 +8,7 @@ from zipfile import ZipFile
 import pytest
 
 from tests.integration.carrier.statements.test_one_figure import Bookkeeper
-from tests.integration.legs.kit import DAY, Call, upload
+from tests.integration.legs.kit import DAY, Call, deck, upload
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError
 from tests.ledgerd.carrier.statements.files.test_balance_pdf import text_of
@@ -94,3 +94,11 @@ def test_a_scheduled_fee_counts_and_an_undercharge_is_never_in_the_letter(alpha)
     letter = alpha.letter(check)
     assert all(text in letter for text in ("invoice G-78", "dispute 3.00 EUR."))
     assert not any(text in letter for text in ("10.00", "25.00", "rental", "other charges"))
+
+
+def test_the_letter_has_the_last_day_of_a_rate_that_a_later_deck_replaces(alpha):
+    later_deck = {"first_day": str(LAST_DAY + timedelta(6)), "their_prices": deck({"44": 3, "447": 15})}
+    alpha.request("POST", "/v1/partners/gamma/rates", later_deck)
+    alpha.wait_until_idle()
+    _, findings = alpha.check(25, rate=0.15, choices={"period": MONTH})
+    assert findings["lines"][0]["reasons"] == [f"Billed at 0.1500; the deck rate is 0.1200 until 5 {DAY:%B %Y}"]
