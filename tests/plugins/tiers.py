@@ -71,6 +71,7 @@ CI_TESTS = (
     "tests/integration/sip/test_wholesale.py",
     # Money.
     "tests/integration/service/test_billed_once.py",
+    "tests/integration/service/test_clock_jump.py::test_a_year_ahead_and_back_loses_no_call_statement_or_key",
     "tests/integration/carrier/reconciliation/service/checks/test_honest_months.py",
     "tests/integration/carrier/reconciliation/service/checks/test_repeating_sources.py",
     "tests/integration/carrier/sources/service/test_stopped_calls.py",
