@@ -29,7 +29,7 @@ from ledgerd.base.schemas.governance import (
     Producers,
     RankedCandidate,
 )
-from ledgerd.intake.agent.inputs.source_gaps import SourceGap
+from ledgerd.intake.agent.inputs.source_states import SourceState
 from ledgerd.node.core.monitoring.node_status import ArchiveStatus, BackfillStatus, ScrubStatus, SyncState
 from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
 from p2p.links import LinkReport
@@ -179,12 +179,6 @@ class CdrSourceAnswer(msgspec.Struct, frozen=True):
     """What became of the SIP messages in mirrored traffic, and how many records are in doubt."""
     tables: dict[str, dict[str, int]] = {}
     """The last reconciliation of each table of a database: its ``rows``, and how many were ``recorded``, and so on."""
-    state: str = ""
-    """This and the following fields are as in ``SourceState``. Release 1.7 and earlier have none of them."""
-    cause: str = ""
-    lag_ms: int = 0
-    gaps: list[SourceGap] = []
-    warning: str = ""
 
 
 class HealthAnswer(msgspec.Struct, frozen=True):
@@ -198,6 +192,8 @@ class HealthAnswer(msgspec.Struct, frozen=True):
     version: str
     disk_free_bytes: int
     watches: dict[str, CdrSourceAnswer] = {}
+    watch_states: list[SourceState] = []
+    """Release 1.7 and earlier have none."""
     unread_numbers: int = 0
     sources_in_doubt: dict[str, dict[str, int]] = {}
     """Sources whose times and durations disagree, with the number of ``calls`` and of ``disagreeing`` ones."""

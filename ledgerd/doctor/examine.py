@@ -103,15 +103,16 @@ def findings_of_agent(agent: AgentAnswers) -> Iterator[DoctorFinding]:
 def _check_sources(agent: AgentAnswers) -> Iterator[DoctorFinding]:
     """Yield the state of each configured source."""
     about = f"agent {agent.url}"
-    watches = agent.health.watches
-    if failing := sorted({*agent.failing_watches, *(name for name in watches if watches[name].state == "failing")}):
-        errors = [watch.error for name, watch in watches.items() if name in failing]
+    states = agent.health.watch_states
+    if failing := sorted({*agent.failing_watches, *(watch.name for watch in states if watch.state == "failing")}):
+        errors = [watch.error for name, watch in agent.health.watches.items() if name in failing]
         todo = (
             "; ".join(filter(None, errors))
             or "Check the agent's log for a missing directory, wrong permissions or a full disk"
         )
         yield bad("agent", about, f"cannot read from {', '.join(f'watch.{name}' for name in failing)}", todo)
-    for name, watch in watches.items():
+    for watch in states:
+        name = watch.name
         if watch.state == "behind" and watch.lag_ms >= BEHIND_MS:
             what = f"watch.{name} has been behind for {duration_text(watch.lag_ms)}: {watch.cause}"
             yield warn("agent", about, what, "If it does not catch up, check the source and the agent's load")

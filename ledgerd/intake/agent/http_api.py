@@ -37,7 +37,7 @@ from ledgerd.base.runtime.spool_gap import read_gap
 from ledgerd.intake.agent.agent_service import AgentService
 from ledgerd.intake.agent.inputs.intake import IntakeResult
 from ledgerd.intake.agent.inputs.source_states import StateName, read_state
-from ledgerd.intake.agent.inputs.watches import Watch
+from ledgerd.intake.agent.inputs.watches import Watch, WatchCounters
 from ledgerd.intake.agent.spool_service import SpoolService
 from ledgerd.intake.cdr.invalid_record_limit import too_many_invalid_error
 from ledgerd.intake.cdr.platforms.base import ANY_TYPES, BODY_BYTES_MAX
@@ -127,7 +127,8 @@ class StatusPages:
         if in_doubt := agent.sources_in_doubt:
             health["sources_in_doubt"] = in_doubt
         if self._watches:
-            health["watches"] = {watch.name: _watch_status(watch) for watch in self._watches}
+            health["watches"] = {watch.name: _watch_status(watch.counters) for watch in self._watches}
+            health["watch_states"] = list(map(read_state, self._watches))
         return Reply(200 if is_well else 503, msgspec.json.encode(health))
 
     def add_metrics(self, collector: Collector) -> None:
@@ -235,11 +236,9 @@ def _sip_metrics(watches: Sequence[Watch]) -> Iterator[Metric]:
     yield from (messages, doubts)
 
 
-def _watch_status(watch: Watch) -> dict[str, Any]:
+def _watch_status(counters: WatchCounters) -> dict[str, Any]:
     """Return the status of a watched source of CDRs as JSON; for a Kafka topic, with the number of partitions."""
-    counters = watch.counters
     found: dict[str, Any] = {"waiting": counters.waiting, "unit": counters.waiting_unit, "error": counters.error}
-    found |= msgspec.structs.asdict(read_state(watch))
     if counters.packets is not None:
         found["packets"] = asdict(counters.packets)
     if counters.sip is not None:

@@ -61,6 +61,7 @@ from ledgerd.doctor.answers import (
 from ledgerd.doctor.examine import examine, findings_of_agent
 from ledgerd.doctor.findings import CHECKS, DoctorFinding, Level, bytes_text, duration_text, worst_level
 from ledgerd.intake.agent.inputs.source_gaps import SourceGap
+from ledgerd.intake.agent.inputs.source_states import SourceState
 from ledgerd.node.core.monitoring.node_status import ArchiveStatus, BackfillStatus, ScrubStatus, SyncState
 from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
 from p2p.links import LinkReport
@@ -755,16 +756,18 @@ def test_a_watch_that_fails_is_named() -> None:
 
 def test_each_source_has_the_level_of_its_state() -> None:
     """A source that has only just started, and strangers at a RADIUS port, are no problem."""
-    answer = partial(CdrSourceAnswer, 0, "messages", "")
-    watches = {
-        "a": answer(state="current", packets={"read": 1, "refused": 9}),
-        "b": answer(state="behind", cause="it has 9 unread rows", lag_ms=900),
-        "c": answer(state="behind", cause="it has 9 unread rows", lag_ms=120_000),
-        "d": answer(state="gap", gaps=[SourceGap("2 messages expired unread")]),
-        "e": answer(state="current", warning="requests were dropped"),
-        "f": answer(state="failing"),
-    }
-    found = told(Answers([], agents=[AgentAnswers("http://agent:8090", changed(HEALTH, watches=watches))]))
+    state = partial(SourceState, kind="radius")
+    states = [
+        state(name="a", state="current"),
+        state(name="b", state="behind", cause="it has 9 unread rows", lag_ms=900),
+        state(name="c", state="behind", cause="it has 9 unread rows", lag_ms=120_000),
+        state(name="d", state="gap", gaps=[SourceGap("2 messages expired unread")]),
+        state(name="e", state="current", warning="requests were dropped"),
+        state(name="f", state="failing"),
+    ]
+    watches = {"a": CdrSourceAnswer(0, "messages", "", packets={"read": 1, "refused": 9})}
+    health = changed(HEALTH, watches=watches, watch_states=states)
+    found = told(Answers([], agents=[AgentAnswers("http://agent:8090", health)]))
     levels = {each.what.partition("watch.")[2][:1]: each.level for each in found}
     assert levels == {"c": Level.WARN, "d": Level.BAD, "e": Level.WARN, "f": Level.BAD}
 
