@@ -40,6 +40,7 @@ from ledger.storage.leveldb_handle import (
     scan_rows,
     segment_sizes,
 )
+from ledger.storage.leveldb_manifest import find_missing_log
 from ledger.storage.rebuilt_rows import finish_interrupted_replacement
 from ledger.storage.recent_bodies import RecentBodies
 from ledger.storage.segments import REPAIR, SMALL_BYTES, Segments, end_of_body
@@ -132,6 +133,8 @@ class LevelStore(Store):
         finish_interrupted_replacement(self._path)
         (self._path / "db").mkdir(exist_ok=True)
         self._segments.make_directory()
+        if self._segments.is_read_only:
+            self._check_has_log()
         self._db = open_database(self._path / "db", create=fresh)
         self._compaction.measure()
         rows = self._own_rows()
@@ -149,6 +152,16 @@ class LevelStore(Store):
                 write_format(self._path)
             # A crash may have come after the row that gives up a segment, and before its file was deleted.
             self._finish_deletions(rows)
+
+    def _check_has_log(self) -> None:
+        """Raise StoreDamaged if a copy lacks LevelDB's log, so that it is not taken for a shorter chain."""
+        # LevelDB reports a manifest that cannot be read.
+        with contextlib.suppress(OSError):
+            if (log := find_missing_log(self._path / "db")) is not None:
+                what = (
+                    "LevelDB's log is missing, and with it the latest blocks; copy the directory with its *.log files"
+                )
+                raise StoreDamaged(what, where=str(log))
 
     def _own_rows(self) -> dict[bytes, bytes]:
         """Return the rows for the store's own use, such as the sizes of its segment files."""

@@ -30,6 +30,8 @@ _MASK: Final = 0xA282EAD8
 
 
 class _Fragment(NamedTuple):
+    start: int
+    """Where its data begins."""
     end: int
     kind: int
     is_good: bool
@@ -78,6 +80,18 @@ def find_log_with_hidden_writes(db: Path) -> Path | None:
     return None
 
 
+def whole_writes(data: bytes) -> Iterator[bytes]:
+    """Yield the contents of the writes in a log, up to the first damaged one."""
+    write = b""
+    for fragment in _fragments(data):
+        if not fragment.is_good:
+            return
+        write += data[fragment.start : fragment.end]
+        if fragment.kind in {_FULL, _LAST}:
+            yield write
+            write = b""
+
+
 def _has_zeroed_header(data: bytes) -> bool:
     for block_start in range(0, len(data), BLOCK_BYTES):
         block_end = min(block_start + BLOCK_BYTES, len(data))
@@ -124,7 +138,7 @@ def _fragment_at(data: bytes, offset: int, block_end: int) -> _Fragment:
     checksum, length, kind = _HEADER.unpack_from(data, offset)
     end = offset + _HEADER.size + length
     is_good = end <= min(block_end, len(data)) and _masked(_crc32c(data[offset + _KIND_OFFSET : end])) == checksum
-    return _Fragment(end, kind, is_good)
+    return _Fragment(offset + _HEADER.size, end, kind, is_good)
 
 
 def _find_next_write(data: bytes, start: int, block_end: int) -> int:

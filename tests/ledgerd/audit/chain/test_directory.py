@@ -307,8 +307,13 @@ def test_lost_log_is_not_taken_for_an_empty_chain(tmp_path: Path, genesis: Genes
         log.unlink()
     with closing(DirectorySource(tmp_path / "data")) as source:
         report = verify_chain(source, genesis, rules=rules)
-    assert (report.blocks, report.lost_transactions) == (0, 3)
-    assert "the segments directory has 3 more transactions" in report.sentence()
+    assert (report.ok, report.first_difference.where) == (False, str(log))
+    # A crash during the first write after a start leaves an empty log.
+    log.touch()
+    with closing(DirectorySource(tmp_path / "data")) as source:
+        report = verify_chain(source, genesis, rules=rules)
+    assert (report.ok, report.blocks, report.lost_transactions) == (True, 0, 3)
+    assert "; not checked: the segments directory has 3 more transactions" in report.sentence()
 
 
 @pytest.mark.parametrize("name", ["CURRENT", "MANIFEST"])
