@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
 import msgspec
+from msgspec import to_builtins
 
 from consensus.votes import VotingSet
 from ledger import merkle
@@ -42,12 +43,15 @@ from ledger.rules.ruleset import RuleSet
 from ledger.state.rule_set_cache import NoRules
 from ledger.state.state import state_path
 from ledger.state.state_tree import StateProof, verify_state_proof
+from ledger.state.transition import block_time_ms
 from ledger.state.validation import CheckedTransaction, Rules, check_envelope, check_transaction
 from ledger.state_entries import KeyEntry
 from ledger.transaction import Transaction, tx_id_of
 from ledgerd.audit.archive.archive_file import ArchivedBlock, ArchiveProof, ArchiveReader, Span
 from ledgerd.audit.chain.auditor import decode_part
+from ledgerd.audit.chain.report import format_time
 from ledgerd.audit.proofs.voting_sets import check_final_block, check_set_change, genesis_voting_set
+from ledgerd.audit.unchecked import Unchecked
 
 T = TypeVar("T")
 
@@ -63,6 +67,7 @@ class ArchiveReport:
             since genesis. The producers checked them when they voted.
         final_height: height of the final block that proves the blocks in the file.
         set_id: number of the voting set that made that block final.
+        last_time_ms: the time of the last block in the file.
     """
 
     source: str
@@ -77,6 +82,7 @@ class ArchiveReport:
     totals: Totals = field(default_factory=lambda: EMPTY_TOTALS)
     final_height: int = 0
     set_id: int = 0
+    last_time_ms: int = 0
 
     def sentence(self) -> str:
         """Return the report as one line."""
@@ -84,12 +90,14 @@ class ArchiveReport:
         return (
             f"OK: blocks {self.first_height} to {self.last_height}, {self.records:,} records ({self.void:,} void)"
             f"{unjudged}, proven final at height {self.final_height} by voting set {self.set_id}, "
-            f"last block id {self.last_id.hex()}"
+            f"last block dated {format_time(self.last_time_ms)}, last block id {self.last_id.hex()}"
         )
 
     def to_json(self) -> dict[str, Any]:
         """Return the report as JSON."""
-        return {"ok": True} | {name: to_readable(getattr(self, name)) for name in self.__slots__}
+        unchecked = [Unchecked("Records under changed rules", self.unjudged)] if self.unjudged else []
+        facts = {name: to_readable(getattr(self, name)) for name in self.__slots__}
+        return {"ok": True, **facts, "not_checked": to_builtins(unchecked)}
 
 
 def verify_archive(
@@ -128,6 +136,7 @@ def verify_archive(
         checker.add(block)
         on_block(checker.height)
     checker.check_history(span, proof)
+    report.last_time_ms = block_time_ms(genesis, checker.last_slot)
     return report
 
 
@@ -188,6 +197,11 @@ class _BlockVerifier:
         self._first_rules = rule_set_id_of(pin)
         self._parent: Header | None = None
         self._leaves = [merkle.leaf_hash(report.chain_id)] if report.first_height == 1 else []
+
+    @property
+    def last_slot(self) -> int:
+        """The slot of the last verified block."""
+        return 0 if self._parent is None else self._parent.slot
 
     def add(self, block: ArchivedBlock) -> None:
         """Verify the next block. Raises InvalidProof naming height and field."""

@@ -7,11 +7,14 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any
 
+from msgspec import to_builtins
+
 from consensus.voting_set_proof import VotingProof
 from ledger.block import EMPTY_TOTALS, Certificate, Totals
 from ledger.errors import LedgerError, StoreError
 from ledger.readable_json import to_readable
 from ledger.state_entries import KeyEntry
+from ledgerd.audit.unchecked import Unchecked, name_unchecked
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +83,7 @@ class AuditReport:
         head_time_ms: the time of that block; None for genesis.
         joined_height: height of the snapshot with which the node joined the chain, 0 if it has all blocks. Earlier
             blocks are not audited.
+        resumed_height: the last block that an earlier run had checked; 0 unless the audit was resumed.
         struck: members that elections ejected for double signing.
         final_height: the highest block proven final.
         head_certificate: the votes that made the last block final; None without blocks, or if the audit ended before.
@@ -96,6 +100,7 @@ class AuditReport:
     head_id: bytes = b""
     head_time_ms: int | None = None
     joined_height: int = 0
+    resumed_height: int = 0
     blocks: int = 0
     transactions: int = 0
     records: int = 0
@@ -117,6 +122,20 @@ class AuditReport:
         """Return whether the audit found no difference."""
         return self.first_difference is None
 
+    @property
+    def new_blocks(self) -> int:
+        """Return the number of valid blocks that this run has checked."""
+        return max(0, self.height - max(self.resumed_height, self.joined_height))
+
+    def not_checked(self) -> list[Unchecked]:
+        """Return what a valid chain's verdict does not cover."""
+        items = []
+        if self.joined_height:
+            items.append(Unchecked(f"Blocks up to {self.joined_height:,}, which the snapshot replaces"))
+        if self.resumed_height:
+            items.append(Unchecked(f"Blocks up to {self.resumed_height:,}, which an earlier run has checked"))
+        return items + unlisted_transactions(self.lost_transactions)
+
     def to_json(self) -> dict[str, Any]:
         """Return the report as JSON. A later audit with ``--since`` checks that the chain still has these blocks."""
         names = [name for name in self.__slots__ if name not in {"final", "keys", "first_difference"}]
@@ -124,6 +143,8 @@ class AuditReport:
         return {
             "ok": self.ok,
             **{name: to_readable(getattr(self, name)) for name in names},
+            "new_blocks": self.new_blocks,
+            "not_checked": to_builtins(self.not_checked()),
             "first_difference": None if difference is None else difference.to_json(),
         }
 
@@ -140,11 +161,21 @@ class AuditReport:
             f"final at height {self.height} id {self.head_id.hex()}",
         ]
         start = f"audited from the snapshot at block {self.joined_height}: " if self.joined_height else ""
-        lost = ""
-        if self.lost_transactions:
-            count = _count_with_noun(self.lost_transactions, "more transaction", "more transactions")
-            lost = f"; the segments directory has {count} than the database lists, so a database file may be missing"
-        return f"OK: {start}" + ", ".join(filter(None, parts)) + lost
+        new = (
+            f"; {_count_with_noun(self.new_blocks, 'new block', 'new blocks') or 'no new blocks'}"
+            if self.resumed_height
+            else ""
+        )
+        return f"OK: {start}" + ", ".join(filter(None, parts)) + new + name_unchecked(self.not_checked())
+
+
+def unlisted_transactions(count: int) -> list[Unchecked]:
+    """Return the item for transactions beyond the end of a database. A crash during a write leaves a few."""
+    what = (
+        f"The segments directory has {_count_with_noun(count, 'more transaction', 'more transactions')} than db lists, "
+        "so a write was interrupted, or a file in db is missing or outdated"
+    )
+    return [Unchecked(what)] if count else []
 
 
 def format_time(time_ms: int) -> str:

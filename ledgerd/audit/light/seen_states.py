@@ -9,7 +9,7 @@ Source: docs/audit/light-client.md, "Check consistency"; docs/audit/transparency
 from __future__ import annotations
 
 from codecs import BOM_UTF8
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -38,6 +38,8 @@ from ledgerd.audit.transparency_log.signed_notes import (
     parse_tree_head,
 )
 
+LAST_GOOD: Final = "last_good"
+"""The field in which a failed report keeps the block of the report that it has replaced."""
 HEIGHT_DIGITS_MAX: Final = 18
 
 
@@ -105,7 +107,7 @@ def _read_json(data: bytes, genesis: Genesis, where: str) -> SeenState:
     if isinstance(document, dict) and "record" in document:
         verdict = verify_receipt(data, genesis)
         return SeenState(where, verdict.height, verdict.block_id)
-    if isinstance(document, dict) and "head_id" in document:
+    if isinstance(document, dict) and ("head_id" in document or "ok" in document):
         return _read_report(document, genesis, where)
     checkpoint = checkpoint_from_json(data)
     # This verifies it: a checkpoint that contradicts itself is damaged.
@@ -115,17 +117,32 @@ def _read_json(data: bytes, genesis: Genesis, where: str) -> SeenState:
     )
 
 
+def find_reference_point(report: Mapping[str, Any]) -> dict[str, Any] | None:
+    """Return the last block that a report vouches for; None if there is none.
+
+    The last block of a refused chain may never have been final, so a failed report has at most an earlier one.
+    """
+    # The reports of rules and exports contain that of the chain.
+    parts = [part for part in (report, report.get("chain")) if isinstance(part, Mapping) and part.get("ok") is True]
+    for part in (*parts, report.get(LAST_GOOD)):
+        if isinstance(part, Mapping) and "head_id" in part:
+            return {name: part.get(name) for name in ("chain_id", "height", "head_id")}
+    return None
+
+
 def _read_report(document: dict[str, Any], genesis: Genesis, where: str) -> SeenState:
     chain_id = chain_id_of(genesis).hex()
-    # [REJECT] The report is of this chain
-    if document.get("chain_id") != chain_id:
+    point = find_reference_point(document)
+    # [REJECT] The report has a block from an audit that passed.
+    if point is None:
+        what = "the report does not name a block" if document.get("ok") is True else "the report is from a failed audit"
+        raise InvalidProof(what, where="ok")
+    # [REJECT] The report is of this chain.
+    if point["chain_id"] != chain_id:
         raise InvalidProof(
-            "the proof is for a different chain", where="chain_id", expected=chain_id, actual=document.get("chain_id")
+            "the proof is for a different chain", where="chain_id", expected=chain_id, actual=point["chain_id"]
         )
-    # [REJECT] Everything held: the last block of a chain that was refused may be one that was never final
-    if document.get("ok") is not True:
-        raise InvalidProof("the report is from a failed audit", where="ok")
-    state = parse_seen_state(f"{document.get('height')}:{document['head_id']}", where="head_id")
+    state = parse_seen_state(f"{point['height']}:{point['head_id']}", where="head_id")
     return SeenState(where, state.height, state.block_id)
 
 

@@ -61,6 +61,7 @@ class Verdict:
         sentence: the whole result in one line.
         counts: numbers of valid blocks, transactions, records and so on.
         is_damage: the data cannot be read, rather than being readable but wrong.
+        time_ms: the time of a valid chain's last block, or of its genesis if it has none.
     """
 
     ok: bool
@@ -69,6 +70,7 @@ class Verdict:
     sentence: str
     counts: dict[str, int] = field(default_factory=dict)
     is_damage: bool = False
+    time_ms: int = 0
 
 
 # -- exports -------------------------------------------------------------------------------------------------------
@@ -447,7 +449,7 @@ def verify_export(
             sentence = f"NOT OK: damaged store at height {height}, {error}"
             return Verdict(False, height, error.where, sentence, counts, is_damage=True)
         return Verdict(False, height, error.where, f"NOT OK: height {height}, field {error}", counts)
-    return Verdict(True, chain.height, "", verdict_sentence(chain), chain.counts)
+    return Verdict(True, chain.height, "", verdict_sentence(chain), chain.counts, time_ms=last_time_ms(chain))
 
 
 def verify_receipt(data: bytes, genesis_json: bytes) -> Verdict:
@@ -457,6 +459,11 @@ def verify_receipt(data: bytes, genesis_json: bytes) -> Verdict:
     except Refused as error:
         return Verdict(False, 0, error.where, f"NOT OK: receipt, field {error}")
     return Verdict(True, proven.receipt.height, "", proven.sentence())
+
+
+def last_time_ms(chain: Chain) -> int:
+    """Return the time of a chain's last block; that of its genesis if it has none."""
+    return int(chain.genesis.genesis_time_ms + max(chain.slot, 0) * chain.genesis.parameters.slot_ms)
 
 
 def verdict_sentence(chain: Chain) -> str:
@@ -470,6 +477,6 @@ def verdict_sentence(chain: Chain) -> str:
         parts += [f"{count:,} {singular if count == 1 else plural}"] if count else []
     parts += [f"struck: {' '.join(chain.struck)}"] if chain.struck else []
     if chain.height:
-        time_ms = chain.genesis.genesis_time_ms + chain.slot * chain.genesis.parameters.slot_ms
+        time_ms = last_time_ms(chain)
         parts.append(f"last block dated {datetime.fromtimestamp(time_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}")
     return "OK: " + ", ".join([*parts, f"final at height {chain.height} id {chain.block_id.hex()}"])

@@ -8,6 +8,7 @@ from typing import Final
 from ledger.util.time_units import HOUR_MS
 from ledgerd.audit.statements.series import SeriesFacts
 from ledgerd.audit.statements.verify import StatementFacts
+from ledgerd.audit.unchecked import Unchecked
 
 LIMITS: Final = (
     "The proof does not show that the calls took place, that they went to the stated destinations, or that the "
@@ -45,6 +46,19 @@ def describe_statement(facts: StatementFacts, series: SeriesFacts, *, is_pinned:
     yield from (f"None of these statements covers {days}." for days in series.uncovered_days)
     yield from _describe_times(facts)
     yield LIMITS
+
+
+def list_unchecked(facts: StatementFacts, series: SeriesFacts, *, is_pinned: bool) -> list[Unchecked]:
+    """Return what the verification has left out. The details of ``describe_statement`` explain each."""
+    has_earlier = facts.statement is not None and facts.statement.number > 1
+    applies_by_subject = {
+        "The issuer's identity": not (is_pinned or series.earlier),
+        "Gaps and double billing between this and earlier statements": has_earlier and not series.earlier,
+        "Adjustments and calls without a rate": bool(facts.not_recomputed),
+        "Corrected durations": bool(facts.corrected),
+        "The time stamps": facts.has_timestamps and not (facts.stamped_calls or facts.stamped_utc),
+    }
+    return [Unchecked(subject) for subject, applies in applies_by_subject.items() if applies]
 
 
 def _describe_times(facts: StatementFacts) -> Iterator[str]:

@@ -7,6 +7,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from ledgerd.audit.unchecked import Unchecked
 from ledgerd.carrier.audit.books import (
     Books,
     check_contacts,
@@ -18,7 +19,8 @@ from ledgerd.carrier.audit.books import (
 )
 from ledgerd.carrier.audit.chains import ChainSummary, ShowProgress
 from ledgerd.carrier.audit.checkpoints import Checkpoints, check_batches, check_books
-from ledgerd.carrier.audit.context import AuditContext, Report, Unchecked
+from ledgerd.carrier.audit.context import AuditContext, Report
+from ledgerd.carrier.audit.coverage import FindExcessAge, check_coverage
 from ledgerd.carrier.audit.evidence import AuditedHistory, BooksHead, Evidence
 from ledgerd.carrier.audit.export_signature import check_export
 from ledgerd.carrier.audit.figures import list_book_changes
@@ -35,6 +37,10 @@ if TYPE_CHECKING:
     from cryptography.x509 import Certificate
 
 
+def _no_age_limit(_time_ms: int, _subject: str) -> str:
+    return ""
+
+
 def audit_carrier(
     source: Path,
     period: Days = ALL_DAYS,
@@ -44,6 +50,7 @@ def audit_carrier(
     uses_vault: bool = True,
     jobs: int | None = 1,
     show: ShowProgress = lambda _stage, _done, _total: None,
+    find_excess_age: FindExcessAge = _no_age_limit,
 ) -> Report:
     """Audit a carrier's directory, backup or export.
 
@@ -55,17 +62,27 @@ def audit_carrier(
         uses_vault: compare destinations with the rated numbers, if the source has them.
         jobs: the processes that verify a chain; None for one on each core if it is long.
         show: is called with the progress.
+        find_excess_age: judges the last block of each open chain.
 
     Raises:
         LedgerError, OSError: there is no verdict.
     """
     kept = Evidence(evidence, authorities)
     with open_source(source) as files:
-        return audit_files(files, period, kept, uses_vault=uses_vault, jobs=jobs, show=show)
+        return audit_files(
+            files, period, kept, uses_vault=uses_vault, jobs=jobs, show=show, find_excess_age=find_excess_age
+        )
 
 
 def audit_files(
-    files: CarrierFiles, period: Days, evidence: Evidence, *, uses_vault: bool, jobs: int | None, show: ShowProgress
+    files: CarrierFiles,
+    period: Days,
+    evidence: Evidence,
+    *,
+    uses_vault: bool,
+    jobs: int | None,
+    show: ShowProgress,
+    find_excess_age: FindExcessAge = _no_age_limit,
 ) -> Report:
     """Like ``audit_carrier``, for a source that is already open."""
     report = Report(carrier=files.name, source=files.kind, period="" if period == ALL_DAYS else format_days(period))
@@ -80,6 +97,7 @@ def audit_files(
         report=report,
     )
     _CarrierAudit(context).run()
+    check_coverage(context, find_excess_age)
     _conclude(report, context.findings)
     return report
 
@@ -140,6 +158,7 @@ class _CarrierAudit:
         if self._files.kind == "export":
             signed = check_export(self._files, context.submit_keys, self._findings)
             context.report.exporter_problems = signed.exporter_problems if signed else None
+            context.report.exporter_not_checked = signed.exporter_not_checked if signed else []
         statements = [statement for own in self._own for statement in own.statements]
         history = AuditedHistory(self._files, context.report.chains, self._checkpoints, self._books, statements)
         context.report.evidence = context.evidence.compare(history, self._findings)

@@ -13,6 +13,7 @@ import msgspec
 from ledger.errors import StoreDamaged
 from ledger.genesis import Role
 from ledger.state_entries import KeyStatus
+from ledgerd.audit.unchecked import Unchecked
 from ledgerd.carrier.audit.books import Balance
 from ledgerd.carrier.audit.chains import ChainReader, ChainSummary, FinalTransaction, ShowProgress
 from ledgerd.carrier.audit.checkpoints import Anchoring
@@ -23,15 +24,6 @@ from ledgerd.carrier.audit.sources import CarrierFiles, ChainFiles, SourceKind
 from ledgerd.carrier.audit.units import Days
 
 
-class Unchecked(msgspec.Struct, frozen=True):
-    """Something that the audit did not check."""
-
-    what: str
-    count: int | None
-    amounts: dict[str, str] = {}
-    """What these items amount to, by currency. Revenue and cost are added together."""
-
-
 class Report(msgspec.Struct, kw_only=True):
     """The result of an audit. docs/audit/carrier-audit.md describes the fields."""
 
@@ -40,12 +32,14 @@ class Report(msgspec.Struct, kw_only=True):
     carrier: str
     source: SourceKind
     period: str
+    to_time_ms: int | None = None
     problems: list[Problem] = []
     problem_counts: dict[Check, int] = {}
     undecided: list[str] = []
     evidence: list[Confirmation] = []
     not_checked: list[Unchecked] = []
     exporter_problems: int | None = None
+    exporter_not_checked: list[Unchecked] = []
     accounts: list[AccountFigures] = []
     reconciliation: list[Reconciliation] = []
     records: list[RecordFigures] = []

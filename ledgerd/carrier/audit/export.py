@@ -24,12 +24,14 @@ from ledger.errors import ConfigError, LedgerError, StoreDamaged, StoreError
 from ledger.genesis import chain_id_of
 from ledgerd.audit.chain.export import FrameType, export_block, export_finality, make_preamble
 from ledgerd.audit.frames import make_frame
+from ledgerd.audit.unchecked import Unchecked
 from ledgerd.base.runtime.copies.sqlite_copies import read_sqlite
 from ledgerd.carrier.audit.accounts import Account
 from ledgerd.carrier.audit.audit import audit_files
 from ledgerd.carrier.audit.books import Books
 from ledgerd.carrier.audit.chains import ShowProgress
 from ledgerd.carrier.audit.checkpoints import find_unsealed_lines
+from ledgerd.carrier.audit.coverage import find_chains_without_vault
 from ledgerd.carrier.audit.evidence import STAMPS_DIRECTORY, Evidence
 from ledgerd.carrier.audit.export_signature import BOOKS_FILES, SIGNATURES_FILE, hash_files, sign_export
 from ledgerd.carrier.audit.findings import Check, Findings
@@ -117,8 +119,15 @@ def write_export(
             with open_manifests(files) as db:
                 if db is not None:
                     _copy_manifests(db, target / EXPORTED_MANIFESTS)
-            problems = _audit_source(files, jobs, show) if uses_vault else None
-            info = ExportInfo(EXPORT_FORMAT, files.name, hash_files(target), _last_unsealed_line(files), problems)
+            problems, unchecked = _audit_source(files, jobs, show) if uses_vault else (None, [])
+            info = ExportInfo(
+                format=EXPORT_FORMAT,
+                carrier=files.name,
+                files=hash_files(target),
+                last_unsealed_line=_last_unsealed_line(files),
+                exporter_problems=problems,
+                exporter_not_checked=unchecked,
+            )
             (target / SIGNATURES_FILE).write_bytes(sign_export(files, data := msgspec.json.encode(info)))
             (target / EXPORT_FILE).write_bytes(data)
         except BaseException:
@@ -127,8 +136,8 @@ def write_export(
     return info
 
 
-def _audit_source(files: CarrierFiles, jobs: int | None, show: ShowProgress) -> int:
-    """Return the number of problems that do not stop the export. Raises LedgerError if others do."""
+def _audit_source(files: CarrierFiles, jobs: int | None, show: ShowProgress) -> tuple[int, list[Unchecked]]:
+    """Return the number of problems that do not stop the export, and what was not checked. Raises LedgerError."""
     report = audit_files(files, ALL_DAYS, Evidence((), ()), uses_vault=True, jobs=jobs, show=show)
     if problem := next((each for each in report.problems if each.check not in _CHECKS_OF_HISTORY), None):
         hint = (
@@ -139,7 +148,10 @@ def _audit_source(files: CarrierFiles, jobs: int | None, show: ShowProgress) -> 
     if report.undecided:
         hint = "To export the files as they are, use --no-vault"
         raise LedgerError(f"the audit of the {files.kind} has no verdict: {report.undecided[0]}", hint=hint)
-    return sum(report.problem_counts.values())
+    for chain in find_chains_without_vault(files, report.chains):
+        hint = "Restore it from a backup. To export without comparing the calls with it, use --no-vault"
+        raise LedgerError("the vault is missing", where=files.name_of(chain.vault), hint=hint)
+    return sum(report.problem_counts.values()), report.not_checked
 
 
 def _last_unsealed_line(files: CarrierFiles) -> int:
@@ -156,6 +168,9 @@ def _export_chain(files: CarrierFiles, chain: ChainFiles, target: Path) -> None:
     shutil.copyfile(chain.path / "genesis.json", target / "genesis.json")
     if chain.has_blocks:
         _write_blocks(chain, target / EXPORTED_CHAIN)
+    if chain.closed_file.exists():
+        copy.closed_file.parent.mkdir()
+        copy.closed_file.touch()
     links = [LinkDays(partner, number, day) for (partner, number), day in References(chain).days.items()]
     (copy.settlement / "links").write_bytes(msgspec.json.Encoder().encode_lines(links))
     for stamp in (chain.settlement / STAMPS_DIRECTORY).glob("*.json"):

@@ -21,6 +21,7 @@ Check = Literal[
     "checkpoints",
     "export",
     "evidence",
+    "age",
 ]
 LISTED_MAX: Final = 20
 """How many problems of each check are listed. All are counted."""

@@ -17,11 +17,13 @@ from ledger.errors import ConfigError, StoreDamaged, StoreLocked
 from ledger.genesis import Genesis, genesis_from_json
 from ledgerd.audit.archive.storage import FolderStorage
 from ledgerd.audit.chain.source import ChainSource, DirectorySource, ExportSource
+from ledgerd.audit.unchecked import Unchecked
 from ledgerd.base.runtime.copies.scratch_files import scratch_directory
 from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.base.runtime.keys.passphrases import PassphraseError
 from ledgerd.carrier.installation.own_chains import OWN_SUFFIX, account_folders, read_own_partner
 from ledgerd.node.backup.backup_file import BackupReader
+from ledgerd.node.backup.files_to_copy import CLOSED_FILE
 from ledgerd.node.backup.installation import SETTLEMENT_DATABASE
 from ledgerd.node.backup.whole_backup import restore_whole_backup
 from ledgerd.node.core.store_with_archive import StoreWithArchive
@@ -41,6 +43,7 @@ class ExportInfo(msgspec.Struct, frozen=True):
         files: the SHA-256 of each file, by path.
         last_unsealed_line: the last line of the books without a valid seal; 0 if there is none.
         exporter_problems: how many the carrier's own audit found, with the vault; None if it made none.
+        exporter_not_checked: what that audit left out, such as calls that the vault lacks.
     """
 
     format: int
@@ -48,6 +51,7 @@ class ExportInfo(msgspec.Struct, frozen=True):
     files: dict[str, str] = {}
     last_unsealed_line: int = 0
     exporter_problems: int | None = None
+    exporter_not_checked: list[Unchecked] = []
 
 
 @dataclass(frozen=True)
@@ -86,6 +90,11 @@ class ChainFiles:
     def has_blocks(self) -> bool:
         """Whether the blocks are there. A backup may omit those that other members have."""
         return (self.path / (EXPORTED_CHAIN if self.is_export else "data/db")).exists()
+
+    @property
+    def closed_file(self) -> Path:
+        """The file that exists once the chain is closed."""
+        return self.path / "data" / CLOSED_FILE
 
     @cached_property
     def genesis(self) -> Genesis:

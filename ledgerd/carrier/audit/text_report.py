@@ -6,9 +6,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal
 from typing import Final
 
+from ledgerd.audit.unchecked import Unchecked, name_unchecked
 from ledgerd.base.runtime.clock import format_time
 from ledgerd.base.runtime.count_format import format_count
-from ledgerd.carrier.audit.context import Report, Unchecked
+from ledgerd.carrier.audit.context import Report
 from ledgerd.carrier.audit.figures import PARTS, RecordFigures
 
 LISTED_CHANGES_MAX: Final = 50
@@ -38,10 +39,11 @@ def _describe(report: Report) -> Iterator[str]:
         yield f"NO VERDICT on {subject}"
         yield from (f"  {reason}" for reason in report.undecided)
     else:
-        limit = ', as far as they were checked. See "Not checked" below' if report.not_checked else ""
-        yield f"OK: the chains, calls, prices, statements and books in {subject} are consistent{limit}"
+        until = "" if report.to_time_ms is None else f" up to {format_time(report.to_time_ms)}"
+        limits = name_unchecked(report.not_checked)
+        yield f"OK: the chains, calls, prices, statements and books in {subject} are consistent{until}{limits}"
         if report.source == "export":
-            yield _describe_exporter_audit(report.exporter_problems)
+            yield _describe_exporter_audit(report.exporter_problems, report.exporter_not_checked)
         yield from _describe_figures(report)
     yield from _section("Not checked", map(_describe_unchecked, report.not_checked))
     if report.evidence:
@@ -52,13 +54,13 @@ def _describe(report: Report) -> Iterator[str]:
         yield from ("", NO_EVIDENCE)
 
 
-def _describe_exporter_audit(problems: int | None) -> str:
+def _describe_exporter_audit(problems: int | None, unchecked: Sequence[Unchecked]) -> str:
     if problems is None:
         return "The carrier did not compare the calls with its vault when it made this export."
     result = f"{problems:,} problem{'s' * (problems != 1)}" if problems else "no problem"
     return (
-        f"The carrier states that its own audit, with the vault, found {result} when it made this export. "
-        "For an independent check, audit a backup."
+        f"The carrier states that its own audit, with the vault, found {result} when it made this export"
+        f"{name_unchecked(unchecked)}. For an independent check, audit a backup."
     )
 
 

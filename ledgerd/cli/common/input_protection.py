@@ -32,10 +32,14 @@ OUTPUT_PARAMETERS: Final = frozenset(
 """Names of parameters with a file that the command may replace. Any other file on a command line is an input."""
 COMMAND_OUTPUTS: Final = {"connect": {"config"}}
 """Further outputs of single commands, whose names stand for inputs elsewhere."""
-UPDATED_IN_PLACE: Final = frozenset({("save_checkpoint", "since"), ("save_profile", "profile")})
+UPDATED_IN_PLACE: Final = frozenset({("save_checkpoint", "since"), ("json_file", "since"), ("save_profile", "profile")})
 """Outputs that are meant to replace an input, each with that input."""
 DEFAULT_INPUTS: Final = {"genesis": "genesis.json"}
 """The file that a command reads if such a parameter is not given."""
+
+
+class OutputRefused(ConfigError):
+    """An output file would replace another file of the command. Not even the report of this error is written there."""
 
 
 def protect_input_files(app: typer.Typer) -> None:
@@ -65,12 +69,12 @@ def _check_outputs(options: Mapping[str, Any], outputs: frozenset[str]) -> None:
     for (name, path), (other_name, other_path) in product((pair for pair in paths if pair[0] in outputs), paths):
         if name == other_name or (name, other_name) in UPDATED_IN_PLACE:
             continue
-        if other_name not in outputs and _is_same_file(path, other_path):
-            raise ConfigError(
+        if other_name not in outputs and is_same_file(path, other_path):
+            raise OutputRefused(
                 "the output would overwrite an input file", where=path, hint="Choose another name for the output"
             )
-        if other_name in outputs and (_is_same_file(path, other_path) or _is_same_new_file(path, other_path)):
-            raise ConfigError(
+        if other_name in outputs and (is_same_file(path, other_path) or _is_same_new_file(path, other_path)):
+            raise OutputRefused(
                 "two outputs refer to the same file", where=path, hint="Choose a different name for each output"
             )
 
@@ -84,7 +88,8 @@ def _paths_in(options: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
                 yield name, os.fspath(item)
 
 
-def _is_same_file(first: str, second: str) -> bool:
+def is_same_file(first: str, second: str) -> bool:
+    """Return whether two texts name one existing file."""
     # Unlike Path.is_file, this returns False for any text that is not a valid path, such as a long token.
     return os.path.isfile(first) and os.path.isfile(second) and os.path.samefile(first, second)  # noqa: PTH113, PTH121
 

@@ -11,6 +11,7 @@ from typing import Annotated
 import typer
 
 from ledger.storage.durable_files import disk_errors
+from ledgerd.audit.unchecked import Unchecked, name_unchecked
 from ledgerd.cli.common.audit_progress import audit_progress
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.setup.carrier_location import home_path
@@ -42,4 +43,5 @@ def audit_export(
         found = f"the audit of the source found {count:,} problem{'s' * (count != 1)}"
         typer.echo(f"warning: {found}. For details, run ledger-verify carrier {backup or home_path(home)}", err=True)
     megabytes = sum(file.stat().st_size for file in directory.rglob("*") if file.is_file()) / 1e6
-    typer.echo(f"{directory}: {megabytes:,.1f} MB. To audit it, run ledger-verify carrier {directory}")
+    limits = name_unchecked(info.exporter_not_checked if vault else [Unchecked("The source, because of --no-vault")])
+    typer.echo(f"{directory}: {megabytes:,.1f} MB{limits}. To audit it, run ledger-verify carrier {directory}")

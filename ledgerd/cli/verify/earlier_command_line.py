@@ -27,6 +27,7 @@ from ledgerd.cli.verify.subcommands import (
     Since,
 )
 from ledgerd.cli.verify.target_detection import is_archive, is_note, is_receipt, is_url
+from ledgerd.cli.verify.verdict import MaxAge
 
 app = typer.Typer(add_completion=False, rich_markup_mode=None, pretty_exceptions_enable=False)
 
@@ -46,18 +47,19 @@ def verify(
     resume: Resume = None,
     archive: ArchivePlace = "",
     reference: Annotated[bool, typer.Option("--reference")] = False,
+    max_age: MaxAge = "",
     _version: Version = False,
 ) -> None:
     """Check whatever the target is."""
     of_chains: dict[str, object] = {"--save-checkpoint": save_checkpoint, "--resume": resume, "--dask": dask}
-    of_blocks = of_chains | {"--archive": archive}
+    of_blocks = of_chains | {"--archive": archive, "--max-age": max_age}
     if compare:
         refuse_unused_options("--compare always starts from genesis", {"--since": since, "--key": keys, **of_chains})
         refuse_unused_options(
             "--compare only requests proofs from the nodes",
             {"--reference": reference, "--full": full, "--archive": archive},
         )
-        subcommands.compare(targets, genesis, json_file)
+        subcommands.compare(targets, genesis, json_file, max_age)
     if len(targets) != 1:
         raise ConfigError("only one target is allowed", where="TARGET", hint="Use --compare to compare several nodes")
     target = targets[0]
@@ -67,7 +69,7 @@ def verify(
         refuse_unused_options("the reference implementation does not support signed notes", {"--key": keys})
         if since or save_checkpoint:
             raise ConfigError("the reference implementation does not support checkpoints", where="--reference")
-        subcommands.reference(target, genesis, json_file, archive)
+        subcommands.reference(target, genesis, json_file, archive, max_age)
     if is_receipt(target):
         refuse_unused_options("the target is a receipt, not a chain", {"--since": since, "--key": keys, **of_blocks})
         subcommands.receipt(target, genesis, json_file)
@@ -83,7 +85,7 @@ def verify(
             "only proofs are requested; use --full to audit blocks", {"--resume": resume, "--dask": dask}
         )
         refuse_unused_options("old blocks are fetched from the node", {"--archive": archive})
-        subcommands.consistency(target, since, genesis, save_checkpoint, json_file)
+        subcommands.consistency(target, since, genesis, save_checkpoint, json_file, max_age)
     subcommands.chain(
         path_or_url=target,
         genesis=genesis,
@@ -94,6 +96,7 @@ def verify(
         dask=dask,
         resume=resume,
         archive=archive,
+        max_age=max_age,
     )
 
 

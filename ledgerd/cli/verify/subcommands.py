@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import closing
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
@@ -14,7 +14,6 @@ from ledgerd.cli.common.output import read_file
 from ledgerd.cli.verify.target_detection import (
     NOT_OK,
     OK,
-    UNREADABLE,
     check_kind,
     is_archive,
     is_closing_archive,
@@ -24,7 +23,8 @@ from ledgerd.cli.verify.target_detection import (
     open_archive_file,
     open_source,
 )
-from ledgerd.cli.verify.verify_audit import PROGRESS_INTERVAL_S, print_message, run_audit
+from ledgerd.cli.verify.verdict import AgeLimit, CheckResult, MaxAge, print_verdict
+from ledgerd.cli.verify.verify_audit import PROGRESS_INTERVAL_S, head_time_ms, print_message, run_audit
 
 NOTE_BYTES_MAX = 1 << 20
 
@@ -105,6 +105,7 @@ def chain(
     dask: Dask = None,
     resume: Resume = None,
     archive: ArchivePlace = "",
+    max_age: MaxAge = "",
 ) -> None:
     """Check every block of a chain.
 
@@ -116,6 +117,7 @@ def chain(
     from ledgerd.audit.light.client import LightCheckpoint
     from ledgerd.cli.verify.auditor_files import read_earlier_states, write_checkpoint
 
+    age_limit = AgeLimit(max_age)
     if dask is not None:
         refuse_unused_options("the number of workers is set by the Dask cluster", {"--jobs": jobs})
     with closing(open_source(path_or_url, archive, may_skip_blocks=resume is not None)) as source:
@@ -124,7 +126,8 @@ def chain(
             KnownBlock(one.height, one.block_id, one.history_root) for one in read_earlier_states(since or [], trusted)
         ]
         report = run_audit(source, trusted, known, jobs=jobs, dask=dask, resume=resume)
-    status = print_verdict(OK if report.ok else NOT_OK, report.sentence(), report.to_json(), json_file)
+    result = OK if report.ok else NOT_OK, report.sentence(), report.to_json()
+    status = print_verdict(*age_limit.apply(result, head_time_ms(report, trusted)), json_file, since)
     if report.ok and report.final is not None:
         write_checkpoint(save_checkpoint, LightCheckpoint(1, report.chain_id, report.final))
     raise typer.Exit(status)
@@ -136,6 +139,7 @@ def consistency(
     genesis: GenesisFile = None,
     save_checkpoint: SaveCheckpoint = None,
     json_file: JsonFile = None,
+    max_age: MaxAge = "",
 ) -> None:
     """Check that a node's chain extends an earlier checkpoint.
 
@@ -147,13 +151,15 @@ def consistency(
 
     if not since:
         raise typer.BadParameter("--since is required", param_hint="--since")
-    raise typer.Exit(print_verdict(*verify_consistency(url, genesis, since, save_checkpoint), json_file))
+    result = verify_consistency(url, genesis, since, save_checkpoint, AgeLimit(max_age))
+    raise typer.Exit(print_verdict(*result, json_file, since))
 
 
 def compare(
     urls: Annotated[list[str], typer.Argument(help="Addresses of two or more nodes: http://HOST:PORT.")],
     genesis: GenesisFile = None,
     json_file: JsonFile = None,
+    max_age: MaxAge = "",
 ) -> None:
     """Check that several nodes have the same history.
 
@@ -163,7 +169,7 @@ def compare(
     """
     from ledgerd.cli.verify.verify_light import compare_urls
 
-    raise typer.Exit(print_verdict(*compare_urls(urls, genesis), json_file))
+    raise typer.Exit(print_verdict(*compare_urls(urls, genesis, AgeLimit(max_age)), json_file))
 
 
 def receipt(
@@ -202,6 +208,7 @@ def export(
     genesis: GenesisFile = None,
     json_file: JsonFile = None,
     archive: ArchivePlace = "",
+    max_age: MaxAge = "",
 ) -> None:
     """Check exported records against a chain.
 
@@ -212,12 +219,15 @@ def export(
     """
     from ledgerd.cli.verify.verify_export import ExportComparison
 
+    age_limit = AgeLimit(max_age)
     with ExportComparison(Path(file)) as check, closing(open_source(path_or_url, archive)) as source:
-        report = run_audit(source, load_genesis(source, path_or_url, genesis), [], on_block=check.add)
+        trusted = load_genesis(source, path_or_url, genesis)
+        report = run_audit(source, trusted, [], on_block=check.add)
         if not report.ok:
             line = f"NOT OK: the chain, {report.sentence().removeprefix('NOT OK: ')}"
             raise typer.Exit(print_verdict(NOT_OK, line, report.to_json(), json_file))
-        raise typer.Exit(print_verdict(*check.verdict(report), json_file))
+        result = age_limit.apply(check.verdict(report, trusted), head_time_ms(report, trusted))
+        raise typer.Exit(print_verdict(*result, json_file))
 
 
 def note(
@@ -248,6 +258,7 @@ def reference(
     genesis: GenesisFile = None,
     json_file: JsonFile = None,
     archive: ArchivePlace = "",
+    max_age: MaxAge = "",
 ) -> None:
     """Check a chain or a receipt with the independent reference implementation.
 
@@ -257,10 +268,10 @@ def reference(
     """
     from ledgerd.cli.verify.verify_reference import verify_by_reference
 
-    raise typer.Exit(print_verdict(*verify_by_reference(path_or_url, genesis, archive), json_file))
+    raise typer.Exit(print_verdict(*verify_by_reference(path_or_url, genesis, archive, AgeLimit(max_age)), json_file))
 
 
-def verify_one_receipt(path: Path, genesis: Path | None) -> tuple[int, str, dict[str, Any]]:
+def verify_one_receipt(path: Path, genesis: Path | None) -> CheckResult:
     """Verify a receipt, and print its call; return exit status, verdict and report."""
     from ledger.errors import InvalidProof
     from ledgerd.audit.receipts.receipt import verify_receipt
@@ -286,24 +297,7 @@ def verify_one_receipt(path: Path, genesis: Path | None) -> tuple[int, str, dict
     return OK, verdict.sentence() + "".join(shown + signed), {"ok": True, **verdict.to_json()}
 
 
-def print_verdict(status: int, line: str, report: dict[str, Any], json_file: Path | None) -> int:
-    """Print the verdict, then write the report; return the exit status."""
-    if status == UNREADABLE:
-        print_message(line)
-    else:
-        typer.echo(line)
-    if json_file is not None:
-        import msgspec
-
-        from ledgerd.cli.common.output import write_new_file
-
-        data = msgspec.json.format(msgspec.json.encode(report), indent=2) + b"\n"
-        # The report may contain private fields that the receipt reveals.
-        write_new_file(str(json_file), data, force=True, is_private=bool(report.get("revealed")))
-    return status
-
-
-def verify_archive(target: str, genesis: Path | None) -> tuple[int, str, dict[str, Any]]:
+def verify_archive(target: str, genesis: Path | None) -> CheckResult:
     """Verify an archive file; return exit status, verdict and report. Raises StoreDamaged."""
     import time
 

@@ -17,6 +17,7 @@ from ledgerd.cli.common.command_groups import CommandGroup, Version, complete_co
 from ledgerd.cli.verify import earlier_command_line
 from ledgerd.cli.verify.subcommands import archive, chain, compare, consistency, export, note, receipt, reference
 from ledgerd.cli.verify.target_detection import NOT_OK, UNREADABLE
+from ledgerd.cli.verify.verdict import reporting_errors
 from ledgerd.cli.verify.verify_audit import print_message
 from ledgerd.cli.verify.verify_carrier import carrier
 from ledgerd.cli.verify.verify_rule import rule
@@ -31,9 +32,14 @@ class VerifyCommand(CommandGroup):
         args = ["--help" if argument == "-h" else argument for argument in args]
         if "--help" in args and args[0] not in self.commands:
             args = ["--help"]
-        if args[:1] in (["--help"], ["--version"]) or self._has_subcommand(args):
-            return super().make_context(info_name, args, parent, **extra)
-        return typer.main.get_command(earlier_command_line.app).make_context(info_name, args, parent, **extra)
+        with reporting_errors(args):
+            if args[:1] in (["--help"], ["--version"]) or self._has_subcommand(args):
+                context = super().make_context(info_name, list(args), parent, **extra)
+            else:
+                earlier = typer.main.get_command(earlier_command_line.app)
+                context = earlier.make_context(info_name, list(args), parent, **extra)
+        context.meta["arguments"] = args
+        return context
 
     def _has_subcommand(self, args: list[str]) -> bool:
         """Return whether the first argument is a subcommand, and not a target file with the same name."""
@@ -46,7 +52,8 @@ class VerifyCommand(CommandGroup):
     def invoke(self, ctx: Any) -> Any:
         """Run the command. Raises WorkInterrupted if the user interrupts it: this means "no verdict", not "invalid"."""
         try:
-            return super().invoke(ctx) if ctx.command is self else ctx.command.invoke(ctx)
+            with reporting_errors(ctx.meta["arguments"]):
+                return super().invoke(ctx) if ctx.command is self else ctx.command.invoke(ctx)
         except KeyboardInterrupt:
             raise WorkInterrupted("interrupted") from None
 

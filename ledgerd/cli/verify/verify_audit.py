@@ -70,7 +70,7 @@ def run_audit(
             )
         try:
             with show_progress(speed) as show:
-                return verify_chain(
+                report = verify_chain(
                     source,
                     genesis,
                     known=known_blocks,
@@ -87,6 +87,8 @@ def run_audit(
                 else "Use --resume FILE to make an audit resumable"
             )
             raise WorkInterrupted(f"interrupted after height {speed.height:,}", hint=hint) from None
+    report.resumed_height = speed.first_height
+    return report
 
 
 def _dask_pool(address: str, genesis: Genesis) -> DaskPool:
@@ -157,3 +159,17 @@ def show_progress(speed: AuditSpeed | None = None) -> Iterator[Callable[[Progres
 def print_message(line: str) -> None:
     """Print a message on standard error. The verdict alone is printed on standard output."""
     typer.echo(line, err=True)
+
+
+def head_time_ms(report: AuditReport, genesis: Genesis) -> int:
+    """Return the time of the last block of a valid chain; that of its genesis if it has none."""
+    return genesis.genesis_time_ms if report.head_time_ms is None else report.head_time_ms
+
+
+def block_time_of(block: RawBlock, genesis: Genesis) -> int:
+    """Return the time of a valid block."""
+    from ledger.block import SealedHeader
+    from ledger.codec import decode
+    from ledger.state.transition import block_time_ms
+
+    return block_time_ms(genesis, decode(block.sealed, SealedHeader).header.slot)

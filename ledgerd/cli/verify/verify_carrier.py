@@ -10,10 +10,11 @@ from typing import Annotated
 
 import typer
 
-from ledger.errors import ConfigError
 from ledgerd.cli.common.audit_progress import audit_progress
-from ledgerd.cli.verify.subcommands import Jobs, JsonFile, print_verdict
+from ledgerd.cli.common.input_protection import OutputRefused
+from ledgerd.cli.verify.subcommands import Jobs, JsonFile
 from ledgerd.cli.verify.target_detection import NOT_OK, OK, UNREADABLE
+from ledgerd.cli.verify.verdict import AgeLimit, MaxAge, print_verdict
 from ledgerd.cli.verify.verify_statement import TimestampCa, read_certificates
 
 
@@ -39,6 +40,7 @@ def carrier(
     ] = True,
     json_file: JsonFile = None,
     jobs: Jobs = None,
+    max_age: MaxAge = "",
 ) -> None:
     """Audit a carrier's calls, prices, statements and books. No file is changed.
 
@@ -53,7 +55,8 @@ def carrier(
     if json_file is not None and any(
         json_file.resolve().is_relative_to(Path(path).resolve()) for path in (source, *(evidence or ()))
     ):
-        raise ConfigError("the report must not replace the evidence or be written to the source", where="--json")
+        raise OutputRefused("the report must not replace the evidence or be written to the source", where="--json")
+    age_limit = AgeLimit(max_age)
     with audit_progress() as show:
         report = audit_carrier(
             Path(source),
@@ -63,6 +66,7 @@ def carrier(
             uses_vault=vault,
             jobs=jobs,
             show=show,
+            find_excess_age=age_limit.find_excess,
         )
     status = {"consistent": OK, "failed": NOT_OK, "undecided": UNREADABLE}[report.verdict]
     text = "\n".join(describe_report(report))

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from ledger.errors import InvalidProof
+from ledgerd.audit.unchecked import Unchecked, name_unchecked
 from ledgerd.carrier.leaving.verification import verify_closing_archive
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.verify.target_detection import NOT_OK, OK, load_genesis
@@ -20,4 +21,6 @@ def verify_closing(target: str, genesis: Path | None) -> tuple[int, str, dict[st
             facts = {"field": error.where, "what": error.what, "expected": error.expected, "actual": error.actual}
             return NOT_OK, f"NOT OK: closing archive, {error.sentence()}", {"ok": False, **facts}
     verdict = f"OK: chain closed by {report.closed_by} on {format_time(report.closed_ms)}"
-    return OK, "\n".join([verdict, *report.lines()]), report.to_json()
+    unchecked = [Unchecked(f"The open amounts, which only {report.closed_by} states")] if report.not_agreed else []
+    lines = [verdict + name_unchecked(unchecked), *report.lines()]
+    return OK, "\n".join(lines), report.to_json() | {"not_checked": unchecked}

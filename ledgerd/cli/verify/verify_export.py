@@ -20,6 +20,8 @@ from ledger.codec import decode
 from ledger.errors import ConfigError, LedgerError
 from ledger.util.closable import Closable
 from ledger.util.time_units import DAY_MS
+from ledgerd.audit.unchecked import Unchecked, name_unchecked
+from ledgerd.base.runtime.clock import format_time
 from ledgerd.base.tables.sql import open_duckdb, quote_sql
 from ledgerd.cli.common.export_files import (
     FORMATS,
@@ -28,14 +30,18 @@ from ledgerd.cli.common.export_files import (
     ExportInfo,
     formula_escaping_sql,
 )
+from ledgerd.cli.common.output import escape_unprintable
 from ledgerd.cli.verify.target_detection import NOT_OK, OK
+from ledgerd.cli.verify.verify_audit import block_time_of, head_time_ms
 from ledgerd.node.api.records.columns import BLOCK_BITS, COLUMNS, EXPORTED_COLUMNS, make_types_sql
 from ledgerd.node.api.records.duckdb_import import encode_rows, read_rows_sql
-from ledgerd.node.api.records.filters import Condition, Filters, read_filters, read_time_ms
+from ledgerd.node.api.records.filters import FILTERS, Condition, Filters, read_filters, read_time_ms
 
 if TYPE_CHECKING:
+    from ledger.genesis import Genesis
     from ledgerd.audit.chain.raw_blocks import RawBlock
     from ledgerd.audit.chain.report import AuditReport
+    from ledgerd.cli.verify.verdict import CheckResult
 
 MEMORY_MIB: Final = 512
 ROWS_BYTES: Final = 64 << 20
@@ -56,6 +62,7 @@ class ExportComparison(Closable):
     def __init__(self, path: Path) -> None:
         """Open the file. Raises ConfigError if it is no export."""
         self.name = str(path)
+        self._last_block: RawBlock | None = None
         self._kind = path.suffix.removeprefix(".").lower()
         if self._kind not in FORMATS:
             raise ConfigError(
@@ -104,6 +111,8 @@ class ExportComparison(Closable):
 
     def add(self, block: RawBlock) -> None:
         """Add the records of a block. An unreadable block is skipped, because the audit of the chain reports it."""
+        if self.info is not None and block.height <= self.info.to_height:
+            self._last_block = block
         with suppress(LedgerError):
             for part in encode_rows(block.height, decode(block.body, list[BodyItem]), block.transactions):
                 self._rows.write(part)
@@ -117,51 +126,69 @@ class ExportComparison(Closable):
         self._rows.seek(0)
         self._rows.truncate()
 
-    def verdict(self, chain: AuditReport) -> tuple[int, str, dict[str, Any]]:
+    def verdict(self, chain: AuditReport, genesis: Genesis) -> CheckResult:
         """Compare the file with the chain, whose audit found no fault; return exit status, verdict and report.
 
         Raises ConfigError if the chain does not have all blocks of the export, or if a row cannot be read.
         """
         self._load()
         try:
-            return self._compare(chain)
+            return self._compare(chain, genesis)
         except duckdb.InvalidInputException as error:
             raise self._unreadable_error(error) from None
 
-    def _compare(self, chain: AuditReport) -> tuple[int, str, dict[str, Any]]:
+    def _compare(self, chain: AuditReport, genesis: Genesis) -> CheckResult:
         info = self.info
         db = self._db
-        first_height = chain.joined_height + 1
-        if info is not None and not (first_height <= info.from_height and info.to_height <= chain.height):
-            expected = f"{info.from_height} to {info.to_height}"
-            actual = f"{first_height} to {chain.height}"
-            raise ConfigError(
-                "the chain does not contain all blocks covered by the export",
-                where=self.name,
-                expected=expected,
-                actual=actual,
-            )
+        if info is not None:
+            self._check_covers(chain, info)
         self._create_comparison_views(info)
         ((records,),) = db.execute("SELECT count(*) FROM given").fetchall()
         ((wrong,),) = db.execute("SELECT count(*) FROM (FROM given EXCEPT ALL FROM expected)").fetchall()
         report: dict[str, Any] = {"records": records, "wrong": wrong, "missing": None, "filters": None}
-        complete = "; missing records can be detected only in Parquet files"
-        if info is not None:
+        if info is None:
+            covered = f" up to block {chain.height}, dated {format_time(head_time_ms(chain, genesis))}"
+            unchecked = [Unchecked("Completeness, since missing records can be detected only in Parquet files")]
+        else:
             keys = f"SELECT {_KEY} FROM"
             ((missing,),) = db.execute(f"SELECT count(*) FROM ({keys} expected EXCEPT ALL {keys} given)").fetchall()
-            report |= {"missing": missing, "filters": info.query}
-            filters = " ".join(f"{name}={value}" for name, value in info.query.items())
-            complete = (
-                f", and none is missing up to block {info.to_height}{filters and f', with the filters {filters}'}"
-            )
-        difference = self._first_difference(report)
-        if difference:
+            time_ms = block_time_of(self._last_block, genesis) if self._last_block else genesis.genesis_time_ms
+            report |= {"missing": missing, "filters": _applied_filters(info), "day": info.day or None}
+            report |= {"from_height": info.from_height, "to_height": info.to_height, "to_time_ms": time_ms}
+            covered = f", and none is missing {_describe_selection(info, time_ms)}"
+            unchecked = self._outside_of(info, chain)
+        unchecked += chain.not_checked()
+        report |= {"not_checked": unchecked, "chain": chain.to_json()}
+        if difference := self._first_difference(report):
             return NOT_OK, f"NOT OK: {difference}", {"ok": False, "first_difference": difference, **report}
-        return (
-            OK,
-            f"OK: {records:,} record{'s are' if records != 1 else ' is'} on the chain{complete}",
-            {"ok": True, **report},
-        )
+        line = f"OK: {records:,} record{'s are' if records != 1 else ' is'} on the chain{covered}"
+        return OK, line + name_unchecked(unchecked), {"ok": True, **report}
+
+    def _check_covers(self, chain: AuditReport, info: ExportInfo) -> None:
+        """Raise ConfigError unless the audit has seen all blocks that the export claims to have searched."""
+        if info.chain_id != chain.chain_id.hex():
+            what = "the export belongs to a different chain"
+            raise ConfigError(what, where=self.name, expected=chain.chain_id.hex(), actual=info.chain_id[:64])
+        first_height = chain.joined_height + 1
+        if not first_height <= info.from_height <= info.to_height + 1 <= chain.height + 1:
+            raise ConfigError(
+                "the chain does not contain all blocks covered by the export",
+                where=self.name,
+                expected=f"{info.from_height} to {info.to_height}",
+                actual=f"{first_height} to {chain.height}",
+            )
+
+    def _outside_of(self, info: ExportInfo, chain: AuditReport) -> list[Unchecked]:
+        """Return the blocks outside the export's range that have records which its filters select."""
+        unchecked = []
+        for first, last in ((chain.joined_height + 1, info.from_height - 1), (info.to_height + 1, chain.height)):
+            where, parameters = _filters_of(msgspec.structs.replace(info, from_height=first, to_height=last)).where()
+            query = f"SELECT count(*) FROM record LEFT JOIN codec USING (codec) WHERE {where}"
+            ((count,),) = self._db.execute(query, parameters).fetchall()
+            if count:
+                what = f"Records in blocks {first} to {last} that match the filters, but are not in the file"
+                unchecked.append(Unchecked(what, count))
+        return unchecked
 
     def _create_comparison_views(self, info: ExportInfo | None) -> None:
         """Create two database views: ``given`` with the rows of the file, ``expected`` with the rows it should have."""
@@ -197,11 +224,29 @@ class ExportComparison(Closable):
         return "1 record is missing" if report["missing"] == 1 else f"{report['missing']:,} records are missing"
 
 
+def _applied_filters(info: ExportInfo) -> dict[str, str]:
+    """Return the filters in an export's metadata, without any other parameter, which selects nothing."""
+    return {name: value for name, value in info.query.items() if name == "carrier" or name in FILTERS}
+
+
+def _describe_selection(info: ExportInfo, time_ms: int) -> str:
+    """Return every condition of ``_filters_of`` in words. time_ms: that of the export's last block."""
+    first = f"from block {info.from_height} " if info.from_height > 1 else ""
+    filters = _applied_filters(info) | ({"day": info.day} if info.day else {})
+    for name in filters.keys() & {"from", "until"}:
+        if filters[name].isdigit():
+            filters[name] = format_time(read_time_ms(name, filters[name]))
+    listed = escape_unprintable(" ".join(f"{name}={value}" for name, value in filters.items()))
+    duplicates = "" if "counts" in filters else ", without duplicates"
+    blocks = f"{first}up to block {info.to_height}, dated {format_time(time_ms)}"
+    return blocks + duplicates + (f", with the filters {listed}" if listed else "")
+
+
 def _filters_of(info: ExportInfo | None) -> Filters:
     """Return the filters of the export. If the file has no metadata, return filters that select all records."""
     if info is None:
         return read_filters({"counts": "any"}, ())
-    found = read_filters(info.query, {info.query.get("carrier", "")})
+    found = read_filters(_applied_filters(info), {info.query.get("carrier", "")})
     span = Condition(
         "position >= ? AND position < ?", (info.from_height << BLOCK_BITS, (info.to_height + 1) << BLOCK_BITS)
     )

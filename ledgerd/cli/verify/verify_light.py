@@ -7,10 +7,12 @@ from __future__ import annotations
 
 import itertools
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from ledger.errors import ConfigError, InvalidProof
+from ledgerd.audit.unchecked import Unchecked
 from ledgerd.cli.verify.auditor_files import read_earlier_states, trusted_genesis, write_checkpoint
+from ledgerd.cli.verify.verdict import NO_AGE_LIMIT, AgeLimit, CheckResult
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -24,23 +26,28 @@ OK = 0
 NOT_OK = 1
 NOTHING = 2
 
-CheckResult = tuple[int, str, dict[str, Any]]
-"""Exit status, the verdict as text, and the report as JSON."""
+_BLOCKS: Final = Unchecked("The contents of blocks; only proofs were requested")
 
 
 # -- since the last time -----------------------------------------------------------------------------------------------
 
 
-def verify_consistency(url: str, genesis_file: Path | None, since: Sequence[str], save: Path | None) -> CheckResult:
+def verify_consistency(
+    url: str, genesis_file: Path | None, since: Sequence[str], save: Path | None, age_limit: AgeLimit = NO_AGE_LIMIT
+) -> CheckResult:
     """Check by proofs that a node's chain extends the state seen earlier; return the verdict."""
     from ledgerd.remote.light_source import ApiSource
 
     genesis = trusted_genesis(genesis_file, [url])
-    return check_consistency(ApiSource(url), genesis, read_earlier_states(since, genesis), save)
+    return check_consistency(ApiSource(url), genesis, read_earlier_states(since, genesis), save, age_limit)
 
 
 def check_consistency(
-    source: LightSource, genesis: Genesis, seen: Sequence[SeenState], save: Path | None
+    source: LightSource,
+    genesis: Genesis,
+    seen: Sequence[SeenState],
+    save: Path | None,
+    age_limit: AgeLimit = NO_AGE_LIMIT,
 ) -> CheckResult:
     """Check that a node's chain extends the states seen earlier, and save a new checkpoint."""
     from ledger.genesis import chain_id_of
@@ -57,19 +64,30 @@ def check_consistency(
     report |= {"ok": True, "height": point.height, "head_id": point.block_id.hex(), "set_id": client.trusted.set_id}
     heights = ", ".join(f"{one.height:,}" for one in seen)
     line = f"OK: the chain extends the history seen at height {heights}; {_describe_final_block(client, genesis)}"
-    return OK, line, report
+    time_ms = _final_time_ms(client, genesis)
+    return age_limit.apply((OK, line, report | _coverage(time_ms)), time_ms)
+
+
+def _coverage(time_ms: int) -> dict[str, Any]:
+    from msgspec import to_builtins
+
+    return {"head_time_ms": time_ms, "not_checked": to_builtins([_BLOCKS])}
+
+
+def _final_time_ms(client: LightClient, genesis: Genesis) -> int:
+    from ledger.state.transition import block_time_ms
+
+    return block_time_ms(genesis, client.final.header.slot if client.final is not None else 0)
 
 
 def _describe_final_block(client: LightClient, genesis: Genesis) -> str:
-    from ledger.state.transition import block_time_ms
     from ledgerd.audit.chain.report import format_time
 
     voters = ", ".join(producer.member_id for producer in client.trusted.producers)
     point = client.point
-    slot = client.final.header.slot if client.final is not None else 0
     return (
-        f"final at height {point.height} id {point.block_id.hex()}; dated {format_time(block_time_ms(genesis, slot))}; "
-        "checked proofs only, not blocks; "
+        f"final at height {point.height} id {point.block_id.hex()}; "
+        f"dated {format_time(_final_time_ms(client, genesis))}; checked proofs only, not blocks; "
         f"voting set {client.trusted.set_id}: {voters}"
     )
 
@@ -77,16 +95,17 @@ def _describe_final_block(client: LightClient, genesis: Genesis) -> str:
 # -- comparing ---------------------------------------------------------------------------------------------------------
 
 
-def compare_urls(urls: Sequence[str], genesis_file: Path | None) -> CheckResult:
+def compare_urls(urls: Sequence[str], genesis_file: Path | None, age_limit: AgeLimit = NO_AGE_LIMIT) -> CheckResult:
     """Check that nodes have the same history; if not, report where they differ, and who signed both histories."""
     from ledgerd.remote.light_source import ApiSource
 
-    if len(urls) < 2:
+    sources = [ApiSource(url) for url in urls] if len(urls) > 1 else []
+    if len({source.name for source in sources}) < 2:
         raise ConfigError("nothing to compare", where="--compare", expected="the addresses of two or more nodes")
-    return compare([ApiSource(url) for url in urls], trusted_genesis(genesis_file, urls))
+    return compare(sources, trusted_genesis(genesis_file, urls), age_limit)
 
 
-def compare(sources: Sequence[LightSource], genesis: Genesis) -> CheckResult:
+def compare(sources: Sequence[LightSource], genesis: Genesis, age_limit: AgeLimit = NO_AGE_LIMIT) -> CheckResult:
     """Verify the final block of each node, and check that all nodes have the same history.
 
     The nodes are sorted by height, and each is compared with the next higher one.
@@ -125,11 +144,12 @@ def compare(sources: Sequence[LightSource], genesis: Genesis) -> CheckResult:
     if silent:
         return NOTHING, "\n".join(silent), report
     heights = ", ".join(f"{one.source.name} {one.client.point.height:,}" for one in followers)
-    return (
-        OK,
-        f"OK: one history ({heights}); {_describe_final_block(followers[-1].client, genesis)}",
-        report | {"ok": True},
-    )
+    lowest = followers[0]
+    highest = followers[-1].client
+    line = f"OK: one history ({heights}); {_describe_final_block(highest, genesis)}"
+    report |= {"ok": True, **_coverage(_final_time_ms(highest, genesis))}
+    subject = f"the last final block of {lowest.source.name}"
+    return age_limit.apply((OK, line, report), _final_time_ms(lowest.client, genesis), subject)
 
 
 def _compare_neighbours(followers: Sequence[Follower]) -> tuple[str, dict[str, Any]] | None:
@@ -242,6 +262,7 @@ def verify_note(
     line = f"OK: block {found.head.size:,}, history root {found.head.root.hex()}; {'; '.join(by)}"
     if found.unproven:
         line += f" ({found.unproven})"
+        report["not_checked"] = [Unchecked(f"That the block is final; {found.unproven}")]
     return OK, line, report | {"ok": True}
 
 

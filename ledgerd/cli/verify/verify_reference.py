@@ -10,11 +10,13 @@ import tempfile
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO, cast
+from typing import TYPE_CHECKING, BinaryIO, cast
 
 from ledger.errors import ConfigError
+from ledgerd.audit.unchecked import Unchecked, name_unchecked
 from ledgerd.cli.common.output import read_file
 from ledgerd.cli.verify.target_detection import NOT_OK, OK, is_note, is_receipt, load_genesis, open_source
+from ledgerd.cli.verify.verdict import NO_AGE_LIMIT, AgeLimit, CheckResult
 from ledgerd.cli.verify.verify_audit import show_progress
 
 if TYPE_CHECKING:
@@ -74,7 +76,9 @@ def export_to_temporary_file(source: ChainSource, genesis: Genesis) -> Iterator[
         )
 
 
-def verify_by_reference(target: str, genesis_file: Path | None, archive: str = "") -> tuple[int, str, dict[str, Any]]:
+def verify_by_reference(
+    target: str, genesis_file: Path | None, archive: str = "", age_limit: AgeLimit = NO_AGE_LIMIT
+) -> CheckResult:
     """Verify any target with the second implementation; return exit status, verdict and report.
 
     genesis_file: the trusted genesis. archive: the folder with the blocks that a data directory no longer has. Raises
@@ -84,22 +88,30 @@ def verify_by_reference(target: str, genesis_file: Path | None, archive: str = "
         raise ConfigError(
             "the reference implementation supports chains and receipts, but not signed notes", where=target
         )
+    unchecked: list[Unchecked] = []
     if is_receipt(target):
+        if age_limit.is_set:
+            raise ConfigError("this option only applies to chains", where="--max-age")
         verdict = verify_receipt_by_reference(Path(target), genesis_file)
     else:
-        verdict = verify_chain_by_reference(target, genesis_file, archive)
+        verdict, unchecked = verify_chain_by_reference(target, genesis_file, archive)
     report = {"ok": verdict.ok, "implementation": "reference", "height": verdict.height, "where": verdict.where}
-    return OK if verdict.ok else NOT_OK, verdict.sentence, report | verdict.counts
+    if not verdict.ok:
+        return NOT_OK, verdict.sentence, report | verdict.counts
+    result = OK, verdict.sentence + name_unchecked(unchecked), {**report, **verdict.counts, "not_checked": unchecked}
+    return age_limit.apply(result, verdict.time_ms)
 
 
-def verify_chain_by_reference(target: str, genesis_file: Path | None, archive: str = "") -> Verdict:
-    """Verify a data directory, an export or a node with the second implementation; return the verdict.
+def verify_chain_by_reference(
+    target: str, genesis_file: Path | None, archive: str = ""
+) -> tuple[Verdict, list[Unchecked]]:
+    """Verify a data directory, an export or a node with the second implementation; also return what it has not seen.
 
     genesis_file: the trusted genesis. archive: the folder with the blocks that a data directory no longer has. Raises
     LedgerError if there is no verdict.
     """
     from ledger.genesis import GENESIS_BYTES_MAX, genesis_to_json
-    from ledgerd.audit.chain.report import Progress
+    from ledgerd.audit.chain.report import Progress, unlisted_transactions
     from ledgerd.audit.chain.source import ExportSource
     from ledgerd.audit.reference.chain import verify_export
     from ledgerd.audit.reference.wire import Unusable
@@ -119,9 +131,10 @@ def verify_chain_by_reference(target: str, genesis_file: Path | None, archive: s
 
         try:
             if isinstance(source, ExportSource) and Path(target).is_file():
-                return verify_export(target, trusted, on_block=show_height)
+                return verify_export(target, trusted, on_block=show_height), []
             with export_to_temporary_file(source, genesis) as file:
-                return verify_export(file, trusted, name=target, on_block=show_height)
+                verdict = verify_export(file, trusted, name=target, on_block=show_height)
+                return verdict, unlisted_transactions(source.lost_transactions)
         except Unusable as error:
             raise ConfigError(f"the reference implementation reached no verdict: {error}", where=target) from None
 

@@ -17,11 +17,13 @@ import msgspec
 import typer
 
 from ledger.errors import ConfigError, FieldError, InvalidProof, LedgerError
+from ledgerd.audit.unchecked import Unchecked, name_unchecked
 from ledgerd.base.runtime.clock import format_time
 from ledgerd.cli.common.output import print_line, print_rows
-from ledgerd.cli.verify.subcommands import ArchivePlace, GenesisFile, JsonFile, Since, print_verdict
+from ledgerd.cli.verify.subcommands import ArchivePlace, GenesisFile, JsonFile, Since
 from ledgerd.cli.verify.target_detection import NOT_OK, OK, UNREADABLE, is_url, load_genesis, open_source
-from ledgerd.cli.verify.verify_audit import run_audit
+from ledgerd.cli.verify.verdict import AgeLimit, MaxAge, print_verdict
+from ledgerd.cli.verify.verify_audit import block_time_of, head_time_ms, run_audit
 
 if TYPE_CHECKING:
     from ledger.genesis import Genesis
@@ -57,12 +59,16 @@ class _CheckedChain(NamedTuple):
     Attributes:
         report: for the JSON file.
         failure: the first difference; empty if there is none.
-        note: what was not checked.
+        note: which blocks were read, if not all.
+        time_ms: the time of the chain's last final block.
+        unchecked: what the check of the chain has left out.
     """
 
     report: dict[str, Any]
     failure: str = ""
     note: str = ""
+    time_ms: int = 0
+    unchecked: tuple[Unchecked, ...] = ()
 
 
 def rule(
@@ -91,6 +97,7 @@ def rule(
     since: Since = None,
     json_file: JsonFile = None,
     archive: ArchivePlace = "",
+    max_age: MaxAge = "",
 ) -> None:
     """Count the answered calls that match a rule, by member and month.
 
@@ -101,6 +108,7 @@ def rule(
     from ledgerd.audit.chain.month_blocks import is_month
     from ledgerd.remote.rule_trial import ShareCounter
 
+    age_limit = AgeLimit(max_age)
     text = _translate(condition)
     limit = _parse_share(max_share) if max_share else None
     if month and not is_month(month):
@@ -115,7 +123,7 @@ def rule(
         else:
             chain = _audit_chain(source, trusted, since or [], counter)
     if chain.failure:
-        raise typer.Exit(print_verdict(NOT_OK, f"NOT OK: the chain, {chain.failure}", chain.report, json_file))
+        raise typer.Exit(print_verdict(NOT_OK, f"NOT OK: the chain, {chain.failure}", chain.report, json_file, since))
     if counter.read_error is not None:
         raise counter.read_error
     shares = [one for one in counter.totals.shares() if member in {"", one.member_id} and month in {"", one.month}]
@@ -123,15 +131,20 @@ def rule(
     if chain.note:
         print_line(chain.note)
     height = counter.last_block.height if counter.last_block else 0
-    time_ms = _time_of(counter.last_block, trusted) if counter.last_block else trusted.genesis_time_ms
+    time_ms = block_time_of(counter.last_block, trusted) if counter.last_block else trusted.genesis_time_ms
     incomplete = _incomplete_months({month} if month else {one.month for one in shares}, time_ms)
-    status, line = _verdict(shares, limit, f"block {height:,}, dated {format_time(time_ms)}")
+    selection = (f" of {member}" if member else "") + (f" in {month}" if month else "")
+    status, line = _verdict(shares, limit, selection, f"block {height:,}, dated {format_time(time_ms)}")
     if incomplete:
         line += f"; incomplete, because that block is not after the month's end: {', '.join(incomplete)}"
+    line += name_unchecked(chain.unchecked)
     document = {
         "ok": status == OK,
         "rule": text,
         "max_share_percent": None if limit is None else float(limit),
+        "member": member or None,
+        "month": month or None,
+        "not_checked": chain.unchecked,
         "to_height": height,
         "to_time_ms": time_ms,
         "incomplete_months": incomplete,
@@ -140,7 +153,7 @@ def rule(
         ],
         "chain": chain.report,
     }
-    raise typer.Exit(print_verdict(status, line, document, json_file))
+    raise typer.Exit(print_verdict(*age_limit.apply((status, line, document), chain.time_ms), json_file, since))
 
 
 def _audit_chain(source: ChainSource, genesis: Genesis, since: list[str], counter: _BlockCounter) -> _CheckedChain:
@@ -152,7 +165,10 @@ def _audit_chain(source: ChainSource, genesis: Genesis, since: list[str], counte
     if report.first_difference is not None:
         return _CheckedChain(report.to_json(), failure=report.first_difference.sentence())
     _check_complete(report, counter.to_height)
-    return _CheckedChain(report.to_json())
+    unchecked = report.not_checked()
+    if counter.to_height is not None and counter.to_height < report.height:
+        unchecked.append(Unchecked(f"The calls in blocks {counter.to_height + 1:,} to {report.height:,}"))
+    return _CheckedChain(report.to_json(), time_ms=head_time_ms(report, genesis), unchecked=tuple(unchecked))
 
 
 def _check_month_only(target: str, month: str, since: list[str] | None) -> None:
@@ -167,6 +183,7 @@ def _check_month_only(target: str, month: str, since: list[str] | None) -> None:
 
 
 def _read_month(url: str, genesis: Genesis, month: str, counter: _BlockCounter) -> _CheckedChain:
+    from ledger.state.transition import block_time_ms
     from ledgerd.cli.verify.month_reader import MonthReader
 
     try:
@@ -178,7 +195,9 @@ def _read_month(url: str, genesis: Genesis, month: str, counter: _BlockCounter) 
         f"Checked the hashes and signatures of blocks {proven.first_height:,} to {proven.last.height:,}. "
         f"{later} calls of {month}.\nTaken from the quorum: {'; '.join(proven.assumptions())}."
     )
-    return _CheckedChain(proven.to_json(), note=note)
+    unchecked = tuple(map(Unchecked, proven.assumptions()))
+    time_ms = block_time_ms(genesis, proven.final.slot)
+    return _CheckedChain(proven.to_json(), note=note, time_ms=time_ms, unchecked=unchecked)
 
 
 def _translate(condition: str) -> str:
@@ -209,14 +228,6 @@ def _check_complete(report: AuditReport, to_height: int | None) -> None:
         raise ConfigError(
             "the chain does not have this block", where="--to-height", expected=f"<= {report.height}", actual=to_height
         )
-
-
-def _time_of(block: RawBlock, genesis: Genesis) -> int:
-    from ledger.block import SealedHeader
-    from ledger.codec import decode
-    from ledger.state.transition import block_time_ms
-
-    return block_time_ms(genesis, decode(block.sealed, SealedHeader).header.slot)
 
 
 def _incomplete_months(months: set[str], time_ms: int) -> list[str]:
@@ -266,12 +277,17 @@ def _print_shares(text: str, shares: list[MonthlyShare]) -> None:
         print_line(f"Unanswered calls that match, which are not part of any share: {unanswered:,}")
 
 
-def _verdict(shares: list[MonthlyShare], limit: Fraction | None, last_block: str) -> tuple[int, str]:
-    """Return the exit status and the last line. last_block: its height and time, in words."""
+def _verdict(shares: list[MonthlyShare], limit: Fraction | None, selection: str, last_block: str) -> tuple[int, str]:
+    """Return the exit status and the last line.
+
+    selection: the member and the month that were asked for. last_block: its height and time. Both are in words.
+    """
     answered = sum(one.answered for one in shares)
     if not answered:
-        return UNREADABLE, f"No verdict: no answered calls were selected up to {last_block}"
-    counted = f"{sum(one.matched for one in shares):,} of {answered:,} answered calls match up to {last_block}"
+        return UNREADABLE, f"No verdict: no answered calls{selection} were selected up to {last_block}"
+    counted = (
+        f"{sum(one.matched for one in shares):,} of {answered:,} answered calls{selection} match up to {last_block}"
+    )
     if limit is None:
         return OK, f"OK: {counted}"
     limit_text = f"{float(limit):g} %"

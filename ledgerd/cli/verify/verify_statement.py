@@ -12,8 +12,10 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from ledger.errors import ConfigError, InvalidProof, LedgerError, StoreError
-from ledgerd.cli.verify.subcommands import GenesisFile, JsonFile, print_verdict
+from ledgerd.audit.unchecked import name_unchecked
+from ledgerd.cli.verify.subcommands import GenesisFile, JsonFile
 from ledgerd.cli.verify.target_detection import NOT_OK, OK, load_genesis
+from ledgerd.cli.verify.verdict import print_verdict
 
 if TYPE_CHECKING:
     from zipfile import ZipFile
@@ -47,7 +49,7 @@ def statement(
     import msgspec
 
     from ledgerd.audit.statements.series import check_series
-    from ledgerd.audit.statements.verdict import describe_statement
+    from ledgerd.audit.statements.verdict import describe_statement, list_unchecked
     from ledgerd.audit.statements.verify import verify_statement
 
     trusted = load_genesis(None, file, genesis) if genesis else None
@@ -72,9 +74,11 @@ def statement(
             report = {"ok": False, "file": current, "field": error.where, "what": error.what}
             line = f"NOT OK: {current}: {error.sentence()}"
             raise typer.Exit(print_verdict(NOT_OK, line, report, json_file)) from None
-    lines = describe_statement(latest.facts, series, is_pinned=trusted is not None)
+    verdict, *details = describe_statement(latest.facts, series, is_pinned=trusted is not None)
+    unchecked = list_unchecked(latest.facts, series, is_pinned=trusted is not None)
+    lines = [verdict + name_unchecked(unchecked), *details]
     report = {"ok": True, "is_signed": is_signed, **msgspec.to_builtins(latest.facts), **series._asdict()}
-    raise typer.Exit(print_verdict(OK, "\n  ".join(lines), report, json_file))
+    raise typer.Exit(print_verdict(OK, "\n  ".join(lines), report | {"not_checked": unchecked}, json_file))
 
 
 def statement_page(file: Annotated[str, typer.Argument(help="The HTML file to write.")]) -> None:

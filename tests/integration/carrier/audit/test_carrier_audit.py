@@ -243,7 +243,7 @@ def test_calls_that_the_vault_does_not_confirm_are_not_exported(home, tmp_path, 
 
 def test_the_report_of_an_export_says_whether_the_carrier_has_compared_it_with_the_vault(home, export, tmp_path):
     verdict, claim = audit(export)[1].splitlines()[:2]
-    assert verdict.endswith('as far as they were checked. See "Not checked" below')
+    assert "calls that were not compared with the vault (21)" in verdict.partition("; not checked: ")[2]
     assert claim.startswith("The carrier states that its own audit, with the vault, found no problem")
     kit.change_destination_and_price(home, None)
     assert export_with(home, tmp_path / "new", "--no-vault")[0] == 0

@@ -401,9 +401,10 @@ def test_interrupted_audit_exits_with_status_2_and_no_verdict(
 
 def test_audit_resumes_from_its_state_file(run: Run, export: Path, genesis_file: Path, tmp_path: Path, ok: str) -> None:
     state = tmp_path / "audit.state"
-    for _ in range(2):
+    resumed = f"{ok.strip()}; no new blocks; not checked: blocks up to 14, which an earlier run has checked\n"
+    for expected in (ok, resumed):
         status, out, err = run("chain", export, "--genesis", genesis_file, "--resume", state)
-        assert (status, out) == (0, ok)
+        assert (status, out) == (0, expected)
     assert f"resuming after height 14 from {state}; earlier blocks are not checked again" in err
     state.write_bytes(b"no state")
     status, _, err = run("chain", export, "--genesis", genesis_file, "--resume", state)

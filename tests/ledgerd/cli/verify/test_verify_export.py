@@ -17,4 +17,4 @@ def test_invalid_record_line_gets_a_readable_error(tmp_path: Path) -> None:
     file.write_text("[1]\n")
     chain: Any = SimpleNamespace(joined_height=0, height=1)
     with ExportComparison(file) as check, pytest.raises(ConfigError, match="cannot be read"):
-        check.verdict(chain)
+        check.verdict(chain, None)
