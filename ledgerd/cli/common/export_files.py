@@ -1,7 +1,7 @@
 """Fetches records from a node in parts, and writes them to files.
 
-The parts are stored in a folder next to the target, ``calls.parquet.part``. An interrupted export continues from there,
-and leaves no incomplete target.
+The parts are stored in a folder next to the target, ``calls.parquet.part``. An interrupted export continues from there
+up to the newest block, and leaves no incomplete target.
 
 Source: docs/settle/records.md, "Take records out".
 """
@@ -12,7 +12,7 @@ import json
 import os
 import shutil
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -31,7 +31,7 @@ MEMORY_MIB: Final = 256
 PART_BYTES_MAX: Final = 1 << 30
 """Maximum size of a node's response: a single block may have a million records."""
 PARTS: Final = "[0-9]*.parquet"
-"""Pattern for the names of saved parts. Each name is the height of the part's last block."""
+"""Pattern for the names of saved parts. Each name has the heights of the first and the last block."""
 FORMULA: Final = ("=", "+", "-", "@")
 """Characters with which a formula begins in a spreadsheet."""
 TEXTS: Final = ("carrier", "codec", "grid_zone")
@@ -48,11 +48,6 @@ class ExportPart:
     records: int
     all_records: int
     chain_id: str
-
-    @property
-    def is_last(self) -> bool:
-        """Return whether this is the last part."""
-        return self.height >= self.to_height
 
 
 class ExportInfo(msgspec.Struct):
@@ -111,40 +106,54 @@ class ExportFolder:
     def fetch(
         self, client: Client, query: Mapping[str, str], on_part: Callable[[ExportPart], None]
     ) -> list[ExportPart]:
-        """Fetch the parts that are not saved yet; return all parts. Raises ApiFault."""
+        """Fetch the parts that are not saved yet, up to the node's newest block; return all. Raises ApiFault."""
         parts = self._saved_parts()
         for part in parts[-1:]:
             on_part(part)
-        while not parts or not parts[-1].is_last:
-            ask = dict(query)
-            if parts:
-                ask |= {"after": str(parts[-1].height), "to_height": str(parts[-1].to_height)}
+        # The first response of this run says where it ends, however far an earlier run wanted to go.
+        to_height: int | None = None
+        while to_height is None or parts[-1].height < to_height:
+            ask = dict(query) | ({"after": str(parts[-1].height)} if parts else {})
+            ask |= {} if to_height is None else {"to_height": str(to_height)}
             body = client.get_bytes(f"/v1/records/export?{urlencode(ask)}", bytes_max=PART_BYTES_MAX)
             beside = self.folder / "part.new"
             with convert_disk_errors(beside):
                 beside.write_bytes(body)
                 part = self._read_part(beside)
-                if parts and part.chain_id != parts[0].chain_id:
-                    hint = f"Delete {self.folder} to start again"
-                    raise ConfigError(
-                        "the node is on a different chain from the unfinished export", where=client.url, hint=hint
-                    )
-                path = self.folder / f"{part.height:012d}.parquet"
-                beside.replace(path)
-            parts.append(self._read_part(path))
+                to_height = part.to_height
+                if parts:
+                    self._check_continues(parts[-1], part, client.url)
+                if not parts or part.height > parts[-1].height:
+                    parts.append(self._read_part(beside.replace(self._path_after(parts, part.height))))
             on_part(parts[-1])
         return parts
 
+    def _check_continues(self, saved: ExportPart, part: ExportPart, url: str) -> None:
+        hint = f"Delete {self.folder} to start again"
+        if part.chain_id != saved.chain_id:
+            raise ConfigError("the node is on a different chain from the unfinished export", where=url, hint=hint)
+        if part.to_height < saved.height:
+            raise ConfigError("the node has fewer blocks than the unfinished export", where=url, hint=hint)
+
+    def _path_after(self, parts: list[ExportPart], height: int) -> Path:
+        first_height = parts[-1].height + 1 if parts else self.from_height
+        return self.folder / f"{first_height:012d}-{height:012d}.parquet"
+
     def _saved_parts(self) -> list[ExportPart]:
-        """Return the parts that an interrupted run has saved, up to the first unreadable one."""
+        """Return the parts that an interrupted run has saved without a gap from the first block; delete all others."""
         import duckdb
 
         parts: list[ExportPart] = []
-        for path in sorted(self.folder.glob(PARTS)):
-            try:
-                parts.append(self._read_part(path))
-            except (duckdb.Error, KeyError):
-                break
+        paths = sorted(self.folder.glob(PARTS))
+        with suppress(duckdb.Error, KeyError):
+            for path in paths:
+                part = self._read_part(path)
+                if path != self._path_after(parts, part.height):
+                    break
+                parts.append(part)
+        with convert_disk_errors(self.folder):
+            for path in paths[len(parts) :]:
+                path.unlink()
         return parts
 
     def _read_part(self, path: Path) -> ExportPart:
@@ -167,7 +176,7 @@ class ExportFolder:
         columns = f"* REPLACE ({', '.join(formula_escaping_sql(name) for name in TEXTS)})" if kind == "csv" else "*"
         form = FORMATS[kind]
         if kind == "parquet":
-            info = ExportInfo(parts[-1].chain_id, self._query, self.from_height, parts[-1].to_height, day)
+            info = ExportInfo(parts[-1].chain_id, self._query, self.from_height, parts[-1].height, day)
             form += f", KV_METADATA {{{INFO_KEY}: {quote_sql(msgspec.json.encode(info).decode())}}}"
         with convert_disk_errors(path):
             self.db.execute(f"COPY (SELECT {columns} FROM {source} {where}) TO {quote_sql(path)} ({form})")

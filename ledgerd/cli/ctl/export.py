@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from hashlib import sha256
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -35,7 +36,7 @@ def export(
         ),
     ] = "",
     force: Annotated[
-        bool, typer.Option("--force", help="Replace existing files and start from the beginning.")
+        bool, typer.Option("--force", help="Replace existing files, and an unfinished export with other filters.")
     ] = False,
     url: Url = LOCAL_URL,
 ) -> None:
@@ -43,7 +44,7 @@ def export(
 
     Example: ledgerctl export calls.parquet --from 2026-11-01 --sip 4xx
 
-    If the export is interrupted, run the same command again to resume from TARGET.part.
+    If the export is interrupted, run the same command again. It resumes from TARGET.part, up to the newest block.
     """
     query = filters.query()
     place = _parse_target(target, form)
@@ -58,13 +59,21 @@ def export(
             parts = work.fetch(client, query, show)
         records = place.write_records(work, parts, force=force)
         is_done = True
+    except _AlreadyExists:
+        # Repeating the command would be refused again, so there is nothing to resume.
+        is_done = True
+        raise
     except KeyboardInterrupt:
         typer.echo(f"\nstopped; progress is saved in {place.work}. Repeat the command to resume", err=True)
         raise typer.Exit(130) from None
     finally:
         work.close(is_done=is_done)
-    typer.echo(f"{target}: {format_count(records)}, up to block {parts[-1].to_height:,}", err=True)
+    typer.echo(f"{target}: {format_count(records)}, up to block {parts[-1].height:,}", err=True)
     warn_if_incomplete(covered)
+
+
+class _AlreadyExists(ConfigError):
+    """The target has a file for one of the days."""
 
 
 class _LocalTarget:
@@ -103,7 +112,9 @@ class _LocalTarget:
     def _store_files(self, targets: dict[Path, Path], *, force: bool) -> None:
         there = [path for path in targets.values() if path.exists()]
         if there and not force:
-            raise ConfigError("already exists", where=str(there[0]), hint="Choose another destination, or use --force")
+            raise _AlreadyExists(
+                "already exists", where=str(there[0]), hint="Choose another destination, or use --force"
+            )
         with convert_disk_errors(self._path):
             if self._is_folder:
                 self._path.mkdir(exist_ok=True)
@@ -126,7 +137,8 @@ class _RemoteTarget(_LocalTarget):
         # Only the name and format are used from this: the target is not on this machine.
         super().__init__(at, form)
         self._at = at.rstrip("/")
-        self.work = Path.cwd() / f"{self._path.name}.part"
+        # Targets in different buckets or directories may have the same last name.
+        self.work = Path.cwd() / f"{self._path.name}.{sha256(target.rstrip('/').encode()).hexdigest()[:8]}.part"
 
     def check(self, *, force: bool) -> None:
         """Raise ConfigError if the target cannot be written. Called before any records are fetched."""
@@ -140,7 +152,7 @@ class _RemoteTarget(_LocalTarget):
         with _convert_store_errors(self._target):
             there = [name for name in names.values() if self._store.exists(name)]
         if there and not force:
-            raise ConfigError("already exists", where=there[0], hint="Choose another destination, or use --force")
+            raise _AlreadyExists("already exists", where=there[0], hint="Choose another destination, or use --force")
         with _convert_store_errors(self._target):
             if self._is_folder:
                 create_folder(self._store, self._at)

@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import csv
 import json
+import re
 import sys
 from itertools import islice
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import duckdb
 import fsspec
@@ -42,8 +44,8 @@ RECORDS = [
 class Served:
     """A node with six transactions, each in a block of its own."""
 
-    def __init__(self, url: str) -> None:
-        self.url = url
+    def __init__(self, url: str, node: ApiNode | None = None) -> None:
+        self.url, self.node = url, node
 
     async def export(self, *arguments: object) -> Result:
         command = ["export", *map(str, arguments), "--url", self.url]
@@ -64,7 +66,7 @@ async def served(monkeypatch, tmp_path):
         for start in range(0, 120, 20):
             await node.submit_transactions([encode(sign([encode(record) for record in RECORDS[start : start + 20]]))])
             await node.tick(3)
-        yield Served(str(server.make_url("")).rstrip("/"))
+        yield Served(str(server.make_url("")).rstrip("/"), node)
 
 
 def read(path: Path | str) -> list[dict[str, Any]]:
@@ -297,3 +299,53 @@ async def test_download_fails_while_the_table_lacks_disk_space(monkeypatch):
         assert (response.status, "not enough disk space" in await response.text()) == (503, True)
         monkeypatch.undo()
         assert len((await (await client.get("/v1/records/calls.jsonl")).text()).splitlines()) == 20
+
+
+async def test_verdict_names_the_blocks_that_a_sender_has_left_out(served):
+    assert (await served.export("calls.parquet")).exit_code == 0
+    with duckdb.connect() as db:
+        sql = "SELECT decode(value) FROM parquet_kv_metadata('calls.parquet') WHERE decode(key) = 'ledgerd_export'"
+        heights = sorted({row["height"] for row in read("calls.parquet")})
+        first, last = heights[2], heights[4]
+        info = json.loads(db.execute(sql).fetchone()[0]) | {"from_height": first, "to_height": last}
+        info["query"] = {"agreed": "all calls"}
+        rows = f"FROM 'calls.parquet' WHERE height BETWEEN {first} AND {last}"
+        db.execute(f"COPY ({rows}) TO 'cut.parquet' (KV_METADATA {{ledgerd_export: '{json.dumps(info)}'}})")
+    status, verdict = await verify(served, "cut.parquet")
+    covered, _, unchecked = verdict.partition("; not checked: ")
+    assert (
+        status,
+        f"60 records are on the chain, and none is missing from block {first} up to block {last}, " in covered,
+    ) == (0, True)
+    assert (re.findall(r"not in the file \((\d+)\)", unchecked), "agreed" in verdict) == (["40", "20"], False)
+
+
+@pytest.mark.parametrize("lost_part", [None, 0, 1, 2])
+async def test_resumed_export_has_every_record_up_to_the_newest_block(served, tmp_path, monkeypatch, lost_part):
+    def fill_disk(*_, **__):
+        raise ConfigError("cannot be written")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(ExportFolder, "write_file", fill_disk)
+        assert await served.refusal("calls.parquet") == "cannot be written"
+    if lost_part is not None:
+        sorted((tmp_path / "calls.parquet.part").glob("0*"))[lost_part].unlink()
+    later = islice(generate_records(Traffic(seed=10, start_ms=NOW_MS - 2 * 3_600_000)), 20)
+    await served.node.submit_transactions([encode(sign([encode(record) for record in later]))])
+    await served.node.tick(3)
+    assert (await served.export("calls.parquet")).exit_code == 0
+    rows = read(tmp_path / "calls.parquet")
+    assert len(rows) == len({(row["tx_id"], row["index"]) for row in rows}) == 140
+
+
+async def test_refused_export_leaves_nothing_and_targets_of_one_name_do_not_share_progress(
+    served, tmp_path, monkeypatch
+):
+    assert (await served.export("days/")).exit_code == 0
+    assert "already exists" in await served.refusal("days/")
+    assert [path.name for path in tmp_path.iterdir()] == ["days"]
+    with monkeypatch.context() as patch:
+        patch.setattr("ledgerd.cli.ctl.export.upload", Mock(side_effect=OSError("refused")))
+        assert "object store error" in await served.refusal("memory://first/calls.parquet", "--sip", "200")
+    assert (await served.export("memory://second/calls.parquet")).exit_code == 0
+    assert len(list(tmp_path.glob("calls.parquet.*.part"))) == 1
