@@ -57,7 +57,7 @@ def compare(
     period = at.resolve_period(period)
     # A database has its own time zone, in which the period was already applied.
     choices = at.to_choices(period="" if any(map(is_database_address, (*ours, *theirs))) else period)
-    with TemporaryDirectory(prefix="ledger-settle-") as folder:
+    with reports.reporting_errors(), TemporaryDirectory(prefix="ledger-settle-") as folder:
         our_files, our_notes = prepare_call_files(ours, period, Path(folder), "--ours")
         their_files, their_notes = prepare_call_files(theirs, period, Path(folder), "--theirs")
         notes = [*our_notes, *their_notes]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from json import dumps
 from pathlib import Path
@@ -11,9 +11,11 @@ from typing import IO, TYPE_CHECKING, Annotated, Any, ClassVar
 
 import typer
 
-from ledger.errors import ConfigError, EncodingError
+from ledger.errors import ConfigError, EncodingError, LedgerError
 from ledger.texts import Setting
+from ledgerd.base.runtime.clock import format_time, now_ms
 from ledgerd.cli.common.day_names import resolve_days, today_in
+from ledgerd.cli.common.report_files import describe_failure, is_stream, with_result, write_report
 
 if TYPE_CHECKING:
     from ledgerd.file_checks.verdict.choices import Choices
@@ -261,6 +263,18 @@ class ReportOptions:
     html: Annotated[Path | None, typer.Option(help="Write a printable report to this file.")] = None
     xlsx: Annotated[Path | None, typer.Option(help="Write an Excel workbook to this file.")] = None
 
+    @contextmanager
+    def reporting_errors(self) -> Iterator[None]:
+        """Replace the JSON file with the error if the check fails, so that it does not keep an earlier result."""
+        try:
+            yield
+        except (Exception, KeyboardInterrupt) as error:
+            if self.json is not None:
+                # The first error is the one to report.
+                with suppress(LedgerError):
+                    write_report(self.json, with_result({}, exit_status=1, message=describe_failure(error)))
+            raise
+
     def write(
         self,
         *,
@@ -272,7 +286,9 @@ class ReportOptions:
         """Write each file that the user has named, with the matching function. Raises ConfigError."""
         if self.json is not None:
             with _open_for_replacement(self.json) as file:
-                file.write(dumps(figures(), indent=1, ensure_ascii=False) + "\n")
+                file.write(
+                    dumps({**figures(), "checked_at": format_time(now_ms())}, indent=1, ensure_ascii=False) + "\n"
+                )
         if self.differences is not None:
             with _open_for_replacement(self.differences) as file:
                 write_differences(file)
@@ -287,14 +303,17 @@ class ReportOptions:
 @contextmanager
 def _path_for_replacement(path: Path) -> Iterator[Path]:
     """Yield the path of a temporary file, which replaces ``path`` if the context ends without an error."""
+    is_replaced = not is_stream(path)
     beside = path.with_name(f".{path.name}.part")
     try:
-        yield beside
-        beside.replace(path)
+        yield beside if is_replaced else path
+        if is_replaced:
+            beside.replace(path)
     except OSError as error:
         raise ConfigError("cannot be written", where=str(path), actual=error.strerror or error) from None
     finally:
-        beside.unlink(missing_ok=True)
+        if is_replaced:
+            beside.unlink(missing_ok=True)
 
 
 @contextmanager

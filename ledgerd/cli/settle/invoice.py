@@ -73,7 +73,7 @@ def invoice(
         include_lines=tuple(include_lines or ()),
         exclude_lines=tuple(exclude_lines or ()),
     )
-    with check_invoice(invoice, ours, prices, choices, theirs=theirs) as check:
+    with reports.reporting_errors(), check_invoice(invoice, ours, prices, choices, theirs=theirs) as check:
         reports.write(
             figures=lambda: invoice_json(check),
             write_differences=lambda file: write_differing_lines(check, file),

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import IO, Any, Final
 from zoneinfo import ZoneInfo
 
-from ledger.errors import ConfigError
+from ledger.errors import ConfigError, InputError
 from ledger.texts import Setting, Text
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.tables.table_file import Files
@@ -93,6 +93,7 @@ class ComparisonReport:
         has_their_period: without a period, compare only the days from their first to their last answered call.
         """
         self._source_notes = source_notes
+        self._period = choices.period
 
         def evaluate(other: Choices) -> Totals:
             with _compare(ours, theirs, price_list, other) as comparison:
@@ -104,6 +105,7 @@ class ComparisonReport:
                 first, last = _their_days(comparison)
                 comparison.choices = add_options(comparison.choices, {"period": f"{first}..{last}"})
                 _restrict_to_days(comparison, first, last)
+            _check_has_calls(comparison)
             self.assumptions = price_guesses(comparison.guesses(), comparison.choices, comparison.totals(), evaluate)
         except BaseException:
             self.close()
@@ -131,6 +133,10 @@ class ComparisonReport:
             compared -= lone_attempts + differing_attempts + matched_attempts
         calls = format_count(compared, noun)
         matches = f"{odd:,} of {calls} {'does' if odd == 1 else 'do'} not match" if odd else f"every {noun} matches"
+        if not compared:
+            matches = "no answered calls were compared"
+        if self._period:
+            matches += f" in {self._period}"
         if not comparison.price_list.lengths:
             gap = f"{abs(theirs - ours):,} s {'longer' if theirs > ours else 'shorter'} than"
             return mark_provisional(
@@ -194,6 +200,17 @@ def _compare(
     if days is not None:
         _restrict_to_days(comparison, *days)
     return comparison
+
+
+def _check_has_calls(comparison: Comparison) -> None:
+    """Raise InputError if neither file has a call to compare, because nothing could then differ."""
+    summary = comparison.summary
+    if summary.matched or summary.differs or summary.only_ours or summary.only_theirs:
+        return
+    if period := comparison.choices.period:
+        hint = "Choose a period that the files cover"
+        raise InputError("neither file has calls in the period", where=Setting("period"), actual=period, hint=hint)
+    raise InputError("neither file has calls that can be compared", hint="Check the columns of both files")
 
 
 def _restrict_to_days(comparison: Comparison, first: date, last: date) -> None:
