@@ -13,6 +13,7 @@ from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from ledgerd.base.runtime.clock import format_time
 from ledgerd.carrier.standby.link import (
+    ERASURE_ADVICE,
     TAKE_OVER_ADVICE,
     WAITING_ADVICE,
     PrimaryLink,
@@ -60,6 +61,9 @@ def examine_standby(home: Path, now_ms: int) -> Iterator[DoctorFinding]:
     else:
         yield _check_lag(standby.copied_ms, now_ms, f"Run ledgerctl doctor on the standby. {WAITING_ADVICE}")
         yield from _check_database(standby.database_ms, standby.copied_ms, now_ms)
+        if standby.lacks_erasure:
+            what = f"the standby has not received the erasure of {format_time(standby.erased_ms)}"
+            yield warn("standby", "erasure", what, ERASURE_ADVICE)
 
 
 def _unfinished_take_over(link: PrimaryLink) -> DoctorFinding:

@@ -27,6 +27,10 @@ StoredDocument = tuple[int, bytes, int]
 """The kind, content and arrival time of a CDR. Kind and time are 0 for damaged data."""
 
 
+class ForeignBackup(StoreDamaged):
+    """A backup has vaults, but none with the secret of the vault whose erasures are verified."""
+
+
 def documents_in_backup(folder: Path, vault: Vault) -> Iterator[StoredDocument]:
     """Yield every CDR below ``folder`` that deleting keys does not erase. Raises StoreError.
 
@@ -57,7 +61,7 @@ def own_databases_in(folder: Path, vault: Vault) -> list[Path]:
         except sqlite3.Error:
             raise _unsearchable(path) from None
     if found and not own:
-        raise _unsearchable(found[0])
+        raise ForeignBackup.from_error(_unsearchable(found[0]))
     return own
 
 

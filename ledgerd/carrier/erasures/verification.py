@@ -1,4 +1,4 @@
-"""Checks that erased data is gone from a vault, from the spool beside it, and from backups.
+"""Checks that erased data is gone from a vault, and from the spool beside it.
 
 Source: docs/operate/privacy.md, "Verify an erasure".
 """
@@ -6,13 +6,9 @@ Source: docs/operate/privacy.md, "Verify an erasure".
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from pathlib import Path
 
-from ledger.errors import ConfigError
-from ledger.storage.durable_files import disk_errors
-from ledgerd.base.runtime.copies.sqlite_copies import read_sqlite
+from ledgerd.audit.unchecked import Unchecked
 from ledgerd.base.runtime.count_format import format_count
-from ledgerd.carrier.erasures.copies import documents_in_backup, own_databases_in
 from ledgerd.carrier.erasures.stored_cdrs import MIRRORED_CALLS_HINT, StoredCdrs
 from ledgerd.carrier.erasures.subject_records import SubjectRecords
 from ledgerd.carrier.routed_calls.held_calls import HeldCalls
@@ -20,7 +16,6 @@ from ledgerd.intake.agent.dead_letters.erasure import ErasureTarget
 from ledgerd.intake.agent.inputs.call_journal import find_journals
 from ledgerd.intake.cdr.mentions import MentionFinder
 from ledgerd.intake.vault.private_parts import LoggedErasure
-from ledgerd.intake.vault.schema import KEY_NAMES_SINCE
 from ledgerd.intake.vault.vault import Vault
 
 REPEAT_SHRED_HINT = "erase again"
@@ -34,11 +29,13 @@ class VerificationResult:
         wrong: problems, one sentence each.
         good: successful checks.
         open: what is left for a person to do, one sentence each, such as a place that was not checked.
+        not_checked: the backups that were asked for, but could not be searched. Each fails the verification.
     """
 
     wrong: list[str] = field(default_factory=list)
     good: list[str] = field(default_factory=list)
     open: list[str] = field(default_factory=list)
+    not_checked: list[Unchecked] = field(default_factory=list)
 
     def add(self, place: str, count: int, thing: str, advice: str) -> None:
         """Add the result for one place that was searched for data of deleted records.
@@ -151,43 +148,3 @@ def _check_agent_cdrs(vault: Vault, letters: StoredCdrs, target: ErasureTarget, 
         result.open.append(
             f"dead letters: some are unreadable; inspect them with ledgerctl dead show ID, then drop them: {names}"
         )
-
-
-def check_backup(
-    vault: Vault, letters: StoredCdrs, target: ErasureTarget, folder: Path, result: VerificationResult
-) -> None:
-    """Search a snapshot or an unpacked backup for what a vault has erased. Raises ConfigError, StoreError."""
-    if not folder.is_dir():
-        hint = "Unpack it with ledgerctl restore FILE DIRECTORY" if folder.exists() else ""
-        raise ConfigError("no such directory", where=f"--backup {folder}", expected="an unpacked backup", hint=hint)
-    with disk_errors(folder, names_file=True):
-        _search_backup(vault, letters, target, folder, result)
-
-
-def _search_backup(
-    vault: Vault, letters: StoredCdrs, target: ErasureTarget, folder: Path, result: VerificationResult
-) -> None:
-    lost = vault.erasure_check.count_erased_keys_in(folder)
-    documents = (letters.reader.parse(*document) for document in documents_in_backup(folder, vault))
-    matches = [match for each in documents if (match := target.match(each)) and not letters.held.keeps(each)]
-    sure = sum(match.is_sure for match in matches)
-    databases = own_databases_in(folder, vault)
-    mentions = sum(map(vault.erasure_check.count_erased_mentions_in, databases))
-    if lost or not (sure or mentions):
-        result.add(str(folder), sum(lost.values()), "key", "delete this backup")
-    if sure:
-        result.add(str(folder), sure, "CDR", "delete this backup")
-    if mentions:
-        result.add(str(folder), mentions, "record", "delete this backup")
-    if unsure := len(matches) - sure:
-        result.open.append(f"{folder}: {format_count(unsure, 'unreadable CDR')} may contain erased data")
-    if any(map(_has_party_hashes, databases)):
-        what = "created by an earlier release; its database reveals who called whom to anyone with the member secret"
-        result.wrong.append(f"{folder}: {what}; delete this backup")
-
-
-def _has_party_hashes(database: Path) -> bool:
-    """Return whether a vault's database has a format before 7, which contains hashes of callers and callees."""
-    # A new vault has its format only in the write-ahead log.
-    with read_sqlite(database) as db:
-        return bool(db.execute("PRAGMA user_version").fetchone()[0] < KEY_NAMES_SINCE)

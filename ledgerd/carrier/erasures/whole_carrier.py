@@ -6,6 +6,7 @@ Source: docs/operate/privacy.md, "Erase personal data".
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Final, NamedTuple
@@ -14,9 +15,10 @@ import msgspec
 
 from ledger.errors import ConfigError, LedgerError, StoreError
 from ledger.texts import Setting
-from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.clock import format_time, now_ms
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.keyfile import read_secret
+from ledgerd.base.runtime.spool_gap import read_gap
 from ledgerd.carrier.books.books_file import BooksFile
 from ledgerd.carrier.books.records import Entry, MonthlyFee
 from ledgerd.carrier.erasures.stored_cdrs import StoredCdrs
@@ -31,6 +33,7 @@ from ledgerd.carrier.installation.directory import Carrier, Chain
 from ledgerd.carrier.installation.invoice_checks import StoredChecks
 from ledgerd.carrier.routed_calls.held_calls import HeldCalls, RoutedCall
 from ledgerd.carrier.routed_calls.shared_vaults import shared_vault
+from ledgerd.carrier.standby.link import ERASURE_ADVICE, note_erasure, read_standby_link
 from ledgerd.intake.agent.dead_letters.erasure import ErasedDataTarget, PartyTarget
 from ledgerd.intake.cdr.call_routes import CallRoute, decode_routes
 from ledgerd.intake.cdr.mentions import MentionFinder
@@ -129,6 +132,8 @@ class Place(NamedTuple):
     vault: Path
     secret: Path
     spool: Path
+    has_run: bool = False
+    """Whether the vault must exist."""
 
     @property
     def name(self) -> str:
@@ -185,16 +190,20 @@ def _search_books(carrier: Carrier, finder: MentionFinder) -> list[str]:
 
 def places_of(carrier: Carrier) -> list[Place]:
     """Return a carrier's vaults in the order in which calls pass them."""
-    intake = Place("", carrier.spool / "vault", carrier.secret, carrier.spool)
+    intake = Place("", carrier.spool / "vault", carrier.secret, carrier.spool, carrier.has_run)
     # Not ``carrier.chains()``: a chain that has lost its settings still has its vault.
     chains = [Chain(carrier, path.name) for path in sorted(carrier.chains_path.glob("[!.]*/"))]
-    return [intake, *(Place(each.name, each.data / "vault", each.member_secret, each.spool) for each in chains)]
+    return [
+        intake,
+        *(Place(each.name, each.data / "vault", each.member_secret, each.spool, each.has_run) for each in chains),
+    ]
 
 
 @dataclass(slots=True)
 class CarrierErasure:
     """One erasure, which visits each place once. Its methods block."""
 
+    home: Path
     request: ErasureRequest
     platform: AgentConfig
     report: ErasureReport
@@ -224,13 +233,15 @@ class CarrierErasure:
                 report.notes.append(f"The settings in {file.name} contain the subject, and were not changed")
         report.notes += _search_books(carrier, finder)
         own_chains = [carrier.own_chain.name, *(chain.path.name for chain in carrier.former_chains())]
-        return cls(request, platform, report, own_chains, keep_prices)
+        return cls(carrier.path, request, platform, report, own_chains, keep_prices)
 
     def visit_files(self, place: Place) -> None:
         """Erase from a place that nothing else has open."""
-        if not (place.vault / "vault.sqlite").exists():
-            if any(place.vault.glob("keys-*")):
-                self._fail(place, StoreError("the file is missing", where=str(place.vault / "vault.sqlite")))
+        database = place.vault / "vault.sqlite"
+        # Opening it would create a new vault, which has nobody.
+        if not (database.exists() and any(file.stat().st_size for file in place.vault.glob(f"{database.name}*"))):
+            if place.has_run or any(place.vault.glob("keys-*")):
+                self._fail(place, StoreError("the file is missing", where=str(database)))
             return
         try:
             with shared_vault(place.vault, read_secret(place.secret)) as vault:
@@ -247,6 +258,9 @@ class CarrierErasure:
 
     def visit_settlement(self, place: Place, erase_trunks: EraseTrunks) -> None:
         """Erase from a chain's settlement database, which nothing has open, after its vault."""
+        if place.has_run and not place.settlement.is_dir():
+            self.report.uncertain.append(f"{place.name}, settlement: not checked because {place.settlement} is missing")
+            return
         try:
             trunks = erase_trunks(place.settlement, self.finder, self.request.dry_run)
         except LedgerError as error:
@@ -262,8 +276,23 @@ class CarrierErasure:
         """What finds the person in a text."""
         return MentionFinder(self.report.subject, self.platform.region)
 
+    def tell_standby(self) -> None:
+        """Note that the standby must receive what was erased. Call it after the last place."""
+        if self.report.erased and not self.request.dry_run:
+            has_trunks = any(place.trunks for place in self.report.erased)
+            try:
+                note_erasure(self.home, now_ms(), has_changed_database=has_trunks)
+            except LedgerError as error:
+                self.report.left.append(f"standby: may still have the data: {error.sentence()}")
+
     def finish(self) -> ErasureReport:
         """Return the report."""
+        # ``tell_standby`` reports a link that cannot be read.
+        with suppress(LedgerError):
+            link = None if self.request.dry_run else read_standby_link(self.home)
+            if link is not None and link.lacks_erasure:
+                erasure = f"the erasure of {format_time(link.erased_ms)}"
+                self.report.left.append(f"standby: has not received {erasure} yet. {ERASURE_ADVICE}")
         if self.report.erased and not self.request.dry_run:
             self.report.notes += NOT_COVERED
         return self.report
@@ -316,6 +345,9 @@ class CarrierErasure:
             result = verify_erasures(vault, cdrs, after, erased)
         report.left += [f"{place.name}, {line}" for line in result.wrong]
         report.uncertain += [f"{place.name}, {line}" for line in result.open]
+        if (gap := read_gap(place.spool)) is not None and gap.lost_file:
+            what = f"{gap.lost_file} was lost or replaced; {REPEAT_SHRED_HINT} if you put it back"
+            report.uncertain.append(f"{place.name}, vault: {what}")
         if on_hold := on_hold + kept_calls + len(letters.held):
             report.left.append(f"{place.name}: a dispute hold keeps {format_count(on_hold, 'call')}")
         waiting = sum(bool(call.waits_for) for call in calls)

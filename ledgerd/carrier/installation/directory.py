@@ -78,7 +78,7 @@ from ledgerd.carrier.installation.own_chains import (
 from ledgerd.client.tls import pin_certificate
 from ledgerd.intake.config.option_values import convert_table
 from ledgerd.intake.config.options import parse_address, read_toml
-from ledgerd.node.backup.installation import TRAFFIC_DATABASE
+from ledgerd.node.backup.installation import SETTLEMENT_DATABASE, TRAFFIC_DATABASE
 from ledgerd.setup.carrier_location import (
     HOME_VARIABLE,
     SETTINGS_FILE,
@@ -238,6 +238,11 @@ class Chain:
         """Whether this carrier has closed the chain."""
         return (self.data / "closed").exists()
 
+    @property
+    def has_run(self) -> bool:
+        """Whether the service has started this chain, which then must have its blocks and its vault."""
+        return any(map(Path.exists, (self.data, self.spool, self.settlement / SETTLEMENT_DATABASE)))
+
     def read_genesis(self) -> Genesis:
         """Read the genesis. Raises ConfigError."""
         return genesis_from_json(read_small_file(self.genesis_file, "genesis file"), where=str(self.genesis_file))
@@ -350,6 +355,11 @@ class Carrier:
     def agent_url(self) -> str:
         """The URL at which programs on this machine post CDRs."""
         return self._local_url(self.settings.agent_listen, "agent_listen")
+
+    @property
+    def has_run(self) -> bool:
+        """Whether the service has run in this directory, which then must have its spool and the vault in it."""
+        return self.spool.exists() or any(chain.has_run for chain in self.stored_chains())
 
     def read_admin_token(self) -> str:
         """Return the token for commands on this machine. Raises ConfigError."""

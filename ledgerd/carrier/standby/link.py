@@ -10,9 +10,10 @@ from pathlib import Path
 from typing import Final, Literal
 
 import msgspec
+from msgspec.structs import replace
 
 from ledger.errors import ConfigError
-from ledger.storage.durable_files import locked, replace_file, sync_directory
+from ledger.storage.durable_files import disk_errors, locked, replace_file, sync_directory
 from ledgerd.carrier.installation.activity import record_activity
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.invitations.code import Code, parse_code
@@ -26,6 +27,10 @@ WAITING_ADVICE: Final = (
     "standby remove"
 )
 TAKE_OVER_ADVICE: Final = "If the take-over was interrupted, run ledgerctl standby promote on the standby again"
+ERASURE_ADVICE: Final = (
+    "Start ledgerd serve on both machines, and the standby receives it with its next update. If the standby is lost, "
+    "run ledgerctl standby remove, and delete its directory"
+)
 PART_BYTES_MIN: Final = 256 << 10
 PATH: Final = "/standby/1"
 CODE_PREFIX: Final = "standby-"
@@ -51,6 +56,17 @@ class StandbyLink(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the standby has reported that the take-over is finished."""
     database_ms: int = 0
     """The time of the oldest settlement database in the standby's copy; 0 if it is unknown."""
+    erased_ms: int = 0
+    """When the last erasure ended; 0 if there was none since the standby joined."""
+    erased_database_ms: int = 0
+    """The same, of the erasures that changed a settlement database."""
+
+    @property
+    def lacks_erasure(self) -> bool:
+        """Whether the standby has yet to report a copy that was made after the last erasure."""
+        has_old_files = self.erased_ms > 0 and self.copied_ms <= self.erased_ms
+        has_old_database = 0 < self.database_ms <= self.erased_database_ms
+        return has_old_files or has_old_database
 
 
 class PrimaryLink(msgspec.Struct, frozen=True, kw_only=True):
@@ -113,6 +129,14 @@ def invite_standby(carrier: Carrier, endpoint: str, now_ms: int) -> str:
         link = StandbyLink(code_hash=sha256(code.secret).digest(), expires_ms=now_ms + CODE_LIFETIME_MS)
         write_link(carrier.path, link)
     return CODE_PREFIX + code.to_text()
+
+
+def note_erasure(home: Path, now_ms: int, *, has_changed_database: bool) -> None:
+    """Record that the standby, if there is one, has erased data until its next copy. Raises StoreError."""
+    with disk_errors(home), locked(home):
+        if (link := read_standby_link(home)) is not None and link.credential_hash:
+            database_ms = now_ms if has_changed_database else link.erased_database_ms
+            write_link(home, replace(link, erased_ms=now_ms, erased_database_ms=database_ms))
 
 
 def remove_standby(carrier: Carrier) -> None:

@@ -135,6 +135,9 @@ class Primary:
                 link,
                 copied_ms=request.copied_ms,
                 database_ms=request.database_ms,
+                # The clock may have been set back since.
+                erased_ms=min(link.erased_ms, now_ms()),
+                erased_database_ms=min(link.erased_database_ms, now_ms()),
                 is_outdated=is_outdated,
                 is_retired=link.is_retired or request.step != "copy",
                 is_released=link.is_released or request.step == "exit",

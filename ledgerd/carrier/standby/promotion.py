@@ -44,8 +44,10 @@ _UNKNOWN_HINT: Final = (
 )
 
 
-def promote(home: Path, *, is_primary_off: bool) -> None:
+def promote(home: Path, *, is_primary_off: bool) -> int:
     """Take over from the primary. It can be repeated after an interruption. Raises LedgerError.
+
+    Returns the time of the copy.
 
     is_primary_off: a person has made sure that a primary which does not answer is not running.
     """
@@ -74,6 +76,7 @@ def promote(home: Path, *, is_primary_off: bool) -> None:
                 pass
         (home / PRIMARY_LINK_FILE).unlink()
         sync_directory(home)
+    return link.copied_ms
 
 
 def _end_primary(home: Path, link: PrimaryLink, *, is_primary_off: bool) -> tuple[PrimaryLink, bool]:

@@ -5,21 +5,22 @@ Source: docs/operate/privacy.md, "Verify an erasure".
 
 from __future__ import annotations
 
-from dataclasses import asdict
 from http import HTTPStatus
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
+from msgspec import to_builtins
 
 from ledger.codec import decode
 from ledger.readable_json import to_readable
 from ledger.state.erasures import ErasureNotes
 from ledger.transaction import Transaction
 from ledgerd.base.runtime.count_format import format_count
+from ledgerd.carrier.erasures.backup_search import BackupSearch
 from ledgerd.carrier.erasures.stored_cdrs import StoredCdrs
 from ledgerd.carrier.erasures.subject_records import SubjectRecords
-from ledgerd.carrier.erasures.verification import VerificationResult, check_backup, verify_erasures
+from ledgerd.carrier.erasures.verification import VerificationResult, verify_erasures
 from ledgerd.cli.agent.vault_dead_letters import open_dead_letters
 from ledgerd.cli.agent.vault_options import AgentOptions, VaultOptions, read_party
 from ledgerd.cli.common.options import Json, expand_option_classes
@@ -41,7 +42,9 @@ def verify_forgotten(
     agent: AgentOptions,
     backups: Annotated[
         list[Path] | None,
-        typer.Option("--backup", help="Also search this snapshot or unpacked backup; may be repeated."),
+        typer.Option(
+            "--backup", help="Also search this backup file, snapshot, or directory of backups; may be repeated."
+        ),
     ] = None,
     url: Annotated[str, typer.Option("--url", "--node", help="Compare the vault with this node's chain.")] = "",
     subject: Annotated[
@@ -55,20 +58,22 @@ def verify_forgotten(
 ) -> None:
     """Check that deleted private fields and their keys are gone, and that the remaining fields match the chain.
 
-    This command changes nothing. The exit status is 1 if any deleted data remains.
+    This command changes nothing. The exit status is 1 if any deleted data remains, or a backup cannot be searched.
     """
     region = agent.load().region
     party = read_party(subject, region) if subject else ""
     with vault.open() as opened:
         letters = open_dead_letters(opened, vault.vault, agent)
         found = _verify(opened, letters, backups or [], url, party)
+    is_good = not (found.wrong or found.not_checked)
     if as_json:
-        print_json({"is_good": not found.wrong, **asdict(found)})
+        print_json({"is_good": is_good, **to_builtins(found)})
     else:
-        for mark, lines in (("LEFT", found.wrong), ("ok", found.good), ("?", found.open)):
+        unchecked = [f"not checked: {item.what}" for item in found.not_checked]
+        for mark, lines in (("LEFT", found.wrong), ("FAIL", unchecked), ("ok", found.good), ("?", found.open)):
             for line in lines:
                 print_line(f"{mark:<5}{line}")
-    if found.wrong:
+    if not is_good:
         raise typer.Exit(1)
 
 
@@ -83,8 +88,8 @@ def _verify(vault: Vault, letters: StoredCdrs, backups: list[Path], url: str, pa
     result = verify_erasures(vault, letters, subject, target)
     if not party and any(one.kind == "subject" for one in log):
         result.open.append("subjects: not checked because erased numbers are not stored; specify one with --subject")
-    for folder in backups:
-        check_backup(vault, letters, target, folder, result)
+    for path in backups:
+        BackupSearch(vault, letters, target, result).search(path)
     if not backups:
         result.open.append("backups: not checked; specify each with --backup")
     if url:

@@ -53,7 +53,7 @@ def erase(
 
     Example: ledgerctl erase +442071838750 --reason "letter of 21 November" --dry-run
 
-    The exit status is 1 if any data remains, or if none was found.
+    The exit status is 1 if any data remains, also on a standby, or if none was found.
     """
     carrier = Carrier.open(home)
     request = ErasureRequest(sys.stdin.readline().strip() if subject == "-" else subject, reason, is_dry)
@@ -67,6 +67,7 @@ def erase(
                 erasure.visit_files(place)
                 if place.chain:
                     erasure.visit_settlement(place, erase)
+            erasure.tell_standby()
             report = erasure.finish()
     if as_json:
         print_json(msgspec.to_builtins(report))
@@ -100,7 +101,7 @@ def _erase_through_service(carrier: Carrier, request: ErasureRequest) -> Erasure
     progress = client.post("/v1/erasure-requests", msgspec.json.encode(request))
     shown = ""
     while progress["report"] is None:
-        if progress["place"] != shown:
+        if progress["place"] not in {"", shown}:
             typer.echo(f"searching {(shown := progress['place'])}", err=True)
         progress = client.get(f"/v1/erasure-requests/{progress['request_id']}")
     return msgspec.convert(progress["report"], ErasureReport)

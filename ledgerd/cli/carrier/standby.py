@@ -77,10 +77,15 @@ def promote(
     Example: ledgerctl standby promote
     """
     path = home_path(home)
-    promotion.promote(path, is_primary_off=primary_is_off)
+    copied_ms = promotion.promote(path, is_primary_off=primary_is_off)
     typer.echo("This machine is now the primary. Point your platform and your endpoint's address at it.")
     gap = read_books_gap(path)
     typer.echo("Nothing was lost." if gap is None else f"{gap.text}. {REMEDY} with ledgerctl books confirm.")
+    if gap is not None:
+        typer.echo(
+            f"This machine does not know of erasures after {format_time(copied_ms)}, and still has their data. "
+            "Repeat each with ledgerctl erase."
+        )
 
 
 @standby_app.command()

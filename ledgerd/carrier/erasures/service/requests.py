@@ -10,6 +10,7 @@ import secrets
 from collections.abc import Sequence
 from contextlib import nullcontext, suppress
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 import msgspec
@@ -19,6 +20,7 @@ from ledger.errors import ConfigError, FieldError, StoreError
 from ledgerd.base.http.access import read_body
 from ledgerd.base.http.errors import Busy, NotFound
 from ledgerd.base.http.routes import Content, Parameter, Route
+from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.tasks import cancel_tasks
 from ledgerd.base.runtime.threads import run_in_thread
@@ -29,6 +31,7 @@ from ledgerd.carrier.overview import OVERVIEW
 from ledgerd.carrier.routed_calls.held_calls import RoutedCall
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.uploads.routes import UPLOADS
+from ledgerd.carrier.standby.link import read_standby_link
 from ledgerd.intake.agent.agent_service import AgentService
 
 ROLES: Final = ("private", "settle")
@@ -38,6 +41,10 @@ WAIT_S: Final = 10.0
 """The longest time that a request waits for the result."""
 KEEP_S: Final = 300.0
 """How long a result, which names the person, stays in memory."""
+STANDBY_WAIT_S: Final = 30.0
+"""A standby needs two updates: one to receive an erasure, and one to report that."""
+STANDBY_SILENT_MS: Final = 120_000
+STANDBY_POLL_S: Final = 0.5
 
 
 class ErasureProgress(msgspec.Struct):
@@ -76,9 +83,13 @@ class _Erasures:
                         await _visit_settlement(service, erasure, place)
             if not erasure.request.dry_run and any(each.trunks for each in erasure.report.erased):
                 app[OVERVIEW].forget()
+            await asyncio.to_thread(erasure.tell_standby)
             progress.place = ""
+            if not erasure.request.dry_run:
+                await _wait_for_standby(service.carrier.path)
         finally:
             if progress.place:
+                erasure.tell_standby()
                 erasure.report.left.append(f"{progress.place}: the erasure was interrupted here; erase again")
             progress.report = erasure.finish()
             asyncio.get_running_loop().call_later(KEEP_S, self.recent.pop, progress.request_id)
@@ -94,6 +105,16 @@ def add_erasure_requests(app: web.Application) -> None:
     """Prepare an application for ``ERASURE_ROUTES``."""
     app[_ERASURES] = erasures = _Erasures()
     app.on_shutdown.append(erasures.cancel)
+
+
+async def _wait_for_standby(home: Path) -> None:
+    """Give a standby that is following the time to receive an erasure, so that the report need not name it."""
+    with suppress(StoreError, TimeoutError):
+        async with asyncio.timeout(STANDBY_WAIT_S):
+            link = read_standby_link(home)
+            is_following = link is not None and now_ms() - link.copied_ms < STANDBY_SILENT_MS
+            while is_following and (link := read_standby_link(home)) is not None and link.lacks_erasure:  # noqa: ASYNC110 - it is a file
+                await asyncio.sleep(STANDBY_POLL_S)
 
 
 async def _visit(service: CarrierService, erasure: CarrierErasure, place: Place) -> None:
