@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import sqlite3
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import closing
 from functools import partial
 from pathlib import Path
@@ -26,8 +26,16 @@ from ledgerd.carrier.billing.legs.damaged_database import reading_errors
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.trunks.trunks_file import check_trunks_not_lost
 from ledgerd.carrier.workers.enrolment import WORKERS_FILE
+from ledgerd.doctor.backup_contents import (
+    Checks,
+    Coverage,
+    check_blocks,
+    checks_of_contents,
+    note_earlier_blocks,
+    open_for_reading,
+)
 from ledgerd.doctor.file_findings import examine_restored_files
-from ledgerd.doctor.node_files import StandaloneFiles, check_config, open_for_reading
+from ledgerd.doctor.node_files import StandaloneFiles, check_config
 from ledgerd.intake.config.options import read_toml
 from ledgerd.intake.vault.key_files import check_key_file_lines
 from ledgerd.intake.vault.vault import Vault
@@ -41,24 +49,21 @@ from ledgerd.node.backup.progress import ByteCounter, ShowProgress
 from ledgerd.node.backup.whole_backup import restore_whole_backup
 from ledgerd.setup.carrier_location import SETTINGS_FILE, is_initialised
 
-_Checks = dict[Path, Callable[[], object]]
 
-
-def find_damage(
-    backup: Path, source: Path, *, scratch: Path, warn: Callable[[str], None], show: ShowProgress
-) -> list[str]:
+def find_damage(backup: Path, source: Path, *, scratch: Path, coverage: Coverage, show: ShowProgress) -> list[str]:
     """Return a line for each store or file that fails, with its original path. Raises StoreFull, OSError.
 
     Args:
         backup: the file.
         source: the directory that was backed up, if the backup is that of a single node or agent.
         scratch: the directory in which to restore it.
-        warn: gets a sentence for each needed file that is outside the directories of the backup.
+        coverage: gets what the backup lacks without being damaged.
         show: is called with the progress.
     """
     with scratch_directory(scratch) as folder, backup.open("rb") as file:
         counter = ByteCounter(show, "restoring a temporary copy", backup.stat().st_size)
         reader = BackupReader(counter.watch(file), name=str(backup))
+        coverage.with_chain = reader.about.with_chain
         originals = [root.path for root in reader.about.roots] or [str(source)]
         copies = [folder / f"{number}.restored" for number in range(len(originals))]
         try:
@@ -66,26 +71,41 @@ def find_damage(
                 restore_whole_backup(reader, copies, now_ms=now_ms())
             else:
                 restore_single_backup(reader, copies[0])
-            lines = list(examine_copies(dict(zip(map(Path, originals), copies, strict=True)), warn, show))
+            lines = list(examine_copies(dict(zip(map(Path, originals), copies, strict=True)), coverage, show))
+            if not reader.about.roots:
+                _check_data_directory(copies[0], reader.about.kind, coverage)
         except StoreFull:
             raise
         except LedgerError as error:
             lines = [f"{error.where}: {error.summary()}"]
-    for copy, original in zip(copies, originals, strict=True):
-        lines = [line.replace(str(copy / RESTORING), original).replace(str(copy), original) for line in lines]
-    return lines
+
+    def original_of(text: str) -> str:
+        for copy, original in zip(copies, originals, strict=True):
+            text = text.replace(str(copy / RESTORING), original).replace(str(copy), original)
+        return text
+
+    coverage.rename(original_of)
+    return list(map(original_of, lines))
+
+
+def _check_data_directory(copy: Path, kind: str, coverage: Coverage) -> None:
+    """Check the backup of one node or agent, which has no configuration to say what it must contain."""
+    if kind == "node":
+        check_blocks(copy, coverage, is_required=False)
+    has_vault = (copy / "vault").is_dir()
+    coverage.skip(f"The keys{' and' if has_vault else ', vault and'} configuration, which are not in {copy}")
 
 
 def examine_copies(
-    copies: Mapping[Path, Path], warn: Callable[[str], None], show: ShowProgress, *, is_snapshot: bool = False
+    copies: Mapping[Path, Path], coverage: Coverage, show: ShowProgress, *, is_snapshot: bool = False
 ) -> Iterator[str]:
     """Yield a line for each problem. copies: the restored directories by their original paths. Raises StoreFull."""
-    checks: _Checks = {}
-    standalone = StandaloneFiles(copies, is_snapshot)
+    checks: Checks = {}
+    standalone = StandaloneFiles(copies, is_snapshot, coverage)
     # The directories that must have a vault, each with its secret if that is known.
     vaults: dict[Path, Path | None] = {}
     for original, root in copies.items():
-        checks |= _checks_of_stores(root, show)
+        checks |= _checks_of_stores(root, coverage, show)
         vaults |= {path.parent: None for path in root.rglob("keys-*.jsonl")}
         homes = (
             _find_homes(root) if is_snapshot or is_initialised(root) or any(root.glob("chains/*/chain.toml")) else []
@@ -102,15 +122,17 @@ def examine_copies(
             standalone.add_carrier(carrier, original_home)
             vaults |= _vaults_of(carrier)
             checks[carrier.trunks] = partial(check_trunks_not_lost, carrier, read_books_gap(original_home))
-            checks |= _checks_of_settings(carrier)
+            checks |= _checks_of_settings(carrier) | checks_of_contents(carrier, coverage)
             yield from (f"{finding.about}: {finding.what}" for finding in examine_restored_files(carrier))
     checks |= standalone.checks
     for vault, secret in (vaults | standalone.vaults).items():
         checks[vault / "vault.sqlite"] = partial(_check_vault, vault / "vault.sqlite", secret, show)
     for path in dict.fromkeys(standalone.omitted):
-        warn(f"{path} is not in the backup, so keep a copy of it, or add its directory with --include")
+        warning = f"{path} is not in the backup, so keep a copy of it, or add its directory with --include"
+        coverage.skip(f"{path}, which is not in the backup", warning)
     for original in standalone.unconfigured_nodes():
-        warn(f"no configuration in the backup names {original}, so its keys and vault may be missing")
+        warning = f"no configuration in the backup names {original}, so its keys and vault may be missing"
+        coverage.skip(f"The keys of {original}, which no configuration names", warning)
     for done, (path, check) in enumerate(sorted(checks.items())):
         show("checking files", done, len(checks))
         try:
@@ -134,8 +156,8 @@ def _open_carrier(home: Path) -> Carrier:
     return Carrier.open(home)
 
 
-def _checks_of_stores(root: Path, show: ShowProgress) -> _Checks:
-    checks: _Checks = {path: partial(_check_sqlite, path) for path in root.rglob("*.sqlite")}
+def _checks_of_stores(root: Path, coverage: Coverage, show: ShowProgress) -> Checks:
+    checks: Checks = {path: partial(_check_sqlite, path) for path in root.rglob("*.sqlite")}
     checks |= {path: partial(_check_settlement, path, show) for path in root.rglob(SETTLEMENT_DATABASE)}
     checks |= {path: partial(check_key_file_lines, path) for path in root.rglob("keys-*.jsonl")}
     # A store or spool whose FORMAT file is damaged was copied as plain files.
@@ -143,15 +165,15 @@ def _checks_of_stores(root: Path, show: ShowProgress) -> _Checks:
     for database in filter(Path.is_dir, root.rglob("db")):
         is_store = (database / "CURRENT").exists() or (database.parent / "segments").is_dir()
         if is_store and not database.is_relative_to(database.parents[2] / DAMAGED_STORE):
-            checks[database.parent] = partial(_check_store, database.parent, show)
+            checks[database.parent] = partial(_check_store, database.parent, coverage, show)
     return checks
 
 
-def _checks_of_settings(carrier: Carrier) -> _Checks:
+def _checks_of_settings(carrier: Carrier) -> Checks:
     """Return checks of the files that people have entered or handed out, and that the doctor does not read."""
     tables = [*carrier.profiles_path.glob("*.toml")]
     documents = [carrier.exchange_rates, carrier.metered_energy, carrier.path / WORKERS_FILE]
-    checks: _Checks = {path: partial(read_toml, path) for path in tables}
+    checks: Checks = {path: partial(read_toml, path) for path in tables}
     checks |= {path: partial(_check_json, path) for path in documents if path.exists()}
     checks |= {chain.settings_file: partial(check_config, chain.settings_file) for chain in carrier.stored_chains()}
     if carrier.platform_token.exists():
@@ -168,8 +190,8 @@ def _check_json(path: Path) -> None:
 
 def _vaults_of(carrier: Carrier) -> dict[Path, Path]:
     """Return the vault of each part of a carrier that has run, with its secret."""
-    secrets = {chain.data: chain.member_secret for chain in carrier.stored_chains()} | {carrier.spool: carrier.secret}
-    return {directory / "vault": secret for directory, secret in secrets.items() if directory.is_dir()}
+    of_chains = {chain.data / "vault": chain.member_secret for chain in carrier.stored_chains() if chain.has_run}
+    return of_chains | ({carrier.spool / "vault": carrier.secret} if carrier.has_run else {})
 
 
 def _check_spool_format(spool: Path) -> None:
@@ -203,9 +225,10 @@ def _check_vault(database: Path, secret_file: Path | None, show: ShowProgress) -
         _raise_first_damage(check_vault(vault), ByteCounter(show, "decrypting a vault"))
 
 
-def _check_store(directory: Path, show: ShowProgress) -> None:
+def _check_store(directory: Path, coverage: Coverage, show: ShowProgress) -> None:
     with closing(open_for_reading(directory)) as store:
         _raise_first_damage(store.verify_checksums(b""), ByteCounter(show, "reading a chain"))
+    note_earlier_blocks(directory, coverage)
 
 
 def _check_settlement(path: Path, show: ShowProgress) -> None:

@@ -20,11 +20,17 @@ from consensus.snapshot_reader import read_final_block
 from ledger.errors import LedgerError, StoreDamaged
 from ledger.genesis import GENESIS_BYTES_MAX, Genesis, Role, chain_id_of, genesis_from_json
 from ledger.state.state import genesis_state
-from ledger.storage.leveldb import LevelStore
 from ledgerd.base.http.certificates import read_certificate
 from ledgerd.base.runtime.keyfile import read_key, read_secret, read_small_file, read_token, read_tokens
 from ledgerd.base.runtime.keys.token_uri import is_token_uri
 from ledgerd.carrier.installation.directory import Carrier, CarrierSettings
+from ledgerd.doctor.backup_contents import (
+    Coverage,
+    check_blocks,
+    check_spool,
+    note_last_block,
+    open_for_reading,
+)
 from ledgerd.intake.config.options import AgentConfig, NodeConfig, load_agent_config, load_config, read_toml
 from ledgerd.node.backup.installation import kind_of
 from ledgerd.node.backup.volume_snapshot import find_original
@@ -44,11 +50,6 @@ _PACKAGED_AGENT_OPTIONS: Final = {
     "ingest_tokens": "/etc/ledger-agent/ingest-tokens.json",
 }
 """What the packaged unit adds to that file."""
-
-
-def open_for_reading(data: Path) -> LevelStore:
-    """Open the copy of a store without writing to its segments, which may be links into a snapshot."""
-    return LevelStore(data, create=False, reserve_bytes=0, bodies_from=data)
 
 
 def _read_genesis(path: Path) -> Genesis:
@@ -147,13 +148,15 @@ class StandaloneFiles:
     Attributes:
         copies: the restored copy of each directory that was backed up, by its original path.
         is_snapshot: the directories are mounted elsewhere than the configurations say, and nothing else may be read.
+        coverage: gets the configured directories that the backup lacks.
         checks: by the path of the copy.
         vaults: the directories that must have a vault, each with its member secret if the backup has that.
         omitted: the original paths of the files that a program needs, but that are outside the directories.
     """
 
     copies: Mapping[Path, Path]
-    is_snapshot: bool = False
+    is_snapshot: bool
+    coverage: Coverage
     checks: dict[Path, Callable[[], object]] = field(default_factory=dict)
     vaults: dict[Path, Path | None] = field(default_factory=dict)
     omitted: list[Path] = field(default_factory=list)
@@ -223,8 +226,12 @@ class StandaloneFiles:
             return
         # The Debian package has a configuration for each program, whether or not it is used.
         is_unused = directory is None or not directory.is_dir()
-        key = self._copy_of(config.key, source) if isinstance(config, NodeConfig) and config.key else None
+        named_key = config.key if isinstance(config, NodeConfig) else config.submit_key
+        key = self._copy_of(named_key, source) if named_key else None
         if is_unused and (key is None or not key.exists()):
+            return
+        self._add_directories(_paths_in(config), source)
+        if is_unused and isinstance(config, AgentConfig):
             return
         self._configured.add(directory)
         files = self._add_options(_paths_in(config), source)
@@ -235,6 +242,24 @@ class StandaloneFiles:
             vault = directory / "vault" if directory and config.submit_key and config.member_secret else None
         if vault is not None and not is_unused:
             self.vaults[vault] = files.get("member_secret")
+        if directory is None or is_unused:
+            return
+        if isinstance(config, NodeConfig):
+            self.checks[directory / "db"] = partial(check_blocks, directory, self.coverage, is_required=False)
+        elif vault is not None:
+            self.checks[directory] = partial(check_spool, directory, vault, files.get("member_secret"))
+
+    def _add_directories(self, options: Mapping[str, Path], source: Path) -> None:
+        """Note the directories of a configuration that the backup lacks."""
+        for option in sorted(_DIRECTORY_OPTIONS & options.keys()):
+            copy = self._copy_of(options[option], source)
+            if copy is None:
+                self.coverage.skip(f"{options[option]}, which {source.name} names but the backup does not have")
+            elif not copy.exists() and option == "data" and not self.coverage.with_chain:
+                check_blocks(copy, self.coverage, is_required=False)
+            elif not copy.exists():
+                self.coverage.absent.append(copy)
+                self.coverage.skip(f"{copy}, which {source.name} names but which is missing or empty")
 
     def _locate(self, options: Mapping[str, Path], config_copy: Path) -> None:
         """In a snapshot, find out where the directories that a configuration names are now."""
@@ -272,7 +297,7 @@ class StandaloneFiles:
 
     def _add_node(self, files: Mapping[str, Path], data: Path | None) -> None:
         if "genesis" in files and data is not None and kind_of(data) == "node":
-            self.checks[files["genesis"]] = partial(_check_same_chain, files["genesis"], data)
+            self.checks[files["genesis"]] = partial(_check_same_chain, files["genesis"], data, self.coverage)
             if "submit_key" in files and "key" in files:
                 self.checks[files["submit_key"]] = partial(_check_submit_key, files, data)
 
@@ -308,11 +333,12 @@ def _check_certificate(certificate: Path, key: Path) -> None:
     read_certificate(certificate, key)
 
 
-def _check_same_chain(genesis: Path, data: Path) -> None:
+def _check_same_chain(genesis: Path, data: Path, coverage: Coverage) -> None:
     _check_present(_read_genesis, genesis)
     with closing(open_for_reading(data)) as store:
         if store.get(CHAIN_ROW) not in {None, chain_id_of(_read_genesis(genesis))}:
             raise StoreDamaged("this is not the genesis file of the node's data directory")
+    note_last_block(data, _read_genesis(genesis), coverage)
 
 
 def _check_submit_key(files: Mapping[str, Path], data: Path) -> None:

@@ -10,7 +10,7 @@ Source: docs/operate/snapshots.md, "Check a snapshot".
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing, suppress
 from fnmatch import fnmatch
 from pathlib import Path
@@ -22,7 +22,10 @@ from ledger.storage.rebuilt_rows import DAMAGED_DIRECTORY, REBUILD_DIRECTORY
 from ledgerd.base.runtime.copies.scratch_files import scratch_directory
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.doctor.backup_check import examine_copies
-from ledgerd.doctor.node_files import open_for_reading
+from ledgerd.doctor.backup_contents import (
+    Coverage,
+    open_for_reading,
+)
 from ledgerd.intake.vault.key_files import check_key_file_lengths
 from ledgerd.node.backup.installation import SETTLEMENT_DATABASE, TRAFFIC_FILES, kind_of
 from ledgerd.node.backup.progress import ByteCounter, ShowProgress
@@ -35,9 +38,7 @@ _REBUILT_IN_NODE: Final = ("records", DAMAGED_DIRECTORY, REBUILD_DIRECTORY)
 _REBUILT_FILES: Final = (TRAFFIC_FILES, f"{SETTLEMENT_DATABASE}.index*", f"{SETTLEMENT_DATABASE}.damaged")
 
 
-def find_snapshot_damage(
-    snapshot: VolumeSnapshot, scratch: Path, warn: Callable[[str], None], show: ShowProgress
-) -> list[str]:
+def find_snapshot_damage(snapshot: VolumeSnapshot, scratch: Path, coverage: Coverage, show: ShowProgress) -> list[str]:
     """Return a line for each store or file that fails. Raises StoreFull, OSError.
 
     scratch: the directory in which to make the view.
@@ -61,8 +62,9 @@ def find_snapshot_damage(
 
         _make_view(snapshot, view, show)
         # Before the other checks, whose recovery removes the evidence.
-        lines += _find_lost_writes(snapshot, view, lambda text: warn(original(text)))
-        lines += examine_copies({snapshot.root: view}, lambda text: warn(original(text)), show, is_snapshot=True)
+        lines += _find_lost_writes(snapshot, view, coverage)
+        lines += examine_copies({snapshot.root: view}, coverage, show, is_snapshot=True)
+    coverage.rename(original)
     return list(map(original, lines))
 
 
@@ -87,7 +89,7 @@ def _make_view(snapshot: VolumeSnapshot, view: Path, show: ShowProgress) -> None
         snapshot.copy_file(name, view, counter, is_durable=False)
 
 
-def _find_lost_writes(snapshot: VolumeSnapshot, view: Path, warn: Callable[[str], None]) -> Iterator[str]:
+def _find_lost_writes(snapshot: VolumeSnapshot, view: Path, coverage: Coverage) -> Iterator[str]:
     """Yield the damage that a backup notices while it copies, because a store opens in spite of it."""
     for vault in snapshot.folders_with("vault.sqlite"):
         try:
@@ -105,6 +107,7 @@ def _find_lost_writes(snapshot: VolumeSnapshot, view: Path, warn: Callable[[str]
             if count := store.count_unfinished_bodies():
                 what = f"{node / 'db'}: the log lacks {format_count(count, 'stored transaction')}"
                 if has_log:
-                    warn(f"{what}, as it does if the snapshot was taken during a write")
+                    subject = f"{format_count(count, 'transaction')} that {node / 'db'} does not list"
+                    coverage.skip(subject, f"{what}, as it does if the snapshot was taken during a write")
                 else:
                     yield f"{what}: it is missing or empty"

@@ -17,7 +17,8 @@ import typer
 
 from ledger.errors import ConfigError, LedgerError, StoreDamaged, StoreFull, config_errors
 from ledger.storage.durable_files import FULL, disk_errors, sync_directory
-from ledgerd.base.runtime.clock import now_ms, parse_time_ms
+from ledgerd.audit.unchecked import name_unchecked
+from ledgerd.base.runtime.clock import format_time, now_ms, parse_time_ms
 from ledgerd.base.runtime.copies.scratch_files import OWN_PREFIX, SHARED_PREFIX, remove_abandoned, scratch_stem
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.keys.passphrases import KEYS, PASSPHRASE_REQUIRED, without_prompts
@@ -27,7 +28,7 @@ from ledgerd.cli.common.audit_progress import audit_progress
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.passphrase_options import PassphraseFile
 from ledgerd.node.backup.backup import check_backup, restore_single_backup, write_backup
-from ledgerd.node.backup.backup_file import BackupInfo, BackupReader
+from ledgerd.node.backup.backup_file import BackupInfo, BackupReader, has_contents_of
 from ledgerd.node.backup.books_gap import REMEDY, read_books_gap
 from ledgerd.node.backup.files_to_copy import CLOSED_FILE, DAMAGED_STORE
 from ledgerd.node.backup.installation import PACKAGE_DIRECTORIES, SETTLEMENT_DATABASE, Installation, kind_of
@@ -39,6 +40,7 @@ from ledgerd.setup.carrier_location import SETTINGS_FILE, STANDBY_COPY, home_pat
 
 if TYPE_CHECKING:
     from ledgerd.carrier.installation.directory import Carrier
+    from ledgerd.doctor.backup_contents import Coverage
 
 LARGE_TEMPORARY_FILES: Final = "/var/tmp"  # noqa: S108 - only private directories are made in it
 """Unlike /tmp, it is on a disk."""
@@ -103,18 +105,20 @@ def backup(
                 damage = write(ByteCounter(show, "writing").watch(sys.stdout.buffer))
                 problems = _as_lines([*damage, *_incomplete_statements(directories)])
             else:
-                path, files, problems = _write_and_verify(path, write, directories[0], show, force=force)
+                path, files, problems, coverage = _write_and_verify(path, write, directories[0], show, force=force)
     if destination == "-":
         typer.echo(f"{contents}: written, but not verified", err=True)
         _fail_if_any(problems, "standard output")
         return
-    verdict = _verdict(problems, str(path), is_unlocked=is_unlocked)
-    typer.echo(f"{destination}: {contents}, {files:,} files, {path.stat().st_size / 1000000.0:,.1f} MB, {verdict}")
+    verdict = _verdict(problems, coverage, str(path), is_unlocked=is_unlocked)
+    size = f"{files:,} files, {path.stat().st_size / 1000000.0:,.1f} MB"
+    typer.echo(f"{destination}: {contents}{_describe_age(coverage)}, {size}, {verdict}")
 
 
 def _check(source: Path, include: list[Path], passphrase_file: Path | None) -> None:
     """Verify a snapshot or a backup file. Raises LedgerError."""
     from ledgerd.doctor.backup_check import find_damage
+    from ledgerd.doctor.backup_contents import Coverage
     from ledgerd.doctor.snapshot_check import find_snapshot_damage
 
     # Not the passphrase file of a configuration, which is outside the snapshot.
@@ -124,6 +128,8 @@ def _check(source: Path, include: list[Path], passphrase_file: Path | None) -> N
             if include:
                 raise ConfigError("--include cannot be used to check a backup file")
             with source.open("rb") as file:
+                age = f"backup as of {format_time(BackupReader(file, name=str(source)).about.made_ms)}"
+                file.seek(0)
                 files = check_backup(file, name=str(source))
             size = source.stat().st_size
             is_unlocked = True
@@ -132,6 +138,8 @@ def _check(source: Path, include: list[Path], passphrase_file: Path | None) -> N
         else:
             snapshot = VolumeSnapshot([source, *include])
             sizes = [size for _, size in snapshot.files()]
+            changed_ns = max(snapshot.entries[name].st_mtime_ns for name, _ in snapshot.files())
+            age = f"last changed {format_time(changed_ns // 1_000_000)}"
             files = len(sizes)
             size = sum(sizes)
             is_unlocked = all(try_to_unlock(snapshot.root / folder) for folder in snapshot.folders_with(MARKER))
@@ -140,15 +148,21 @@ def _check(source: Path, include: list[Path], passphrase_file: Path | None) -> N
                 raise ConfigError("the temporary directory is inside the snapshot", where="TMPDIR", actual=scratch)
             find = partial(find_snapshot_damage, snapshot, scratch)
         with without_prompts(), audit_progress("") as show:
+            coverage = Coverage()
             try:
-                problems = find(warn=_warn, show=show)
+                problems = find(coverage=coverage, show=show)
             except (StoreFull, OSError) as error:
                 if isinstance(error, OSError) and error.errno not in FULL:
                     raise
                 hint = "Set TMPDIR to a larger directory"
                 raise StoreFull("not enough space for the temporary copy", where=str(scratch), hint=hint) from None
-    verdict = _verdict(problems, str(source), is_unlocked=is_unlocked, failure="verification failed")
-    typer.echo(f"{source}: {files:,} files, {size / 1000000.0:,.1f} MB, {verdict}")
+    verdict = _verdict(problems, coverage, str(source), is_unlocked=is_unlocked, failure="verification failed")
+    typer.echo(f"{source}: {age}{_describe_age(coverage)}, {files:,} files, {size / 1000000.0:,.1f} MB, {verdict}")
+
+
+def _describe_age(coverage: Coverage) -> str:
+    """Return up to when a backup has the blocks of all open chains, which reveals a stale copy."""
+    return f", blocks up to {format_time(min(coverage.last_blocks_ms))}" if coverage.last_blocks_ms else ""
 
 
 def _warn(text: str) -> None:
@@ -179,12 +193,17 @@ def _noting_copies(own_directories: list[Path], targets: list[Path]) -> Iterator
         yield
 
 
-def _verdict(lines: list[str], name: str, *, is_unlocked: bool, failure: str = _WRITTEN_BUT_FAILED) -> str:
+def _verdict(
+    lines: list[str], coverage: Coverage, name: str, *, is_unlocked: bool, failure: str = _WRITTEN_BUT_FAILED
+) -> str:
     """Return how far a backup was verified. Raises StoreDamaged if a line is a problem."""
+    for warning in coverage.warnings:
+        _warn(warning)
     _fail_if_any(_real_problems(lines), name, failure)
     # A backup is made without the passphrase of the governance key.
-    is_complete = all(is_governance_key(Path(line.partition(": ")[0])) for line in lines)
-    return "verified" if is_unlocked and is_complete else "verified except for encrypted data: no passphrase was given"
+    is_complete = is_unlocked and all(is_governance_key(Path(line.partition(": ")[0])) for line in lines)
+    verdict = "verified" if is_complete else "verified except for encrypted data: no passphrase was given"
+    return verdict + name_unchecked(coverage.not_checked)
 
 
 def _real_problems(lines: list[str]) -> list[str]:
@@ -301,13 +320,16 @@ def _copy_database(show: ShowProgress, folder: Path) -> Iterator[Path]:
 
 def _write_and_verify(
     path: Path, write: _WriteBackup, source: Path, show: ShowProgress, *, force: bool
-) -> tuple[Path, int, list[str]]:
+) -> tuple[Path, int, list[str], Coverage]:
     """Write a backup, which gets its name only after it was checked.
 
-    Returns that name, its number of files, and a line for each problem and each check that needed a passphrase.
+    Returns that name, its number of files, a line for each problem and each check that needed a passphrase, and
+    what it lacks.
     """
     from ledgerd.doctor.backup_check import find_damage
+    from ledgerd.doctor.backup_contents import Coverage
 
+    coverage = Coverage()
     if path.exists() and not force:
         raise ConfigError("already exists", where=str(path), hint="Choose another name, or use --force")
     if not path.parent.is_dir():
@@ -326,17 +348,22 @@ def _write_and_verify(
             files = check_backup(counter.watch(file), name=str(path))
         scratch = _scratch_beside(path)
         try:
-            problems += find_damage(draft, source, scratch=scratch, warn=_warn, show=show)
+            problems += find_damage(draft, source, scratch=scratch, coverage=coverage, show=show)
         except StoreFull:
             problems.append(f"{scratch}: not enough space to restore the backup; set TMPDIR to a larger directory")
         except OSError as error:
             problems.append(f"cannot restore the backup into a temporary directory: {error}")
+        problems += (
+            f"{absent}: it is missing, but the earlier backup has it. If you removed it, choose another file name"
+            for absent in coverage.absent
+            if path.is_file() and has_contents_of(path, absent)
+        )
         if _real_problems(problems) and path.exists():
             # The earlier backup may be the only intact one.
             path = path.with_name(f"{path.name}.unverified")
         draft.replace(path)
         sync_directory(path.parent)
-    return path, files, problems
+    return path, files, problems, coverage
 
 
 def restore(

@@ -9,12 +9,14 @@ import io
 import re
 import tarfile
 from collections.abc import Iterator
+from contextlib import suppress
 from hashlib import sha256
+from pathlib import Path, PurePosixPath
 from typing import IO, Final, cast
 
 import msgspec
 
-from ledger.errors import StoreDamaged, StoreVersion
+from ledger.errors import LedgerError, StoreDamaged, StoreVersion
 from ledgerd.audit.frames import Readable
 
 FORMAT: Final = 1
@@ -141,6 +143,21 @@ class BackupMember:
 
 def _truncated_error(where: str) -> StoreDamaged:
     return StoreDamaged("the backup is truncated", where=where, hint="Copy it again, or use another backup")
+
+
+def has_contents_of(backup: Path, path: Path) -> bool:
+    """Return whether a backup file has a file that is not empty at or below a path. It reads only the names."""
+    with suppress(OSError, LedgerError, tarfile.TarError, EOFError), backup.open("rb") as file:
+        roots = BackupReader(file, name=str(backup)).about.roots
+        prefixes = tuple(
+            f"{PurePosixPath(str(number), path.relative_to(root.path))}/"
+            for number, root in enumerate(roots)
+            if path.is_relative_to(root.path)
+        )
+        file.seek(0)
+        with tarfile.open(fileobj=file, mode="r:") as archive:
+            return any(member.size and f"{member.name}/".startswith(prefixes) for member in archive)
+    return False
 
 
 class BackupReader:

@@ -14,13 +14,14 @@ from pathlib import Path, PurePosixPath
 from typing import Final
 
 from ledger.errors import ConfigError
+from ledger.genesis import genesis_from_json
 from ledger.storage.durable_files import replace_file
 from ledger.storage.rebuilt_rows import DAMAGED_DIRECTORY, NEW_DIRECTORY, REBUILD_DIRECTORY
 from ledgerd.base.runtime.control_socket import SOCKET_NAME
 from ledgerd.base.runtime.copies.scratch_files import OWN_COPIES
 from ledgerd.base.runtime.spool_files import FORMAT_LINE, ROUTER_COPIES
 from ledgerd.node.backup.backup_file import Root
-from ledgerd.node.backup.files_to_copy import SPOOL_PATH_FILE, read_spool_path
+from ledgerd.node.backup.files_to_copy import CLOSED_FILE, SPOOL_PATH_FILE, read_spool_path
 
 PACKAGE_DIRECTORIES: Final = tuple(
     map(
@@ -155,6 +156,14 @@ def kind_of(directory: Path) -> str:
         if any((directory / name).exists() for name in ("db", "segments", SOCKET_NAME)):
             return "node"
     return ""
+
+
+def has_no_peer(directory: Path) -> bool:
+    """Return whether a node's chain is closed, or is a carrier's chain that it founded alone. Raises OSError."""
+    if (directory / CLOSED_FILE).exists():
+        return True
+    is_of_carrier = directory.with_name("chain.toml").exists()
+    return is_of_carrier and len(genesis_from_json(directory.with_name("genesis.json").read_bytes()).members) == 1
 
 
 def note_restore(folder: Path, backup_ms: int, now_ms: int) -> None:

@@ -14,14 +14,13 @@ from pathlib import Path, PurePosixPath
 from typing import IO
 
 from ledger.errors import StoreDamaged
-from ledger.genesis import genesis_from_json
 from ledger.storage.durable_files import disk_errors
 from ledgerd.base.runtime.copies.scratch_files import OWN_PREFIX, scratch_stem
 from ledgerd.node.backup.backup import copy_source, finish_store, mark_gaps, restore_rows, restoring, write_member
 from ledgerd.node.backup.backup_file import WHOLE_FORMAT, BackupInfo, BackupMember, BackupReader, BackupWriter
 from ledgerd.node.backup.books_gap import open_books_gap
-from ledgerd.node.backup.files_to_copy import CLOSED_FILE, copy_sqlite_file, read_spool_path
-from ledgerd.node.backup.installation import SCHEDULE_FILE, SETTLEMENT_DATABASE, Installation, note_restore
+from ledgerd.node.backup.files_to_copy import copy_sqlite_file, read_spool_path
+from ledgerd.node.backup.installation import SCHEDULE_FILE, SETTLEMENT_DATABASE, Installation, has_no_peer, note_restore
 from ledgerd.node.backup.live_backup import open_backup_source
 
 CopyDatabase = Callable[[Path], AbstractContextManager[Path]]
@@ -48,7 +47,7 @@ def write_whole_backup(
     found = found.search_again()
     skipped = set[Path | None]()
     for directory in (*found.agents, *found.nodes):
-        is_whole = with_chain or _has_no_peer(directory)
+        is_whole = with_chain or has_no_peer(directory)
         skipped.add(_copy_service(writer, found, directory, with_chain=is_whole))
         if not is_whole:
             # A node does not create its store among other files, and learns what these have again.
@@ -83,14 +82,6 @@ def _unchanged_if_damaged(writer: BackupWriter, database: Path, name: str) -> It
         # A running service sets a damaged database aside.
         with suppress(FileNotFoundError):
             _copy_file(writer, database, name)
-
-
-def _has_no_peer(directory: Path) -> bool:
-    """Return whether a node's chain is closed, or is a carrier's chain that it founded alone. Raises OSError."""
-    if (directory / CLOSED_FILE).exists():
-        return True
-    is_of_carrier = directory.with_name("chain.toml").exists()
-    return is_of_carrier and len(genesis_from_json(directory.with_name("genesis.json").read_bytes()).members) == 1
 
 
 def _copy_file(writer: BackupWriter, path: Path, name: str) -> None:
