@@ -24,8 +24,8 @@ from benchmarks.report import Figure
 from benchmarks.scale import scaled
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.base.runtime.file_limit import raise_file_limit
 from ledgerd.base.runtime.keyfile import read_key
+from ledgerd.base.runtime.process.file_limit import raise_file_limit
 from ledgerd.base.runtime.python_process import run_main
 from ledgerd.carrier.app.main import THREADS_MAX, running_service
 from ledgerd.carrier.billing.terms.proposed_terms import ProposedTerms

@@ -19,9 +19,9 @@ from aiohttp.typedefs import Handler
 
 from ledgerd.base.http.client_limits import ClientLimits, LimitedConnection
 from ledgerd.base.http.json_responses import LINE_BYTES_MAX, HttpConnection
-from ledgerd.base.runtime.file_limit import backlog_allowed, connections_allowed
 from ledgerd.base.runtime.listeners import start_listening
 from ledgerd.base.runtime.logs import get_log
+from ledgerd.base.runtime.process.file_limit import backlog_allowed, connections_allowed
 
 CONNECTIONS_MAX: Final = 1_024
 TLS_S: Final = 5.0

@@ -26,8 +26,8 @@ import msgspec
 from ledger.errors import ConfigError, LedgerError
 from ledgerd.base.http.errors import ApiError, Busy, HeadTooLarge, TooLarge, TooSlow
 from ledgerd.base.http.messages import HEAD_BYTES_MAX, HEADERS_MAX, Head, Reply, encode_reply, head_too_large, path_of
-from ledgerd.base.runtime.file_limit import backlog_allowed, connections_allowed
 from ledgerd.base.runtime.listeners import start_listening, stop_listening
+from ledgerd.base.runtime.process.file_limit import backlog_allowed, connections_allowed
 from ledgerd.base.runtime.tasks import cancel_tasks
 
 WIRE_FACTOR: Final = 3

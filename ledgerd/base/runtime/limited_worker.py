@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from ledger.errors import InputError, LedgerError, WorkInterrupted
-from ledgerd.base.runtime.memory_limit import limit_memory
+from ledgerd.base.runtime.process.memory_limit import limit_memory
 from ledgerd.base.runtime.process_channel import Channel, ChildProcess
 
 MEMORY_BYTES_MAX: Final = 950 * 10**6

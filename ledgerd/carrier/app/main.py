@@ -22,9 +22,9 @@ from ledger.errors import LedgerError
 from ledgerd.base.http.connection_limits import PortLimits
 from ledgerd.base.runtime.c_modules import log_missing_modules
 from ledgerd.base.runtime.disk_usage import warn_world_readable
-from ledgerd.base.runtime.file_limit import raise_file_limit
 from ledgerd.base.runtime.keys.protected_files import MARKER, unlock_for_service
 from ledgerd.base.runtime.logs import get_log, run_in_background
+from ledgerd.base.runtime.process.file_limit import raise_file_limit
 from ledgerd.base.runtime.python_process import CARRIER_GC_OBJECTS, run_main
 from ledgerd.base.runtime.ticks import poll_until
 from ledgerd.carrier.alarms.service.routes import ALARMS

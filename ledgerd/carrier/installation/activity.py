@@ -18,7 +18,7 @@ import msgspec
 from ledger.errors import StoreDamaged
 from ledger.storage.durable_files import disk_errors
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.base.runtime.user_name import user_name
+from ledgerd.base.runtime.process.user_name import user_name
 from ledgerd.carrier.installation.books_log import make_entry, open_books_log
 from ledgerd.carrier.installation.directory import Carrier
 

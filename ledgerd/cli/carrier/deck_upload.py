@@ -13,7 +13,7 @@ import typer
 
 from ledger.errors import ConfigError
 from ledgerd.base.runtime.file_owner import keep_owner
-from ledgerd.base.runtime.user_name import user_name
+from ledgerd.base.runtime.process.user_name import user_name
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.cli.carrier.partner_days import resolve_partner_days
 from ledgerd.cli.common.output import print_line

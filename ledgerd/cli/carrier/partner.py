@@ -12,7 +12,7 @@ import typer
 
 from ledger.errors import ConfigError
 from ledgerd.base.runtime.file_owner import keep_owner
-from ledgerd.base.runtime.user_name import user_name
+from ledgerd.base.runtime.process.user_name import user_name
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.trunks.trunks_file import direction_warnings, parse_trunk
 from ledgerd.cli.carrier.deck_upload import Preview, Prices, Product, TheirPrices, UploadOptions, upload_decks

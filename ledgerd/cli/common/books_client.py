@@ -13,7 +13,7 @@ import typer
 
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import disk_errors
-from ledgerd.base.runtime.user_name import user_name
+from ledgerd.base.runtime.process.user_name import user_name
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.cli.common.day_names import resolve_days
 from ledgerd.cli.common.output import escape_unprintable, print_line

@@ -18,7 +18,7 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.file_owner import keep_owner
-from ledgerd.base.runtime.user_name import user_name
+from ledgerd.base.runtime.process.user_name import user_name
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.day_names import billing_today, resolve_days
 from ledgerd.cli.common.options import expand_option_classes, refuse_unused_options

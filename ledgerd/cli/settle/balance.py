@@ -388,7 +388,7 @@ def current_user() -> str:
     """Return the name that is recorded with the steps that a command signs."""
     import os
 
-    from ledgerd.base.runtime.user_name import user_name
+    from ledgerd.base.runtime.process.user_name import user_name
 
     return os.environ.get("SUDO_USER") or user_name()
 

@@ -6,7 +6,7 @@ from typing import Final
 
 from ledger.errors import InputError
 from ledger.texts import Setting, Text
-from ledgerd.base.runtime.memory_limit import limit_memory
+from ledgerd.base.runtime.process.memory_limit import limit_memory
 from ledgerd.base.tables.table_file import Files, as_file_list
 from ledgerd.file_checks.invoices.document import Document, read_document
 from ledgerd.file_checks.invoices.electronic.documents import ElectronicDocuments, read_electronic_documents

@@ -36,8 +36,8 @@ from ledger.storage.leveldb_log_repair import has_zeroed_page
 from ledgerd.base.runtime.control_socket import SOCKET_NAME, listening, socket_address
 from ledgerd.base.runtime.copies.scratch_files import remove_abandoned, scratch_directory
 from ledgerd.base.runtime.count_format import format_count
-from ledgerd.base.runtime.file_limit import raise_file_limit
 from ledgerd.base.runtime.logs import get_log
+from ledgerd.base.runtime.process.file_limit import raise_file_limit
 from ledgerd.base.runtime.spool_files import FORMAT_LINE, lock_spool
 from ledgerd.node.backup.files_to_copy import (
     DAMAGED_STORE,

@@ -26,7 +26,6 @@ from ledgerd.base.http.messages import ROLE
 from ledgerd.base.http.server_tls import ApiTls, CertificateMetrics
 from ledgerd.base.runtime.c_modules import log_missing_modules
 from ledgerd.base.runtime.disk_usage import size_of, warn_world_readable
-from ledgerd.base.runtime.file_limit import raise_file_limit
 from ledgerd.base.runtime.keyfile import (
     DEVELOPMENT_NAMES,
     ReloadableFile,
@@ -43,6 +42,7 @@ from ledgerd.base.runtime.keys.protected_files import unlock_for_service
 from ledgerd.base.runtime.keys.token_key import ask_for_pins
 from ledgerd.base.runtime.keys.token_metrics import TokenMetrics
 from ledgerd.base.runtime.logs import get_log, run_in_background
+from ledgerd.base.runtime.process.file_limit import raise_file_limit
 from ledgerd.base.runtime.python_process import run_main
 from ledgerd.base.runtime.threads import run_in_thread
 from ledgerd.intake.agent.agent import Agent

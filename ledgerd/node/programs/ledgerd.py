@@ -38,7 +38,6 @@ from ledgerd.base.runtime.c_modules import log_missing_modules
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.control_socket import SOCKET_NAME
 from ledgerd.base.runtime.disk_usage import DiskMonitor, warn_world_readable
-from ledgerd.base.runtime.file_limit import raise_file_limit
 from ledgerd.base.runtime.keyfile import (
     ReloadableFile,
     Token,
@@ -55,6 +54,7 @@ from ledgerd.base.runtime.keys.token_metrics import TokenMetrics
 from ledgerd.base.runtime.listeners import stop_listening
 from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.node_counters import measure_loop_lag
+from ledgerd.base.runtime.process.file_limit import raise_file_limit
 from ledgerd.base.runtime.python_process import run_main
 from ledgerd.client.connection_errors import describe_certificate
 from ledgerd.intake.cdr.builder import CarrierProfile

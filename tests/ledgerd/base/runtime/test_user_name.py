@@ -3,7 +3,7 @@
 from pathlib import Path
 
 import ledgerd
-from ledgerd.base.runtime.user_name import user_name
+from ledgerd.base.runtime.process.user_name import user_name
 
 
 def test_user_without_a_name_is_called_by_its_id(monkeypatch):
