@@ -87,7 +87,10 @@ CI_TESTS = (
     "tests/integration/keys/test_protected_carrier.py",
     "tests/integration/keys/test_protected_members.py",
     "tests/integration/keys/test_tls.py",
-    # Audits.
+    # Audits, and a seeded sample of every verdict's inputs.
+    "tests/integration/verdicts/test_missing_inputs.py",
+    "tests/integration/verdicts/test_named_limits.py",
+    "tests/integration/operations/test_failed_jobs.py",
     "tests/integration/audit/test_verify_node.py",
     "tests/integration/audit/test_month_only.py",
     "tests/integration/carrier/audit/test_audited_balances.py",
