@@ -6,6 +6,7 @@ Source: docs/audit/audit.md, "Check a commitment".
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from contextlib import closing
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -15,10 +16,12 @@ from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 import msgspec
 import typer
+from msgspec.structs import replace
 
 from ledger.errors import ConfigError, FieldError, InvalidProof, LedgerError
 from ledgerd.audit.unchecked import Unchecked, name_unchecked
 from ledgerd.base.runtime.clock import format_time
+from ledgerd.base.runtime.count_format import format_count
 from ledgerd.cli.common.output import print_line, print_rows
 from ledgerd.cli.verify.subcommands import ArchivePlace, GenesisFile, JsonFile, Since
 from ledgerd.cli.verify.target_detection import NOT_OK, OK, UNREADABLE, is_url, load_genesis, open_source
@@ -135,6 +138,7 @@ def rule(
     incomplete = _incomplete_months({month} if month else {one.month for one in shares}, time_ms)
     selection = (f" of {member}" if member else "") + (f" in {month}" if month else "")
     status, line = _verdict(shares, limit, selection, f"block {height:,}, dated {format_time(time_ms)}")
+    line += _name_user_records(shares, limit)
     if incomplete:
         line += f"; incomplete, because that block is not after the month's end: {', '.join(incomplete)}"
     line += name_unchecked(chain.unchecked)
@@ -148,9 +152,7 @@ def rule(
         "to_height": height,
         "to_time_ms": time_ms,
         "incomplete_months": incomplete,
-        "shares": [
-            msgspec.to_builtins(one) | {"percent": _percent(one), "is_above": _is_above(one, limit)} for one in shares
-        ],
+        "shares": [_share_to_json(one, limit) for one in shares],
         "chain": chain.report,
     }
     raise typer.Exit(print_verdict(*age_limit.apply((status, line, document), chain.time_ms), json_file, since))
@@ -250,6 +252,38 @@ def _is_above(share: MonthlyShare, limit: Fraction | None) -> bool:
     return limit is not None and 100 * share.matched > limit * share.answered
 
 
+def _with_user_records(share: MonthlyShare) -> MonthlyShare:
+    """Return a share as it would be without the mark of users' records, which is only the member's claim."""
+    return replace(share, answered=share.answered + share.user_answered, matched=share.matched + share.user_matched)
+
+
+def _share_to_json(share: MonthlyShare, limit: Fraction | None) -> dict[str, Any]:
+    whole = _with_user_records(share)
+    return {
+        **msgspec.to_builtins(share),
+        "percent": _percent(share),
+        "is_above": _is_above(share, limit),
+        "percent_with_user_records": _percent(whole),
+        "is_above_with_user_records": _is_above(whole, limit),
+    }
+
+
+def _name_user_records(shares: list[MonthlyShare], limit: Fraction | None) -> str:
+    """Return the clause of the verdict on users' records; empty if there are none."""
+    count = sum(one.user_records for one in shares)
+    if not count:
+        return ""
+    clause = f"; left out: {format_count(count, 'record')} marked as users' own"
+    hidden = [one for one in shares if _is_above(_with_user_records(one), limit) and not _is_above(one, limit)]
+    if hidden:
+        clause += f", with which the share is above the limit for {_name_shares(map(_with_user_records, hidden))}"
+    return clause
+
+
+def _name_shares(shares: Iterable[MonthlyShare]) -> str:
+    return ", ".join(f"{one.member_id} in {one.month} ({_percent_text(one)})" for one in shares)
+
+
 def _print_shares(text: str, shares: list[MonthlyShare]) -> None:
     from ledger.rules.written_rule_compiler import parse_rule
     from ledgerd.remote.rule_words import missing_part_sentences, rule_text
@@ -269,6 +303,9 @@ def _print_shares(text: str, shares: list[MonthlyShare]) -> None:
         }
         for one in shares
     ]
+    if any(one.user_records for one in shares):
+        for row, one in zip(rows, shares, strict=True):
+            row |= {"users' records": one.user_records, "share with them": _percent_text(_with_user_records(one))}
     print_rows(rows)
     for one in shares:
         for example in one.examples:
@@ -292,6 +329,5 @@ def _verdict(shares: list[MonthlyShare], limit: Fraction | None, selection: str,
         return OK, f"OK: {counted}"
     limit_text = f"{float(limit):g} %"
     if above := [one for one in shares if _is_above(one, limit)]:
-        places = ", ".join(f"{one.member_id} in {one.month} ({_percent_text(one)})" for one in above)
-        return NOT_OK, f"NOT OK: the share is above {limit_text} for {places}, up to {last_block}"
+        return NOT_OK, f"NOT OK: the share is above {limit_text} for {_name_shares(above)}, up to {last_block}"
     return OK, f"OK: {counted}, and no share is above {limit_text}"

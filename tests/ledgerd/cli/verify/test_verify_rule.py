@@ -107,6 +107,45 @@ def test_verdict_has_the_time_of_the_last_counted_block(run: Run, chain: Path) -
     assert make_genesis().genesis_time_ms <= report["to_time_ms"] < report["chain"]["head_time_ms"]
 
 
+def test_users_records_are_left_out_but_their_share_is_shown(run: Run, tmp_path: Path) -> None:
+    """A marked record with energy is no user's. The others cannot hide a breach, because the verdict names it."""
+    genesis = make_genesis(version=3)
+    cluster = Cluster(genesis)
+    cluster.step()
+    records = [make_record(call, end_ms=genesis.genesis_time_ms) for call in (3, 6, 9, 1, 2, 4)]
+    for index, changes in ((3, {}), (4, {"energy": None}), (5, {"energy": None})):
+        records[index] = replace(records[index], call_commitment=b"user-rec" + index.to_bytes(8), **changes)
+    transaction = make_transaction(
+        [*map(encode, records)],
+        key=SUBMIT_KEYS["alfa"],
+        member_id="alfa",
+        chain_id=chain_id_of(genesis),
+        created_ms=cluster.now_ms,
+        expires_ms=cluster.now_ms + 3_600_000,
+    )
+    cluster.submit(encode(transaction))
+    for _ in range(5):
+        cluster.step()
+    (export := tmp_path / "chain.export").write_bytes(b"".join(export_chain(cluster.peers[0].store, genesis)))
+    export.with_name("genesis.json").write_bytes(genesis_to_json(genesis))
+
+    status, out, _ = run("rule", export, RULE, "--max-share", "30%", "--json", "report.json")
+    (share,) = json.loads(Path("report.json").read_bytes())["shares"]
+    names = (
+        "answered",
+        "percent",
+        "is_above",
+        "user_records",
+        "percent_with_user_records",
+        "is_above_with_user_records",
+    )
+    assert (status, [share[name] for name in names]) == (0, [4, 25, False, 2, 50, True])
+    assert "alfa 2026-09 4 1 25.00 % 2 50.00 %" in " ".join(out.split())
+    assert (
+        "2 records marked as users' own, with which the share is above the limit for alfa in 2026-09 (50.00 %)" in out
+    )
+
+
 def test_share_is_rounded_as_browsers_round_it() -> None:
     assert _percent_text(MonthlyShare("alfa", "2026-09", answered=32, matched=1)) == "3.13 %"
 
