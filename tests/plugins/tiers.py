@@ -66,6 +66,7 @@ CI_TESTS = (
     "tests/integration/operations/test_snapshots.py::test_snapshot_of_a_service_is_checked_audited_and_restored[0]",
     "tests/integration/carrier/standby/test_link.py",
     # Kamailio.
+    "tests/integration/sip/test_both_proxies.py::test_supplied_configuration_rates_every_call[kamailio]",
     "tests/integration/sip/test_existing_proxy.py",
     "tests/integration/sip/test_heard_quality.py::test_each_way_records_what_the_phones_heard[1]",
     "tests/integration/sip/test_wholesale.py",
