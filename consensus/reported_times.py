@@ -49,10 +49,6 @@ class ReportedTimes:
             for voting_set in sets
         )
 
-    def earliest_slot(self, sets: Sequence[VotingSet]) -> int | None:
-        """Return the earliest slot that another voter has reported; None if none has reported."""
-        return min((report.peer_slot for voting_set in sets for report in self._reports_of(voting_set)), default=None)
-
     def _is_near(self, report: _Report, slot: int) -> bool:
         # A report from before a jump of this clock confirms nothing after it. Its sender may have had the same wrong
         # time, and have been corrected or disconnected since.

@@ -207,8 +207,8 @@ class SigningPermissions:
         for key_id in self.restart_guard.update_waits(chain):
             if key_id not in with_record:
                 # The key may only vote for blocks above the present ones, with no source below the justified block. It
-                # may only seal in later slots than before.
-                next_slot = self._present_slot(slot) + 1
+                # may only seal in later slots than before. An unconfirmed time may be far ahead, and must not lock it.
+                next_slot = (slot if self.is_time_confirmed(slot) else self._chain.head.slot) + 1
                 beyond = VoteGuard(chain.head_height + 1, max(justified_height, chain.final_height), next_slot)
                 self._set_guard(self._chain.guard.combined_with(beyond))
                 self._write_status(key_id)
@@ -241,11 +241,6 @@ class SigningPermissions:
         return self.restart_guard.longest_wait(self._status(slot))
 
     # -- inside ------------------------------------------------------------------------------------------------------
-
-    def _present_slot(self, slot: int) -> int:
-        """Return ``slot`` if it is confirmed. Otherwise this clock may be ahead, and the other voters' clocks count."""
-        reported_slot = self._times.earliest_slot(self._chain.head.next_voting)
-        return slot if reported_slot is None or self.is_time_confirmed(slot) else min(slot, reported_slot + 1)
 
     def _status(self, slot: int) -> ChainStatus:
         head = self._chain.head

@@ -58,6 +58,11 @@ def test_every_producer_seals_within_a_minute_after_far_jumps(producers: int, se
     assert violation_with_far_jumps(seed, producers) is None
 
 
+def test_new_key_is_not_locked_by_peers_whose_clocks_are_further_ahead() -> None:
+    """Seed 214 found a guard that was raised to the earliest of several wrong times when the key's wait ended."""
+    assert violation_with_far_jumps(214, 4) is None
+
+
 def test_simulator_finds_a_producer_that_seals_at_an_unconfirmed_time(monkeypatch: pytest.MonkeyPatch) -> None:
     def may_seal(self: SigningPermissions, key_id: bytes, slot: int) -> bool:
         return self.restart_guard.may_seal(key_id, slot)
