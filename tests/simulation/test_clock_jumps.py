@@ -63,6 +63,10 @@ def test_new_key_is_not_locked_by_peers_whose_clocks_are_further_ahead() -> None
     assert violation_with_far_jumps(214, 4) is None
 
 
+def test_drop_of_duplicates_is_judged_by_final_blocks_that_a_crash_left_unreported() -> None:
+    assert violation_with_far_jumps(407, 2) is None
+
+
 def test_simulator_finds_a_producer_that_seals_at_an_unconfirmed_time(monkeypatch: pytest.MonkeyPatch) -> None:
     def may_seal(self: SigningPermissions, key_id: bytes, slot: int) -> bool:
         return self.restart_guard.may_seal(key_id, slot)

@@ -6,6 +6,7 @@ The checks use only what can be seen from outside: messages that nodes send, eve
 from __future__ import annotations
 
 from collections import Counter
+from typing import NamedTuple
 
 from consensus.engine_output import BlockFinal, Event, FaultProven, HeadChanged, TransactionDropped
 from consensus.rows import read_final_id
@@ -37,6 +38,15 @@ DEEP_BLOCKS = 4
 """Reorganisations by at least this many blocks are counted together."""
 
 
+class _VoidDrop(NamedTuple):
+    """A transaction that a node has dropped as a duplicate, and that node's final height then."""
+
+    node: int
+    tx_id: bytes
+    record_keys: list[bytes]
+    final_height: int
+
+
 class Invariants:
     """Checks during one simulated run that honest nodes follow the rules of consensus, and lose no data.
 
@@ -64,6 +74,7 @@ class Invariants:
         self._liars = liars
         self._keys: dict[bytes, list[bytes]] = {}
         self._checked_height = 0
+        self._void_drops: list[_VoidDrop] = []
         self._waiting_final: dict[int, tuple[SimNode, BlockFinal]] = {}
         """Final blocks whose predecessor no node has reported yet."""
         self._clock = clock
@@ -289,6 +300,7 @@ class Invariants:
         while self._checked_height + 1 in self._waiting_final:
             self._checked_height += 1
             self._check_next_final(*self._waiting_final.pop(self._checked_height))
+            self._check_void_drops()
 
     def _check_next_final(self, node: SimNode, event: BlockFinal) -> None:
         """Check the final block of the next height. Each height is checked once, in order."""
@@ -362,11 +374,21 @@ class Invariants:
             if not is_strict or 0 not in self._codecs(node, event.tx_id):
                 raise Violation(f"n{node.number} dropped {event.tx_id.hex()[:6]}, which satisfies the rules")
             return
-        if not self._counted.issuperset(self._read_record_keys(node, event.tx_id)):
-            raise Violation(
-                f"n{node.number} dropped {event.tx_id.hex()[:6]}, although some of its records are not duplicates"
-            )
-        self.void.add(event.tx_id)
+        assert node.engine is not None
+        keys = self._read_record_keys(node, event.tx_id)
+        self._void_drops.append(_VoidDrop(node.number, event.tx_id, keys, node.engine.final.height))
+        self._check_void_drops()
+
+    def _check_void_drops(self) -> None:
+        """Check the drops whose final blocks are known. A node that crashed after a write has not reported its own."""
+        due = [drop for drop in self._void_drops if drop.final_height <= self._checked_height]
+        self._void_drops = [drop for drop in self._void_drops if drop.final_height > self._checked_height]
+        for drop in due:
+            if not self._counted.issuperset(drop.record_keys):
+                raise Violation(
+                    f"n{drop.node} dropped {drop.tx_id.hex()[:6]}, although some of its records are not duplicates"
+                )
+            self.void.add(drop.tx_id)
 
     # -- at the end ------------------------------------------------------------------------------------------------
 
