@@ -345,3 +345,25 @@ def test_positions_outlast_a_jump_of_the_clock_but_expire_once_the_new_time_last
         days_kept_after(1_001)
         assert days_kept_after(1_366) == [1_366, 1_001, 1_000]
         assert days_kept_after(1_367) == [1_367, 1_366]
+
+
+class NumberedTable(TimedTable):
+    """The same with row numbers, which count the seconds."""
+
+    def add(self, time_s: int, name: str) -> None:
+        insort(self.rows, KeyedRow(str(time_s), (name, "over")))
+
+    def rows_with_keys(self, keys: Sequence[str]) -> list[KeyedRow]:
+        return [row for row in self.rows if row.key in keys]
+
+
+def test_old_numbered_rows_are_not_stored_again_when_the_platform_prunes_its_table(tmp_path: Path) -> None:
+    """A row that appears among the forgotten ones is still found."""
+    reader = TimedReader(tmp_path / "state")
+    reader.table, reader.described = NumberedTable(), TABLE
+    reader.fill(range(72))
+    assert reader.count_remembered() < 3 * 40
+    del reader.table.rows[:2]
+    assert (reader.run(START_S + 3600 * 200).removed, reader.stored.total()) == (2, 216)
+    reader.table.add(START_S + 3600 * 10 + 9, "late")
+    assert (reader.run(START_S + 3600 * 201).late, reader.stored["late"]) == (1, 1)

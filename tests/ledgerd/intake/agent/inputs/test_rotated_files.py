@@ -188,6 +188,14 @@ async def test_a_file_is_behind_until_its_last_rotation_is_read(switch: Switch) 
     assert switch.kept == switch.written
 
 
+async def test_a_busy_file_is_current(switch: Switch) -> None:
+    """It has new rows, and a part of another, at every look."""
+    for _ in range(3):
+        switch.write(b"1\ncall,2\ncall,")
+        assert await switch.follower.poll()
+        assert (switch.follower.counters.waiting, read_state(switch.follower).state) == (5, "current")
+
+
 async def test_other_files_beside_a_followed_one_are_not_read(switch: Switch) -> None:
     switch.call()
     await switch.catch_up()
