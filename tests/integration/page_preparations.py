@@ -241,7 +241,6 @@ def as_its_own(desk: Desk) -> None:
 def with_stopped_agent(desk: Desk) -> None:
     """Have the vault of an agent that does not run, and the call in it."""
     desk.stop_agent()
-    (desk.terminal.folder / "root" / "backup" / "monday").mkdir(parents=True)
     commitment = (
         f"ledgerctl show record {desk.agent_place} --json | grep -o 'party_commitment\": \"[0-9a-f]*' | cut -d'\"' -f3"
     )
@@ -251,9 +250,10 @@ def with_stopped_agent(desk: Desk) -> None:
 
 
 def with_erasure(desk: Desk) -> None:
-    """Have the same vault, from which the caller was deleted."""
+    """Have the same vault, from which the caller was deleted, and a backup that was made afterwards."""
     with_stopped_agent(desk)
     desk.terminal.type('ledger-agent vault shred --subject - --region GB --reason "a letter"', stdin=CALLER)
+    shutil.copytree(desk.terminal.folder / "spool", desk.terminal.folder / "root" / "backup" / "monday")
 
 
 PREPARE: dict[tuple[str, str], Callable[[Desk], None]] = {

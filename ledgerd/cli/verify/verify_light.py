@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from ledger.errors import ConfigError, InvalidProof
-from ledgerd.audit.unchecked import Unchecked
+from ledgerd.audit.unchecked import Unchecked, name_unchecked
 from ledgerd.cli.verify.auditor_files import read_earlier_states, trusted_genesis, write_checkpoint
 from ledgerd.cli.verify.verdict import NO_AGE_LIMIT, AgeLimit, CheckResult
 
@@ -26,6 +26,7 @@ OK = 0
 NOT_OK = 1
 NOTHING = 2
 
+_OTHER_NODES: Final = Unchecked("Any other node, as the same one was named each time")
 _BLOCKS: Final = Unchecked("The contents of blocks; only proofs were requested")
 
 
@@ -68,10 +69,10 @@ def check_consistency(
     return age_limit.apply((OK, line, report | _coverage(time_ms)), time_ms)
 
 
-def _coverage(time_ms: int) -> dict[str, Any]:
+def _coverage(time_ms: int, *unchecked: Unchecked) -> dict[str, Any]:
     from msgspec import to_builtins
 
-    return {"head_time_ms": time_ms, "not_checked": to_builtins([_BLOCKS])}
+    return {"head_time_ms": time_ms, "not_checked": to_builtins([_BLOCKS, *unchecked])}
 
 
 def _final_time_ms(client: LightClient, genesis: Genesis) -> int:
@@ -99,10 +100,9 @@ def compare_urls(urls: Sequence[str], genesis_file: Path | None, age_limit: AgeL
     """Check that nodes have the same history; if not, report where they differ, and who signed both histories."""
     from ledgerd.remote.light_source import ApiSource
 
-    sources = [ApiSource(url) for url in urls] if len(urls) > 1 else []
-    if len({source.name for source in sources}) < 2:
+    if len(urls) < 2:
         raise ConfigError("nothing to compare", where="--compare", expected="the addresses of two or more nodes")
-    return compare(sources, trusted_genesis(genesis_file, urls), age_limit)
+    return compare([ApiSource(url) for url in urls], trusted_genesis(genesis_file, urls), age_limit)
 
 
 def compare(sources: Sequence[LightSource], genesis: Genesis, age_limit: AgeLimit = NO_AGE_LIMIT) -> CheckResult:
@@ -146,8 +146,9 @@ def compare(sources: Sequence[LightSource], genesis: Genesis, age_limit: AgeLimi
     heights = ", ".join(f"{one.source.name} {one.client.point.height:,}" for one in followers)
     lowest = followers[0]
     highest = followers[-1].client
-    line = f"OK: one history ({heights}); {_describe_final_block(highest, genesis)}"
-    report |= {"ok": True, **_coverage(_final_time_ms(highest, genesis))}
+    others = [_OTHER_NODES] if len({source.name for source in sources}) == 1 else []
+    line = f"OK: one history ({heights}); {_describe_final_block(highest, genesis)}{name_unchecked(others)}"
+    report |= {"ok": True, **_coverage(_final_time_ms(highest, genesis), *others)}
     subject = f"the last final block of {lowest.source.name}"
     return age_limit.apply((OK, line, report), _final_time_ms(lowest.client, genesis), subject)
 

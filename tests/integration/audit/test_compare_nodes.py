@@ -160,6 +160,7 @@ def test_forks_are_consistent_with_a_shared_checkpoint_but_not_each_other(twins:
 def test_comparing_a_node_with_itself_reports_one_history(twins: Twins) -> None:
     status, lines, _ = twins.verify("compare", twins.nodes[0].url, twins.nodes[0].url)
     assert (status, lines[0].startswith("OK: one history (")) == (0, True)
+    assert "; not checked: any other node" in lines[0]
 
 
 def test_a_node_signs_notes_with_its_log_key(twins: Twins) -> None:

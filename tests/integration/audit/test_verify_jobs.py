@@ -144,5 +144,6 @@ def test_resumed_audit_skips_checked_blocks_and_gives_the_same_verdict(
     first = verdict(export, genesis_file, "--resume", state)
     assert (first[0], first[1][:12]) == (0, "OK: 14 block")
     done = run_program(*command(export, genesis_file, "--resume", state, "--jobs", 2))
-    assert (done.returncode, done.stdout) == first
+    limits = "; no new blocks; not checked: blocks up to 14, which an earlier run has checked\n"
+    assert (done.returncode, done.stdout) == (0, first[1].rstrip() + limits)
     assert f"resuming after height 14 from {state}; earlier blocks are not checked again" in done.stderr

@@ -162,7 +162,7 @@ def test_a_node_that_sends_blocks_for_ever_is_refused(node: Node, genesis: Genes
     """The second implementation began only when all blocks were on the disk."""
     node.is_endless = True
     (tmp_path / "genesis.json").write_bytes(genesis_to_json(genesis))
-    verdict = verify_chain_by_reference(node.url, tmp_path / "genesis.json")
+    verdict, _ = verify_chain_by_reference(node.url, tmp_path / "genesis.json")
     assert (verdict.ok, verdict.sentence.startswith("NOT OK: ")) == (False, True)
 
 
@@ -232,7 +232,7 @@ def test_reference_verifier_reads_a_node_despite_a_lost_connection(
     path = tmp_path / "genesis.json"
     path.write_bytes(genesis_to_json(genesis))
     node.cut_after = [20]
-    verdict = verify_chain_by_reference(node.url, path)
+    verdict, _ = verify_chain_by_reference(node.url, path)
     assert (verdict.ok, verdict.height, verdict.counts.get("records")) == (True, 14, 110), verdict
     assert len(node.asked) == 2
 

@@ -216,7 +216,7 @@ def test_doctor_passes_a_healthy_network_and_reports_a_stopped_node(tmp_path: Pa
                     break
             assert (status, not_well(findings)) == (0, set())
             # Nothing is archived, backfilled or sent to Kafka here, and no proxy reports calls. There is no standby,
-            # no TLS and no carrier's directory.
+            # no TLS, no carrier's directory and no failed job.
             assert {each["check"] for each in findings} == set(CHECKS) - {
                 "certificate",
                 "keys",
@@ -228,6 +228,7 @@ def test_doctor_passes_a_healthy_network_and_reports_a_stopped_node(tmp_path: Pa
                 "token",
                 "calls",
                 "files",
+                "jobs",
                 "routing",
                 "standby",
                 "worker",

@@ -21,7 +21,7 @@ import msgspec
 from ledger.errors import StoreDamaged
 from ledgerd.base.runtime.copies.sqlite_copies import read_sqlite
 from ledgerd.carrier.audit.accounts import Account
-from ledgerd.carrier.audit.conditions import Conditions, lists_of_callers, met_conditions
+from ledgerd.carrier.audit.pricing.conditions import Conditions, lists_of_callers, met_conditions
 from ledgerd.carrier.audit.units import AMOUNT_PLACES
 from ledgerd.node.backup.installation import SCHEDULE_FILE
 

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 from ledger.codec import encode
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.audit.accounts import midnight_ms
-from ledgerd.carrier.audit.conditions import Conditions
+from ledgerd.carrier.audit.pricing.conditions import Conditions
 from ledgerd.carrier.audit.pricing.rates import Rounding
 from ledgerd.carrier.audit.shared.decks import Deck
 from ledgerd.carrier.audit.shared.letters import AcceptedOffer, Letter, Mail

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise
 from typing import Any, NamedTuple
 
-from ledgerd.carrier.audit.conditions import FALLBACKS, Conditions, lists_of_callers, met_conditions
+from ledgerd.carrier.audit.pricing.conditions import FALLBACKS, Conditions, lists_of_callers, met_conditions
 from ledgerd.carrier.audit.pricing.rates import Rate
 
 _Code = tuple[str, str]

@@ -33,7 +33,7 @@ def alpha(tmp_path_factory):
         carrier.advance(30)
         carrier.stated = {
             day: Decimal(re.search(r"closing balance (\S+)", carrier.run("books", "statement", "beta", day))[1])
-            for day in (DROPPED_DAY, CLOSED_DAY, DAY, DAY + timedelta(5))
+            for day in (DROPPED_DAY, CLOSED_DAY, DAY, DAY + timedelta(3))
         }
         carrier.stop()
     return carrier

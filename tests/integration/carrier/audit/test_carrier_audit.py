@@ -20,6 +20,7 @@ from typer.testing import CliRunner
 from ledger import merkle
 from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS
+from ledgerd.base.runtime.clock import format_time
 from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.carrier.audit import own_accounts, workspace
 from ledgerd.carrier.audit.accounts import Account
@@ -99,7 +100,7 @@ def test_an_honest_directory_passes_with_the_figures_of_the_model_and_stays_unch
     changes = sorted((change["what"].split()[0], change["actor"]) for change in report["changes"])
     assert changes == [(verb, "admin") for verb in "Applied Applied Corrected Reversed Shifted Withdrew".split()]  # noqa: SIM905
     assert "verified" not in output.lower()
-    assert output.splitlines()[0].endswith("are consistent")
+    assert output.splitlines()[0].endswith(f"are consistent up to {format_time(report['to_time_ms'])}")
 
 
 def test_a_period_has_only_its_own_calls_and_problems(alpha, home):

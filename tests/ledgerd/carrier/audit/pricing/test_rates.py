@@ -7,7 +7,7 @@ from contextlib import closing
 
 import pytest
 
-from ledgerd.carrier.audit.conditions import _states_by_area
+from ledgerd.carrier.audit.pricing.conditions import _states_by_area
 from ledgerd.carrier.audit.pricing.rates import Schedule
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.decks.price_conditions import PriceListConditions, states_by_area_code

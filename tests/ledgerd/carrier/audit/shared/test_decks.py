@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import astuple
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.carrier.audit.conditions import Conditions
+from ledgerd.carrier.audit.pricing.conditions import Conditions
 from ledgerd.carrier.audit.shared.decks import Deck
 from ledgerd.carrier.billing.formats.price_lists import ConditionalPriceRow
 from ledgerd.carrier.settlement.messages.rate_notices import RateNotice, apply_notice, rates_at
