@@ -54,16 +54,27 @@ _DATE: Final = re.compile(
 _DAY_AND_MONTH: Final = rf"{_DAY}[ -]?(?:of |de )?{_MONTH}"
 _SAME_YEAR: Final = " TO "
 """Joins a range whose start was given the year of its end. The rest of the text is in lower case."""
+_NEXT_YEAR: Final = " UNTIL "
+"""Joins a range whose end was given the year of its start."""
+_NO_YEAR: Final = r"(?![,./ -]{0,3}(?:de )?[0-9]|\w)"
+_END_YEAR: Final = rf"{_YEAR}|[2-9][0-9](?! ?[\w:]|[.,][0-9])"
+"""Two digits before further figures or words are a quantity, as in "1 Nov - 15 Nov 54 calls"."""
+_WEEKDAY: Final = re.compile(
+    r"\b(?:(?:mon|tues?|wed(?:nes)?|thu(?:rs?)?|fri|sat(?:ur)?|sun)(?:day)?|(?:mon|diens|donners|frei|sams|sonn)tag|"
+    rf"mittwoch|(?:lun|mar|mercre|jeu|vendre|same)di|dimanche)\b[.,]* (?=[0-9]|{_MONTH})"
+)
 _SHORT_RANGES: Final = (
     (rf"({_DAY}){_JOIN}({_DAY}) ?((?:de )?{_MONTH},? (?:de )?{_YEAR})", r"\1 \3 - \2 \3"),
-    (rf"({_DAY_AND_MONTH}){_JOIN}({_DAY_AND_MONTH}),?[ -](?:de )?({_YEAR})", rf"\1 \3{_SAME_YEAR}\2 \3"),
+    (rf"({_DAY_AND_MONTH}){_JOIN}({_DAY_AND_MONTH}),?[ -](?:de )?({_END_YEAR})", rf"\1 \3{_SAME_YEAR}\2 \3"),
     (rf"({_MONTH} {_DAY}){_JOIN}({_MONTH} {_DAY}),? ({_YEAR})", rf"\1 \3{_SAME_YEAR}\2 \3"),
     (rf"({_MONTH}) ({_DAY}){_JOIN}({_DAY}),? ({_YEAR})", r"\1 \2 \4 - \1 \3 \4"),
     (
-        rf"([0-9]{{1,2}}([./])[0-9]{{1,2}})\.?{_JOIN}([0-9]{{1,2}}\2[0-9]{{1,2}})\2({_YEAR})",
+        rf"([0-9]{{1,2}}([./])[0-9]{{1,2}})\.?{_JOIN}([0-9]{{1,2}}\2[0-9]{{1,2}})\2({_END_YEAR})",
         rf"\1\2\4{_SAME_YEAR}\3\2\4",
     ),
     (rf"([0-9]{{1,2}})\.{_JOIN}([0-9]{{1,2}})(\.[0-9]{{1,2}}\.{_YEAR})", r"\1\3 - \2\3"),
+    (rf"({_DAY_AND_MONTH},?[ -]({_YEAR})){_JOIN}({_DAY_AND_MONTH}){_NO_YEAR}", rf"\1{_NEXT_YEAR}\3 \2"),
+    (rf"({_MONTH} {_DAY},? ({_YEAR})){_JOIN}({_MONTH} {_DAY}){_NO_YEAR}", rf"\1{_NEXT_YEAR}\3 \2"),
 )
 """Ranges that name the month or the year only once, and how to complete them."""
 _NOT_PERIOD: Final = re.compile(
@@ -161,7 +172,7 @@ def find_dates(text: str) -> tuple[WrittenDate, ...]:
     """Return the dates and months in a text."""
     if not re.search("[0-9]{2}", text):
         return ()
-    text = " ".join(text.lower().split())
+    text = _WEEKDAY.sub("", " ".join(text.lower().split()))
     text = re.sub(r"([-/.]20[0-9]{2}|20[0-9]{2}-[0-9]{2}-[0-9]{2})[-\u2013](?=[0-9]+[-/.])", r"\1 - ", text)
     for pattern, whole in _SHORT_RANGES:
         text = re.sub(rf"(?<![\w./:-]){pattern}", whole, text)
@@ -175,7 +186,10 @@ def find_dates(text: str) -> tuple[WrittenDate, ...]:
             label = text[end : match.start()]
             if label == _SAME_YEAR:
                 dates[-1] = _start_before(dates[-1], readings)
-            dates.append(WrittenDate(readings, offset, label.replace(_SAME_YEAR, " - "), bool(match["month"])))
+            elif label == _NEXT_YEAR:
+                readings = _end_after(dates[-1].readings, readings)
+            label = label.replace(_SAME_YEAR, " - ").replace(_NEXT_YEAR, " - ")
+            dates.append(WrittenDate(readings, offset, label, bool(match["month"])))
             end = match.end()
     return tuple(dates)
 
@@ -192,6 +206,20 @@ def _start_before(start: WrittenDate, ends: Mapping[str, Period]) -> WrittenDate
             if last_day - earlier <= NEW_YEAR_RANGE_MAX:
                 readings[order] = Period.of_days(earlier, earlier)
     return start._replace(readings=readings)
+
+
+def _end_after(starts: Mapping[str, Period], ends: Mapping[str, Period]) -> dict[str, Period]:
+    """Return the end of a range in the year after its start if it crosses New Year, as "28 Dec 2026 - 3 Jan" does."""
+    readings = dict(ends)
+    for order in starts.keys() & ends.keys():
+        first_day, _ = starts[order].days
+        last_day, _ = ends[order].days
+        # The year after has no 29 February.
+        with suppress(ValueError):
+            later = last_day.replace(year=last_day.year + 1)
+            if later - first_day <= NEW_YEAR_RANGE_MAX:
+                readings[order] = Period.of_days(later, later)
+    return readings
 
 
 def _read_date(match: re.Match[str]) -> dict[str, Period]:

@@ -29,6 +29,9 @@ November 1st - 30th, 2026
 Nov 1 - Dec 1, 2026
 1 - 30 November 2026
 01-Nov-26 to 30-Nov-26
+1 Nov 2026 - 30 Nov
+01.11. - 30.11.26
+Sun 1 Nov 2026 to Mon 30 Nov 2026
 Abrechnungszeitraum 01.-30.11.2026 | Rechnungsdatum 02.12.2026
 Leistungszeitraum vom 1. November 2026 bis 30. November 2026
 Periodo: del 1 al 30 de noviembre de 2026
@@ -50,6 +53,7 @@ def test_billing_period_is_parsed_from_each_spelling(text):
         "Invoice date: 2026-12-02 | Due date: 2026-12-16",
         "Invoice no. 2026/12",
         "Date 02.12.2026",
+        "France 1 Nov - 15 Nov 54 259.1 44.04",
     ],
 )
 def test_issue_and_due_dates_are_not_taken_for_the_billing_period(text):
@@ -82,6 +86,14 @@ def test_time_zone_is_detected_from_the_invoice_text(text, hours):
         "28-Dec - 03-Jan-2027",
         "28. Dezember bis 3. Januar 2027",
         "del 28 de diciembre al 3 de enero de 2027",
+        "Mon 28 Dec \u2013 Sun 3 Jan 2027",
+        "Monday, December 28 to Sunday, January 3, 2027",
+        "Montag, 28.12.2026 bis Sonntag, 03.01.2027",
+        "28 Dec - 3 Jan 27",
+        "28 Dec 2026 - 3 Jan",
+        "Dec 28, 2026 - Jan 3 (week 53)",
+        "28 Dec. 2026 - 3 Jan. 2027",
+        "December 28, 2026 - January 3rd, 2027",
     ],
 )
 def test_a_range_with_one_year_may_cross_new_year(text):
