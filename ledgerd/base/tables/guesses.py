@@ -18,6 +18,8 @@ class Alternative(NamedTuple):
     reading: str
     """Completes "If ...": ``they are in minutes``."""
     options: Mapping[str, OptionValue]
+    contradicts_file: bool = False
+    """The file states something else, so only the user can choose this."""
 
 
 class Guess(NamedTuple):

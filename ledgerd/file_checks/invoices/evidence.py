@@ -52,8 +52,11 @@ class Fit(NamedTuple):
     price_ratio: float
     """The median of the lines' amounts over what their minutes cost by the deck."""
 
-    def outweighs(self, other: Fit) -> str:
-        """Return why this reading is right and the other one is not; empty if the invoice does not show that."""
+    def outweighs(self, other: Fit, *, by_rates: bool = True) -> str:
+        """Return why this reading is right and the other one is not; empty if the invoice does not show that.
+
+        by_rates: the invoice's rates count as evidence, besides its minutes and calls.
+        """
         if self.usage_gap is not None and other.usage_gap is not None:
             factor = 5 if self.lines >= FEW_LINES else 50
             if self.usage_gap <= USAGE_GAP_MAX and other.usage_gap >= factor * self.usage_gap + NOISE:
@@ -71,10 +74,16 @@ class Fit(NamedTuple):
                 return "your minutes would otherwise be far from the invoiced minutes"
             if self.usage_gap > other.usage_gap + NOISE:
                 return ""
+        if not by_rates:
+            return ""
         if self.agreeing >= AGREEING_SHARE and self.agreeing - other.agreeing >= 0.45:
             return "most invoice lines then match the rate deck"
         is_gross = _gap(self.price_ratio, 1) <= 0.3 and _gap(other.price_ratio, 1) >= GROSS_GAP
         return "the rates would otherwise be far from the invoiced rates" if is_gross else ""
+
+    def differs_only_in_rates(self, other: Fit) -> bool:
+        """Return whether two readings agree equally with the invoice's minutes, but not with its rates."""
+        return abs((self.usage_gap or 0) - (other.usage_gap or 0)) <= NOISE and self.agreeing != other.agreeing
 
 
 def _gap(first: float, second: float) -> float:
@@ -183,4 +192,5 @@ def amount_guesses(fit: Fit) -> Iterator[Guess]:
 def may_adopt(guess: Guess, alternative: Alternative) -> bool:
     """Return whether the invoice may decide for an alternative. It may not if that could hide an overcharge."""
     is_higher_rate = alternative.options.get("rate_unit") in {"second", "increment"}
-    return guess.subject not in {INCREMENT, AMOUNT_COLUMN, FINAL_AMOUNT, UNKNOWN_LINE} and not is_higher_rate
+    is_users_choice = guess.subject in {INCREMENT, AMOUNT_COLUMN, FINAL_AMOUNT, UNKNOWN_LINE}
+    return not (is_users_choice or is_higher_rate or alternative.contradicts_file)

@@ -42,6 +42,7 @@ from ledgerd.file_checks.invoices.invoice_table import InvoiceLine
 from ledgerd.file_checks.invoices.line_check import CheckedLines, InvoiceFiles, LineCheck
 from ledgerd.file_checks.invoices.line_kinds import CALLS, CHARGE_KINDS
 from ledgerd.file_checks.invoices.other_charges import OtherCharges
+from ledgerd.file_checks.invoices.period_choice import PERIOD
 from ledgerd.file_checks.invoices.totals import InvoiceReconciliation
 from ledgerd.file_checks.invoices.traffic import invoiced_countries
 from ledgerd.file_checks.verdict.assumptions import MATERIAL_SHARE, Assumption, Totals, price_guesses
@@ -287,8 +288,13 @@ def _find_better_reading(check: LineCheck, trials: _Trials) -> _BetterReading | 
     current_fit = measure_fit(check.pairs, check.style)
     readings = []
     for guess in _open_guesses(check):
-        for trial in trials.of_guess(guess, check):
-            evidence = trial.fit.outweighs(current_fit)
+        candidates = trials.of_guess(guess, check)
+        for trial in candidates:
+            # Rates never show the period: an increase that is billed early has the rates of the next month.
+            is_period = guess.subject == PERIOD
+            if is_period and any(trial.fit.differs_only_in_rates(rival.fit) for rival in candidates):
+                continue
+            evidence = trial.fit.outweighs(current_fit, by_rates=not is_period)
             if evidence and may_adopt(guess, trial.alternative):
                 reading = f"{guess.subject}: assumed that {trial.alternative.reading}"
                 settled = Guess(guess.subject, reading, evidence=evidence, confirm=trial.alternative.options)

@@ -11,7 +11,8 @@ Steps of ``choose_period``:
 
 1. Take the zone that the user gave for the invoice, else the stated one, else that given for the files, else UTC.
 2. Take the user's period. Otherwise choose among the stated ones, by their overlap with our calls and then by rank.
-   If all lines have dates, the period must enclose them. Without a period, all calls count.
+   If all lines have dates, the period must enclose them. Without a period, all calls count. A month that the invoice
+   does not name replaces its stated period only if the user chooses it.
 3. If UTC was only assumed, offer other offsets. None is applied until the user chooses it.
 
 Example. An invoice in GBP is for September, and states no zone. Our first call, on 31 August at 23:30 UTC, is left out.
@@ -147,13 +148,20 @@ def _choose_stated(
     others = [
         mention.period for mention in stated[1:] if covered(mention.period) and mention.rank >= stated[0].rank - 1
     ]
-    if chosen is None or 0 < covered(chosen) <= 1 / 2:
+    named = {period.option for period in others}
+    has_few_calls = chosen is not None and 0 < covered(chosen) <= 1 / 2
+    if chosen is None or has_few_calls:
         others += _busiest_months(hours)
     elif stated[0].rank < CLEAR_RANK:
         others.append(calls)
     options = dict.fromkeys(period.option for period in others if period != chosen)
     alternatives = tuple(
-        Alternative(f"it covers {option.replace('..', ' to ')}", {"period": option}) for option in options
+        Alternative(
+            f"it covers {option.replace('..', ' to ')}",
+            {"period": option},
+            contradicts_file=has_few_calls and option not in named,
+        )
+        for option in options
     )
     reading = (
         f"the invoice is assumed to cover {chosen}"
