@@ -149,7 +149,7 @@ def read_loose_amounts(row: Row, dollar: str) -> Iterator[InvoiceLine]:
         currency = find_currency(cell, dollar=dollar)
         if amount is None or not re.search(r"[^\W\d]{3}", label) or len(label.split()) > LABEL_WORDS_MAX:
             continue
-        kind = TOTAL if line_kinds.is_total(label) else line_kinds.kind_by_words(label) or OTHER
+        kind = TOTAL if line_kinds.is_total(label) else line_kinds.kind_by_words(label, is_debit=amount > 0) or OTHER
         is_money = currency or kind in {TOTAL, TAX} or label.endswith(":")
         if is_money and not line_kinds.is_information(label, has_currency=bool(currency)):
             yield InvoiceLine(

@@ -521,7 +521,8 @@ class InvoiceTable:
     def _kind_by_words(self, line: InvoiceLine, labels: Sequence[str], heading_kind: str) -> str:
         """Return the kind that the words of a line or its heading state, if it is not outbound calls."""
         text = " | ".join([line.name, *labels])
-        kind = line_kinds.kind_by_words(line.name) or line_kinds.kind_by_words(text) or heading_kind
+        stated = (line_kinds.kind_by_words(words, is_debit=line.amount > 0) for words in (line.name, text))
+        kind = next(filter(None, stated), heading_kind)
         if kind in {INBOUND, line_kinds.MESSAGES}:
             return kind if kind != INBOUND or self._counts_outbound_only else ""
         has_usage = self._has_minutes(line) or line.calls

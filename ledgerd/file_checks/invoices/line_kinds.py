@@ -95,6 +95,20 @@ _CREDIT: Final = _words(
 
 _SURCHARGE: Final = _words(r"surcharges?|\w*(?:zu|auf)schlag|supplément|recargo|toeslag")
 _STILL_TAX: Final = _words(r"(?:vat|tax|gst|mwst|ust|tva|iva|btw)[\W\d]*(?:on|auf|sur|sobre|over)|usf")
+_FEE_WORDS: Final = _words(
+    r"fees?|surcharges?|penalt(?:y|ies)|minimum|commit|late[ -]payments?|(?:payment|processing|handling) charges?|"
+    r"\w*(?:gebühr(?:en)?|zinsen|entgelt)|frais|intérêts|pénalités?|intereses|recargo|comisión|interessi|rente"
+)
+_EARLIER_AMOUNT: Final = _words(
+    r"previous|prior|last|earlier|opening|outstanding|unpaid|forward|received|thank|less|"
+    r"^(?:balance|arrears|saldo|solde)|(?:payments?|paid) (?:of|for|from|on|to|towards)|"
+    r"vortrag|erhalten|précédente?|reçu|anterior|recibido"
+)
+_TAX_REMARK: Final = _words(
+    r"(?:no|plus|before|excluding|including|(?:exclusive|inclusive|net) of|exempt from|zzgl|inkl|ohne|hors|sin|más)"
+    r"\.? (?:[0-9.,]+ ?% )?(?:vat|tax|taxes|gst|mwst|ust|tva|iva|btw)|\+ ?(?:vat|tax|gst)|"
+    r"(?:vat|tax|gst)[ -](?:exempt|free|included|excluded)"
+)
 _NUMBERS: Final = _words(r"numbers?|rufnummern?|numéros?|números?")
 _OUTBOUND: Final = _words(r"calls?|minutes?|outbound|outgoing|termination")
 _FREEPHONE: Final = _words(r"toll[ -]?free|free ?(?:phone|call)|0?80[08]|uifn|itfs")
@@ -149,10 +163,29 @@ def is_information(name: str, *, has_currency: bool) -> bool:
     return bool(_INFORMATION.search(name) or (not has_currency and _QUANTITY.search(name)))
 
 
-def kind_by_words(text: str) -> str:
-    """Return the kind that the words of a line or heading state, other than calls and totals; empty if none."""
+def kind_by_words(text: str, *, is_debit: bool = False) -> str:
+    """Return the kind that the words of a line or heading state, other than calls and totals; empty if none.
+
+    is_debit: the line has a positive amount, so it may be a charge even though it mentions a payment or tax.
+    """
     kind = next((kind for kind, words in _KINDS if words.search(text)), "")
+    if is_debit and kind in {BALANCE, TAX} and _is_new_charge(text):
+        return OTHER
     return OTHER if kind == TAX and _SURCHARGE.search(text) and not _STILL_TAX.search(text) else kind
+
+
+def _is_new_charge(text: str) -> bool:
+    """Return whether a line is a charge like "Late payment fee", "Rental in arrears" or "Rental (VAT exempt)".
+
+    The earlier words decide: "Interest on previous balance" is one, but "Previous balance with interest" is not.
+    """
+    words = dict(_KINDS)
+    text = _TAX_REMARK.sub("", text)
+    if words[TAX].search(text):
+        return False
+    charges = [match.start() for pattern in (_FEE_WORDS, words[OTHER]) if (match := pattern.search(text))]
+    earlier = _EARLIER_AMOUNT.search(text)
+    return bool(charges) and (earlier is None or min(charges) < earlier.start())
 
 
 def mentions_calls(text: str) -> bool:

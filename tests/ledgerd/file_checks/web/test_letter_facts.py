@@ -61,6 +61,39 @@ def test_a_number_that_the_user_enters_takes_precedence(tmp_path):
     assert "invoice X-1 for" in check(tmp_path, RIGHT, reference="X-1")[1].subject
 
 
+@pytest.mark.parametrize(
+    "name",
+    [
+        "Late payment interest",
+        "Interest on previous balance",
+        "Payment processing fee",
+        "Line rental (in arrears)",
+        "Trunk rental paid in advance",
+        "Minimum spend top-up",
+        "Port rental (VAT exempt)",
+        "Grundgebühr zzgl. 19% MwSt",
+    ],
+)
+def test_a_charge_that_mentions_a_payment_or_tax_is_another_charge(tmp_path, name):
+    findings, _ = check(tmp_path, f"{RIGHT}{name},,,,40.00\nTotal,,,,96.00\n")
+    assert findings.verdict.endswith("Other charges of 40.00 EUR were not checked.")
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "Previous balance with interest,,,,40.00",
+        "Payment received for rental,,,,40.00",
+        "Monthly payment,,,,-40.00",
+        "VAT on late payment fee,,,,8.00",
+        "Rental VAT 20%,,,,8.00",
+    ],
+)
+def test_a_balance_payment_or_tax_that_mentions_a_charge_is_no_other_charge(tmp_path, line):
+    findings, _ = check(tmp_path, f"{RIGHT}{line}\n")
+    assert findings.verdict.endswith("which matches the cost of your calls.")
+
+
 def test_without_books_the_verdict_names_the_other_charges(tmp_path):
     """Tax is not among them, and the letter claims none of them."""
     findings, letter = check(tmp_path, f"{RIGHT}SIP trunk rental,,,,250.00\nVAT 20%,,,,61.20\nTotal,,,,367.20\n")
