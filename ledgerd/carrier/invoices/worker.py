@@ -158,7 +158,7 @@ def _describe(job: Job, kind: FileKind, checked: CheckedFiles) -> JobResult:
         currency=checked.currency,
         amount_theirs=checked.amount_theirs,
         amount_ours=checked.amount_ours,
-        other_charges=checked.other_charges.amount,
+        other_charges=checked.other_charges.total,
         disputed_charges=checked.other_charges.disputed,
         # An answer about how to read the file may change the excess, so those come first.
         charges_question=None if checked.open_subjects else ask_about_excess(checked.other_charges, job.choices),

@@ -91,8 +91,10 @@ _CALL_WORDS: Final = _words(
 _CREDIT: Final = _words(
     r"credits?|refunds?|discounts?|rebates?|adjustments?|gutschrift\w*|rabatt|avoir|remise|descuento"
 )
-
-
+_REFUND: Final = _words(
+    r"credits?|credited|refunds?|adjustments?|corrections?|overcharged?|\w*gutschrift\w*|\w*erstattung|korrektur|avoir|"
+    r"remboursement|abono|reembolso"
+)
 _SURCHARGE: Final = _words(r"surcharges?|\w*(?:zu|auf)schlag|supplément|recargo|toeslag")
 _STILL_TAX: Final = _words(r"(?:vat|tax|gst|mwst|ust|tva|iva|btw)[\W\d]*(?:on|auf|sur|sobre|over)|usf")
 _FEE_WORDS: Final = _words(
@@ -206,6 +208,11 @@ def may_be_inbound(text: str) -> bool:
 def mentions_credit(text: str) -> bool:
     """Return whether a text has a word for a credit or a discount."""
     return bool(_CREDIT.search(text))
+
+
+def mentions_refund(text: str) -> bool:
+    """Return whether a text has a word for a credit that, unlike a discount, may correct an earlier invoice."""
+    return bool(_REFUND.search(text))
 
 
 def names_outbound_calls(text: str) -> bool:

@@ -12,7 +12,7 @@ from typing import Literal, NamedTuple, Self
 from ledgerd.file_checks.invoices.explanation import round_amount
 from ledgerd.file_checks.invoices.invoice_table import InvoiceLine
 from ledgerd.file_checks.invoices.line_check import shorten_list
-from ledgerd.file_checks.invoices.line_kinds import INBOUND, MESSAGES, OTHER, OTHER_CURRENCY
+from ledgerd.file_checks.invoices.line_kinds import INBOUND, MESSAGES, OTHER, OTHER_CURRENCY, mentions_refund
 from ledgerd.rating.money import TOTAL_PLACES, format_total
 
 Decision = Literal["agreed", "not agreed"]
@@ -31,17 +31,27 @@ class OtherCharges(NamedTuple):
     """The supplier's booked and scheduled fees for the invoice's days; None without books."""
     decision: Decision | None = None
     """What the user has said about the excess."""
+    refunds: int = 0
+    """Zero or negative. They may be for an earlier invoice, so they are not part of ``amount``, and hide no excess."""
 
     @classmethod
     def from_lines(cls, lines: Sequence[InvoiceLine], currency: str) -> Self:
         """Return the other charges among the lines of an invoice."""
-        charges = [line for line in lines if line.kind in {INBOUND, MESSAGES, OTHER} and line.amount]
+        others = [line for line in lines if line.kind in {INBOUND, MESSAGES, OTHER} and line.amount]
+        charges = [line for line in others if line.amount > 0 or not mentions_refund(line.name)]
+        amount = sum(line.amount for line in charges)
+        refunds = sum(line.amount for line in others) - amount
         foreign = Counter[str]()
         for line in lines:
             if line.kind == OTHER_CURRENCY and line.amount:
                 foreign[line.currency] += line.amount
         names = shorten_list(list(dict.fromkeys(line.label for line in charges)), "; ")
-        return cls(sum(line.amount for line in charges), currency, names, tuple(sorted(foreign.items())))
+        return cls(amount, currency, names, foreign=tuple(sorted(foreign.items())), refunds=refunds)
+
+    @property
+    def total(self) -> int:
+        """What they add to the invoice's total."""
+        return self.amount + self.refunds
 
     @property
     def excess(self) -> int:
@@ -61,7 +71,9 @@ class OtherCharges(NamedTuple):
     def describe(self) -> str:
         """Return the sentences that end the verdict, each after a space."""
         foreign = [f"Charges of {format_total(amount)} {name} were not checked." for name, amount in self.foreign]
-        return "".join(f" {sentence}" for sentence in (self._compare(), *foreign) if sentence)
+        unchecked = self.total if self._is_unchecked_credit else self.refunds
+        credited = f"Credits of {self._money(-unchecked)} were not checked." if unchecked else ""
+        return "".join(f" {sentence}" for sentence in (self._compare(), credited, *foreign) if sentence)
 
     def question(self) -> str:
         """Return the question about the excess."""
@@ -71,11 +83,14 @@ class OtherCharges(NamedTuple):
             "was, enter that part as a fee for this period on the statement of account, and check the file again."
         )
 
+    @property
+    def _is_unchecked_credit(self) -> bool:
+        return self.amount < 0 and not self.fees
+
     def _compare(self) -> str:
         amount = self._money(self.amount)
-        if self.fees is None or (self.amount < 0 and not self.fees):
-            kind = "Other charges" if self.amount > 0 else "Credits"
-            return f"{kind} of {self._money(abs(self.amount))} were not checked." if self.amount else ""
+        if self.fees is None or self._is_unchecked_credit:
+            return f"Other charges of {amount} were not checked." if self.amount > 0 else ""
         fees = f"the {self._money(self.fees)} of fees in your books"
         if self.excess:
             how = (

@@ -6,6 +6,9 @@ import pytest
 
 from ledgerd.file_checks.invoices.contents import read_invoice
 from ledgerd.file_checks.invoices.invoice_number import find_invoice_number
+from ledgerd.file_checks.invoices.invoice_table import InvoiceLine
+from ledgerd.file_checks.invoices.line_kinds import OTHER
+from ledgerd.file_checks.invoices.other_charges import OtherCharges
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.web.checked_files import check_files
 from ledgerd.file_checks.web.findings import describe_findings
@@ -92,6 +95,21 @@ def test_a_charge_that_mentions_a_payment_or_tax_is_another_charge(tmp_path, nam
 def test_a_balance_payment_or_tax_that_mentions_a_charge_is_no_other_charge(tmp_path, line):
     findings, _ = check(tmp_path, f"{RIGHT}{line}\n")
     assert findings.verdict.endswith("which matches the cost of your calls.")
+
+
+@pytest.mark.parametrize(
+    ("name", "excess", "ending"),
+    [
+        ("Credit for November's rental", 2_250_000, "Was that agreed? Credits of 225.00 EUR were not checked."),
+        ("Discount", 0, "Other charges of 25.00 EUR match the fees in your books."),
+    ],
+)
+def test_a_discount_offsets_a_rental_but_a_credit_does_not(name, excess, ending):
+    rental = InvoiceLine(1, OTHER, "Rental", "", calls=None, seconds=None, rate=None, amount=2_500_000, currency="EUR")
+    lines = [rental, rental._replace(name=name, amount=-2_250_000)]
+    charges = OtherCharges.from_lines(lines, "EUR")._replace(fees=250_000)
+    assert (charges.excess, charges.total) == (excess, 250_000)
+    assert charges.describe().endswith(ending)
 
 
 def test_without_books_the_verdict_names_the_other_charges(tmp_path):
