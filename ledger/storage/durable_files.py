@@ -13,6 +13,7 @@ from typing import BinaryIO, Final, TypeVar
 import msgspec
 
 from ledger.errors import StoreError, StoreFull
+from ledger.storage.file_access import find_denial
 
 FULL: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 """Errors of the operating system for a disk without space."""
@@ -116,4 +117,6 @@ def store_error_of(error: OSError, where: Path | str) -> StoreError:
     """Return the StoreError for an error of the operating system."""
     if error.errno in FULL:
         return StoreFull("the disk is full", where=str(where), actual=error.strerror, hint=DISK_FULL_HINT)
+    if (denial := find_denial(error)) is not None:
+        return StoreError("permission denied", where=str(error.filename), hint=denial.remedy)
     return StoreError("disk write failed", where=str(where), actual=error.strerror or error)

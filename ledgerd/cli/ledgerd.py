@@ -10,7 +10,9 @@ from typing import Annotated, Any, Final, Literal
 import typer
 
 from ledger.errors import LedgerError, ProgramTooOld
+from ledgerd.base.runtime.file_owner import explain_permission_error
 from ledgerd.base.runtime.keys.passphrases import KEYS
+from ledgerd.base.runtime.process.service_manager import print_fatal
 from ledgerd.base.runtime.structlog_import import import_structlog
 from ledgerd.cli.common.command_groups import Command, CommandGroup, Version, accept_old_options
 from ledgerd.cli.common.config_options import ConfigFile, add_config_options
@@ -83,7 +85,8 @@ def run(context: typer.Context, config: ConfigFile = None, _version: Version = F
 @app.command(cls=Command)
 def serve(
     home: Annotated[
-        Path | None, typer.Option(help="The carrier's directory. [default: LEDGERD_HOME, else ~/.ledgerd]")
+        Path | None,
+        typer.Option(help="The carrier's directory. [default: LEDGERD_HOME, ~/.ledgerd or /var/lib/ledgerd-serve]"),
     ] = None,
     log_level: Annotated[
         Literal["debug", "info", "warning", "error"],
@@ -109,7 +112,7 @@ def serve(
     try:
         sys.exit(run_service(home_path(home)))
     except LedgerError as error:
-        typer.echo(f"ledgerd: {error.sentence()}", err=True)
+        print_fatal(f"ledgerd: {explain_permission_error(error, home_path(home)).sentence()}")
         sys.exit(exit_status_of(error))
 
 
@@ -131,14 +134,16 @@ def _run(context: typer.Context, flags: dict[str, Any], config_file: Path | None
     from ledgerd.base.runtime.logs import set_up_logs
     from ledgerd.node.programs.ledgerd import run_node
 
+    data = None
     try:
         origins = option_origins(NodeConfig, flags, os.environ, config_file)
         with options_as_given(lambda: origins | command_line_spellings(context)):
             config = load_config(flags, os.environ, config_file)
+            data = config.data
             set_up_logs(config.log_level, config.log_format)
             return run_node(config, lambda: load_config(flags, os.environ, config_file), node_extensions(config))
     except LedgerError as error:
-        typer.echo(f"ledgerd: {error.sentence()}", err=True)
+        print_fatal(f"ledgerd: {explain_permission_error(error, data).sentence()}")
         return EXIT_PROGRAM_TOO_OLD if isinstance(error, ProgramTooOld) else exit_status_of(error)
 
 

@@ -14,6 +14,8 @@ from typing import Final
 
 from ledger.errors import ConfigError, LedgerError, StoreDamaged
 from ledgerd.base.http.certificates import read_certificate
+from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.runtime.file_owner import chown_advice, find_unusable_files
 from ledgerd.base.runtime.keyfile import read_key, read_secret, read_token, read_tokens
 from ledgerd.base.runtime.spool_files import FORMAT_LINE
 from ledgerd.base.runtime.spool_gap import EXPIRED_SUFFIX
@@ -96,6 +98,15 @@ def examine_files(carrier: Carrier) -> Iterator[DoctorFinding]:
     if (gap := read_books_gap(carrier.path)) is not None:
         about, what = ("trunks.toml", "lacks the changes") if gap.is_of_trunks else ("books", "may be incomplete")
         yield warn("files", about, f"{what} {gap.interval}", f"{gap.remedy} with ledgerctl books confirm")
+
+
+def examine_owners(directory: Path) -> Iterator[DoctorFinding]:
+    """Yield a finding if a directory has files of another user that its owner cannot use."""
+    if denials := list(find_unusable_files(directory)):
+        first = denials[0]
+        others = f", and neither can it use {format_count(len(denials) - 1, 'other')}" if len(denials) > 1 else ""
+        what = f"belongs to {first.owner}, so the service cannot use it{others}"
+        yield bad("files", str(first.path), what, chown_advice(directory, first))
 
 
 def examine_accounts(carrier: Carrier) -> Iterator[DoctorFinding]:

@@ -28,7 +28,7 @@ from ledgerd.doctor.certificate_findings import examine_certificates
 from ledgerd.doctor.chain_findings import NO_TOLERANCE
 from ledgerd.doctor.connection_causes import CONSEQUENCES, STOP_THE_COPY
 from ledgerd.doctor.examine import examine
-from ledgerd.doctor.file_findings import RESTORE_VAULT, examine_files
+from ledgerd.doctor.file_findings import RESTORE_VAULT, examine_files, examine_owners
 from ledgerd.doctor.findings import DoctorFinding, Level, bad, duration_text, good, sort_findings, warn
 from ledgerd.doctor.gather import gather
 from ledgerd.doctor.job_findings import findings_of_jobs
@@ -40,6 +40,7 @@ from ledgerd.doctor.standby_findings import examine_standby
 from ledgerd.doctor.time_left import EXPIRY_ADVICE, check_disk, expiry_level, expiry_text
 from ledgerd.doctor.worker_findings import findings_of_workers
 from ledgerd.remote import ApiFault, Client
+from ledgerd.setup.carrier_location import start_command
 
 CONCURRENT_CHAINS_MAX: Final = 8
 _WAITING_ADVICE: Final = {
@@ -63,6 +64,7 @@ def examine_service(carrier: Carrier, *, timeout_s: float, chain_name: str = "")
         *examine_protected(carrier.path, partial(examine_files, carrier)),
         *(() if chain_name else examine_mail(carrier, timeout_s)),
     ]
+    of_files += examine_owners(carrier.path)
     of_files += examine_certificates(carrier)
     of_files += examine_standby(carrier.path, now_ms())
     try:
@@ -107,8 +109,8 @@ def _advice_to_start(carrier: Carrier) -> str:
         if (link := read_standby_link(carrier.path)) is not None:
             if link.is_retired:
                 return "It does not start here after a take-over has begun. See docs/operate/availability.md, Take over"
-            return f"Start it with ledgerd serve. {WAITING_ADVICE}"
-    return "Start it with ledgerd serve"
+            return f"Start it with {start_command(carrier.path)}. {WAITING_ADVICE}"
+    return f"Start it with {start_command(carrier.path)}"
 
 
 def findings_of_routes(status: ServiceStatus) -> Iterator[DoctorFinding]:

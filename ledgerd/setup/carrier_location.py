@@ -6,32 +6,63 @@ import os
 from pathlib import Path
 from typing import Final
 
+from ledgerd.base.runtime.file_owner import find_other_owner
+
 HOME_VARIABLE: Final = "LEDGERD_HOME"
 CHAIN_VARIABLE: Final = "LEDGERD_CHAIN"
 DEFAULT_HOME: Final = "~/.ledgerd"
+PACKAGED_HOME: Final = Path("/var/lib/ledgerd-serve")
+"""The directory of the systemd unit. Commands use it if no other is named, and the default one has no carrier."""
+SERVICE_UNIT: Final = "ledgerd-serve"
 SETTINGS_FILE: Final = "carrier.toml"
 PRIMARY_LINK_FILE: Final = "primary.json"
 SERVICE_LINK_FILE: Final = "service.json"
 STANDBY_COPY: Final = "standby-copy"
 DEFAULT_NODE_HOME: Final = Path("/etc/ledgerd")
+PACKAGED_NODE_DATA: Final = Path("/var/lib/ledgerd")
+"""The only directory that the systemd unit lets a node write to."""
 NODE_CONFIG_FILE: Final = "node.toml"
 NODE_TOKEN_FILE: Final = "token"  # noqa: S105 - a file's name
 
 
 def home_path(option: Path | None = None) -> Path:
-    """Return the carrier's directory, which need not exist: ``--home``, else ``LEDGERD_HOME``, else the default."""
+    """Return the carrier's directory, which need not exist: that of ``new_home_path``, or else the packaged one."""
+    return PACKAGED_HOME if is_packaged_default(option) else new_home_path(option)
+
+
+def new_home_path(option: Path | None = None) -> Path:
+    """Return where a carrier's directory is created: ``--home``, else ``LEDGERD_HOME``, else the default."""
     # Unlike Path.expanduser, this does not raise for a user without a home directory.
     return Path(os.path.expanduser(option or os.environ.get(HOME_VARIABLE) or DEFAULT_HOME)).absolute()  # noqa: PTH111
 
 
+def is_packaged_default(option: Path | None = None) -> bool:
+    """Return whether commands use PACKAGED_HOME although nobody has named it."""
+    is_named = bool(option or os.environ.get(HOME_VARIABLE))
+    return not is_named and not _has_service(new_home_path()) and _has_service(PACKAGED_HOME)
+
+
+def yields_to_node(option: Path | None = None) -> bool:
+    """Return whether a command that works on a node too is meant for the packaged node, and not for the service."""
+    return is_packaged_default(option) and os.path.exists(PACKAGED_NODE_DATA / "FORMAT")  # noqa: PTH110
+
+
+def start_command(home: Path) -> str:
+    """Return the command that starts the service, standby or worker in a directory."""
+    return f"systemctl start {SERVICE_UNIT}" if home == PACKAGED_HOME or find_other_owner(home) else "ledgerd serve"
+
+
+def _has_service(home: Path) -> bool:
+    return is_initialised(home) or is_standby(home) or is_worker(home)
+
+
 def is_in_use(option: Path | None = None) -> bool:
-    """Return whether commands work from a carrier's directory: one was named, or the default one exists.
+    """Return whether commands work from a carrier's directory: one was named, or a default one exists.
 
     ``LEDGERD_HOME=/dev/null`` switches this off.
     """
     named = str(option or os.environ.get(HOME_VARIABLE, ""))
-    kinds = is_initialised, is_standby, is_worker
-    return named != os.devnull and (bool(named) or any(is_kind(home_path()) for is_kind in kinds))
+    return named != os.devnull and (bool(named) or _has_service(home_path()))
 
 
 def is_initialised(home: Path) -> bool:
@@ -57,9 +88,10 @@ def node_home_path(option: Path | None = None) -> Path:
 def find_node_home(option: Path | None = None) -> Path | None:
     """Return the node's directory that commands work from; None if there is none, or a carrier's comes first.
 
-    It must have a token that this user can read, so the Debian package's own ``node.toml`` does not count.
+    The packaged carrier's never does. The node's directory must have a token that this user can read, so the Debian
+    package's own ``node.toml`` does not count.
     """
-    if any(is_kind(home_path(option)) for is_kind in (is_initialised, is_standby, is_worker)):
+    if _has_service(new_home_path(option)):
         return None
     home = node_home_path(option)
     return home if all(os.access(home / name, os.R_OK) for name in (NODE_CONFIG_FILE, NODE_TOKEN_FILE)) else None

@@ -49,6 +49,7 @@ class NodeSettings:
 
     Attributes:
         node_key, submit_key, governance_key: a file or a ``pkcs11:`` URI, whose key is created unless it exists.
+            A node that has joined a chain already needs no governance key, and then gets no member file.
         public_file: where to write the member file.
         passphrase_file: from which the node is to read its passphrase.
     """
@@ -62,7 +63,7 @@ class NodeSettings:
     country: str
     node_key: Path
     submit_key: Path
-    governance_key: Path
+    governance_key: Path | None
     public_file: Path
     passphrase_file: Path | None = None
 
@@ -116,14 +117,14 @@ def check_new_node(settings: NodeSettings) -> None:
         hint = "Edit that file, or move it away and repeat this command, which keeps the keys"
         raise ConfigError("the node is already configured", where=str(config), hint=hint)
     key = settings.governance_key
-    if not is_token_uri(key) and key.resolve().is_relative_to(home.resolve()):
+    if key is not None and not is_token_uri(key) and key.resolve().is_relative_to(home.resolve()):
         hint = "Run this command in another directory, or use --governance-key FILE"
         raise ConfigError("the governance key must not be in the node's directory", where=str(key), hint=hint)
 
 
 def create_node(
     settings: NodeSettings, *, lock: Lock | None = None, governance_lock: Lock | None = None
-) -> tuple[MemberFile, list[Path]]:
+) -> tuple[MemberFile | None, list[Path]]:
     """Create a node; return its member file, and the existing keys and secrets that it uses. Raises ConfigError.
 
     lock: encrypts the directory's new keys and secrets, now and later. governance_lock: encrypts a new governance key.
@@ -135,22 +136,27 @@ def create_node(
         plan = _Plan()
         if lock is not None and find_marker(home) is None:
             plan.files[home / MARKER] = marker_contents(lock)
-        member = MemberFile(
-            member=settings.name,
-            node_key=plan.add_key(settings.node_key, lock),
-            submit_key=plan.add_key(settings.submit_key, lock),
-            governance_key=plan.add_key(settings.governance_key, governance_lock),
-            endpoint=settings.endpoint,
-            zone=settings.country,
-        )
-        # The member file is the only public one that leaves the directory.
-        plan.files.pop(settings.governance_key.with_suffix(".pub"), None)
+        node_key = plan.add_key(settings.node_key, lock)
+        submit_key = plan.add_key(settings.submit_key, lock)
+        member = None
+        if settings.governance_key is not None:
+            member = MemberFile(
+                member=settings.name,
+                node_key=node_key,
+                submit_key=submit_key,
+                governance_key=plan.add_key(settings.governance_key, governance_lock),
+                endpoint=settings.endpoint,
+                zone=settings.country,
+            )
+            # The member file is the only public one that leaves the directory.
+            plan.files.pop(settings.governance_key.with_suffix(".pub"), None)
+            _check_public_file(settings.public_file, member)
         _plan_other_credentials(plan, home, lock)
-        _check_public_file(settings.public_file, member)
 
         for path, data in plan.files.items():
             _write(path, data)
-        _write(settings.public_file, member.to_json(), mode=0o644)
+        if member is not None:
+            _write(settings.public_file, member.to_json(), mode=0o644)
         _write(home / NODE_CONFIG_FILE, _config_text(settings, member).encode())
     return member, plan.kept
 
@@ -185,7 +191,7 @@ def _write(path: Path, data: bytes, *, mode: int = 0o600) -> None:
         replace_file(path, data, mode=mode)
 
 
-def _config_text(settings: NodeSettings, member: MemberFile) -> str:
+def _config_text(settings: NodeSettings, member: MemberFile | None) -> str:
     home = settings.home
     api = settings.api
     needs_host = not api.is_loopback and api.host not in LOOPBACK_OF_WILDCARD
@@ -221,8 +227,9 @@ def _config_text(settings: NodeSettings, member: MemberFile) -> str:
             "site_country": settings.country
         },
     }
+    fingerprint = "" if member is None else f", whose member file has the fingerprint {member.fingerprint}"
     text = (
-        f"# The node of {member.member}, whose member file has the fingerprint {member.fingerprint}.\n"
+        f"# The node of {settings.name}{fingerprint}.\n"
         "# For all options, see docs/reference/configuration.md or ledgerd --help.\n"
     )
     for comment, options in sections.items():

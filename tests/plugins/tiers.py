@@ -65,6 +65,7 @@ CI_TESTS = (
     "tests/integration/operations/test_backup_verification.py::test_partial_backups_stay_verified_but_a_lost_vault_does_not",
     "tests/integration/operations/test_snapshots.py::test_snapshot_of_a_service_is_checked_audited_and_restored[0]",
     "tests/integration/carrier/standby/test_link.py",
+    "tests/integration/operations/test_root_and_systemd.py",
     # Kamailio.
     "tests/integration/sip/test_both_proxies.py::test_supplied_configuration_rates_every_call[kamailio]",
     "tests/integration/sip/test_existing_proxy.py",

@@ -30,6 +30,9 @@ from ledgerd.base.runtime.listeners import start_listening, stop_listening
 from ledgerd.base.runtime.process.file_limit import backlog_allowed, connections_allowed
 from ledgerd.base.runtime.tasks import cancel_tasks
 
+PRIVILEGED_PORT_ADVICE: Final = (
+    "Only root may listen on a port below 1024. Listen on a higher one, such as 9090, and forward the port to it"
+)
 WIRE_FACTOR: Final = 3
 """A request as sent may be this many times as large as the largest body, because chunked encoding adds bytes."""
 BODIES_BYTES_MAX: Final = 128 * 1024 * 1024
@@ -64,6 +67,8 @@ def listen_errors(where: str, in_use_hint: str = "") -> Iterator[None]:
             hint = "Check whether this program is already running, or choose another port (0 picks a free one)"
             raise ConfigError("the port is in use", where=where, hint=in_use_hint or hint) from None
         hint = "Use one of this machine's addresses, or 0.0.0.0 for all of them"
+        if error.errno == errno.EACCES:
+            hint = f"{PRIVILEGED_PORT_ADVICE}. See docs/operate/service.md, Ports"
         raise ConfigError(f"cannot listen: {error.strerror}", where=where, hint=hint) from None
 
 

@@ -18,6 +18,7 @@ from typing import Final
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import steady_ms
+from ledgerd.base.runtime.file_owner import SNAPSHOTS_DIRECTORY
 
 POLL_INTERVAL_S: Final = 60
 SAMPLE_MS: Final = 10 * 60_000
@@ -132,6 +133,8 @@ def size_of(directory: Path) -> int:
         try:
             with os.scandir(folders.pop()) as entries:
                 for entry in entries:
+                    if entry.name == SNAPSHOTS_DIRECTORY:
+                        continue
                     if entry.is_dir(follow_symlinks=False):
                         folders.append(entry.path)
                     else:

@@ -1,36 +1,145 @@
-"""Gives files that root creates in a service's directory to the service's user, so that the service can read them."""
+"""Keeps a service's files usable by the service's user, although an operator works as root.
+
+A command gives what it creates to the owner of the directory. A daemon cannot do that for each file, so it refuses to
+run as root there. A directory of root's own, as in a container, needs neither.
+
+Source: docs/operate/service.md, "Work as root".
+"""
 
 from __future__ import annotations
 
 import contextlib
 import os
+import shlex
 import stat
+import time
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Final
+
+from ledger.errors import ConfigError, LedgerError
+from ledger.storage.file_access import Denial, find_denial, name_of_user
+
+SNAPSHOTS_DIRECTORY: Final = ".snapshots"
+"""Where root may keep snapshots of a directory that is a volume of its own. No program looks into it."""
+_OF_ROOT: Final = frozenset({"lost+found", SNAPSHOTS_DIRECTORY})
+_OFFLINE_KEY: Final = "govern.pem"
+"""The service runs without it, so root may keep it from the service's user."""
+_CLOCK_TICK_NS: Final = 20_000_000
+"""The times of files lag behind the clock by up to this."""
 
 
 @contextlib.contextmanager
-def keep_owner(directory: Path) -> Iterator[None]:
-    """Give files that root creates in the ``with`` block to the owner of ``directory``."""
+def keep_owner(directory: Path, *, only_changed: bool = False) -> Iterator[None]:
+    """At the end of the ``with`` block, give root's files in a directory to its owner.
+
+    only_changed: only those that were created or changed in the block.
+    """
+    since_ns = time.time_ns() - _CLOCK_TICK_NS if only_changed else 0
     try:
         yield
     finally:
-        if os.geteuid() == 0:
-            with contextlib.suppress(FileNotFoundError):
-                _change_owner(directory, directory.stat())
+        give_to_owner(directory, since_ns)
 
 
-def _change_owner(directory: Path, owner: os.stat_result) -> None:
+def give_to_owner(directory: Path, since_ns: int = 0) -> None:
+    """As root, give root's files in a directory to its owner. since_ns: only those that have changed since then."""
+    if os.geteuid() == 0:
+        with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+            _change_owner(directory, directory.stat(), since_ns)
+
+
+def _change_owner(directory: Path, owner: os.stat_result, since_ns: int) -> None:
     if owner.st_uid == 0:
         return
-    for _, folders, files, at in os.fwalk(directory):
-        for name in (*folders, *files):
+    for name, at in _entries(directory):
+        with contextlib.suppress(OSError):
+            if os.stat(name, dir_fd=at, follow_symlinks=False).st_uid:
+                continue
             # The service may have created links here, whose targets must keep their owner.
-            with contextlib.suppress(OSError):
-                fd = os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC, dir_fd=at)
-                try:
-                    found = os.fstat(fd)
-                    if found.st_uid == 0 and (found.st_nlink == 1 or stat.S_ISDIR(found.st_mode)):
-                        os.fchown(fd, owner.st_uid, owner.st_gid)
-                finally:
-                    os.close(fd)
+            fd = os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC, dir_fd=at)
+            try:
+                found = os.fstat(fd)
+                has_one_name = found.st_nlink == 1 or stat.S_ISDIR(found.st_mode)
+                if found.st_uid == 0 and has_one_name and found.st_ctime_ns >= since_ns:
+                    os.fchown(fd, owner.st_uid, owner.st_gid)
+            finally:
+                os.close(fd)
+
+
+def _entries(directory: Path) -> Iterator[tuple[str, int]]:
+    """Yield each name below a directory, with the descriptor of the directory that has it."""
+    # The directory itself may be a link, as that of a unit with a dynamic user is.
+    for _, folders, files, at in os.fwalk(directory.resolve()):
+        folders[:] = [name for name in folders if name not in _OF_ROOT]
+        yield from ((name, at) for name in (*folders, *files))
+
+
+def find_other_owner(directory: Path) -> str:
+    """Return the owner of a directory, if this process is root's and the directory is not; else an empty string."""
+    with contextlib.suppress(OSError):
+        if os.geteuid() == 0 and (owner := directory.stat().st_uid):
+            return name_of_user(owner)
+    return ""
+
+
+def refuse_root(directory: Path | None, unit: str) -> None:
+    """Raise ConfigError if a daemon would leave root's files in another user's directory. unit: which runs it."""
+    if directory is not None and (owner := find_other_owner(directory)):
+        raise ConfigError(
+            f"the directory belongs to {owner}, who could not use the files that root would create in it",
+            where=str(directory),
+            hint=f"Run systemctl start {unit}, or run this command as {owner}",
+        )
+
+
+def check_owner(directory: Path) -> None:
+    """Raise ConfigError if the owner of a directory could not use this user's files. Root can ``keep_owner``."""
+    if os.geteuid() not in {0, owner := directory.stat().st_uid}:
+        hint = f"Run this command as {name_of_user(owner)} or as root"
+        raise ConfigError("the directory belongs to another user", where=str(directory), hint=hint)
+
+
+def find_unusable_files(directory: Path) -> Iterator[Denial]:
+    """Yield the files of other users in a directory that its owner cannot read, and such directories."""
+    with contextlib.suppress(OSError):
+        owner = directory.stat()
+        for folder, folders, files in os.walk(directory) if owner.st_uid else ():
+            folders[:] = [name for name in folders if name not in _OF_ROOT]
+            for path in (Path(folder, name) for name in (*folders, *files) if name != _OFFLINE_KEY):
+                with contextlib.suppress(OSError):
+                    if _is_unusable(found := path.lstat(), owner, is_setting=Path(folder) == directory):
+                        yield Denial(path, name_of_user(found.st_uid), name_of_user(owner.st_uid), is_stray=True)
+
+
+def _is_unusable(found: os.stat_result, owner: os.stat_result, *, is_setting: bool) -> bool:
+    """is_setting: the file is at the top, where root may provide a certificate or a setting that is only read."""
+    granted = found.st_mode >> 3 if found.st_gid == owner.st_gid else found.st_mode
+    needed = stat.S_IROTH if is_setting and stat.S_ISREG(found.st_mode) else stat.S_IROTH | stat.S_IWOTH
+    return found.st_uid != owner.st_uid and granted & needed != needed
+
+
+def chown_advice(directory: Path, denial: Denial) -> str:
+    """Return what gives all files of a directory back to its owner."""
+    return f"As root, run: chown -R {denial.user}: {shlex.quote(str(directory))}"
+
+
+def explain_permission_error(error: LedgerError, directory: Path | None = None) -> LedgerError:
+    """Return an error with the owner and the remedy as its hint, if another user's file has caused it.
+
+    directory: that of a daemon. Its databases do not say which file they could not open, so it is searched.
+    """
+    if directory is not None and (denial := next(find_unusable_files(directory), None)) is not None:
+        hint = f"{denial.path} belongs to {denial.owner}. {chown_advice(directory, denial)}"
+        # The file need not be the cause.
+        is_cause = _find_cause(error) is not None or not error.hint
+        return LedgerError.from_error(error, hint=hint if is_cause else f"{error.hint}. Also, {hint}")
+    denial = _find_cause(error)
+    return error if denial is None else LedgerError.from_error(error, hint=denial.remedy)
+
+
+def _find_cause(error: BaseException) -> Denial | None:
+    cause = error.__context__
+    while cause is not None and not isinstance(cause, OSError):
+        cause = cause.__context__
+    return None if cause is None else find_denial(cause)

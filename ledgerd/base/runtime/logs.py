@@ -23,6 +23,7 @@ import structlog
 from aiohttp.http_exceptions import HttpProcessingError
 
 from ledger.errors import ConfigError, EncodingError, LedgerError, RuleViolation
+from ledgerd.base.runtime.process.service_manager import logs_to_journal, with_priority
 from ledgerd.base.runtime.repeated_log_events import RepeatFilter
 
 _debugging = False
@@ -69,6 +70,7 @@ def set_up_logs(level: str, form: str) -> None:
             structlog.processors.StackInfoRenderer(),
             structlog.processors.ExceptionRenderer(lambda info: format_traceback(info[1])),
             renderer,
+            *([_add_priority] if logs_to_journal() else []),
         ],
         wrapper_class=structlog.make_filtering_bound_logger(getattr(logging, level.upper())),
         logger_factory=structlog.PrintLoggerFactory(cast("TextIO", _FaultTolerantStream(sys.stderr))),
@@ -79,6 +81,10 @@ def set_up_logs(level: str, form: str) -> None:
     sys.excepthook = lambda _kind, error, _trace: _log_uncaught("ended", error)
     threading.excepthook = lambda caught: _log_uncaught("a thread ended", caught.exc_value)
     sys.unraisablehook = lambda caught: _log_uncaught("lost", caught.exc_value)
+
+
+def _add_priority(_logger: Any, level: str, line: Any) -> str:
+    return with_priority(line, level)
 
 
 def is_debugging() -> bool:

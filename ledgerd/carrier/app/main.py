@@ -22,9 +22,11 @@ from ledger.errors import LedgerError
 from ledgerd.base.http.connection_limits import PortLimits
 from ledgerd.base.runtime.c_modules import log_missing_modules
 from ledgerd.base.runtime.disk_usage import warn_world_readable
+from ledgerd.base.runtime.file_owner import refuse_root
 from ledgerd.base.runtime.keys.protected_files import MARKER, unlock_for_service
 from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.process.file_limit import raise_file_limit
+from ledgerd.base.runtime.process.service_manager import report_ready
 from ledgerd.base.runtime.python_process import CARRIER_GC_OBJECTS, run_main
 from ledgerd.base.runtime.ticks import poll_until
 from ledgerd.carrier.alarms.service.routes import ALARMS
@@ -52,7 +54,7 @@ from ledgerd.carrier.workers.worker import run_worker
 from ledgerd.intake.config.options import load_config, parse_address
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.programs.ledgerd import FOR_CLIENTS, FOR_PEERS, serve_app
-from ledgerd.setup.carrier_location import is_standby, is_worker
+from ledgerd.setup.carrier_location import SERVICE_UNIT, is_standby, is_worker
 from p2p.transport import PATH
 
 STANDBY_POLL_S: Final = 0.1
@@ -64,6 +66,7 @@ THREADS_MAX: Final = 256
 
 def run_service(home: Path) -> int:
     """Run the service until SIGTERM or SIGINT; return the exit status. Raises LedgerError if it cannot start."""
+    refuse_root(home, SERVICE_UNIT)
     os.umask(0o077)
     raise_file_limit()
     if is_worker(home):
@@ -72,6 +75,7 @@ def run_service(home: Path) -> int:
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, lambda *_: sys.exit(0))
         signal.signal(signal.SIGHUP, signal.SIG_DFL if sys.stderr.isatty() else signal.SIG_IGN)
+        report_ready()
         follow(home)
     carrier = Carrier.open(home)
     unlock_for_service([home / MARKER, carrier.secret, carrier.tls_key, carrier.api_tls_files[1]])
@@ -112,6 +116,7 @@ def _announce(service: CarrierService) -> None:
         log.warning("CDRs come in unencrypted from other machines", listen=str(service.intake.listen))
     sys.stdout.write(f"{service.local_url}/\n")
     sys.stdout.flush()
+    report_ready()
 
 
 async def serve_carrier(
@@ -158,6 +163,7 @@ async def _serve_only_standby(carrier: Carrier, primary: Primary, stop: asyncio.
     tls = open_peer_tls(carrier).context
     async with AsyncExitStack() as port:
         await serve_app(port, app, parse_address(carrier.settings.listen, where=where), where, tls, FOR_PEERS)
+        report_ready()
         port.callback(asyncio.create_task(_report_waiting(primary)).cancel)
         await poll_until(lambda: stop.is_set() or primary.is_released or primary.may_serve(), STANDBY_POLL_S)
 

@@ -53,6 +53,7 @@ from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError, StoreError
 from ledger.genesis import Endpoint, Genesis, genesis_from_json, genesis_to_json
 from ledger.storage.durable_files import disk_errors, locked, replace_file, sync_directory
+from ledgerd.base.runtime.file_owner import give_to_owner
 from ledgerd.base.runtime.keyfile import (
     make_private_directory,
     new_secret,
@@ -420,6 +421,8 @@ class Carrier:
             write_private(staging / chain.settings_file.name, tomlkit.dumps(stated).encode())
             if settlement is not None:
                 settlement.rename(staging / chain.settlement.name)
+            # The service starts the chain as soon as it has its name.
+            give_to_owner(self.chains_path)
             sync_directory(staging)
             staging.rename(chain.path)
             sync_directory(self.chains_path)

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import os
 import secrets
 from pathlib import Path
 from typing import Final, TypeVar
 
-from ledger.errors import ConfigError, StoreDamaged
+from ledger.errors import StoreDamaged
 from ledger.storage.durable_files import read_json_file
 from ledger.util.time_units import HOUR_MS
 from ledgerd.carrier.installation.directory import Carrier
@@ -22,12 +21,6 @@ def new_code(carrier: Carrier, endpoint: str) -> Code:
     """Return a code with a new secret. Raises LedgerError, OSError."""
     certificate = certificate_to_pin(carrier).first
     return Code(endpoint, pin_of(certificate), secrets.token_bytes(SECRET_BYTES))
-
-
-def check_owner(home: Path) -> None:
-    """Raise ConfigError if the service could not read the files that this user creates."""
-    if home.stat().st_uid != os.geteuid():
-        raise ConfigError("the directory belongs to another user", where=str(home), hint="Run the command as that user")
 
 
 def read_link_file(path: Path, kind: type[S], hint: str) -> S | None:

@@ -21,6 +21,7 @@ from ledger.partner_references import AgreementStarts
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.disk_usage import DiskMonitor
 from ledgerd.base.runtime.logs import get_log
+from ledgerd.base.runtime.process.service_manager import report_ready
 from ledgerd.carrier.account_pages.database_socket import serve_socket
 from ledgerd.carrier.account_pages.page_service import PageService
 from ledgerd.carrier.accounts.alerts import AlertSender, send_difference_alerts
@@ -63,6 +64,8 @@ def retry_until_answered(open_: Callable[[], Accounts]) -> Accounts:
             if error.status:
                 raise
             get_log("ledger-settle").warning("settlement: reading calls failed", error=error.sentence())
+            # Its node may be down for long, and the machine's start must not wait for that.
+            report_ready()
             time.sleep(RETRY_DELAY_S)
 
 
@@ -147,6 +150,7 @@ def _serve_database(settings: SettleSettings, control: SettlementControl) -> Non
                 height=position.height,
                 tables=str(settings.folder / FILE_NAME),
             )
+            report_ready()
             if not settings.agents:
                 log.warning("no agent configured: calls have no routes and prices", option="--agent")
             for client in settings.settlement.signer.clients if settings.streams_events else ():

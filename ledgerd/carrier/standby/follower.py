@@ -17,17 +17,17 @@ import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
-from typing import IO, Final
+from typing import Final
 
 from cryptography import x509
 from msgspec.structs import replace
 
-from ledger.errors import ConfigError, LedgerError, StoreDamaged
+from ledger.errors import ConfigError, LedgerError
 from ledger.storage.durable_files import FULL, disk_errors, locked, replace_file, sync_directory
 from ledgerd.base.runtime.copies.scratch_files import remove_abandoned
+from ledgerd.base.runtime.file_owner import check_owner, keep_owner
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.installation.invitations.code import SECRET_BYTES, Code, pin_of
-from ledgerd.carrier.installation.machine_links import check_owner
 from ledgerd.carrier.standby.changes import (
     Commit,
     Inventory,
@@ -40,8 +40,9 @@ from ledgerd.carrier.standby.changes import (
 from ledgerd.carrier.standby.connection import InventoryRequired, ask_primary
 from ledgerd.carrier.standby.link import PART_BYTES_MIN, PrimaryLink, read_primary_link, write_link
 from ledgerd.carrier.standby.received import Received
-from ledgerd.node.backup.backup_file import WHOLE_FORMAT, BackupInfo, BackupWriter, Root
+from ledgerd.node.backup.backup_file import Root
 from ledgerd.node.backup.installation import service_user
+from ledgerd.node.backup.whole_backup import FinishedCopy
 from ledgerd.setup.carrier_location import STANDBY_COPY, is_standby
 
 INTERVAL_S: Final = 5.0
@@ -53,7 +54,7 @@ def create_standby(home: Path, code: Code) -> None:
     """Make a new or empty directory a standby's, or keep one whose first copy is unfinished. Raises LedgerError."""
     home.mkdir(mode=0o700, parents=True, exist_ok=True)
     check_owner(home)
-    with locked(home):
+    with locked(home), keep_owner(home):
         link = read_primary_link(home)
         if link is not None and link.credential.startswith(code.secret):
             return
@@ -69,7 +70,7 @@ def create_standby(home: Path, code: Code) -> None:
 @contextmanager
 def locked_standby(home: Path) -> Iterator[PrimaryLink]:
     """Lock a standby's directory, and complete an interrupted update. Raises LedgerError, also for an OSError."""
-    with disk_errors(home, names_file=True), locked(home):
+    with disk_errors(home, names_file=True), locked(home), keep_owner(home):
         if (link := read_primary_link(home)) is None:
             raise ConfigError(
                 "this directory does not belong to a standby",
@@ -202,23 +203,10 @@ def try_update(home: Path) -> str:
     return ""
 
 
-def write_backup_of_copy(home: Path, file: IO[bytes]) -> list[StoreDamaged]:
-    """Write the copy as a backup of the primary's directory; return the damage noticed. Raises LedgerError."""
-    copy = home / STANDBY_COPY
+@contextmanager
+def hold_copy(home: Path) -> Iterator[FinishedCopy]:
+    """Yield the copy of the primary's directory for a backup, and pause its updates. Raises LedgerError."""
     with locked_standby(home) as link:
         _check_is_following(link)
         check_is_complete(link)
-        about = BackupInfo(
-            format=WHOLE_FORMAT,
-            kind="installation",
-            made_ms=link.copied_ms,
-            with_chain=True,
-            roots=[Root(str(home.absolute()), service_user([home]))],
-            nodes=[f"0/{path.relative_to(copy)}" for path in copy.glob("chains/*/data")],
-        )
-        writer = BackupWriter(file, about)
-        for path in sorted(filter(Path.is_file, copy.rglob("*"))):
-            with path.open("rb") as contents:
-                writer.copy(f"0/{path.relative_to(copy)}", contents, path.stat().st_size)
-        writer.finish()
-    return writer.damage
+        yield FinishedCopy(home / STANDBY_COPY, Root(str(home.absolute()), service_user([home])), link.copied_ms)

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from ledger.storage.rebuilt_rows import DAMAGED_DIRECTORY, REBUILD_DIRECTORY
 from ledgerd.base.runtime.copies.scratch_files import OWN_COPIES
+from ledgerd.base.runtime.file_owner import SNAPSHOTS_DIRECTORY
 from ledgerd.base.runtime.spool_files import ROUTER_COPIES
 from ledgerd.node.backup.installation import SETTLEMENT_DATABASE, STANDBY_LINK_FILE, TRAFFIC_FILES
 
@@ -23,6 +24,7 @@ def compile_patterns(*patterns: str) -> re.Pattern[str]:
 
 _NOT_COPIED: Final = compile_patterns(
     STANDBY_LINK_FILE,
+    SNAPSHOTS_DIRECTORY,
     # A copy would keep the time at which it was first made, and the promoted service would distrust its clock.
     "last-run",
     *("*lost+found", "*/LOCK", "*.sqlite-shm", "*agent/watch.copy", "*/vault/index-*", "*/vault/length-*"),

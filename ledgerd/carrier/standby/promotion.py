@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from ledger.errors import PeerError
 from ledger.storage.durable_files import sync_directory
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.carrier.installation.machine_links import check_owner
+from ledgerd.base.runtime.file_owner import check_owner, give_to_owner
 from ledgerd.carrier.standby.connection import (
     NotAccepted,
     NotConnected,
@@ -74,6 +74,8 @@ def promote(home: Path, *, is_primary_off: bool) -> int:
             # As late as possible, because the primary's doctor then says that the take-over is finished.
             with suppress(PeerError), ask_primary(link, "exit"):
                 pass
+        # The standby's process starts the service as soon as the file is gone.
+        give_to_owner(home)
         (home / PRIMARY_LINK_FILE).unlink()
         sync_directory(home)
     return link.copied_ms

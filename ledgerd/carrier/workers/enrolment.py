@@ -17,10 +17,11 @@ from msgspec.structs import replace
 
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import locked, replace_file
+from ledgerd.base.runtime.file_owner import check_owner
 from ledgerd.carrier.installation.activity import record_activity
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.invitations.code import SECRET_BYTES, parse_code
-from ledgerd.carrier.installation.machine_links import CODE_LIFETIME_MS, check_owner, new_code, read_link_file
+from ledgerd.carrier.installation.machine_links import CODE_LIFETIME_MS, new_code, read_link_file
 from ledgerd.setup.carrier_location import SERVICE_LINK_FILE
 
 WORKERS_FILE: Final = "workers.json"

@@ -18,6 +18,7 @@ from ledger.errors import LedgerError, PeerError
 from ledgerd.base.runtime.c_modules import log_missing_modules
 from ledgerd.base.runtime.clock import steady_ms
 from ledgerd.base.runtime.logs import get_log
+from ledgerd.base.runtime.process.service_manager import report_ready
 from ledgerd.base.runtime.python_process import run_main
 from ledgerd.carrier.workers.connection import Session
 from ledgerd.carrier.workers.enrolment import read_service_link
@@ -154,6 +155,7 @@ def run_worker(home: Path) -> int:
         working = asyncio.create_task(work(home))
         for number in (signal.SIGTERM, signal.SIGINT):
             asyncio.get_running_loop().add_signal_handler(number, working.cancel)
+        report_ready()
         with suppress(asyncio.CancelledError):
             await working
         return 0

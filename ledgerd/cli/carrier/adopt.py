@@ -17,7 +17,7 @@ from ledger.errors import ConfigError
 from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.base.runtime.structlog_import import import_structlog
 from ledgerd.cli.common.carrier_defaults import Home
-from ledgerd.setup.carrier_location import HOME_VARIABLE, home_path
+from ledgerd.setup.carrier_location import HOME_VARIABLE, home_path, new_home_path, start_command
 
 if TYPE_CHECKING:
     from ledgerd.upgrades.adoption.adopt import Adoption
@@ -62,7 +62,7 @@ def adopt(
         raise ConfigError("only one agent can be adopted", where="--agent-config", hint=hint)
     set_up_logs("warning", "text")
     agent_file = agent_config[0] if agent_config else None
-    path = home_path(home)
+    path = new_home_path(home)
     old = read_installation(config, agent_file, folder=folder, settle_env=settle_env, environment=os.environ)
     if key is None and "agreement_key" in old.settle_options:
         key = Path(old.settle_options["agreement_key"])
@@ -75,7 +75,7 @@ def adopt(
     typer.echo("\nNext, start the service:")
     if carrier.path != home_path():
         typer.echo(f"  export {HOME_VARIABLE}={shlex.quote(str(carrier.path))}")
-    typer.echo("  ledgerd serve")
+    typer.echo(f"  {start_command(carrier.path)}")
 
 
 def _unchanged(old: OldInstallation, result: Adoption) -> Iterator[str]:

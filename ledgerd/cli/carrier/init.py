@@ -15,6 +15,7 @@ from ledgerd.carrier.installation.directory import Carrier, CarrierSettings
 from ledgerd.carrier.installation.endpoint import DEFAULT_PORT, default_listen, parse_endpoint
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.energy_assumptions import print_assumptions
+from ledgerd.cli.common.listen_port import warn_of_privileged_port
 from ledgerd.cli.common.passphrase_options import (
     GovernancePassphraseFile,
     PassphraseFile,
@@ -23,7 +24,7 @@ from ledgerd.cli.common.passphrase_options import (
 )
 from ledgerd.intake.config.energy_options import energy_in_country
 from ledgerd.intake.config.options import SITE_COUNTRY_HELP, parse_address
-from ledgerd.setup.carrier_location import HOME_VARIABLE, home_path
+from ledgerd.setup.carrier_location import HOME_VARIABLE, home_path, new_home_path, start_command
 from ledgerd.setup.member_file import check_member_name
 
 
@@ -71,12 +72,12 @@ def init(
     KEYS.use_file(passphrase_file)
     GOVERNANCE.use_file(governance_passphrase_file)
     is_protected = encrypt or passphrase_file is not None
-    lock = choose_directory_lock(home_path(home)) if is_protected else None
+    lock = choose_directory_lock(new_home_path(home)) if is_protected else None
     needs_governance_lock = is_protected or governance_passphrase_file is not None
-    governance_lock = choose_lock(home_path(home) / "govern.pem") if needs_governance_lock else None
+    governance_lock = choose_lock(new_home_path(home) / "govern.pem") if needs_governance_lock else None
     if lock is not None:
-        check_locks(home_path(home), lock, governance_lock, KEYS.file)
-    carrier = create_carrier(home_path(home), settings, energy=energy, lock=lock, governance_lock=governance_lock)
+        check_locks(new_home_path(home), lock, governance_lock, KEYS.file)
+    carrier = create_carrier(new_home_path(home), settings, energy=energy, lock=lock, governance_lock=governance_lock)
     _print_next_steps(carrier, energy)
 
 
@@ -96,6 +97,7 @@ def _print_next_steps(carrier: Carrier, energy: Mapping[str, Any]) -> None:
         f"You will be told when a command needs it.\n\nWeb page: {carrier.api_url} (sign in with the token "
         f"in {carrier.admin_token})\n"
     )
+    warn_of_privileged_port(carrier.settings.listen)
     if energy:
         print_assumptions(energy)
     else:
@@ -103,4 +105,4 @@ def _print_next_steps(carrier: Carrier, energy: Mapping[str, Any]) -> None:
     typer.echo("\nNext, start the service:")
     if carrier.path != home_path():
         typer.echo(f"  export {HOME_VARIABLE}={shlex.quote(str(carrier.path))}")
-    typer.echo("  ledgerd serve")
+    typer.echo(f"  {start_command(carrier.path)}")

@@ -28,6 +28,7 @@ from ledgerd.cli.common.options import refuse_unused_options
 from ledgerd.cli.ctl.govern import proposal_status_lines
 from ledgerd.cli.ctl.signing import Change, SigningOptions, open_signer, sign_and_submit
 from ledgerd.remote import ApiFault, Client
+from ledgerd.setup.carrier_location import start_command
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, member_keys
 from ledgerd.setup.member_file import check_member_name
 
@@ -187,7 +188,7 @@ def _warn_unless_served(carrier: Carrier) -> None:
         if not error.status:
             typer.echo(
                 f"Warning: your service at {carrier.api_url} is not responding. Partners cannot join until you "
-                "start it with ledgerd serve.",
+                f"start it with {start_command(carrier.path)}.",
                 err=True,
             )
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -10,10 +9,11 @@ from typing import Annotated, Final
 
 import typer
 
-from ledger.errors import ConfigError, LedgerError
+from ledger.errors import LedgerError
 from ledger.genesis import chain_id_of
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.runtime.file_owner import check_owner, keep_owner
 from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.base.runtime.keys.token_uri import is_token_uri
 from ledgerd.carrier.installation.directory import Carrier, Chain
@@ -65,9 +65,7 @@ GovernanceKey = Annotated[
 def open_as_owner(home: Path | None) -> Carrier:
     """Open the carrier's directory. Raises ConfigError if the service could not read files that this user creates."""
     carrier = Carrier.open(home)
-    if carrier.path.stat().st_uid != os.geteuid():
-        hint = "Run this command as that user, e.g. with runuser or sudo -u"
-        raise ConfigError("the directory belongs to another user", where=str(carrier.path), hint=hint)
+    check_owner(carrier.path)
     return carrier
 
 
@@ -102,7 +100,8 @@ def finish(chain: Chain, partner: str, trunks: Sequence[Trunk], key: Path | None
         again: the command that repeats these steps.
     """
     if trunks and partner:
-        write_trunks(chain.carrier, partner, trunks, keep=True)
+        with keep_owner(chain.carrier.path):
+            write_trunks(chain.carrier, partner, trunks, keep=True)
         for warning in direction_warnings(partner, trunks):
             typer.echo(escape_unprintable(warning), err=True)
     key = key or chain.carrier.govern_key
@@ -143,4 +142,5 @@ def _open_mailbox(chain: Chain, key: Path) -> None:
     options = SettlementOptions(
         chain.submit_key, chain.member_secret, key=key, folder=chain.settlement, node=[chain.api_url], token=token
     )
-    options.open_shared(signs=True).publish_mailbox_key()
+    with keep_owner(chain.path):
+        options.open_shared(signs=True).publish_mailbox_key()

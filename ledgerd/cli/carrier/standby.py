@@ -12,9 +12,9 @@ import typer
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import disk_errors
 from ledgerd.base.runtime.clock import format_time, now_ms
+from ledgerd.base.runtime.file_owner import check_owner
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.endpoint import parse_endpoint
-from ledgerd.carrier.installation.machine_links import check_owner
 from ledgerd.carrier.standby import promotion
 from ledgerd.carrier.standby.follower import create_standby, locked_standby, update_copy
 from ledgerd.carrier.standby.link import invite_standby, parse_standby_code, remove_standby
@@ -22,7 +22,7 @@ from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.node.backup.books_gap import REMEDY, read_books_gap
 from ledgerd.node.backup.installation import STANDBY_LINK_FILE
-from ledgerd.setup.carrier_location import home_path
+from ledgerd.setup.carrier_location import home_path, is_standby, new_home_path, start_command
 
 standby_app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Set up a standby machine, or promote it.")
 
@@ -56,13 +56,15 @@ def join(
 
     Example: ledgerctl standby join CODE
     """
-    path = home_path(home)
+    path = home_path(home) if is_standby(home_path(home)) else new_home_path(home)
     with disk_errors(path):
         create_standby(path, parse_standby_code(code))
     with locked_standby(path) as link:
         typer.echo(f"Copying from {link.endpoint}", err=True)
         copied_ms = update_copy(path, link).copied_ms
-    typer.echo(f"{path} has everything up to {format_time(copied_ms)}. Start ledgerd serve to keep it up to date.")
+    typer.echo(
+        f"{path} has everything up to {format_time(copied_ms)}. Run {start_command(path)} to keep it up to date."
+    )
 
 
 @standby_app.command()

@@ -27,7 +27,7 @@ from ledgerd.doctor.worker_findings import examine_worker
 from ledgerd.intake.kafka.client_properties import read_client_properties
 from ledgerd.intake.kafka.clients import import_aiokafka
 from ledgerd.remote import Client
-from ledgerd.setup.carrier_location import home_path
+from ledgerd.setup.carrier_location import home_path, is_worker, new_home_path, start_command
 
 worker_app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Add or remove workers on other machines.")
 Name = Annotated[str, typer.Argument(help="The worker's name, such as its host name.")]
@@ -77,7 +77,7 @@ def join(
 
     Example: ledgerctl worker join CODE
     """
-    path = home_path(home)
+    path = home_path(home) if is_worker(home_path(home)) else new_home_path(home)
     import_aiokafka()
     read_client_properties(kafka_config)
     with disk_errors(path):
@@ -89,7 +89,7 @@ def join(
             raise ConfigError(
                 f"{name} has joined, but cannot work: {finding.what}", where=finding.about, hint=finding.todo
             )
-    typer.echo(f"This machine is now the worker {name}. Start it with ledgerd serve.")
+    typer.echo(f"This machine is now the worker {name}. Start it with {start_command(path)}.")
 
 
 @worker_app.command("list")

@@ -24,10 +24,13 @@ from ledgerd.setup.carrier_location import (
     DEFAULT_HOME,
     DEFAULT_NODE_HOME,
     HOME_VARIABLE,
+    PACKAGED_HOME,
     find_node_home,
     home_path,
     is_in_use,
     is_initialised,
+    is_packaged_default,
+    yields_to_node,
 )
 
 if TYPE_CHECKING:
@@ -41,7 +44,10 @@ Home = Annotated[
         metavar="DIR",
         envvar=HOME_VARIABLE,
         readable=False,
-        help=f"The directory of the carrier or node. [default: {DEFAULT_HOME}; for a node, {DEFAULT_NODE_HOME}]",
+        help=(
+            f"The directory of the carrier or node. [default: {DEFAULT_HOME} or {PACKAGED_HOME}; for a node, "
+            f"{DEFAULT_NODE_HOME}]"
+        ),
     ),
 ]
 ChainName = Annotated[
@@ -153,10 +159,14 @@ def _with_defaults(callback: Callable[..., None]) -> Callable[..., None]:
         node_tokens = {}
         # The files of settlement say nothing about which node to ask.
         names_a_node = bool(given & set(command.addresses)) or given >= {"genesis", "out"}
-        if (is_asked or not names_a_node) and (node := open_node_directory(home, chain)) is not None:
+        # A node's directory has no settlement, so a command about accounts can only mean the packaged service.
+        needs_service = bool(command.files) and not names_its_own and is_packaged_default(home)
+        may_use_node = (is_asked or not names_a_node) and not needs_service
+        uses_service = is_in_use(home) and (needs_service or not yields_to_node(home))
+        if may_use_node and (node := open_node_directory(home, chain)) is not None:
             options |= command.node_defaults(node, given)
             node_tokens = {node.api_url: node.read_token()}
-        elif is_asked or (not names_its_own and is_in_use(home)):
+        elif is_asked or (not names_its_own and uses_service):
             partner = (options.get("partner") or options.get("member") or "") if command.files else ""
             options |= command.defaults(choose_chain(home, chain, partner), given)
         for parameter in context.command.params:

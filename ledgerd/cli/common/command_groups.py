@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Collection, Iterator, Mapping
+from contextlib import ExitStack
 from copy import copy
 from functools import cache
 from importlib import import_module
@@ -13,6 +14,8 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 
 from ledger.errors import LedgerError
+from ledger.storage.file_access import find_denial
+from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.cli.common.ca_file import add_ca_file_option
 from ledgerd.cli.common.carrier_defaults import add_carrier_defaults
 from ledgerd.cli.common.exit_status import exit_status_of
@@ -20,10 +23,19 @@ from ledgerd.cli.common.help_layout import HelpLayout
 from ledgerd.cli.common.input_protection import protect_input_files
 from ledgerd.cli.common.option_spelling import ARGUMENTS_KEY, command_line_spellings, options_as_given
 from ledgerd.cli.common.output import print_error
+from ledgerd.setup.carrier_location import home_path, new_home_path, node_home_path
 
 
 class Command(HelpLayout, TyperCommand):
     """A command with the project's layout of the help."""
+
+    def invoke(self, ctx: Any) -> Any:
+        """Run the command. What root creates in the carrier's or the node's directory goes to its owner."""
+        home = ctx.params.get("home")
+        with ExitStack() as stack:
+            for directory in {home_path(home), new_home_path(home), node_home_path(home)}:
+                stack.enter_context(keep_owner(directory, only_changed=True))
+            return super().invoke(ctx)
 
 
 class _Group(HelpLayout, TyperGroup):
@@ -194,3 +206,7 @@ def run_program(app: typer.Typer) -> None:
     except LedgerError as error:
         print_error(error)
         sys.exit(exit_status_of(error))
+    except PermissionError as error:
+        denial = find_denial(error)
+        print_error(LedgerError("permission denied", where=error.filename or "", hint=denial.remedy if denial else ""))
+        sys.exit(1)

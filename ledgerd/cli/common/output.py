@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from ledger.errors import LedgerError, config_errors
+from ledgerd.base.runtime.process.service_manager import print_fatal
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -144,13 +145,14 @@ def escape_unprintable(text: str) -> str:
 
 def print_error(error: LedgerError) -> None:
     """Print an error on standard error: what happened, where, what was expected, and what to do."""
+    from ledgerd.base.runtime.file_owner import explain_permission_error
     from ledgerd.remote.certificate_errors import explain_certificate_error
 
-    error = explain_certificate_error(error)
+    error = explain_certificate_error(explain_permission_error(error))
     lines = [f"error: {error.what}"]
     facts = {"where": error.where, "expected": error.expected, "found": error.actual, "hint": error.hint}
     lines += [f"  {name}: {value}" for name, value in facts.items() if value]
-    sys.stderr.write(escape_controls("\n".join(lines)) + "\n")
+    print_fatal(escape_controls("\n".join(lines)))
 
 
 def read_file(path: str, *, bytes_max: int) -> bytes:

@@ -7,7 +7,7 @@ import shutil
 import sys
 import tempfile
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -17,7 +17,7 @@ import typer
 
 from ledger.errors import ConfigError, LedgerError, StoreDamaged, StoreFull, config_errors
 from ledger.storage.durable_files import FULL, disk_errors, sync_directory
-from ledgerd.audit.unchecked import name_unchecked
+from ledgerd.audit.unchecked import Unchecked, name_unchecked
 from ledgerd.base.runtime.clock import format_time, now_ms, parse_time_ms
 from ledgerd.base.runtime.copies.scratch_files import OWN_PREFIX, SHARED_PREFIX, remove_abandoned, scratch_stem
 from ledgerd.base.runtime.count_format import format_count
@@ -30,13 +30,14 @@ from ledgerd.cli.common.passphrase_options import PassphraseFile
 from ledgerd.node.backup.backup import check_backup, restore_single_backup, write_backup
 from ledgerd.node.backup.backup_file import BackupInfo, BackupReader, has_contents_of
 from ledgerd.node.backup.books_gap import REMEDY, read_books_gap
+from ledgerd.node.backup.default_directories import DefaultDirectories, find_default_directories
 from ledgerd.node.backup.files_to_copy import CLOSED_FILE, DAMAGED_STORE
-from ledgerd.node.backup.installation import PACKAGE_DIRECTORIES, SETTLEMENT_DATABASE, Installation, kind_of
+from ledgerd.node.backup.installation import SETTLEMENT_DATABASE, Installation, kind_of
 from ledgerd.node.backup.progress import ByteCounter, ShowProgress
 from ledgerd.node.backup.snapshot_restore import restore_snapshot
 from ledgerd.node.backup.volume_snapshot import VolumeSnapshot
-from ledgerd.node.backup.whole_backup import restore_targets, restore_whole_backup, write_whole_backup
-from ledgerd.setup.carrier_location import SETTINGS_FILE, STANDBY_COPY, home_path, is_in_use, is_initialised, is_standby
+from ledgerd.node.backup.whole_backup import FinishedCopy, restore_targets, restore_whole_backup, write_whole_backup
+from ledgerd.setup.carrier_location import SETTINGS_FILE, STANDBY_COPY, is_initialised, is_standby
 
 if TYPE_CHECKING:
     from ledgerd.carrier.installation.directory import Carrier
@@ -93,7 +94,9 @@ def backup(
         return
     if not destination and Path(directory).is_dir():
         raise ConfigError("the name of the backup file is required", where="FILE")
-    directories = [*([Path(directory)] if destination else _default_directories(home)), *(include or ())]
+    chosen = DefaultDirectories([Path(directory)]) if destination else find_default_directories(home)
+    directories = [*chosen.included, *(include or ())]
+    left_out = [Unchecked(f"{path}, which is not in the backup") for path in chosen.left_out if path not in directories]
     destination = destination or directory
     KEYS.use_file(passphrase_file or KEYS.file or _configured_passphrase_file(directories))
     is_unlocked = _unlock(directories)
@@ -107,9 +110,10 @@ def backup(
             else:
                 path, files, problems, coverage = _write_and_verify(path, write, directories[0], show, force=force)
     if destination == "-":
-        typer.echo(f"{contents}: written, but not verified", err=True)
+        typer.echo(f"{contents}: written, but not verified{name_unchecked(left_out)}", err=True)
         _fail_if_any(problems, "standard output")
         return
+    coverage.not_checked += left_out
     verdict = _verdict(problems, coverage, str(path), is_unlocked=is_unlocked)
     size = f"{files:,} files, {path.stat().st_size / 1000000.0:,.1f} MB"
     typer.echo(f"{destination}: {contents}{_describe_age(coverage)}, {size}, {verdict}")
@@ -249,20 +253,6 @@ def _fail_if_any(problems: list[str], backup_name: str, failure: str = _WRITTEN_
         raise StoreDamaged(failure, where=backup_name, hint=hint)
 
 
-def _default_directories(home: Path | None) -> list[Path]:
-    """Return the carrier's directory, or else those of the Debian package. Raises ConfigError if there are none."""
-    if is_initialised(home_path(home)) or is_standby(home_path(home)):
-        return [home_path(home)]
-    found = [] if is_in_use(home) else [path for path in PACKAGE_DIRECTORIES if path.exists()]
-    if not found:
-        hint = (
-            "Specify the carrier's directory with --home, or list the directories to back up: ledgerctl "
-            "backup DIR FILE --include DIR"
-        )
-        raise ConfigError("no installation was found", where=str(home_path(home)), hint=hint)
-    return found
-
-
 def _plan_backup(
     directories: list[Path], destination: str, show: ShowProgress, *, with_chain: bool
 ) -> tuple[str, list[Path], _WriteBackup]:
@@ -271,33 +261,44 @@ def _plan_backup(
     Raises ConfigError, OSError.
     """
     first = directories[0]
-    if any(map(is_standby, directories)):
-        from ledgerd.carrier.standby.follower import write_backup_of_copy
-
-        if len(directories) > 1 or not with_chain:
-            raise ConfigError("--include and --no-chain cannot be used on a standby")
-        return f"standby {first}", [first], partial(write_backup_of_copy, first)
+    standbys = list(filter(is_standby, directories))
+    if len(standbys) > 1 or (standbys and not with_chain):
+        raise ConfigError("a backup can have only one standby, and --no-chain cannot be used with it")
     if len(directories) == 1 and (kind := kind_of(first)) and not (first / CLOSED_FILE).exists():
         return (
             f"{kind} {first}",
             [first],
             lambda file: write_backup(first, file, with_chain=with_chain, now_ms=now_ms()),
         )
-    found = Installation(directories)
+    found = Installation([path for path in directories if path not in standbys])
     counts = {"chain": len(found.nodes), "agent": len(found.agents), "settlement database": len(found.settlements)}
-    if not any(counts.values()) and not is_initialised(first) and not any(one.name == "keys" for one in found.files):
+    has_service = bool(standbys) or is_initialised(first) or any(one.name == "keys" for one in found.files)
+    if not any(counts.values()) and not has_service:
         raise ConfigError("the directory contains no node, agent or settlement data", where=str(first))
     if destination != "-" and found.name_of(Path(destination).parent) is not None:
         hint = "Write it to another disk or machine"
         raise ConfigError("the backup file is inside a directory that is being backed up", where=destination, hint=hint)
     parts = ", ".join(format_count(count, name) for name, count in counts.items())
-    return (
-        f"{' '.join(map(str, found.roots))} ({parts})",
-        [*found.agents, *found.nodes, *found.settlements],
-        lambda file: write_whole_backup(
-            found, file, copy_database=partial(_copy_database, show), with_chain=with_chain, now_ms=now_ms()
-        ),
-    )
+    contents = [f"standby {home}" for home in standbys]
+    if found.roots:
+        contents.append(f"{' '.join(map(str, found.roots))} ({parts})")
+
+    def write(file: IO[bytes]) -> list[StoreDamaged]:
+        with _hold_standby(standbys) as finished:
+            copy = partial(_copy_database, show)
+            return write_whole_backup(
+                found, file, copy_database=copy, with_chain=with_chain, now_ms=now_ms(), finished=finished
+            )
+
+    return ", ".join(contents), [*standbys, *found.agents, *found.nodes, *found.settlements], write
+
+
+def _hold_standby(standbys: list[Path]) -> AbstractContextManager[FinishedCopy | None]:
+    if not standbys:
+        return nullcontext()
+    from ledgerd.carrier.standby.follower import hold_copy
+
+    return hold_copy(standbys[0])
 
 
 @contextmanager

@@ -24,7 +24,16 @@ from ledgerd.doctor.examine import examine
 from ledgerd.doctor.findings import EXIT_STATUS, DoctorFinding, Level, worst_level
 from ledgerd.doctor.gather import gather
 from ledgerd.remote.certificate_errors import explain_certificate_error
-from ledgerd.setup.carrier_location import SETTINGS_FILE, home_path, is_in_use, is_standby, is_worker
+from ledgerd.setup.carrier_location import (
+    PACKAGED_HOME,
+    SETTINGS_FILE,
+    home_path,
+    is_in_use,
+    is_packaged_default,
+    is_standby,
+    is_worker,
+    yields_to_node,
+)
 
 TIMEOUT_S = 5.0
 CHECK_COLUMNS = 11
@@ -73,7 +82,9 @@ def doctor(
             raise ConfigError("the node has not joined a chain yet", where=str(node.home), hint=hint)
         urls = [node.api_url]
         genesis = genesis or node.genesis_file
-    is_service = bool(chain) or (not names_addresses and genesis is None and is_in_use(home))
+    is_service = bool(chain) or (
+        not names_addresses and genesis is None and is_in_use(home) and not yields_to_node(home)
+    )
     if is_service:
         findings = _examine_carrier(home, chain, timeout)
     else:
@@ -83,6 +94,12 @@ def doctor(
             answers = gather(addresses, genesis=trusted, timeout_s=timeout)
         findings = [_explain_untrusted_certificate(one) for one in examine(answers)]
         findings += _examine_certificates(addresses)
+        if node is not None:
+            from ledgerd.doctor.file_findings import examine_owners
+
+            findings += examine_owners(node.home / node.config.data)
+    if not (is_service or names_addresses) and is_packaged_default(home):
+        typer.echo(f"Not examined: the service on this machine. For that, add --home {PACKAGED_HOME}", err=True)
     if keys is not None:
         from ledgerd.doctor.key_findings import examine_keys
 

@@ -17,6 +17,7 @@ from ledgerd.base.runtime.keys.token_uri import is_token_uri
 from ledgerd.carrier.installation.endpoint import DEFAULT_PORT, default_listen, parse_endpoint
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.energy_assumptions import print_assumptions
+from ledgerd.cli.common.listen_port import warn_of_privileged_port
 from ledgerd.cli.common.output import print_line, read_file
 from ledgerd.cli.common.passphrase_options import (
     GovernancePassphraseFile,
@@ -27,14 +28,18 @@ from ledgerd.cli.common.passphrase_options import (
 from ledgerd.cli.ctl.genesis import print_genesis
 from ledgerd.intake.config.energy_options import energy_in_country
 from ledgerd.intake.config.options import NO_ENDPOINT, SITE_COUNTRY_HELP, parse_address
-from ledgerd.setup.carrier_location import DEFAULT_NODE_HOME, HOME_VARIABLE, NODE_CONFIG_FILE, node_home_path
+from ledgerd.setup.carrier_location import (
+    DEFAULT_NODE_HOME,
+    HOME_VARIABLE,
+    NODE_CONFIG_FILE,
+    PACKAGED_NODE_DATA,
+    node_home_path,
+)
 from ledgerd.setup.member_file import SUFFIX, MemberFile, check_member_name
 from ledgerd.setup.node_creation import NodeSettings, check_new_node, create_node
 from ledgerd.setup.node_directory import JoinPlan, NodeDirectory
 
 node_app = command_group("Create a standalone node, and join it to a chain.")
-PACKAGE_DATA: Final = Path("/var/lib/ledgerd")
-"""The only directory that the systemd unit lets a node write to."""
 NodeHome = Annotated[
     Path | None,
     typer.Option(
@@ -71,7 +76,9 @@ def init(
     api: Annotated[str, typer.Option(metavar="HOST:PORT", help="Address of the API and explorer.")] = "127.0.0.1:8080",
     data: Annotated[
         Path | None,
-        typer.Option(metavar="DIR", help=f"The data directory. [default: {PACKAGE_DATA}; with --home, data in it]"),
+        typer.Option(
+            metavar="DIR", help=f"The data directory. [default: {PACKAGED_NODE_DATA}; with --home, data in it]"
+        ),
     ] = None,
     node_key: Annotated[str, typer.Option(metavar="KEY", help=f"The node key: {_KEY_HELP}")] = "",
     submit_key: Annotated[str, typer.Option(metavar="KEY", help=f"The submit key: {_KEY_HELP}")] = "",
@@ -93,17 +100,25 @@ def init(
     endpoint = parse_endpoint(endpoint, where="--endpoint") if endpoint else ""
     energy = energy_in_country({}, country, where="--country") if country else {}
     directory = node_home_path(home)
+    node_key_place = _key_place(node_key, directory / "node.pem")
+    governance_place = _key_place(governance_key, Path(f"govern-{name}.pem"))
+    is_new_file = not is_token_uri(governance_place) and not governance_place.exists()
+    # As after a purge, which keeps the keys. The member's governance key is offline, and a new one would not be it.
+    has_joined = all(
+        is_token_uri(path) or os.access(path, os.F_OK) for path in (directory / "genesis.json", node_key_place)
+    )
+    keeps_offline_key = has_joined and is_new_file and not governance_key
     settings = NodeSettings(
         name=name,
         home=directory,
-        data=(data or (PACKAGE_DATA if directory == DEFAULT_NODE_HOME else directory / "data")).absolute(),
+        data=(data or (PACKAGED_NODE_DATA if directory == DEFAULT_NODE_HOME else directory / "data")).absolute(),
         endpoint=endpoint,
         listen=parse_address(listen or default_listen(endpoint), where="--listen"),
         api=parse_address(api, where="--api"),
         country=energy.get("grid_zone", ""),
-        node_key=_key_place(node_key, directory / "node.pem"),
+        node_key=node_key_place,
         submit_key=_key_place(submit_key, directory / "submit.pem"),
-        governance_key=_key_place(governance_key, Path(f"govern-{name}.pem")),
+        governance_key=None if keeps_offline_key else governance_place,
         public_file=Path(name + SUFFIX).absolute(),
         passphrase_file=_if_node_can_read(passphrase_file, directory),
     )
@@ -114,8 +129,8 @@ def init(
     lock = lock_for(directory / "secret")
     if lock is None and (encrypt or passphrase_file is not None):
         lock = choose_directory_lock(directory)
-    is_new_file = not is_token_uri(settings.governance_key) and not settings.governance_key.exists()
-    needs_governance_lock = is_new_file and (lock is not None or governance_passphrase_file is not None)
+    creates_key = is_new_file and not keeps_offline_key
+    needs_governance_lock = creates_key and (lock is not None or governance_passphrase_file is not None)
     # The name selects where the passphrase comes from, whatever the key's file is called.
     governance_lock = choose_lock(Path(f"govern-{name}.pem")) if needs_governance_lock else None
     if lock is not None:
@@ -127,7 +142,12 @@ def init(
         print_assumptions(energy)
     else:
         print_line(f"Calls have no energy or CO2e until you set site_country in {NODE_CONFIG_FILE}.")
-    _print_what_to_share(settings, member)
+    if member is None:
+        genesis = shlex.quote(str(directory / "genesis.json"))
+        print_line("\nThis node has joined a chain before. Your member keeps its governance key, so none was created.")
+        print_line(f"To connect the node again, run:\n  ledgerctl node join {genesis}{_home_option(directory)}")
+    else:
+        _print_what_to_share(settings, member, governance_place, is_second=creates_key and node_key_place in kept)
 
 
 def _key_place(text: str, default: Path) -> Path:
@@ -150,6 +170,7 @@ def _print_created(settings: NodeSettings, kept: list[Path]) -> None:
         print_line(f"Peers connect to {settings.endpoint}: open that port in your firewall.")
     else:
         print_line("Without --endpoint, the node only makes outbound connections.")
+    warn_of_privileged_port(str(settings.listen))
     if find_marker(settings.home) is not None:
         if settings.passphrase_file is None:
             print_line(
@@ -163,9 +184,15 @@ def _print_created(settings: NodeSettings, kept: list[Path]) -> None:
     print_line("")
 
 
-def _print_what_to_share(settings: NodeSettings, member: MemberFile) -> None:
-    if not is_token_uri(settings.governance_key):
-        print_line(f"\nKeep this file offline: {settings.governance_key}")
+def _print_what_to_share(settings: NodeSettings, member: MemberFile, governance_key: Path, *, is_second: bool) -> None:
+    """is_second: the governance key is new, but the node key is not."""
+    if is_second:
+        print_line(
+            "\nThe node key existed already. If it belongs to a member, or you have sent a member file with it, keep "
+            "using that member's governance key, and delete the two new files below."
+        )
+    if not is_token_uri(governance_key):
+        print_line(f"\nKeep this file offline: {governance_key}")
         print_line("It is your governance key, which signs your votes on members and rules, and cannot be recovered.")
     print_line(f"\nSend this public file to the founder, or to a member of the chain: {settings.public_file}")
     print_line(f"They will ask you by phone for its fingerprint: {member.fingerprint}")

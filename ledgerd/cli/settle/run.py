@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
 import typer
 
+from ledgerd.base.runtime.file_owner import refuse_root
 from ledgerd.base.runtime.structlog_import import import_structlog
 from ledgerd.cli.settle.agreement import SettlementOptions
 
@@ -112,6 +113,7 @@ def run(
     from ledgerd.rating.money import format_amount, parse_amount
     from ledgerd.remote import Client
 
+    refuse_root(at.folder, "ledger-settle")
     set_up_logs(log_level, log_format)
     if not balances:
         warn_unused_options("it only applies with --balances", {"--tolerance": tolerance != TOLERANCE_DEFAULT})

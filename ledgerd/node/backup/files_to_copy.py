@@ -21,6 +21,7 @@ from ledger.storage.durable_files import disk_errors, read_if_present, replace_f
 from ledger.storage.leveldb import LevelStore
 from ledgerd.base.runtime.control_socket import SOCKET_NAME
 from ledgerd.base.runtime.copies.scratch_files import OWN_COPIES
+from ledgerd.base.runtime.file_owner import SNAPSHOTS_DIRECTORY
 from ledgerd.intake.vault.vault import Vault
 
 SPOOL_PATH_FILE: Final = "agent-spool"
@@ -37,7 +38,9 @@ SCRUB_PROGRESS_FILE: Final = "scrub"
 """Name of the file in an agent's directory that has the progress of verifying its vault."""
 _POSITIONS: Final = "watch"
 _POSITIONS_COPY: Final = "watch.copy"
-_NOT_COPIED: Final = frozenset({"LOCK", SOCKET_NAME, SCRUB_PROGRESS_FILE, "vault", _POSITIONS_COPY})
+_NOT_COPIED: Final = frozenset(
+    {"LOCK", SOCKET_NAME, SCRUB_PROGRESS_FILE, "vault", _POSITIONS_COPY, SNAPSHOTS_DIRECTORY}
+)
 """Names in a spool's directory that are not copied with it: files of the running process, and the vault, which is
 copied separately."""
 

@@ -19,17 +19,11 @@ from ledger.storage.durable_files import replace_file
 from ledger.storage.rebuilt_rows import DAMAGED_DIRECTORY, NEW_DIRECTORY, REBUILD_DIRECTORY
 from ledgerd.base.runtime.control_socket import SOCKET_NAME
 from ledgerd.base.runtime.copies.scratch_files import OWN_COPIES
+from ledgerd.base.runtime.file_owner import SNAPSHOTS_DIRECTORY
 from ledgerd.base.runtime.spool_files import FORMAT_LINE, ROUTER_COPIES
 from ledgerd.node.backup.backup_file import Root
 from ledgerd.node.backup.files_to_copy import CLOSED_FILE, SPOOL_PATH_FILE, read_spool_path
 
-PACKAGE_DIRECTORIES: Final = tuple(
-    map(
-        Path,
-        ("/etc/ledgerd", "/etc/ledger-agent", "/var/lib/ledgerd", "/var/lib/ledger-agent", "/var/lib/ledger-settle"),
-    )
-)
-"""Where the Debian package's separate services have their files."""
 SETTLEMENT_DATABASE: Final = "calls.duckdb"
 TRAFFIC_DATABASE: Final = "traffic-sums.duckdb"
 TRAFFIC_FILES: Final = "traffic*.duckdb*"
@@ -47,6 +41,8 @@ _NOT_PLAIN_IN_NODE: Final = (
     *("records", REBUILD_DIRECTORY, NEW_DIRECTORY, DAMAGED_DIRECTORY),
 )
 """What the node itself hands to a backup, and what it rebuilds."""
+_KUBERNETES_COPIES: Final = "..*"
+"""A mounted secret has its files in ``..data``, a link to a dated directory, and links to each under its own name."""
 _NOT_PLAIN_IN_SETTLEMENT: Final = (f"{SETTLEMENT_DATABASE}*",)
 
 
@@ -94,7 +90,7 @@ class Installation:
             )
         self._names[real] = name
         kind = kind_of(directory)
-        skipped = ["lost+found", TRAFFIC_FILES, ROUTER_COPIES, OWN_COPIES]
+        skipped = ["lost+found", SNAPSHOTS_DIRECTORY, _KUBERNETES_COPIES, TRAFFIC_FILES, ROUTER_COPIES, OWN_COPIES]
         if kind == "agent":
             self.agents.append(directory)
             return

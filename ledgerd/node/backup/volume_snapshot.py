@@ -21,6 +21,7 @@ from typing import Final
 from ledger.errors import ConfigError, StoreLocked
 from ledger.storage import data_directory
 from ledgerd.base.runtime.copies.scratch_files import OWN_COPIES
+from ledgerd.base.runtime.file_owner import SNAPSHOTS_DIRECTORY
 from ledgerd.node.backup.files_to_copy import SPOOL_PATH_FILE, read_spool_path
 from ledgerd.node.backup.installation import SETTLEMENT_DATABASE
 from ledgerd.node.backup.progress import ByteCounter
@@ -28,7 +29,7 @@ from ledgerd.setup.carrier_location import PRIMARY_LINK_FILE, SETTINGS_FILE, STA
 
 COPIED_BYTES: Final = 64 << 20
 """How much of a file is copied between two reports of the progress."""
-_SKIPPED: Final = ("lost+found", OWN_COPIES)
+_SKIPPED: Final = ("lost+found", SNAPSHOTS_DIRECTORY, OWN_COPIES)
 
 
 class VolumeSnapshot:

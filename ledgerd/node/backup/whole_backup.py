@@ -11,13 +11,13 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from itertools import groupby
 from pathlib import Path, PurePosixPath
-from typing import IO
+from typing import IO, NamedTuple
 
 from ledger.errors import StoreDamaged
 from ledger.storage.durable_files import disk_errors
 from ledgerd.base.runtime.copies.scratch_files import OWN_PREFIX, scratch_stem
 from ledgerd.node.backup.backup import copy_source, finish_store, mark_gaps, restore_rows, restoring, write_member
-from ledgerd.node.backup.backup_file import WHOLE_FORMAT, BackupInfo, BackupMember, BackupReader, BackupWriter
+from ledgerd.node.backup.backup_file import WHOLE_FORMAT, BackupInfo, BackupMember, BackupReader, BackupWriter, Root
 from ledgerd.node.backup.books_gap import open_books_gap
 from ledgerd.node.backup.files_to_copy import copy_sqlite_file, read_spool_path
 from ledgerd.node.backup.installation import SCHEDULE_FILE, SETTLEMENT_DATABASE, Installation, has_no_peer, note_restore
@@ -27,8 +27,23 @@ CopyDatabase = Callable[[Path], AbstractContextManager[Path]]
 """Yields a temporary copy of the database in a settlement folder. Raises StoreError."""
 
 
+class FinishedCopy(NamedTuple):
+    """A consistent copy of a carrier's directory in which nothing runs, as a standby has."""
+
+    folder: Path
+    root: Root
+    """Where it is restored."""
+    made_ms: int
+
+
 def write_whole_backup(
-    found: Installation, file: IO[bytes], *, copy_database: CopyDatabase, with_chain: bool, now_ms: int
+    found: Installation,
+    file: IO[bytes],
+    *,
+    copy_database: CopyDatabase,
+    with_chain: bool,
+    now_ms: int,
+    finished: FinishedCopy | None = None,
 ) -> list[StoreDamaged]:
     """Back up an installation, whose services may be running; return the damage noticed. Raises LedgerError, OSError.
 
@@ -37,8 +52,19 @@ def write_whole_backup(
     node, but must not be ahead of it.
     """
     nodes = [str(found.name_of(node)) for node in found.nodes]
-    about = BackupInfo(WHOLE_FORMAT, "installation", now_ms, with_chain, found.describe_roots(), nodes)
-    writer = BackupWriter(file, about)
+    roots = found.describe_roots()
+    copied_files = {}
+    if finished is not None:
+        copy_name = PurePosixPath(str(len(roots)))
+        names = {path: str(copy_name / path.relative_to(finished.folder)) for path in finished.folder.rglob("*")}
+        copied_files = {path: names[path] for path in sorted(names) if path.is_file()}
+        nodes += [names[path] for path in finished.folder.glob("chains/*/data")]
+        roots.append(finished.root)
+    # After a restore, CDRs are resent from the time of the oldest part.
+    made_ms = now_ms if finished is None else finished.made_ms
+    writer = BackupWriter(file, BackupInfo(WHOLE_FORMAT, "installation", made_ms, with_chain, roots, nodes))
+    for path, name in copied_files.items():
+        _copy_file(writer, path, name)
     for folder in found.settlements:
         name = f"{found.name_of(folder)}/{SETTLEMENT_DATABASE}"
         with _unchanged_if_damaged(writer, folder / SETTLEMENT_DATABASE, name), copy_database(folder) as copy:

@@ -26,6 +26,7 @@ from ledgerd.base.http.messages import ROLE
 from ledgerd.base.http.server_tls import ApiTls, CertificateMetrics
 from ledgerd.base.runtime.c_modules import log_missing_modules
 from ledgerd.base.runtime.disk_usage import size_of, warn_world_readable
+from ledgerd.base.runtime.file_owner import refuse_root
 from ledgerd.base.runtime.keyfile import (
     DEVELOPMENT_NAMES,
     ReloadableFile,
@@ -43,6 +44,7 @@ from ledgerd.base.runtime.keys.token_key import ask_for_pins
 from ledgerd.base.runtime.keys.token_metrics import TokenMetrics
 from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.process.file_limit import raise_file_limit
+from ledgerd.base.runtime.process.service_manager import report_ready
 from ledgerd.base.runtime.python_process import run_main
 from ledgerd.base.runtime.threads import run_in_thread
 from ledgerd.intake.agent.agent import Agent
@@ -88,6 +90,8 @@ def run_agent(config: AgentConfig, reread: Callable[[], AgentConfig], read_expor
 
     reread: reads the configuration again, after SIGHUP.
     """
+    for directory in (config.spool, config.vault):
+        refuse_root(directory, "ledger-agent")
     KEYS.use_file(config.passphrase_file)
     ask_for_pins(secret_paths(config))
     unlock_for_service(secret_paths(config))
@@ -115,6 +119,7 @@ async def _serve(config: AgentConfig, reloading: ConfigReloader[AgentConfig], re
         # A script that chose port 0 reads the actual address here.
         sys.stdout.write(f"{tls.scheme}://{listen}\n")
         sys.stdout.flush()
+        report_ready()
         waiting = [asyncio.create_task(event.wait()) for event in (stop, agent.ended)]
         await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
         for task in waiting:

@@ -38,6 +38,7 @@ from ledgerd.base.runtime.c_modules import log_missing_modules
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.control_socket import SOCKET_NAME
 from ledgerd.base.runtime.disk_usage import DiskMonitor, warn_world_readable
+from ledgerd.base.runtime.file_owner import SNAPSHOTS_DIRECTORY, refuse_root
 from ledgerd.base.runtime.keyfile import (
     ReloadableFile,
     Token,
@@ -55,6 +56,7 @@ from ledgerd.base.runtime.listeners import stop_listening
 from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.node_counters import measure_loop_lag
 from ledgerd.base.runtime.process.file_limit import raise_file_limit
+from ledgerd.base.runtime.process.service_manager import report_ready
 from ledgerd.base.runtime.python_process import run_main
 from ledgerd.client.connection_errors import describe_certificate
 from ledgerd.intake.cdr.builder import CarrierProfile
@@ -106,7 +108,7 @@ DATA_NAMES = frozenset(
         "archive",
         "dev",
     }
-    | {REBUILD_DIRECTORY, NEW_DIRECTORY, DAMAGED_DIRECTORY, USUAL_CALLS, "lost+found"}
+    | {REBUILD_DIRECTORY, NEW_DIRECTORY, DAMAGED_DIRECTORY, USUAL_CALLS, "lost+found", SNAPSHOTS_DIRECTORY}
 )
 """Names that may be in a data directory, including ``lost+found`` of an empty file system."""
 FOR_CLIENTS = PortLimits()
@@ -166,6 +168,8 @@ def run_node(
 
     reread: reads the configuration again, after SIGHUP.
     """
+    for directory in (config.data, config.agent_spool):
+        refuse_root(directory, "ledgerd")
     KEYS.use_file(config.passphrase_file)
     ask_for_pins(secret_paths(config))
     unlock_for_service(secret_paths(config))
@@ -197,7 +201,7 @@ async def _serve(config: NodeConfig, token: str, reloading: ConfigReloader[NodeC
                 raise
             damage = error
         try:
-            serve = _with_api_tls(ApiTls(config.api_tls_certificate, config.api_tls_key))
+            serve = _as_progress_page(_with_api_tls(ApiTls(config.api_tls_certificate, config.api_tls_key)))
             if not await rebuild_store(config, read_genesis(config), damage, serve, stop):
                 # Not tried again as long as the damaged index works: the chain lacks a node during each attempt.
                 config = replace(config, rebuild="no")
@@ -246,6 +250,7 @@ async def _serve_until_stopped(
                 sys.stdout.write(f"{name} {its_scheme}://{address}\n")
                 sys.stdout.flush()
         driver = running.node.start()
+        report_ready()
         if config.dev:
             from ledgerd.setup.development import newest_version_decision
 
@@ -306,7 +311,9 @@ async def running_node(
         store = stack.enter_context(closing(LevelStore(config.data)))
         keys = [key] if next_key is None else [key, next_key]
         if needs_snapshot(config, store):
-            api = await join_by_snapshot(config, genesis, store, keys, serve, stop or asyncio.Event())
+            api = await join_by_snapshot(
+                config, genesis, store, keys, _as_progress_page(serve), stop or asyncio.Event()
+            )
             config = replace(config, api=api)
         await asyncio.to_thread(plan_backfill, config, genesis, store, archive, [own.key_id for own in keys])
         node = Node(
@@ -514,6 +521,17 @@ def _with_api_tls(api_tls: ApiTls) -> ServeApp:
         )
 
     return serve
+
+
+def _as_progress_page(serve: ServeApp) -> ServeApp:
+    """Return ``serve`` for a join or a rebuild. They can take hours, so the node is ready once it shows their state."""
+
+    async def serve_and_report(stack: AsyncExitStack, app: web.Application, *options: Any, **named: Any) -> Address:
+        address = await serve(stack, app, *options, **named)
+        report_ready()
+        return address
+
+    return serve_and_report
 
 
 class _NodeTls:

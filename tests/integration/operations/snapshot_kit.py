@@ -43,7 +43,7 @@ def copy_stopped(processes, volume, snapshot):
         for process in processes:
             os.kill(process.pid, signal.SIGSTOP)
         wait_until(lambda: "the processes have not stopped", are_stopped)
-        shutil.copytree(volume, snapshot, symlinks=True, ignore=shutil.ignore_patterns("*.sock"))
+        shutil.copytree(volume, snapshot, symlinks=True, ignore=shutil.ignore_patterns("*.sock", "latest"))
     finally:
         for process in processes:
             os.kill(process.pid, signal.SIGCONT)

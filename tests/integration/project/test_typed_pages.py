@@ -65,6 +65,7 @@ ELSEWHERE = {
         1,
         "tests/integration/carrier/trunks/service/test_one_sided_calls.py",
     ),
+    ("docs/operate/service.md", "Start it"): (1, "scripts/packaging/trial-service"),
     ("docs/operate/service.md", "Assign trunks"): (1, "tests/integration/service/test_three_carriers.py"),
     ("docs/operate/privacy.md", "Erase personal data"): (
         1,

@@ -21,6 +21,7 @@ from typing import Any, Final
 from ledger.errors import ConfigError
 from ledger.storage import data_directory
 from ledger.storage.durable_files import disk_errors, locked, replace_file, sync_directory
+from ledgerd.base.runtime.file_owner import SNAPSHOTS_DIRECTORY
 from ledgerd.base.runtime.keys import envelope
 from ledgerd.base.runtime.keys.envelope import Lock
 from ledgerd.base.runtime.keys.protected_files import (
@@ -37,7 +38,7 @@ _KEY_OPTIONS: Final = frozenset(
 )
 _INVITATIONS: Final = "invitations"
 """The files there have the keys of chains that do not exist yet."""
-_DATA_FOLDERS: Final = frozenset({"settlement", "agent-copies", "lost+found", ".ssh", ".gnupg"})
+_DATA_FOLDERS: Final = frozenset({"settlement", "agent-copies", "lost+found", SNAPSHOTS_DIRECTORY, ".ssh", ".gnupg"})
 """Not searched, like folders with a file ``FORMAT``. Their keys are under a member secret, or not ours."""
 
 

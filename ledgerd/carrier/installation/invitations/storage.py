@@ -11,6 +11,7 @@ import msgspec
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import disk_errors, replace_file
+from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.base.runtime.keyfile import read_key, read_private_file, stored_secret
 from ledgerd.carrier.installation.directory import Carrier, Chain, ChainKeys, ChainSettings
 from ledgerd.carrier.installation.invitations.messages import REPLY_BYTES_MAX, Offer
@@ -48,7 +49,8 @@ def read_state(file: Path, kind: type[S]) -> S:
 
 def write_state(file: Path, state: msgspec.Struct) -> None:
     """Replace the file of an invitation; the caller holds the lock of its directory. Raises StoreError."""
-    with disk_errors(file):
+    # The service reads it while the command waits.
+    with disk_errors(file), keep_owner(file.parent):
         replace_file(file, stored_secret(file, msgspec.json.encode(state)))
 
 

@@ -13,11 +13,13 @@ from ledger.errors import PeerError
 from ledger.util.time_units import HOUR_MS, MINUTE_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.billing.legs.call_database import open_read_only
+from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.standby.connection import PrimaryUnreachable, ask_primary
 from ledgerd.carrier.standby.follower import try_update
 from ledgerd.carrier.standby.link import CODE_PREFIX, invite_standby, parse_standby_code, read_primary_link
 from ledgerd.doctor.standby_findings import examine_standby
 from ledgerd.node.backup.books_gap import read_books_gap
+from tests.carrier_kit import make_carrier
 from tests.integration.carrier.standby.kit import ServiceWithStandby, ledgerctl_output
 from tests.integration.service.whole_way_kit import RefusedError, speed_up, until
 
@@ -65,6 +67,15 @@ def test_doctor_shows_the_lag_on_both_machines(alpha):
 def test_backup_of_a_standby_is_verified(alpha):
     alpha.update_standby()
     assert alpha.on_standby("backup", alpha.backup).endswith(", verified\n")
+
+
+def test_backup_of_a_standby_takes_the_machines_other_directories_too(alpha, tmp_path):
+    alpha.update_standby()
+    other = make_carrier(tmp_path, "beta").path
+    assert alpha.on_standby("backup", alpha.backup, "--include", other).endswith(", verified\n")
+    ledgerctl_output("restore", alpha.backup, tmp_path / "restored")
+    restored = [Carrier.open(tmp_path / "restored" / path.relative_to("/")) for path in (alpha.standby, other)]
+    assert [carrier.name for carrier in restored] == ["alpha", "beta"]
 
 
 def test_primary_from_a_disk_snapshot_waits_for_a_decision(alpha):

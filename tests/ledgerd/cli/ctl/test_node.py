@@ -177,3 +177,16 @@ def test_default_directory_counts_only_after_init_and_behind_a_carrier(ctl, home
     assert [entry.name for entry in read_tokens(home / "tokens.json")] == ["operator", "proxy"]
     ctl.output("init", "alpha")
     assert carrier_location.find_node_home() is None
+
+
+def test_init_after_a_purge_presents_no_new_governance_key(ctl, home):
+    init(ctl, home)
+    confirmed = "--home", home, "--chain-id", found(ctl, "alpha")
+    ctl.output("node", "join", "genesis.json", *confirmed)
+    node_key = (home / "node.pem").read_bytes()
+    for path in (home / "node.toml", *Path().iterdir()):
+        path.unlink()
+    assert "keeps its governance key" in init(ctl, home)
+    assert (list(Path().iterdir()), (home / "node.pem").read_bytes()) == ([], node_key)
+    ctl.output("node", "join", home / "genesis.json", *confirmed)
+    assert config_of(home).genesis == home / "genesis.json"
