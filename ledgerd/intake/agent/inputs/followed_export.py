@@ -17,10 +17,12 @@ import msgspec
 
 from ledger.errors import EncodingError
 from ledgerd.intake.agent.inputs.file_summary import FileObserver, FileSummary
+from ledgerd.intake.agent.inputs.mount_point import MountPoint
 from ledgerd.intake.agent.inputs.position_file import PositionFile
 from ledgerd.intake.agent.inputs.rotated_files import (
     OpenFile,
     RotationMoved,
+    describe_missing_rotation,
     list_rotations,
     missing_file_error,
     open_rotation,
@@ -83,6 +85,7 @@ class ExportFollower:
         self._position = PositionFile(directory / f"{settings.name}.export.json", _Position)
         self._file: OpenFile | None = None
         self._directory_status: os.stat_result | None = None
+        self._mount_point = MountPoint(settings.file.parent, positions=directory, name=settings.name)
         self._must_continue = False
         """Rows are missing unless the open file begins with the stored ones."""
         self._read_ns = 0
@@ -139,6 +142,9 @@ class ExportFollower:
         # An export may be written anew each time. If it is rotated, the oldest rotations are deleted first.
         self._must_continue = is_unfinished and not self._read_ns and bool(newer) and newer == rotations
         if newer:
+            since_saved = [each for each in rotations if each.modified_ns >= stored.modified_ns]
+            if cause := describe_missing_rotation(newer[0], since_saved):
+                self._gaps.add_lost(cause)
             return open_rotation(newer[0])
         with suppress(FileNotFoundError):
             return OpenFile(path)
@@ -176,6 +182,7 @@ class ExportFollower:
             # A share was mounted or unmounted. The open file has left its path, but was not rotated.
             self._close_file()
         self._directory_status = directory
+        self._mount_point.check()
         if self._file is not None and self._is_copied(self._file):
             self._close_file()
         if (file := self._file or self._open_next()) is None:

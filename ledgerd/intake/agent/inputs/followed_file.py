@@ -26,6 +26,7 @@ import structlog
 from ledger.errors import EncodingError
 from ledgerd.intake.agent.inputs.document_reader import TextFormat, check_supports_growing_files, detect_growing_format
 from ledgerd.intake.agent.inputs.file_summary import FileObserver, FileSummary
+from ledgerd.intake.agent.inputs.mount_point import MountPoint
 from ledgerd.intake.agent.inputs.position_file import PositionFile
 from ledgerd.intake.agent.inputs.rotated_files import (
     OpenFile,
@@ -112,6 +113,7 @@ class FileFollower:
         self._begin = b""
         """The beginning of the open file, as last seen."""
         self._directory_status: os.stat_result | None = None
+        self._mount_point = MountPoint(settings.file.parent, positions=directory, name=settings.name)
         self._still: tuple[int, int] = (-1, 0)
         """The unread bytes of a rotated file, and since when their number has not changed."""
         self._log = structlog.get_logger().bind(part="watch", watch=settings.name)
@@ -227,6 +229,7 @@ class FileFollower:
             # A share was mounted or unmounted. The open file has left its path, but was not rotated.
             self._close_file()
         self._directory_status = directory
+        self._mount_point.check()
         if self._state is None:
             self._state = self._load_progress()
         if self._file is not None and self._is_truncated():
@@ -424,13 +427,17 @@ class FileFollower:
         # The inode of a deleted file soon returns as that of a new or a compressed one.
         has_own_inode = oldest is not None and not oldest.is_packed and not self._is_finished(state)
         is_saved_file = oldest is not None and has_own_inode and oldest.inode == state.inode
+        # If a file with rows has been rotated away, even an empty rotation shows that there were others meanwhile.
+        successor = oldest or (backlog.first if self._is_finished(state) else None)
         if backlog.unreadable:
             names = ", ".join(rotation.path.name for rotation in backlog.unreadable)
             self._record_gap(f"{names} could not be decompressed")
         elif is_saved_gone:
             self._record_gap(f"{name} was rotated or replaced, and the old file was gone before its end was read")
-        elif oldest is not None and has_lost_all_old and not is_saved_file:
-            self._record_gap(f"rotations of {name} before {oldest.path.name} may have been deleted unread")
+        elif successor is not None and has_lost_all_old and not is_saved_file:
+            self._record_gap(f"rotations of {name} before {successor.path.name} may have been deleted unread")
+        elif backlog.missing and not is_saved_file:
+            self._record_gap(backlog.missing)
         self._history.note_look(backlog)
 
     def _record_gap(self, cause: str) -> None:

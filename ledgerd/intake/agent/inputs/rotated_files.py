@@ -12,12 +12,18 @@ import lzma
 import os
 import re
 import stat
+import sys
 import zlib
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import IO, Final, NamedTuple
 
 from ledger.errors import StoreError
+
+if sys.version_info >= (3, 14):
+    from compression import zstd
+else:
+    from backports import zstd
 
 HEAD_BYTES: Final = 16 * 1024
 """A file is recognised by this much of its beginning, which is longer than any platform's column names."""
@@ -26,12 +32,15 @@ _UNPACKERS: Final[dict[str, Callable[[IO[bytes]], io.BufferedIOBase] | None]] = 
     ".gz": lambda packed: gzip.GzipFile(fileobj=packed),
     ".bz2": bz2.BZ2File,
     ".xz": lzma.LZMAFile,
-    **dict.fromkeys((".zst", ".lz4", ".lz", ".lzo", ".zip", ".7z", ".Z")),
+    ".zst": zstd.ZstdFile,
+    **dict.fromkeys((".lz4", ".lz", ".lzo", ".zip", ".7z", ".Z")),
 }
 """By the ending of a compressed file's name; None for a format that cannot be read."""
 _NUMBER_OR_DATE: Final = re.compile(r"[-._](\d[-\w:]*(\.\d+)*|old)")
 _BEFORE_EXTENSION: Final = re.compile(r"\.\d+|[-._]\d{4}-?\d\d-?\d\d[-\d]*")
 """As with logrotate's ``extension``. A name such as ``cdr-2.csv`` is more likely another switch's file."""
+_COUNTER: Final = re.compile(r"\.(\d{1,3})")
+"""A longer number is a date or a time."""
 
 
 class RotationMoved(Exception):
@@ -47,6 +56,8 @@ class Rotation(NamedTuple):
     inode: int
     has_usual_name: bool
     """It has a number or a date. Any other file is read only if it turns out to be the one that was being read."""
+    number: int | None
+    """As in ``Master.csv.2.gz``; None if it has a date or another name."""
 
     @property
     def is_packed(self) -> bool:
@@ -125,7 +136,7 @@ class _PackedFile(OpenFile):
             return b""
         try:
             return self._stream.read1(_PIECE_BYTES)
-        except (EOFError, OSError, zlib.error, lzma.LZMAError) as error:
+        except (EOFError, OSError, zlib.error, lzma.LZMAError, zstd.ZstdError) as error:
             # The libraries report invalid data as an OSError without a number. A failing disk is tried again.
             if isinstance(error, OSError) and error.errno:
                 self._rewind()
@@ -161,6 +172,16 @@ def missing_file_error(file: Path) -> StoreError:
     return StoreError("the file is gone, and was not read to its end", where=str(file), hint=hint)
 
 
+def describe_missing_rotation(rotation: Rotation, others: Iterable[Rotation]) -> str:
+    """Return the cause of a gap if the numbers of ``others`` skip the one above a rotation's; otherwise empty."""
+    if rotation.number is None:
+        return ""
+    higher = {other.number: other for other in others if other.number is not None and other.number > rotation.number}
+    if not higher or rotation.number + 1 in higher:
+        return ""
+    return f"a rotation between {higher[min(higher)].path.name} and {rotation.path.name} is missing"
+
+
 def list_rotations(file: Path) -> list[Rotation]:
     """Return the rotations in a file's directory, the oldest first. Raises RotationMoved, OSError."""
     names = set(os.listdir(file.parent))  # noqa: PTH208 - a directory may have many other files
@@ -174,12 +195,14 @@ def list_rotations(file: Path) -> list[Rotation]:
         if name == file.name or is_being_packed or not (keeps_extension or name.startswith(file.name)):
             continue
         is_usual = keeps_extension or _NUMBER_OR_DATE.fullmatch(plain[len(file.name) :]) is not None
+        counter = _COUNTER.fullmatch(infix if keeps_extension else plain[len(file.name) :])
+        number = int(counter[1]) if counter else None
         try:
             status = path.lstat()
         except FileNotFoundError:
             raise RotationMoved from None
         if stat.S_ISREG(status.st_mode):
-            rotations.append(Rotation(path, status.st_mtime_ns, status.st_size, status.st_ino, is_usual))
+            rotations.append(Rotation(path, status.st_mtime_ns, status.st_size, status.st_ino, is_usual, number))
     # Of two files with the same time, logrotate has given the older one the higher number.
     rotations.sort(key=lambda rotation: rotation.path.name, reverse=True)
     return sorted(rotations, key=lambda rotation: rotation.modified_ns)

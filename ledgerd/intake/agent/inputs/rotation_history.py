@@ -19,7 +19,13 @@ import msgspec
 from msgspec.structs import replace
 
 from ledgerd.intake.agent.inputs.position_file import PositionFile
-from ledgerd.intake.agent.inputs.rotated_files import HEAD_BYTES, Rotation, list_rotations, open_rotation
+from ledgerd.intake.agent.inputs.rotated_files import (
+    HEAD_BYTES,
+    Rotation,
+    describe_missing_rotation,
+    list_rotations,
+    open_rotation,
+)
 
 FINISHED_MAX: Final = 100
 """The most files that are remembered. Older ones are recognised by their time."""
@@ -56,6 +62,10 @@ class Backlog(NamedTuple):
     unreadable: list[Rotation]
     """The new ones that cannot be decompressed."""
     has_old_rotation: bool
+    first: Rotation | None
+    """The oldest one in the directory, with or without text."""
+    missing: str
+    """Describes the gap in the numbers just before ``rotation``; empty if there is none."""
 
 
 class RotationHistory:
@@ -113,7 +123,8 @@ class RotationHistory:
         finished = (*history.finished, FinishedFile(len(head), zlib.crc32(head), size, modified_ns))
         oldest_ns = max([history.oldest_ns, *(file.modified_ns + 1 for file in finished[:-FINISHED_MAX])])
         newest_ns = max(history.newest_ns, modified_ns)
-        self._save(replace(history, oldest_ns=oldest_ns, newest_ns=newest_ns, finished=finished[-FINISHED_MAX:]))
+        # The file is now an old rotation itself, even if it was deleted while it was open.
+        self._save(_History(history.file, oldest_ns, newest_ns, finished[-FINISHED_MAX:], has_old_rotation=True))
 
     def find_backlog(self) -> Backlog:
         """Return the next rotation to read."""
@@ -145,7 +156,16 @@ class RotationHistory:
                 if offset < (len(head) if rotation.is_packed else rotation.size):
                     unread.append((rotation, offset))
         oldest, offset = unread[0] if unread else (None, 0)
-        return Backlog(oldest, offset, unreadable, has_old_rotation)
+        # Leftovers from before the first start may have any number.
+        since_start = [rotation for rotation in rotations if rotation.modified_ns > history.oldest_ns]
+        return Backlog(
+            rotation=oldest,
+            offset=offset,
+            unreadable=unreadable,
+            has_old_rotation=has_old_rotation,
+            first=rotations[0] if rotations else None,
+            missing="" if oldest is None or offset else describe_missing_rotation(oldest, since_start),
+        )
 
     def note_look(self, backlog: Backlog) -> None:
         """Pass the unreadable rotations of a backlog, once its losses are recorded."""

@@ -34,6 +34,7 @@ from ledgerd.base.runtime.spool_gap import reread_from_ms
 from ledgerd.intake.agent.inputs.document_reader import DocumentChunk, Read, gunzip_reader, read_documents
 from ledgerd.intake.agent.inputs.file_summary import FileObserver, FileSummary, MovedFile
 from ledgerd.intake.agent.inputs.intake import describe_fault, validate_document
+from ledgerd.intake.agent.inputs.mount_point import MountPoint
 from ledgerd.intake.agent.inputs.position_file import PositionFile
 from ledgerd.intake.agent.inputs.watches import StoreDocuments, WatchCounters, check_name, check_options
 from ledgerd.intake.cdr.invalid_record_limit import has_too_many_invalid, too_many_invalid_error
@@ -254,6 +255,7 @@ class WatchedFolder:
         self._steady_ms = steady_ms
         self._seen: dict[str, _SeenFile] = {}
         self._file = PositionFile(directory / f"{settings.name}.moved.json", _Position)
+        self._mount_point = MountPoint(settings.directory, positions=directory, name=settings.name)
         self._spool = directory.parent
         self._position = _Position(0)
         self._has_resumed = False
@@ -384,6 +386,7 @@ class WatchedFolder:
         if not directory.is_dir():
             what = "not a directory" if directory.exists() else "no such directory"
             raise StoreError(what, where=str(directory), hint=f"Create it, or correct watch.{self.name}.directory")
+        self._mount_point.check()
         # This is checked before any file is read, because a file that cannot be moved would be read again and again.
         if not os.access(directory, os.W_OK | os.X_OK):
             raise StoreError(

@@ -139,9 +139,9 @@ async def test_watch_reads_a_switchs_records_in_the_zone_that_they_state(tmp_pat
     assert [call.setup_ms for call in calls] == [1000 * int(row.setup.timestamp()) for row in rows]
 
 
-@pytest.mark.parametrize("is_deleted", [False, True])
-async def test_a_followed_export_continues_in_its_rotations_after_an_outage(tmp_path, is_deleted):
-    """It fails while it is gone, and has a gap if the rotation with its last rows was deleted."""
+@pytest.mark.parametrize("deleted", [None, 110, 115])
+async def test_a_followed_export_continues_in_its_rotations_after_an_outage(tmp_path, deleted):
+    """It fails while it is gone, and has a gap if the rotation with its last rows, or the next one, was deleted."""
     (file := tmp_path / "calls.csv").write_text(HEADER + row(100) + row(101))
     assert connect(file, "--duration-unit", "seconds").exit_code == 0
     watching = Watching(ExportFollower, tmp_path)
@@ -152,10 +152,12 @@ async def test_a_followed_export_continues_in_its_rotations_after_an_outage(tmp_
     restarted = Watching(ExportFollower, tmp_path)
     with pytest.raises(StoreError, match="the file is gone"):
         await restarted.new_calls()
-    files = {"calls.csv.2.gz": text + row(110), "calls.csv.1": HEADER + row(120), "calls.csv": HEADER + row(130)}
-    for later_s, (name, rows) in list(enumerate(files.items(), 1))[is_deleted:]:
+    files = {110: "calls.csv.3.gz", 115: "calls.csv.2.gz", 120: "calls.csv.1", 130: "calls.csv"}
+    files.pop(deleted, None)
+    for later_s, (duration, name) in enumerate(files.items(), 1):
+        rows = (text if duration == 110 else HEADER) + row(duration)
         (tmp_path / name).write_bytes(gzip.compress(rows.encode()) if name.endswith(".gz") else rows.encode())
         os.utime(tmp_path / name, (saved_s + later_s,) * 2)
-    assert seconds(await restarted.new_calls()) == [110, 120, 130][is_deleted:]
-    assert read_state(restarted.watch).state == ("gap" if is_deleted else "current")
+    assert seconds(await restarted.new_calls()) == list(files)
+    assert read_state(restarted.watch).state == ("gap" if deleted else "current")
     await restarted.watch.close()

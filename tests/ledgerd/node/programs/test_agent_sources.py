@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import os
 import socket
 import struct
 from collections.abc import AsyncIterator, Callable
@@ -14,7 +15,7 @@ from typing import Any, get_args
 
 import pytest
 
-from ledger.errors import StoreFull
+from ledger.errors import StoreError, StoreFull
 from ledgerd.base.runtime.clock import steady_ms
 from ledgerd.intake.agent.inputs import hep_receiver, radius_server, source_states
 from ledgerd.intake.agent.inputs.source_states import BEHIND_MS, list_former_sources, read_state
@@ -121,3 +122,29 @@ async def test_mirrored_calls_that_overflow_while_the_disk_is_full_are_a_gap(
             await watch.poll()
         watch._unstored = []
         assert (read_state(watch).state, watch.counters.failed) == ("gap", 2)
+
+
+@pytest.mark.parametrize("kind", ["directory", "file"])
+@pytest.mark.parametrize("remedy", ["mount", "write locally"])
+async def test_an_empty_directory_fails_only_if_it_was_a_mount_point(
+    kind: str, remedy: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The source has had no calls, so that no missing file shows it."""
+    folder = tmp_path / "cdrs"
+    mounted: set[Path] = set()
+    monkeypatch.setattr(os.path, "ismount", mounted.__contains__)
+    async with opened(kind, tmp_path) as watch:
+        await watch.poll()
+        mounted.add(folder)
+        await watch.poll()
+        mounted.clear()
+        for _ in range(2):
+            with pytest.raises(StoreError, match="no longer mounted"):
+                await watch.poll()
+        if remedy == "mount":
+            mounted.add(folder)
+        (folder / "cdrs.jsonl").touch()
+        await watch.poll()
+        (folder / "cdrs.jsonl").unlink()
+        await watch.poll()
+        assert read_state(watch).state == "current"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gzip
 import os
+import re
 import shutil
 import subprocess
 from collections.abc import AsyncIterator
@@ -13,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from ledger.errors import StoreError
+from ledgerd.intake.agent.inputs.rotated_files import zstd  # type: ignore[attr-defined]
 from ledgerd.intake.agent.inputs.source_states import read_state
 from tests.ledgerd.intake.agent.inputs.test_followed_file import Log
 
@@ -155,6 +157,59 @@ async def test_a_file_fails_while_its_share_is_unmounted(switch: Switch, error: 
         with pytest.raises(StoreError, match=error):
             await switch.catch_up()
     share.replace(switch.file.parent)
+    assert (await switch.catch_up(), switch.kept) == ("current", switch.written)
+
+
+@needs_logrotate
+@pytest.mark.parametrize("mode", [mode for mode in MODES if mode != "dated"])
+async def test_a_rotation_that_was_deleted_between_two_others_is_a_gap(switch: Switch, mode: str) -> None:
+    """As when somebody frees disk space during the outage."""
+    switch.call()
+    await switch.catch_up()
+    await switch.restart()
+    for _ in range(3):
+        switch.call()
+        switch.logrotate(mode)
+    (second,) = switch.file.parent.glob("Master*.2*")
+    second.unlink()
+    assert (await switch.catch_up(), switch.kept) == ("gap", switch.written[:4] + switch.written[6:])
+    assert re.fullmatch(r"a rotation between \S+\.3\S* and \S+\.1\S* is missing", read_state(switch.follower).cause)
+
+
+@needs_logrotate
+async def test_a_leftover_with_a_high_number_is_no_gap(switch: Switch) -> None:
+    switch.file.with_name("Master.csv.30").write_text("from an earlier setting of rotate\n")
+    switch.call(0)
+    await switch.catch_up()
+    await switch.restart()
+    switch.call()
+    switch.logrotate("compress")
+    assert (await switch.catch_up(), switch.kept) == ("current", switch.written)
+
+
+@needs_logrotate
+@pytest.mark.parametrize("last_calls", [0, 2])
+async def test_rotations_that_were_deleted_while_the_reader_was_held_up_are_a_gap(
+    switch: Switch, last_calls: int
+) -> None:
+    """It keeps its file open meanwhile, as while the spool's disk is full."""
+    switch.call()
+    await switch.catch_up()
+    for calls in (0, 2, last_calls):
+        switch.call(calls)
+        switch.logrotate("plain", kept=1)
+    assert (await switch.catch_up(), switch.kept) == ("gap", switch.written[:2] + switch.written[4:])
+
+
+async def test_rotations_that_were_compressed_with_zstd_are_read(switch: Switch) -> None:
+    """The one of a quiet night is empty."""
+    switch.call()
+    await switch.catch_up()
+    await switch.restart()
+    for number, calls in ((3, 2), (2, 0), (1, 2)):
+        switch.call(calls)
+        switch.file.with_name(f"Master.csv.{number}.zst").write_bytes(zstd.compress(switch.file.read_bytes()))
+        switch.file.unlink()
     assert (await switch.catch_up(), switch.kept) == ("current", switch.written)
 
 
