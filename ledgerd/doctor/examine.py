@@ -122,7 +122,7 @@ def _check_sources(agent: AgentAnswers) -> Iterator[DoctorFinding]:
             yield good("agent", about, f"watch.{name} is current")
         for gap in watch.gaps:
             todo = "Import or resend the missing CDRs; no call is counted twice. Then run ledgerctl resent"
-            yield bad("agent", about, f"watch.{name} has a gap: {gap.cause}", todo)
+            yield bad("agent", about, f"watch.{name} has a gap: {gap.describe()}", todo)
         if watch.warning:
             todo = "Compare the secret on these devices with the clients file. See docs/connect/radius.md"
             yield warn("agent", about, f"watch.{name}: {watch.warning}", todo)
@@ -216,19 +216,15 @@ def _check_ports(agent: AgentAnswers) -> Iterator[DoctorFinding]:
         read, lost, refused = (watch.packets.get(outcome, 0) for outcome in ("read", "lost", "refused"))
         if lost:
             yield warn("agent", about, f"port {name}: {format_count(lost, 'packet')} lost", f"See {page}")
-        if refused and watch.unit != "calls":
-            # Anybody can send to a RADIUS port.
-            yield good("agent", about, f"port {name}: {format_count(refused, 'packet')} from unlisted senders ignored")
-        elif refused:
-            todo = f"If the agent's log shows one of your own servers, add it as a sender. See {page}"
-            yield warn(
-                "agent",
-                about,
-                f"port {name}: {format_count(refused, 'packet')} refused from unauthorised senders",
-                todo,
-            )
+        if refused:
+            # Anybody can send to a port.
+            what = f"{format_count(refused, 'packet')} refused from unauthorised senders, which the agent's log names"
+            yield good("agent", about, f"port {name}: {what}")
         if read:
             yield good("agent", about, f"port {name}: {format_count(read, 'packet')} read")
+        elif refused or watch.packets.get("invalid"):
+            todo = f"Check that your servers are listed as senders, and have the right secret or key. See {page}"
+            yield warn("agent", about, f"port {name}: no packets accepted yet", todo)
         else:
             todo = f"Configure your servers to send to this port. See {page}"
             yield warn("agent", about, f"port {name}: no packets received yet", todo)

@@ -23,6 +23,7 @@ from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.common.options import Json
 from ledgerd.cli.common.output import print_json, print_line, print_rows
+from ledgerd.intake.agent.inputs.source_gaps import SourceGap
 
 POLL_S: Final = 0.5
 OUTCOME_POLLS: Final = 10
@@ -36,6 +37,17 @@ sources_app = typer.Typer(
 
 def _counts_of(item: dict[str, Any]) -> dict[str, int]:
     return {name: item["rows"][name] for name in _COUNTS}
+
+
+def _print_watches(watches: list[dict[str, Any]]) -> None:
+    """Print the state of each connected source. The causes follow the table, whose cells would cut them off."""
+    print_rows([{"watch": watch["name"], "kind": watch["kind"], "state": watch["state"]} for watch in watches])
+    for watch in watches:
+        gaps = [gap.describe() for gap in msgspec.convert(watch["gaps"], list[SourceGap])]
+        for text in filter(None, ["" if watch["state"] == "gap" else watch["cause"], *gaps, watch["warning"]]):
+            print_line(f"{watch['name']}: {text}")
+    if any(watch["gaps"] for watch in watches):
+        print_line("To close a gap, import or resend the missing CDRs, and then run: ledgerctl resent")
 
 
 @sources_app.command("list")
@@ -61,8 +73,7 @@ def list_sources(home: Home = None, as_json: Json = False) -> None:
     print_rows(files, empty="no files have been imported yet")
     if watches := listed.get("watches"):
         print_line("")
-        columns = "kind", "state", "cause", "warning"
-        print_rows([{"watch": each["name"], **{name: each[name] for name in columns}} for each in watches], empty="")
+        _print_watches(watches)
     for source in listed["sources"]:
         for note in source["notes"]:
             print_line(f"{source['name']}: {note}")

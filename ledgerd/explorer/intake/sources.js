@@ -121,7 +121,10 @@ function listView({ sources, files, questions, watches }, view) {
 /** @param {any[]} watches the state of each configured source */
 function watchList(watches) {
   const rows = watches.map(({ name, kind, state, cause, gaps, warning }) => {
-    const details = [state === "gap" ? "" : cause, ...gaps.map((/** @type {any} */ gap) => gap.cause), warning];
+    const losses = gaps.map((/** @type {any} */ gap) =>
+      gap.until_ms ? `${gap.cause}; noticed at ${utcMinute(gap.until_ms)}` : gap.cause,
+    );
+    const details = [state === "gap" ? "" : cause, ...losses, warning];
     return [name, WATCH_KINDS[kind], WATCH_STATES[state], details.filter(Boolean).map((text) => h("div", null, text))];
   });
   return h(

@@ -772,16 +772,24 @@ def test_each_source_has_the_level_of_its_state() -> None:
     assert levels == {"c": Level.WARN, "d": Level.BAD, "e": Level.WARN, "f": Level.BAD}
 
 
+def test_a_gap_is_reported_with_its_time() -> None:
+    state = SourceState(name="a", kind="file", state="gap", gaps=[SourceGap("a rotation is missing", 86_400_000)])
+    (found,) = told(Answers([], agents=[AgentAnswers("http://agent:8090", changed(HEALTH, watch_states=[state]))]))
+    assert found.what == "watch.a has a gap: a rotation is missing; noticed at 1970-01-02T00:00:00Z"
+
+
 def test_port_problems_are_reported_with_the_losses() -> None:
-    """And with whoever sends in vain."""
-    counts = {"a": {"read": 70, "lost": 1, "refused": 0}, "b": {"read": 0, "lost": 0, "refused": 3}}
+    """Strangers are no warning, but a port that has accepted nothing is."""
+    counts = {"a": {"read": 70, "lost": 1}, "b": {"read": 0, "refused": 3}, "c": {"invalid": 1}, "d": {"read": 0}}
     watches = {name: CdrSourceAnswer(2, "calls", "", packets=packets) for name, packets in counts.items()}
     found = findings_of_agent(AgentAnswers("http://agent:8090", changed(HEALTH, watches=watches)))
     assert [(each.level, each.what) for each in found if each.what.startswith("port")] == [
         (Level.WARN, "port a: 1 packet lost"),
         (Level.OK, "port a: 70 packets read"),
-        (Level.WARN, "port b: 3 packets refused from unauthorised senders"),
-        (Level.WARN, "port b: no packets received yet"),
+        (Level.OK, "port b: 3 packets refused from unauthorised senders, which the agent's log names"),
+        (Level.WARN, "port b: no packets accepted yet"),
+        (Level.WARN, "port c: no packets accepted yet"),
+        (Level.WARN, "port d: no packets received yet"),
     ]
 
 

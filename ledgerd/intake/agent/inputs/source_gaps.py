@@ -15,7 +15,7 @@ import msgspec
 
 from ledger.errors import StoreError
 from ledger.storage.durable_files import disk_errors
-from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.clock import format_time, now_ms
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.spool_gap import EXPIRED_SUFFIX
 from ledgerd.intake.agent.inputs.position_file import PositionFile
@@ -27,6 +27,10 @@ class SourceGap(msgspec.Struct, frozen=True):
     cause: str
     until_ms: int = 0
     """They were set up before this; 0 if that is unknown."""
+
+    def describe(self) -> str:
+        """Return the cause with its time, which shows the user which CDRs to look for."""
+        return f"{self.cause}; noticed at {format_time(self.until_ms)}" if self.until_ms else self.cause
 
 
 _UNREADABLE: Final = SourceGap("CDRs were lost, and the file with the details cannot be read")

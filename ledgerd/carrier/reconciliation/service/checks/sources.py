@@ -72,7 +72,7 @@ def find_former_watches(facts: Facts) -> Iterator[Finding]:
 
 def _about_gaps(facts: Facts, name: str, gaps: Iterable[SourceGap]) -> Iterator[Finding]:
     for gap in gaps:
-        text = f"an unknown number of calls that the source '{name}' has lost ({gap.cause})"
+        text = f"an unknown number of calls that the source '{name}' has lost ({gap.describe()})"
         advice = Advice(text, "Import or resend the missing CDRs, and then confirm that", "ledgerctl resent")
         yield Finding("source_gap", "", 0, gap.until_ms or facts.now_ms, Size(1), advice=advice)
 

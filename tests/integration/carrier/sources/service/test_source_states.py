@@ -50,6 +50,8 @@ def test_a_source_stops_the_closing_while_it_fails_and_until_its_gap_is_closed(t
         file.write_text(lines(CALLS[10:]))
         alpha.restart()
         assert "the old file was gone" in wait_for_state(alpha, "gap")
+        listed = alpha.command("sources", "list")
+        assert re.search(r"pbx: .* before its end was read; noticed at \S+\n.* ledgerctl resent", listed)
         alpha.stop()
         alpha.carrier.agent_config.write_text(alpha.carrier.agent_config.read_text().replace(config, ""))
         alpha.restart()
