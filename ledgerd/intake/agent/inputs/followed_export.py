@@ -140,7 +140,7 @@ class ExportFollower:
         has_saved_file = any(each.modified_ns == stored.modified_ns for each in rotations)
         is_unfinished = bool(stored.rows) and not (stored.is_finished or has_saved_file)
         # An export may be written anew each time. If it is rotated, the oldest rotations are deleted first.
-        self._must_continue = is_unfinished and not self._read_ns and bool(newer) and newer == rotations
+        self._must_continue = bool(newer) and newer == rotations
         if newer:
             since_saved = [each for each in rotations if each.modified_ns >= stored.modified_ns]
             if cause := describe_missing_rotation(newer[0], since_saved):
@@ -252,9 +252,11 @@ class ExportFollower:
                 yield recent
             too_old += len(new) - len(recent)
         if not is_continued:
-            if self._must_continue:
+            # If only one rotation is kept, a quiet night replaces it with an empty one while the agent runs.
+            is_quiet_night = not rows and bool(self._read_ns)
+            if self._must_continue and not is_quiet_night:
                 name = self._settings.file.name
-                self._gaps.add_lost(f"{name} was rotated, and the old file was gone before its end was read")
+                self._gaps.add_lost(f"rotations of {name} before {file.path.name} may have been deleted unread")
             yield from self._new_rows(size, _Position())
             return
         added = (summary.after(stored.summary) if stored.rows else summary).since(since_ms)

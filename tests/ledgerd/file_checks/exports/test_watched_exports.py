@@ -139,6 +139,28 @@ async def test_watch_reads_a_switchs_records_in_the_zone_that_they_state(tmp_pat
     assert [call.setup_ms for call in calls] == [1000 * int(row.setup.timestamp()) for row in rows]
 
 
+@pytest.mark.parametrize(
+    ("is_deleted", "calls", "state"), [(False, [120], "current"), (True, [120], "gap"), (True, [], "current")]
+)
+async def test_a_finished_export_has_a_gap_if_no_earlier_rotation_is_left(tmp_path, is_deleted, calls, state):
+    """Nothing else shows how many rotations followed. That of a quiet night is no gap."""
+    (file := tmp_path / "calls.csv").write_text(HEADER + row(100) + row(101))
+    assert connect(file, "--duration-unit", "seconds").exit_code == 0
+    watching = Watching(ExportFollower, tmp_path)
+    await watching.new_calls()
+    finished = file.rename(tmp_path / "calls.csv-20261101")
+    await watching.new_calls()
+    (later := tmp_path / "calls.csv-20261103.gz").write_bytes(
+        gzip.compress("".join(HEADER + row(duration) for duration in calls).encode())
+    )
+    os.utime(later, (finished.stat().st_mtime + 1,) * 2)
+    if is_deleted:
+        finished.unlink()
+    assert seconds(await watching.new_calls()) == calls
+    assert read_state(watching.watch).state == state
+    await watching.watch.close()
+
+
 @pytest.mark.parametrize("deleted", [None, 110, 115])
 async def test_a_followed_export_continues_in_its_rotations_after_an_outage(tmp_path, deleted):
     """It fails while it is gone, and has a gap if the rotation with its last rows, or the next one, was deleted."""
