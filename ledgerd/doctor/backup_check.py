@@ -122,7 +122,7 @@ def examine_copies(
             standalone.add_carrier(carrier, original_home)
             vaults |= _vaults_of(carrier)
             checks[carrier.trunks] = partial(check_trunks_not_lost, carrier, read_books_gap(original_home))
-            checks |= _checks_of_settings(carrier) | checks_of_contents(carrier, coverage)
+            checks |= _checks_of_settings(carrier) | checks_of_contents(carrier, original_home, coverage)
             yield from (f"{finding.about}: {finding.what}" for finding in examine_restored_files(carrier))
     checks |= standalone.checks
     for vault, secret in (vaults | standalone.vaults).items():

@@ -10,7 +10,7 @@ Source: docs/operate/upkeep.md, "Backup and restore".
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -19,7 +19,7 @@ from typing import Final
 
 from consensus.held_blocks import read_held_blocks
 from consensus.rows import read_dropped_blocks, read_final_point, read_unfinal_ids
-from consensus.snapshot_reader import read_final_block
+from consensus.snapshot_reader import FinalBlock, read_final_block
 from ledger.errors import LedgerError, StoreDamaged
 from ledger.genesis import Genesis
 from ledger.state.state import State
@@ -28,22 +28,29 @@ from ledger.storage.leveldb import LevelStore
 from ledgerd.audit.archive.archive_file import ARCHIVE_SUFFIX, HEIGHTS_PER_FILE
 from ledgerd.audit.unchecked import Unchecked
 from ledgerd.base.runtime.keyfile import read_secret
-from ledgerd.base.runtime.spool_files import read_cursor, spool_id
+from ledgerd.base.runtime.spool_files import ROUTER_COPIES, read_cursor, spool_id
 from ledgerd.base.runtime.spool_gap import read_gap
 from ledgerd.carrier.audit.coverage import find_partners_without_chain
 from ledgerd.carrier.billing.journal.own_accounts import OwnAccounts
 from ledgerd.carrier.billing.legs.call_database import open_read_only
 from ledgerd.carrier.billing.legs.erased_calls import FILE_PREFIX
+from ledgerd.carrier.installation.books_log import BooksLog
+from ledgerd.carrier.installation.checkpoints import BooksBehind, next_books_range
 from ledgerd.carrier.installation.directory import Carrier, Chain
 from ledgerd.carrier.routed_calls.manifests import ManifestLog
+from ledgerd.carrier.router.recovery.table_copies import read_last_manifest, read_noted_manifest
 from ledgerd.intake.agent.delivery.outbox import Outbox
 from ledgerd.intake.agent.delivery.routed_batches import read_last_batch
 from ledgerd.intake.vault.vault import Vault
-from ledgerd.node.backup.installation import SETTLEMENT_DATABASE, has_no_peer
+from ledgerd.node.backup.books_gap import read_books_gap
+from ledgerd.node.backup.installation import BOOKS_LOG_FILE, SETTLEMENT_DATABASE, has_no_peer
 
 Checks = dict[Path, Callable[[], object]]
 """By the path that each is about. Each raises LedgerError if it fails."""
 _OUTDATED: Final = "the vault is older than the calls that it was given"
+_BOOKS_BEHIND: Final = (
+    "the books lack entries that the chain has anchored; restore them, or repeat them and run ledgerctl books confirm"
+)
 
 
 @dataclass
@@ -56,6 +63,7 @@ class Coverage:
         warnings: what the user should do about some of those.
         absent: what the configuration implies but does not exist, which is no fault before its first use.
         last_blocks_ms: the time of the last final block of each open chain.
+        noted_manifests: by a carrier's original directory, the last manifest of its router before the backup began.
     """
 
     with_chain: bool = True
@@ -63,6 +71,11 @@ class Coverage:
     warnings: list[str] = field(default_factory=list)
     absent: list[Path] = field(default_factory=list)
     last_blocks_ms: list[int] = field(default_factory=list)
+    noted_manifests: dict[Path, int] = field(default_factory=dict)
+
+    def note_manifests(self, directories: Iterable[Path]) -> None:
+        """Note how far each router has come. Call it before the backup, which omits the file that says so."""
+        self.noted_manifests = {home.resolve(): read_noted_manifest(home / ROUTER_COPIES) for home in directories}
 
     def skip(self, subject: str, warning: str = "") -> None:
         """Note something that the backup lacks, or that could not be checked."""
@@ -81,7 +94,7 @@ def open_for_reading(data: Path) -> LevelStore:
     return LevelStore(data, create=False, reserve_bytes=0, bodies_from=data)
 
 
-def checks_of_contents(carrier: Carrier, coverage: Coverage) -> Checks:
+def checks_of_contents(carrier: Carrier, original: Path, coverage: Coverage) -> Checks:
     """Return the checks that the copy of a carrier's directory has all its parts."""
     checks: Checks = {}
     for partner in find_partners_without_chain(carrier.path, carrier.name):
@@ -89,6 +102,9 @@ def checks_of_contents(carrier: Carrier, coverage: Coverage) -> Checks:
         coverage.skip(f"{path}, which does not exist although {partner} has trunks")
     if carrier.has_run:
         checks[carrier.spool] = partial(check_spool, carrier.spool, carrier.spool / "vault", carrier.secret)
+        # A snapshot has that file itself.
+        noted = coverage.noted_manifests.get(original.resolve(), read_noted_manifest(carrier.path / ROUTER_COPIES))
+        checks[carrier.spool / "vault"] = partial(_check_manifests, carrier, noted)
     has_settings = carrier.agent_config.exists() and carrier.agent_config.stat().st_size
     if not has_settings and any(carrier.spool.glob("watch/*")):
         coverage.absent.append(carrier.agent_config)
@@ -102,6 +118,7 @@ def checks_of_contents(carrier: Carrier, coverage: Coverage) -> Checks:
         if chain.is_carriers_own:
             checks[chain.spool] = partial(_check_own_vault, chain)
             checks[chain.settlement] = partial(_check_erased_calls, chain)
+            checks[carrier.path / BOOKS_LOG_FILE] = partial(_check_anchored_books, chain)
         elif not (chain.is_closed or chain.has_moved):
             checks[chain.spool] = partial(check_spool, chain.spool, chain.data / "vault", chain.member_secret)
         if (chain.data / "db").is_dir() and not (chain.settlement / SETTLEMENT_DATABASE).exists():
@@ -133,11 +150,52 @@ def note_earlier_blocks(data: Path, coverage: Coverage) -> None:
 
 def note_last_block(data: Path, genesis: Genesis, coverage: Coverage) -> State | None:
     """Note the time of a store's last final block, and return the state after it, if there is one."""
-    with closing(open_for_reading(data)) as store, closing(store.view()) as view:
-        if (final := read_final_block(view)) is None:
-            return None
+    if (final := _read_last_block(data)) is None:
+        return None
     coverage.last_blocks_ms.append(block_time_ms(genesis, final.sealed.header.slot))
     return final.state
+
+
+def _read_last_block(data: Path) -> FinalBlock | None:
+    with closing(open_for_reading(data)) as store, closing(store.view()) as view:
+        return read_final_block(view)
+
+
+def _check_anchored_books(chain: Chain) -> None:
+    """Raise StoreDamaged if the books lack lines that the chain had anchored before they were copied."""
+    carrier = chain.carrier
+    entries_end_ms: int | None = None
+    # A store, a log or a secret that cannot be read has a line of its own.
+    with suppress(LedgerError):
+        final = _read_last_block(chain.data)
+        if final is not None and (anchor := final.state.entries_of("anchor").get(carrier.name)) is not None:
+            anchored_ms = anchor.latest.books.time_ms
+            try:
+                next_books_range(BooksLog(carrier.path), anchor)
+            except BooksBehind as error:
+                entries_end_ms = error.from_ms
+    if entries_end_ms is None:
+        return
+    # The books are copied before the chain, which may anchor more meanwhile. A restore opens a gap from the time of
+    # that copy, whereas a service that finds its books behind opens one from their last entry.
+    gap = read_books_gap(carrier.path)
+    is_anchored_after_copy = (
+        gap is not None and not gap.is_of_trunks and gap.from_ms != entries_end_ms and gap.from_ms <= anchored_ms
+    )
+    if not is_anchored_after_copy:
+        raise StoreDamaged(_BOOKS_BEHIND)
+
+
+def _check_manifests(carrier: Carrier, noted: int) -> None:
+    """Raise StoreDamaged if the router's vault lacks manifests that it once had."""
+    directory = carrier.spool / "vault"
+    is_behind = False
+    with suppress(LedgerError):
+        if noted and _has_vault(directory):
+            with closing(Vault(directory, read_secret(carrier.secret))) as vault:
+                is_behind = read_last_manifest(vault) < noted
+    if is_behind:
+        raise StoreDamaged(_OUTDATED)
 
 
 def _note_link_keys(chain: Chain, state: State, coverage: Coverage) -> None:

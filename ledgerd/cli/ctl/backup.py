@@ -108,7 +108,7 @@ def backup(
                 damage = write(ByteCounter(show, "writing").watch(sys.stdout.buffer))
                 problems = _as_lines([*damage, *_incomplete_statements(directories)])
             else:
-                path, files, problems, coverage = _write_and_verify(path, write, directories[0], show, force=force)
+                path, files, problems, coverage = _write_and_verify(path, write, directories, show, force=force)
     if destination == "-":
         typer.echo(f"{contents}: written, but not verified{name_unchecked(left_out)}", err=True)
         _fail_if_any(problems, "standard output")
@@ -320,7 +320,7 @@ def _copy_database(show: ShowProgress, folder: Path) -> Iterator[Path]:
 
 
 def _write_and_verify(
-    path: Path, write: _WriteBackup, source: Path, show: ShowProgress, *, force: bool
+    path: Path, write: _WriteBackup, directories: list[Path], show: ShowProgress, *, force: bool
 ) -> tuple[Path, int, list[str], Coverage]:
     """Write a backup, which gets its name only after it was checked.
 
@@ -331,6 +331,7 @@ def _write_and_verify(
     from ledgerd.doctor.backup_contents import Coverage
 
     coverage = Coverage()
+    coverage.note_manifests(directories)
     if path.exists() and not force:
         raise ConfigError("already exists", where=str(path), hint="Choose another name, or use --force")
     if not path.parent.is_dir():
@@ -349,7 +350,7 @@ def _write_and_verify(
             files = check_backup(counter.watch(file), name=str(path))
         scratch = _scratch_beside(path)
         try:
-            problems += find_damage(draft, source, scratch=scratch, coverage=coverage, show=show)
+            problems += find_damage(draft, directories[0], scratch=scratch, coverage=coverage, show=show)
         except StoreFull:
             problems.append(f"{scratch}: not enough space to restore the backup; set TMPDIR to a larger directory")
         except OSError as error:

@@ -51,7 +51,6 @@ OPTIONAL = {
     "need not exist, and nothing else records that it did": [
         *("*/govern.pem remove", "*/platform.token remove", "*/profiles*", "*/agent/dead*", "*/alpha-own/agent empty")
     ],
-    "is older in any backup of a running service": ["*backup* alpha/agent age", "*snapshot alpha/agent age"],
     "may lack any call, since agents sign them too": ["backup of a node node/data/vault* age"],
     "is searched as it is, and no other copy is in use": ["erase */vault* age"],
     "is still a block that the chain must contain": ["chain of a file files/seen.json age"],

@@ -60,6 +60,20 @@ class _Part(NamedTuple):
         return cls(table, "rowid, *", f"rowid >= {first} AND rowid < {first + PART_ROWS}")
 
 
+def read_noted_manifest(directory: Path) -> int:
+    """Return the number of the last manifest that the vault is known to have had; 0 if none was noted."""
+    try:
+        return int((directory / MANIFEST_FILE).read_bytes())
+    except (OSError, ValueError):
+        return 0
+
+
+def read_last_manifest(vault: Vault) -> int:
+    """Return the number of a vault's last manifest; 0 if it has none. Raises StoreError."""
+    with vault.read_connection() as db:
+        return int(db.execute("SELECT coalesce(max(number), 0) FROM manifest").fetchone()[0])
+
+
 class TableCopies:
     """The copies of one vault. Any thread can use it. Methods block, and raise StoreError."""
 
@@ -92,15 +106,8 @@ class TableCopies:
 
     def is_vault_older(self) -> bool:
         """Return whether the vault lacks manifests that it once had, as when ``agent`` is from a disk snapshot."""
-        try:
-            self._noted_manifest = int((self._directory / MANIFEST_FILE).read_bytes())
-        except (OSError, ValueError):
-            return False
-        return self._last_manifest() < self._noted_manifest
-
-    def _last_manifest(self) -> int:
-        with self._vault.read_connection() as db:
-            return int(db.execute("SELECT coalesce(max(number), 0) FROM manifest").fetchone()[0])
+        self._noted_manifest = read_noted_manifest(self._directory)
+        return read_last_manifest(self._vault) < self._noted_manifest
 
     def save(self) -> None:
         """Copy the tables that have changed. If a file cannot be written, the next call tries again."""
@@ -117,7 +124,7 @@ class TableCopies:
     def note_manifest(self) -> None:
         """Note how many manifests the vault has. This needs no sync: a lower number only notices less."""
         with self._lock:
-            if (number := self._last_manifest()) != self._noted_manifest:
+            if (number := read_last_manifest(self._vault)) != self._noted_manifest:
                 try:
                     self._directory.mkdir(mode=0o700, exist_ok=True)
                     (new := self._directory / f"{MANIFEST_FILE}.new").write_text(str(number))
