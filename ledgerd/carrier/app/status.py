@@ -212,7 +212,7 @@ def _with_views(runner: ChainRunner) -> Iterator[ChainStatus]:
 
 def _failed_jobs(service: CarrierService) -> tuple[FailedJob, ...]:
     of_mail = () if service.outbox is None else service.outbox.failed_jobs.current()
-    return (*service.former.failed_jobs.current(), *of_mail)
+    return (*service.failed_jobs.current(), *service.former.failed_jobs.current(), *of_mail)
 
 
 def _chain_status(runner: ChainRunner) -> ChainStatus:

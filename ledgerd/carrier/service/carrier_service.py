@@ -23,6 +23,7 @@ from ledgerd.base.http.access import Tokens
 from ledgerd.base.http.local_api import LocalApi
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.disk_usage import DiskMonitor
+from ledgerd.base.runtime.failed_jobs import FailedJobs
 from ledgerd.base.runtime.keyfile import Token, read_tokens
 from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.tasks import cancel_tasks, wait_for_event
@@ -97,6 +98,7 @@ class CarrierService:
         self.disk: DiskMonitor | None = None
         self.outbox: MailOutbox | None = None
         self._mail_server = read_mail_server(carrier)
+        self.failed_jobs = FailedJobs()
         self.anchor_task: ServiceTask | None = None
         self.account_lag = AccountLag(self.chains)
         self.dead_calls = DeadCallFinder()

@@ -46,13 +46,16 @@ def chain_time_ms(node: Node) -> int:
 
 async def report_erasures(vault: Vault, node: Node) -> None:
     """Report each erasure in ``vault`` on the chain, until cancelled."""
+    job = "publishing erasure receipts"
     reported = ""
     while True:
         is_waiting = False
         why = ""
         try:
             is_waiting = await report_pending_erasures(vault, node)
+            node.failed_jobs.clear(job)
         except LedgerError as error:
+            node.failed_jobs.fail(job, error)
             why = error.sentence()
             if why != reported:
                 get_log("erasures").warning("erasures: reporting to the chain failed", why=why)

@@ -35,6 +35,7 @@ from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.statements.own_account_log import OwnAccountLog
 from ledgerd.node.backup.books_gap import open_books_gap, read_books_gap
 
+JOB: Final = "anchoring the books"
 POLL_S: Final = 2.0
 IDLE_ROUND_MS: Final = 10_000
 BATCHES_PAUSE_MS: Final = 30_000
@@ -84,6 +85,9 @@ class _CheckpointWriter:
                 except LedgerError as error:
                     self._accounts = None
                     get_log("service").warning("anchoring failed", error=error.sentence())
+                    self._service.failed_jobs.fail(JOB, error)
+                else:
+                    self._service.failed_jobs.clear(JOB)
 
     def _is_due(self) -> bool:
         with suppress(StoreError):
