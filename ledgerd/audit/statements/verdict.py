@@ -48,7 +48,9 @@ def describe_statement(facts: StatementFacts, series: SeriesFacts, *, is_pinned:
     yield LIMITS
 
 
-def list_unchecked(facts: StatementFacts, series: SeriesFacts, *, is_pinned: bool) -> list[Unchecked]:
+def list_unchecked(
+    facts: StatementFacts, series: SeriesFacts, *, is_pinned: bool, has_authorities: bool
+) -> list[Unchecked]:
     """Return what the verification has left out. The details of ``describe_statement`` explain each."""
     has_earlier = facts.statement is not None and facts.statement.number > 1
     applies_by_subject = {
@@ -57,6 +59,7 @@ def list_unchecked(facts: StatementFacts, series: SeriesFacts, *, is_pinned: boo
         "Adjustments and calls without a rate": bool(facts.not_recomputed),
         "Corrected durations": bool(facts.corrected),
         "The time stamps": facts.has_timestamps and not (facts.stamped_calls or facts.stamped_utc),
+        "Time stamps, of which the file has none": has_authorities and not facts.has_timestamps,
     }
     return [Unchecked(subject) for subject, applies in applies_by_subject.items() if applies]
 

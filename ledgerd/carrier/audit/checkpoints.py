@@ -293,7 +293,8 @@ def check_batches(checkpoints: Checkpoints, db: sqlite3.Connection | None, end_m
         latest = ranges[count - 1].range
         if db and db.execute(is_stored, [latest.last, latest.time_ms]).fetchone():
             break
-        findings.skip("The latest batches, because the router's vault is older or its manifests were deleted", 1)
+        what = "The latest batches of rows, because the router's vault is older or its manifests were deleted"
+        findings.skip(what, 1)
         count -= 1
     if db is None:
         return

@@ -188,6 +188,8 @@ class Evidence:
         items = dict(self._items)
         if self._authorities:
             items |= stored
+            if not any(isinstance(item, _DailyStamp | _Response) for item in items.values()):
+                findings.skip("Time stamps, of which the source and the evidence have none")
         elif stored:
             findings.skip("The stored time stamps; --timestamp-ca verifies them", len(stored))
         confirmed = {}

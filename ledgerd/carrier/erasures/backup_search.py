@@ -5,6 +5,7 @@ Source: docs/operate/privacy.md, "Verify an erasure".
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -55,11 +56,26 @@ class BackupSearch:
             is_unpacked = path.is_dir() and any(next(path.rglob(pattern), None) for pattern in _SEARCHED)
             if is_unpacked:
                 self._search_directory(path, str(path))
-            files = sorted(filter(Path.is_file, path.rglob("*"))) if path.is_dir() else [path]
+            files = self._list_files(path) if path.is_dir() else [path]
             outcomes = [self._search_file(file) for file in files]
         if not (is_unpacked or any(outcomes)):
             what = f"{path}, which has no backup of this vault; check the path, or omit this --backup"
             self.result.not_checked.append(Unchecked(what))
+
+    def _list_files(self, top: Path) -> list[Path]:
+        """Return the files below a directory, and name each place that is not entered."""
+
+        def note(place: object, reason: str) -> None:
+            self.result.open.append(f"{place}: not checked because {reason}")
+
+        files = []
+        for folder, folders, names in os.walk(top, onerror=lambda error: note(error.filename, "it cannot be read")):
+            for path in (Path(folder, name) for name in (*folders, *names)):
+                if path.is_file():
+                    files.append(path)
+                elif path.is_symlink() and not Path(os.path.realpath(path)).is_relative_to(top.resolve()):
+                    note(path, "it is a link to another place; specify its target with --backup")
+        return sorted(files)
 
     def _search_file(self, file: Path) -> bool:
         """Search a file if it is a backup; return whether the result has a verdict on it."""

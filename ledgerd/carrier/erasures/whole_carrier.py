@@ -289,10 +289,12 @@ class CarrierErasure:
         """Return the report."""
         # ``tell_standby`` reports a link that cannot be read.
         with suppress(LedgerError):
-            link = None if self.request.dry_run else read_standby_link(self.home)
+            link = read_standby_link(self.home)
             if link is not None and link.lacks_erasure:
                 erasure = f"the erasure of {format_time(link.erased_ms)}"
-                self.report.left.append(f"standby: has not received {erasure} yet. {ERASURE_ADVICE}")
+                # A dry run cannot tell whether that erasure was this person's.
+                lines = self.report.uncertain if self.request.dry_run else self.report.left
+                lines.append(f"standby: has not received {erasure} yet. {ERASURE_ADVICE}")
         if self.report.erased and not self.request.dry_run:
             self.report.notes += NOT_COVERED
         return self.report

@@ -43,5 +43,9 @@ def audit_export(
         found = f"the audit of the source found {count:,} problem{'s' * (count != 1)}"
         typer.echo(f"warning: {found}. For details, run ledger-verify carrier {backup or home_path(home)}", err=True)
     megabytes = sum(file.stat().st_size for file in directory.rglob("*") if file.is_file()) / 1e6
-    limits = name_unchecked(info.exporter_not_checked if vault else [Unchecked("The source, because of --no-vault")])
+    limits = name_unchecked(
+        info.exporter_not_checked
+        if vault
+        else [Unchecked("The source's calls, prices and vaults, because of --no-vault")]
+    )
     typer.echo(f"{directory}: {megabytes:,.1f} MB{limits}. To audit it, run ledger-verify carrier {directory}")

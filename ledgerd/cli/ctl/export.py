@@ -69,6 +69,8 @@ def export(
     finally:
         work.close(is_done=is_done)
     typer.echo(f"{target}: {format_count(records)}, up to block {parts[-1].height:,}", err=True)
+    if kept := place.earlier_files:
+        typer.echo(f"kept from an earlier export: {format_count(len(kept), 'file')}, such as {kept[0]}", err=True)
     warn_if_incomplete(covered)
 
 
@@ -81,6 +83,7 @@ class _LocalTarget:
 
     Attributes:
         work: the folder for temporary files.
+        earlier_files: the names of a local folder's files for other days, which the export has left as they are.
     """
 
     def __init__(self, target: str, form: str) -> None:
@@ -91,6 +94,7 @@ class _LocalTarget:
             warn_unused_options(f"the file extension already selects {self._kind}", {"--format": form})
         self._kind = self._kind or form or "parquet"
         self._path = path
+        self.earlier_files: list[str] = []
         self.work = path.absolute().with_name(f"{path.absolute().name}.part")
 
     def check(self, *, force: bool) -> None:
@@ -120,6 +124,9 @@ class _LocalTarget:
                 self._path.mkdir(exist_ok=True)
             for made, path in targets.items():
                 made.replace(path)
+            if self._is_folder:
+                days = set(self._path.glob(f"????-??-??.{self._kind}"))
+                self.earlier_files = sorted(path.name for path in days.difference(targets.values()))
 
 
 class _RemoteTarget(_LocalTarget):

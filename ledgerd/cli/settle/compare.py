@@ -54,10 +54,10 @@ def compare(
     if not prices:
         idle = {"--price-columns": at.price_columns, "--currency": at.currency, "--holiday": at.holiday}
         warn_unused_options("it only applies with --prices", idle)
-    period = at.resolve_period(period)
-    # A database has its own time zone, in which the period was already applied.
-    choices = at.to_choices(period="" if any(map(is_database_address, (*ours, *theirs))) else period)
     with reports.reporting_errors(), TemporaryDirectory(prefix="ledger-settle-") as folder:
+        period = at.resolve_period(period)
+        # A database has its own time zone, in which the period was already applied.
+        choices = at.to_choices(period="" if any(map(is_database_address, (*ours, *theirs))) else period)
         our_files, our_notes = prepare_call_files(ours, period, Path(folder), "--ours")
         their_files, their_notes = prepare_call_files(theirs, period, Path(folder), "--theirs")
         notes = [*our_notes, *their_notes]

@@ -265,14 +265,21 @@ class ReportOptions:
 
     @contextmanager
     def reporting_errors(self) -> Iterator[None]:
-        """Replace the JSON file with the error if the check fails, so that it does not keep an earlier result."""
+        """Replace the JSON file and the page if the check fails, so that they do not keep an earlier verdict."""
+        from ledgerd.file_checks.verdict.report import Report, render_report_html
+
         try:
             yield
         except (Exception, KeyboardInterrupt) as error:
+            message = describe_failure(error)
+            # The first error is the one to report.
             if self.json is not None:
-                # The first error is the one to report.
                 with suppress(LedgerError):
-                    write_report(self.json, with_result({}, exit_status=1, message=describe_failure(error)))
+                    write_report(self.json, with_result({}, exit_status=1, message=message))
+            if self.html is not None and self.html.is_file():
+                page = Report(f"The check failed at {format_time(now_ms())}", message, (), (), ())
+                with suppress(LedgerError), _open_for_replacement(self.html) as file:
+                    file.write(render_report_html(page))
             raise
 
     def write(

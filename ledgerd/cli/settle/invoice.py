@@ -66,13 +66,14 @@ def invoice(
     )
     from ledgerd.file_checks.verdict.report import render_report_html
 
-    choices = at.to_choices(
-        period=at.resolve_period(period),
-        invoice_columns=parse_column_names(invoice_columns, "--invoice-columns"),
-        invoice_timezone=invoice_timezone,
-        include_lines=tuple(include_lines or ()),
-        exclude_lines=tuple(exclude_lines or ()),
-    )
+    with reports.reporting_errors():
+        choices = at.to_choices(
+            period=at.resolve_period(period),
+            invoice_columns=parse_column_names(invoice_columns, "--invoice-columns"),
+            invoice_timezone=invoice_timezone,
+            include_lines=tuple(include_lines or ()),
+            exclude_lines=tuple(exclude_lines or ()),
+        )
     with reports.reporting_errors(), check_invoice(invoice, ours, prices, choices, theirs=theirs) as check:
         reports.write(
             figures=lambda: invoice_json(check),

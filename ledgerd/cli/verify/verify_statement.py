@@ -75,7 +75,7 @@ def statement(
             line = f"NOT OK: {current}: {error.sentence()}"
             raise typer.Exit(print_verdict(NOT_OK, line, report, json_file)) from None
     verdict, *details = describe_statement(latest.facts, series, is_pinned=trusted is not None)
-    unchecked = list_unchecked(latest.facts, series, is_pinned=trusted is not None)
+    unchecked = list_unchecked(latest.facts, series, is_pinned=trusted is not None, has_authorities=bool(authorities))
     lines = [verdict + name_unchecked(unchecked), *details]
     report = {"ok": True, "is_signed": is_signed, **msgspec.to_builtins(latest.facts), **series._asdict()}
     raise typer.Exit(print_verdict(OK, "\n  ".join(lines), report | {"not_checked": unchecked}, json_file))

@@ -25,6 +25,7 @@ from ledgerd.file_checks.calls.notes import comparison_notes, describe_files
 from ledgerd.file_checks.calls.supplier_charges import ChargeTotals, WrongCharge
 from ledgerd.file_checks.verdict.assumptions import Totals, mark_provisional, price_guesses
 from ledgerd.file_checks.verdict.choices import Choices, add_options
+from ledgerd.file_checks.verdict.reconciliation import INBOUND
 from ledgerd.file_checks.verdict.report import Report, Table, assumption_sentences, reconciliation_table
 from ledgerd.rating.money import CALL_PLACES, format_price, format_total
 from ledgerd.rating.periods import parse_period
@@ -137,6 +138,8 @@ class ComparisonReport:
             matches = "no answered calls were compared"
         if self._period:
             matches += f" in {self._period}"
+        if filters := _list_filters(comparison):
+            matches += f", with the {'filter' if len(filters) == 1 else 'filters'} {', '.join(filters)}"
         if not comparison.price_list.lengths:
             gap = f"{abs(theirs - ours):,} s {'longer' if theirs > ours else 'shorter'} than"
             return mark_provisional(
@@ -200,6 +203,15 @@ def _compare(
     if days is not None:
         _restrict_to_days(comparison, *days)
     return comparison
+
+
+def _list_filters(comparison: Comparison) -> list[str]:
+    """Return the conditions by which calls were selected, apart from the period."""
+    choices = comparison.choices
+    ours, _theirs = comparison.reconciliations()
+    if choices.direction == INBOUND or ours.part(INBOUND).rows:
+        return [*choices.where, f"direction={choices.direction or 'outbound'}"]
+    return list(choices.where)
 
 
 def _check_has_calls(comparison: Comparison) -> None:

@@ -135,6 +135,14 @@ async def test_a_folder_has_a_file_for_each_day(served, tmp_path):
     assert len(list((tmp_path / "calls").glob("*.csv"))) == 2
 
 
+async def test_files_that_an_export_leaves_in_its_folder_are_named(served, tmp_path):
+    assert "kept" not in (await served.export("calls")).output
+    first, second = sorted((tmp_path / "calls").iterdir())
+    assert "kept" not in (await served.export("calls", "--force")).output
+    result = await served.export("calls", "--force", "--from", second.stem)
+    assert f"kept from an earlier export: 1 file, such as {first.name}" in result.output
+
+
 async def test_interrupted_export_resumes_and_never_looks_complete(served, tmp_path, monkeypatch):
     get, asked = Client.get_bytes, []
 

@@ -7,10 +7,13 @@ from datetime import timedelta
 
 import pytest
 
+from ledger.errors import StoreError
 from ledgerd.base.runtime.clock import now_ms
+from ledgerd.carrier.books.service import anchoring
 from ledgerd.carrier.standby.follower import try_update
 from ledgerd.doctor.standby_findings import examine_standby
-from tests.integration.verdicts.kit import ERASED, OWN, PERSON, run, succeed, world
+from ledgerd.node.backup import whole_backup
+from tests.integration.verdicts.kit import ERASED, OWN, PERSON, age, remove, run, succeed, world
 
 __all__ = ["world"]
 pytestmark = pytest.mark.xdist_group("verdicts")
@@ -39,6 +42,78 @@ def test_backup_of_a_service_that_has_lost_a_part_keeps_the_earlier_one(world, l
         world.alpha.stop()
     assert (outcome.status, (world.root / BACKUP).read_bytes() == earlier) == (1, True), outcome
     assert (world.root / f"{BACKUP}.unverified").exists()
+
+
+@pytest.mark.parametrize(("mishap", "is_started"), [(remove, False), (age, False), (remove, True), (age, True)])
+def test_backup_of_books_that_lack_anchored_lines_fails_until_they_are_confirmed(world, mishap, is_started):
+    for name in ("alpha/books.log", "alpha/books.head"):
+        mishap(world.root / name, world.older / name)
+    try:
+        if is_started:
+            world.alpha.start()
+            time.sleep(30)
+        for words in (["alpha", BACKUP, "--force"], ["--check", "alpha"])[: 1 if is_started else 2]:
+            outcome = run("ledgerctl", "backup", *words)
+            assert (outcome.status, "books.log: the books lack entries" in outcome.err) == (1, True), outcome
+        if is_started:
+            world.alpha.command("books", "confirm", "--yes")
+            succeed("ledgerctl", "backup", "alpha", BACKUP, "--force")
+    finally:
+        world.alpha.stop()
+
+
+def test_backup_passes_if_the_chain_anchors_more_books_meanwhile_and_so_does_that_of_its_restore(world, monkeypatch):
+    copy_service = whole_backup._copy_service
+    payments = ["payments record gamma --date today --reference TR-1 --amount 5 --direction sent"]
+
+    def copy_after_a_payment(*arguments, **options):
+        if payments:
+            time.sleep(1)
+            world.alpha.command(*payments.pop().split())
+            time.sleep(30)
+        return copy_service(*arguments, **options)
+
+    monkeypatch.setattr(whole_backup, "_copy_service", copy_after_a_payment)
+    world.alpha.start()
+    try:
+        time.sleep(15)
+        succeed("ledgerctl", "backup", "alpha", BACKUP, "--force")
+    finally:
+        world.alpha.stop()
+    assert "books.log ends before checkpoint" in run("ledger-verify", "carrier", BACKUP).err
+    succeed("ledgerctl", "restore", BACKUP, "restored")
+    succeed("ledgerctl", "backup", "restored", "again.backup")
+
+
+def test_backup_of_an_outdated_intake_fails(world):
+    age(world.root / "alpha/agent", world.older / "alpha/agent")
+    for words in (["alpha", BACKUP, "--force"], ["--check", "alpha"]):
+        outcome = run("ledgerctl", "backup", *words)
+        assert (outcome.status, "agent/vault: the vault is older" in outcome.err) == (1, True), outcome
+
+
+def test_authority_without_any_time_stamp_is_named():
+    for words in (("carrier", BACKUP), ("statement", "files/statement.zip")):
+        verdict = succeed("ledger-verify", *words, "--timestamp-ca", "alpha/tls.pem").splitlines()[0]
+        assert "time stamps, of which" in verdict.partition("not checked: ")[2]
+
+
+def test_doctor_reports_failed_anchoring_until_it_succeeds(world):
+    def fail(*_arguments):
+        raise StoreError("the disk has failed")
+
+    def is_reported():
+        time.sleep(30)
+        return "anchoring the books has been failing" in run("ledgerctl", "doctor", "--home", "alpha").out
+
+    try:
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(anchoring, "read_anchor", fail)
+            world.alpha.start()
+            assert is_reported()
+        assert not is_reported()
+    finally:
+        world.alpha.stop()
 
 
 def test_backup_without_chains_says_so_and_passes():
@@ -79,6 +154,9 @@ def test_backup_files_in_a_directory_are_searched_for_erased_data(world):
         return outcome.status, sorted(line[:40] for line in outcome.out.splitlines() if "files/backups" in line)
 
     assert search() == (0, ["ok   files/backups/nightly.backup: no er"])
+    (link := world.root / "files/backups/weekly").symlink_to(world.older / "files/backups")
+    assert search()[1][0].startswith("?    files/backups/weekly: not checked")
+    link.unlink()
     shutil.copy(world.older / BACKUP, "files/backups/earlier.backup")
     (world.root / "files/backups/oldest.backup.gz").write_bytes(b"\x1f\x8b")
     status, lines = search()
@@ -103,6 +181,7 @@ def test_erasure_names_the_standby_until_that_has_received_it(world):
             outcome = run("ledgerctl", "erase", PERSON, "--reason", "letter", "--home", "alpha")
             assert (outcome.status, "LEFT standby: has not received" in outcome.out) == (1, True)
             assert ("nothing is left" not in outcome.out, is_named_by_doctor()) == (True, True)
+        assert "standby: has not received" in run("ledgerctl", "erase", PERSON, "--dry-run", "--home", "alpha").out
         shutil.copytree(standby, world.root / "outdated")
         time.sleep(1)
         assert [try_update(standby), try_update(standby)] == ["", ""]
@@ -120,3 +199,26 @@ def test_comparison_of_a_period_without_calls_is_refused_and_replaces_its_report
     outcome = run("ledgerctl", *words, "2026-11")
     assert (outcome.status, "neither file has calls in the period" in outcome.err) == (1, True)
     assert json.loads((world.root / "report.json").read_text())["ok"] is False
+
+
+def test_comparison_names_the_direction_only_if_that_leaves_calls_out(world):
+    header = "start,called,duration_seconds,direction\n"
+    outbound, inbound = (
+        "2026-12-01T10:00:00Z,+442079460001,60,outbound\n",
+        "2026-12-01T11:00:00Z,+4420794602,9,inbound\n",
+    )
+    (world.root / "theirs.csv").write_text("start,called,duration_seconds\n2026-12-01T10:00:00Z,+442079460001,60\n")
+    for rows, end in ((outbound, "."), (outbound + inbound, ", with the filter direction=outbound.")):
+        (world.root / "ours.csv").write_text(header + rows)
+        out = succeed("ledgerctl", "compare", "--ours", "ours.csv", "--theirs", "theirs.csv")
+        assert f"every call matches{end}" in out
+
+
+@pytest.mark.parametrize("mistake", [("--period", "2026-11"), ("--timezone", "Nowhere"), ("--columns", "called")])
+def test_comparison_names_its_filter_and_leaves_no_earlier_verdict(world, mistake):
+    reports = "--json", "report.json", "--html", "report.html"
+    words = "compare", "--ours", "files/ours.csv", "--theirs", "files/theirs.csv", "--where", "called=*1", *reports
+    assert "every call matches, with the filter called=*1" in succeed("ledgerctl", *words)
+    assert run("ledgerctl", *words, *mistake).status == 1
+    assert json.loads((world.root / "report.json").read_text())["ok"] is False
+    assert "The check failed" in (world.root / "report.html").read_text()
