@@ -62,6 +62,7 @@ ItemKind = Literal[
     "unread_messages",
     "expired_messages",
     "uncommitted_messages",
+    "shared_group",
     "unread_source",
     "source_gap",
     "source_notice",
@@ -188,6 +189,10 @@ class TopicProgress(msgspec.Struct, frozen=True):
     """Why the end offsets are unknown or out of date; empty if they are current."""
     was_replaced: bool = False
     """It was recreated or truncated, perhaps with unread messages."""
+    group: str = ""
+    """The consumer group."""
+    other_chains: list[str] = []
+    """For each other service that reads the topic in this group, the first digits of its own chain's ID."""
 
 
 class Reconciliation(msgspec.Struct, frozen=True):

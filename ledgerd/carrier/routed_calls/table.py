@@ -348,6 +348,8 @@ class RoutingTable:
                 if account:
                     delivery = delivery._replace(account=account, is_further_side=has_own_record)
                     has_own_record = True
+                if matched.has_energy_elsewhere:
+                    delivery = delivery._replace(is_further_side=True)
                 deliveries.append(self._deliveries.setdefault(delivery, delivery))
         return Route(
             deliveries=tuple(deliveries),

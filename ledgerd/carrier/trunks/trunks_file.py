@@ -43,7 +43,16 @@ from ledgerd.node.backup.books_gap import BooksGap
 PARTNERS: Final = "partners"
 TRUNKS: Final = "trunks"
 ONE_SIDED_CALLS: Final = "one_sided_calls"
-_RECORDED_KEYS: Final = ("direction", "product", "port", "tech_prefix", "number_format", "since", "until")
+_RECORDED_KEYS: Final = (
+    "direction",
+    "product",
+    "port",
+    "tech_prefix",
+    "number_format",
+    "since",
+    "until",
+    "billed_elsewhere",
+)
 _FIELD_AND_PATTERN: Final = re.compile(r"(?:(incoming|outgoing):)?([^=]+)=(.+)", re.DOTALL)
 
 
@@ -148,17 +157,24 @@ def read_declared_trunks(carrier: Carrier) -> dict[str, TrunkDeclaration]:
 def _declared_in(carrier: Carrier, document: Mapping[str, Any]) -> dict[str, TrunkDeclaration]:
     where = f"{carrier.trunks}: {TRUNKS}"
     tables = parse_tables(document.get(TRUNKS, {}), where=where)
-    return {name: _parse_declaration(name, dict(table), f"{where}.{name}") for name, table in tables.items()}
+    return {name: _parse_declaration(carrier, name, dict(table), f"{where}.{name}") for name, table in tables.items()}
 
 
-def _parse_declaration(name: str, table: dict[str, Any], where: str) -> TrunkDeclaration:
+def _rules_of(carrier: Carrier, name: str, trunk: TrunkDeclaration) -> list[TrunkRule]:
+    if trunk.billed_elsewhere and trunk.partner != carrier.name:
+        hint = f"Assign it to your own name, {carrier.name}"
+        raise ConfigError("a partner's trunk cannot be billed elsewhere", where=Setting("billed_elsewhere"), hint=hint)
+    return rules_of_declaration(name, trunk)
+
+
+def _parse_declaration(carrier: Carrier, name: str, table: dict[str, Any], where: str) -> TrunkDeclaration:
     if isinstance(table.get(ADDRESS_FIELD), str):
         table[ADDRESS_FIELD] = [table[ADDRESS_FIELD]]
     # TOML has dates and times of its own.
     table |= {key: table[key].isoformat() for key in ("since", "until") if isinstance(table.get(key), date)}
     try:
         trunk = msgspec.convert(table, TrunkDeclaration)
-        rules_of_declaration(name, trunk)
+        _rules_of(carrier, name, trunk)
     except msgspec.ValidationError as error:
         raise ConfigError(f"invalid trunk: {error}", where=where) from None
     except ConfigError as error:
@@ -172,7 +188,7 @@ def check_declaration(carrier: Carrier, name: str, trunk: TrunkDeclaration) -> N
 
 
 def _check_declaration(carrier: Carrier, document: Mapping[str, Any], name: str, trunk: TrunkDeclaration) -> None:
-    rules = rules_of_declaration(name, trunk)
+    rules = _rules_of(carrier, name, trunk)
     declared = {other: each for other, each in _declared_in(carrier, document).items() if other != name}
     tables = {partner: table_of(trunks) for partner, trunks in _assigned_in(carrier, document).items()}
     _check_no_tie(rules, parse_partners(tables, declared))
@@ -216,7 +232,7 @@ def _find_invalid(
             errors[name] = ConfigError("a trunk with this name already exists", where=Setting("name"), actual=name)
             continue
         try:
-            _check_no_tie(rules := rules_of_declaration(name, trunk), partners)
+            _check_no_tie(rules := _rules_of(carrier, name, trunk), partners)
         except ConfigError as error:
             errors[name] = error
         else:

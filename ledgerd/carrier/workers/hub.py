@@ -18,8 +18,10 @@ import msgspec
 from aiohttp import hdrs, web
 
 from ledger.errors import EncodingError, LedgerError
+from ledger.genesis import chain_id_of
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.program_version import program_version
+from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.reconciliation import TopicProgress
 from ledgerd.carrier.installation.service_status import WorkerStatus
 from ledgerd.carrier.router.router import Router
@@ -45,6 +47,7 @@ from ledgerd.intake.agent.inputs.intake import validate_document
 from ledgerd.intake.agent.inputs.kafka_topic import TopicSettings
 from ledgerd.intake.agent.spool.frames import PREPARED
 from ledgerd.intake.cdr.platforms.base import Adapter, FoundDocument
+from ledgerd.intake.kafka.group_members import CHAIN_DIGITS
 
 REQUEST_BYTES_MAX: Final = 128 * 1024 * 1024
 REQUEST_TIMEOUT_S: Final = 60.0
@@ -64,9 +67,10 @@ class TopicCheck(NamedTuple):
 class WorkerHub:
     """Serves the workers for as long as one router runs."""
 
-    def __init__(self, home: Path, router: Router, kafka_config: Path | None, watches: Collection[str]) -> None:
+    def __init__(self, carrier: Carrier, router: Router, kafka_config: Path | None, watches: Collection[str]) -> None:
         """watches: the names of all in the configuration."""
-        self._home = home
+        self._home = carrier.path
+        self._own_chain = carrier.own_chain
         self._router = router
         self._kafka_config = kafka_config
         self._positions = router.directory / "watch"
@@ -85,9 +89,22 @@ class WorkerHub:
         """Return the watch for a topic. Raises ConfigError, StoreError."""
         follow_rename(self._positions, settings, self._watches)
         topic = self._topics[settings.name] = SharedTopic(
-            settings, adapter, self._router, kafka_config=self._kafka_config, has_workers=self._has_workers
+            settings,
+            adapter,
+            self._router,
+            kafka_config=self._kafka_config,
+            has_workers=self._has_workers,
+            read_chain=self._read_own_chain,
         )
         return topic
+
+    def _read_own_chain(self) -> str:
+        """Return the first digits of the ID of the carrier's own chain; empty until it has one."""
+        if self._own_chain.genesis_file.exists():
+            # The chain reports a damaged file itself.
+            with suppress(LedgerError):
+                return chain_id_of(self._own_chain.read_genesis()).hex()[:CHAIN_DIGITS]
+        return ""
 
     def _has_workers(self) -> bool:
         return any(worker.credential_hash for worker in read_enrolments(self._home).values())

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -23,6 +24,7 @@ from ledgerd.intake.agent.inputs.kafka_topic import KafkaTopicReader, TopicSetti
 from ledgerd.intake.agent.inputs.watches import WatchCounters
 from ledgerd.intake.cdr.platforms.base import Adapter
 from ledgerd.intake.kafka.clients import KafkaRequestFailed, make_consumer, read_partition_states
+from ledgerd.intake.kafka.group_members import client_suffix, read_chains_in_group
 from ledgerd.intake.kafka.partition_states import TopicState
 
 SAMPLE_S: Final = 10.0
@@ -31,6 +33,8 @@ BROKER_TIMEOUT_S: Final = 5.0
 CATCH_UP_S: Final = 3.0
 """How long a check waits for the readers, which report their offsets every second."""
 POLL_S: Final = 0.05
+OTHER_SERVICE_MS: Final = 60_000
+"""How long another service counts as a member of the group after it was seen, which spans a rebalance."""
 
 
 class SharedTopic:
@@ -44,16 +48,19 @@ class SharedTopic:
         *,
         kafka_config: Path | None,
         has_workers: Callable[[], bool],
+        read_chain: Callable[[], str] = str,
     ) -> None:
-        """settings: with the consumer group. Raises ConfigError, StoreError."""
-        self.settings = settings
+        """settings: with the consumer group. read_chain: returns their ``chain``. Raises ConfigError, StoreError."""
+        self.settings = replace(settings, chain=read_chain())
         self.adapter = adapter
         self.offsets = SpoolOffsets(router.directory, settings, lambda: self.counters.count_loss())  # noqa: PLW0108 - set below
         self._reader = KafkaTopicReader(
             settings,
             adapter,
             router.intake.keep,
-            open_consumer=partial(make_consumer, settings.address, kafka_config, settings.group),
+            open_consumer=lambda: make_consumer(
+                settings.address, kafka_config, settings.group, client_suffix(self.settings.chain)
+            ),
             group=settings.group,
             offsets=ReportedOffsets(settings.name, partial(self.offsets.report, router.table.carrier)),
             has_room=lambda: router.has_room,
@@ -63,6 +70,9 @@ class SharedTopic:
         self.counters.gaps = self.offsets.gaps
         self._kafka_config = kafka_config
         self._has_workers = has_workers
+        self._read_chain = read_chain
+        self._other_chains: dict[str, int] = {}
+        """When each was last seen in the consumer group."""
         self._latest: TopicState = {}
         self._previous: TopicState = {}
         self._error = ""
@@ -73,6 +83,10 @@ class SharedTopic:
         """Read the next messages, unless workers do. Raises LedgerError, also if a partition has no worker."""
         if self._sampling is None:
             self._sampling = asyncio.create_task(self._keep_sampling())
+        if not self.settings.chain and (chain := self._read_chain()):
+            # The chain begins with the first partner. The reader joins again under its new name.
+            self.settings = replace(self.settings, chain=chain)
+            await self._reader.close()
         if not self._has_workers():
             return await self._reader.poll()
         await self._reader.close()
@@ -103,6 +117,7 @@ class SharedTopic:
     async def check_progress(self) -> TopicProgress:
         """Return the progress with all present messages, after giving the readers a moment. Raises StoreError."""
         sample = self._latest if self._error else await self._sample()
+        await self._look_for_other_services()
         behind = [each for each in self._partitions(sample) if each.unread or each.uncommitted]
         if self._error or not behind or not all(each.reader for each in behind):
             return self._progress(sample)
@@ -116,6 +131,7 @@ class SharedTopic:
         while True:
             self._previous = self._latest
             self._latest = await self._sample()
+            await self._look_for_other_services()
             await asyncio.sleep(SAMPLE_S)
 
     async def _sample(self) -> TopicState:
@@ -130,6 +146,15 @@ class SharedTopic:
         self._error = ""
         return state
 
+    async def _look_for_other_services(self) -> None:
+        """Note the other chains in the consumer group. A cluster that does not list a group's members is no fault."""
+        if self._error:
+            return
+        with suppress(Exception):
+            group = self.settings.group
+            chains = await read_chains_in_group(self.settings.address, self._kafka_config, group, BROKER_TIMEOUT_S)
+            self._other_chains |= dict.fromkeys(chains - {self._read_chain()}, steady_ms())
+
     def _partitions(self, sample: TopicState) -> list[PartitionProgress]:
         readers = self.offsets.readers
         partitions = []
@@ -140,10 +165,13 @@ class SharedTopic:
         return partitions
 
     def _progress(self, sample: TopicState) -> TopicProgress:
+        since_ms = steady_ms() - OTHER_SERVICE_MS
         return TopicProgress(
             topic=self.settings.address.topic,
             partitions=self._partitions(sample),
             expired=self.offsets.gaps.count_expired(),
             error=self._error,
             was_replaced=self.offsets.gaps.was_replaced,
+            group=self.settings.group,
+            other_chains=sorted(chain for chain, seen_ms in self._other_chains.items() if seen_ms > since_ms),
         )

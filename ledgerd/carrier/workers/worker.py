@@ -40,6 +40,7 @@ from ledgerd.intake.agent.inputs.kafka_topic import KafkaTopicReader, TopicSetti
 from ledgerd.intake.agent.inputs.watches import Watches
 from ledgerd.intake.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.intake.kafka.clients import import_aiokafka, make_consumer
+from ledgerd.intake.kafka.group_members import client_suffix
 
 GATHER_S: Final = 0.25
 """The pause after reading all messages, so that the next request carries many."""
@@ -106,11 +107,12 @@ class Worker:
             await self._session.ask(CdrBatch(topic.name, cdrs), int)
             return [each.fault for each in found]
 
+        suffix = client_suffix(topic.chain)
         return _GatheringReader(
             topic,
             adapter,
             send,
-            open_consumer=partial(make_consumer, topic.address, self._session.link.kafka_file, topic.group),
+            open_consumer=partial(make_consumer, topic.address, self._session.link.kafka_file, topic.group, suffix),
             group=topic.group,
             offsets=ReportedOffsets(topic.name, partial(self._session.ask, kind=StoredOffsets)),
         )

@@ -17,7 +17,7 @@ def print_declared(trunks: Mapping[str, TrunkDeclaration]) -> None:
     rows = [
         {
             "trunk": name,
-            "partner": trunk.partner,
+            "partner": trunk.partner + " (billed elsewhere)" * trunk.billed_elsewhere,
             "direction": trunk.direction or "both",
             "product": trunk.product or "-",
             "conditions": ", ".join(f"{option.replace('-', ' ')} {value}" for option, value in _conditions(trunk)),

@@ -46,6 +46,9 @@ SHOWN = 30
 Partner = Annotated[
     str, typer.Argument(help="Partner name. Use your own name for trunks that do not belong to a partner.")
 ]
+BilledElsewhere = Annotated[
+    bool, typer.Option("--billed-elsewhere", help="With your own name: another of your services bills this trunk.")
+]
 _FORMAT_HELP = "international, 00, 011, or national:COUNTRY, e.g. national:DE. [default: inferred from the traffic]"
 _TIME_HELP = "a date or a time, by default in UTC, e.g. 2027-01-15T00:00+01:00"
 _UNDECIDED_KINDS = ("misrouted", "unbilled_side", "unstored", "uncomparable")
@@ -128,6 +131,7 @@ def add(
     number_format: Annotated[str, typer.Option(metavar="FORMAT", help=_FORMAT_HELP)] = "",
     since: Annotated[str, typer.Option(metavar="TIME", help=f"Only calls set up from then on: {_TIME_HELP}.")] = "",
     until: Annotated[str, typer.Option(metavar="TIME", help="Only calls set up before then.")] = "",
+    billed_elsewhere: BilledElsewhere = False,
     replace: Annotated[bool, typer.Option("--replace", help="Replace a trunk of the same name.")] = False,
     preview: Annotated[
         bool, typer.Option("--preview", help="Only show what the trunk would do with recent calls.")
@@ -143,7 +147,7 @@ def add(
     Example: ledgerctl trunks add beta beta-in --direction incoming --address 203.0.113.7 --tech-prefix 9901
     """
     has_options = any((direction != "both", product, address, port, tech_prefix, field, number_format, since, until))
-    if not (has_options or replace or preview) and _ADDRESS_OR_PATTERN.search(trunks[0]):
+    if not (has_options or billed_elsewhere or replace or preview) and _ADDRESS_OR_PATTERN.search(trunks[0]):
         assign(partner, trunks, home)
         return
     if len(trunks) > 1:
@@ -163,6 +167,7 @@ def add(
         since=since,
         until=until,
         was_assigned=former is not None and former.was_assigned,
+        billed_elsewhere=billed_elsewhere,
     )
     if preview:
         _preview(carrier, name, trunk)
@@ -229,6 +234,7 @@ def transfer(
     trunk: Annotated[str, typer.Argument(help="A trunk's name, or an address or network.")],
     *,
     since: Annotated[str, typer.Option(metavar="TIME", help=f"When the trunk changes hands: {_TIME_HELP}.")],
+    billed_elsewhere: BilledElsewhere = False,
     home: Home = None,
 ) -> None:
     """Pass a trunk to another partner. Calls that were set up earlier go to the former one, even if they arrive late.
@@ -236,8 +242,9 @@ def transfer(
     Example: ledgerctl trunks transfer gamma 203.0.113.7 --since 2027-01-15
     """
     carrier = Carrier.open(home)
+    wanted = Transfer(trunk=trunk, partner=partner, since=since, billed_elsewhere=billed_elsewhere)
     with keep_owner(carrier.path):
-        changed = transfer_trunk(carrier, Transfer(trunk=trunk, partner=partner, since=since))
+        changed = transfer_trunk(carrier, wanted)
     print_declared(changed)
     if parse_time_ms(since) < now_ms():
         warning = (

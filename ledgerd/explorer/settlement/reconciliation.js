@@ -45,6 +45,7 @@ const KINDS = {
   unread_messages: "Kafka",
   expired_messages: "Kafka",
   uncommitted_messages: "Kafka",
+  shared_group: "Kafka",
   unread_source: "Source",
   source_gap: "Source",
 };

@@ -24,6 +24,10 @@ const DIRECTIONS = [
   ["outgoing", "Outgoing: to the partner"],
   ["", "Both"],
 ];
+const BILLED_ELSEWHERE = [
+  ["", "No"],
+  ["yes", "Yes, by another of your services"],
+];
 const NAME_LENGTH_MAX = 64;
 
 /** @param {string} name */
@@ -82,6 +86,7 @@ function trunkOf(values, stored) {
     since: timeOf("since"),
     until: timeOf("until"),
     was_assigned: Boolean(stored.was_assigned),
+    billed_elsewhere: Boolean(values.billed_elsewhere),
     number_format:
       values.number_format === NATIONAL ? `${NATIONAL}:${values.country.trim().toUpperCase()}` : values.number_format,
   };
@@ -164,7 +169,7 @@ function controls(owners, name, trunk, product) {
   const patterns = Object.entries(trunk.fields ?? {})
     .map((pair) => pair.join("="))
     .join("\n");
-  const usesRareOnes = Boolean(trunk.port || patterns || trunk.since || trunk.until);
+  const usesRareOnes = Boolean(trunk.port || patterns || trunk.since || trunk.until || trunk.billed_elsewhere);
   return [
     h(
       "div",
@@ -207,6 +212,7 @@ function controls(owners, name, trunk, product) {
         ),
         field("In use since (UTC)", dateInput("since", { unit: "minute", value: minuteOf(trunk.since) })),
         field("In use until (UTC)", dateInput("until", { unit: "minute", value: minuteOf(trunk.until) })),
+        field("Billed elsewhere", select("billed_elsewhere", BILLED_ELSEWHERE, trunk.billed_elsewhere ? "yes" : "")),
       ),
     ),
   ];

@@ -191,7 +191,8 @@ export function trunkList({ own, ownerName, choiceCell, actionsCell, onDrawn }) 
   /** @param {Entry} entry */
   function cellsOf(entry) {
     const { partner, product } = entry.trunk;
-    const owner = partner ? [ownerName(partner), secondLine(product)] : choiceCell(entry);
+    const detail = entry.trunk.billed_elsewhere ? "billed elsewhere" : product;
+    const owner = partner ? [ownerName(partner), secondLine(detail)] : choiceCell(entry);
     return [
       trunkCell(entry),
       directionCell(entry, own),

@@ -128,7 +128,7 @@ class RoutingSlip(msgspec.Struct, frozen=True, array_like=True, gc=False):
     account: str = ""
     """On the carrier's chain, the partner whose side of the call this is."""
     is_further_side: bool = False
-    """Whether the call has another record on that chain, which has its energy."""
+    """Whether another record has the call's energy: one on that chain, or in another of the carrier's services."""
     is_repeat: bool = False
     """The call was delivered before. If it has a record, this is a duplicate even if the CDRs differ."""
     generation: int = 0

@@ -86,7 +86,12 @@ async def wait_for_answer(request: Awaitable[Any]) -> Any:
 
 
 def make_consumer(
-    address: TopicAddress, client_file: Path | None, group: str | None, *, sees_uncommitted: bool = False
+    address: TopicAddress,
+    client_file: Path | None,
+    group: str | None,
+    client_suffix: str = "",
+    *,
+    sees_uncommitted: bool = False,
 ) -> Consumer:
     """Return a consumer in the consumer group ``group``, or in none, without automatic commits. Raises ConfigError."""
     aiokafka = import_aiokafka()
@@ -94,7 +99,7 @@ def make_consumer(
     consumer: Consumer = aiokafka.AIOKafkaConsumer(
         bootstrap_servers=list(address.brokers),
         group_id=group,
-        client_id=client.client or CLIENT_NAME,
+        client_id=(client.client or CLIENT_NAME) + client_suffix,
         enable_auto_commit=False,
         # If the messages at the last position were deleted, raise an error instead of skipping them silently.
         auto_offset_reset="none",

@@ -28,6 +28,7 @@ pytestmark = pytest.mark.xdist_group("documents")
 VERIFY = "tests/ledgerd/cli/verify"
 NODE_PAGE = "tests/integration/operations/test_node_page.py"
 JOIN_PAGE = "tests/integration/cluster/test_join_page.py"
+BILLED_ELSEWHERE = "tests/ledgerd/carrier/trunks/test_billed_elsewhere.py"
 ELSEWHERE = {
     ("docs/operate/carrier-chain.md", "Checkpoints"): (1, "tests/integration/legs/test_checkpoints.py"),
     ("docs/settle/traffic.md", "Traffic"): (1, "tests/integration/service/test_traffic.py"),
@@ -65,6 +66,8 @@ ELSEWHERE = {
         1,
         "tests/integration/carrier/trunks/service/test_one_sided_calls.py",
     ),
+    ("docs/operate/several-services.md", "Enter every trunk in every service"): (2, BILLED_ELSEWHERE),
+    ("docs/operate/several-services.md", "Move a partner"): (2, BILLED_ELSEWHERE),
     ("docs/operate/service.md", "Start it"): (1, "scripts/packaging/trial-service"),
     ("docs/operate/service.md", "Assign trunks"): (1, "tests/integration/service/test_three_carriers.py"),
     ("docs/operate/privacy.md", "Erase personal data"): (

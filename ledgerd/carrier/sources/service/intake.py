@@ -63,7 +63,7 @@ async def running_intake(
     async with AsyncExitStack() as stack:
         stack.push_async_callback(router.stop)
         stack.enter_context(serve_backups(BackupParts("agent", carrier.spool, None, router.vault, carrier.spool)))
-        workers = WorkerHub(carrier.path, router, config.kafka_config, sources.names)
+        workers = WorkerHub(carrier, router, config.kafka_config, sources.names)
         stack.push_async_callback(workers.close)
         observer = WatchObserver(router, accounts, carrier, config.region)
         watches = Watches(sources.open(router, f"ledgerd.{carrier.name}", workers.share_topic, observer))

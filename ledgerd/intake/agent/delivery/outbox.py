@@ -373,7 +373,7 @@ class OriginalDocuments:
         partners = tuple(route.partner for route in routes)
         link = record.link if isinstance(record, LinkedRecord) else b""
         account = next((route.partner for route in routes if link.startswith(account_tag(route.partner))), "")
-        is_further_side = bool(account) and record.energy is None
+        is_further_side = record.energy is None
         seconds = -(-talk_ms(record) // 1000)
         return encode_slip(
             RoutingSlip(routes, record.setup_ms, seconds, partners, account=account, is_further_side=is_further_side)

@@ -77,6 +77,8 @@ class TopicSettings:
     """The consumer group, whose agents share the messages; empty: a group of all the member's agents on this chain."""
     columns: str = ""
     """The column names for messages that contain rows of a table without them."""
+    chain: str = ""
+    """In a carrier's service, the first digits of its own chain's ID. It is not an option."""
 
 
 def parse_topic_settings(name: str, table: Mapping[str, Any]) -> TopicSettings:

@@ -60,6 +60,9 @@ class TrunkDeclaration(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown
     """It carries only calls that were set up before this time; empty for no limit."""
     was_assigned: bool = False
     """It was an assigned address until it got its dates, and still ranks as one."""
+    billed_elsewhere: bool = False
+    """It leads to a partner of another of the carrier's services, which records the energy of the calls from it.
+    ``partner`` is the carrier's own name."""
 
 
 class FieldCondition(NamedTuple):
@@ -87,6 +90,7 @@ class TrunkRule(NamedTuple):
     since_ms: int = 0
     until_ms: int = TIME_MS_MAX
     was_assigned: bool = False
+    is_billed_elsewhere: bool = False
 
     @property
     def ranks_as_declared(self) -> bool:
@@ -152,6 +156,7 @@ def rules_of_declaration(name: str, trunk: TrunkDeclaration) -> list[TrunkRule]:
         since_ms=since_ms,
         until_ms=until_ms,
         was_assigned=trunk.was_assigned,
+        is_billed_elsewhere=trunk.billed_elsewhere,
     )
     return [rule._replace(network=_parse_network(text, Setting("address"))) for text in trunk.address] or [rule]
 

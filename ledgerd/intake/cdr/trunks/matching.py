@@ -62,6 +62,12 @@ class MatchedTrunks:
         rules = [trunk.rule for trunk in self.trunks if trunk.rule.is_declared and not trunk.rivals]
         return len(rules) == 2 and rules[0].partner == rules[1].partner and rules[0].name != rules[1].name
 
+    @property
+    def has_energy_elsewhere(self) -> bool:
+        """Whether the call came from a trunk that another of the carrier's services bills."""
+        trunk = self.at(INCOMING)
+        return trunk is not None and trunk.rule.is_billed_elsewhere and not trunk.rivals
+
     def of_partner(self, partner: str, side: str | None = None) -> MatchedTrunk | None:
         """Return a partner's trunk. If it has both, that is the incoming one, or in a loop the one at ``side``."""
         trunks = self.trunks[::-1] if side == OUTGOING and self.is_loop else self.trunks

@@ -31,6 +31,8 @@ class Transfer(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     """The new one."""
     since: str
     """A date or a time, by default in UTC, e.g. ``2027-01-15T00:00+01:00``."""
+    billed_elsewhere: bool = False
+    """From then on, another of the carrier's services bills it. ``partner`` is the carrier's own name."""
 
 
 def apply_transfer(declared: Mapping[str, TrunkDeclaration], transfer: Transfer) -> dict[str, TrunkDeclaration]:
@@ -40,7 +42,7 @@ def apply_transfer(declared: Mapping[str, TrunkDeclaration], transfer: Transfer)
     since = format_time(time_ms)
     for name in _find_trunks(declared, transfer.trunk, time_ms):
         trunk = trunks[name]
-        if trunk.partner == transfer.partner:
+        if (trunk.partner, trunk.billed_elsewhere) == (transfer.partner, transfer.billed_elsewhere):
             earlier = _find_predecessor(trunks, name)
             trunks[earlier] = replace(trunks[earlier], until=since)
             trunks[name] = replace(trunk, since=since)
@@ -54,7 +56,8 @@ def apply_transfer(declared: Mapping[str, TrunkDeclaration], transfer: Transfer)
             trunks[name] = replace(trunk, until=since)
         else:
             trunks.pop(name, None)
-        trunks[unused_name(transfer.partner, trunks)] = replace(trunk, partner=transfer.partner, since=since)
+        successor = replace(trunk, partner=transfer.partner, since=since, billed_elsewhere=transfer.billed_elsewhere)
+        trunks[unused_name(transfer.partner, trunks)] = successor
     return trunks
 
 

@@ -5,6 +5,7 @@ from ledgerd.carrier.workers.messages import OffsetReport
 from ledgerd.intake.agent.inputs.kafka_topic import parse_topic_settings
 from ledgerd.intake.agent.inputs.source_states import read_state
 from ledgerd.intake.kafka.partition_states import PartitionState
+from tests.carrier_kit import make_carrier
 from tests.ledgerd.carrier.router.test_router import Installation
 
 
@@ -17,7 +18,7 @@ async def test_a_closing_does_not_reuse_the_check_of_one_that_is_still_running(t
     monkeypatch.setattr("ledgerd.carrier.workers.shared_topic.read_partition_states", read_partition_states)
     settings = parse_topic_settings("cdrs", {"source": "kamailio", "topic": "kafka://127.0.0.1/cdrs"})
     async with Installation(tmp_path) as alpha:
-        hub = WorkerHub(tmp_path, alpha.router, None, ())
+        hub = WorkerHub(make_carrier(tmp_path, "service"), alpha.router, None, ())
         hub.share_topic(settings, alpha.router.adapters.by_name["kamailio"])
         async with hub.checking_once() as first, hub.checking_once() as second:
             checks = first, second, await hub.check_topics()
@@ -28,7 +29,7 @@ async def test_messages_that_a_worker_finds_deleted_are_a_gap_in_the_services_me
     """Workers have no metrics of their own."""
     settings = parse_topic_settings("cdrs", {"source": "kamailio", "topic": "kafka://127.0.0.1/cdrs"})
     async with Installation(tmp_path) as alpha:
-        hub = WorkerHub(tmp_path, alpha.router, None, ())
+        hub = WorkerHub(make_carrier(tmp_path, "service"), alpha.router, None, ())
         topic = hub.share_topic(settings, alpha.router.adapters.by_name["kamailio"])
         await topic.offsets.report("one", OffsetReport("cdrs", {0: 10}))
         for _ in range(2):

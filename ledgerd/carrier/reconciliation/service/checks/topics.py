@@ -26,6 +26,15 @@ def find_missing_messages(progress: TopicProgress) -> Iterator[Finding]:
     topic = f"Kafka topic {progress.topic}"
     behind = [each for each in progress.partitions if each.unread]
     unread = sum(each.unread for each in behind)
+    if progress.other_chains:
+        others = (
+            f"{format_count(len(progress.other_chains), 'other service')} (chain {', '.join(progress.other_chains)})"
+        )
+        text = (
+            f"an unknown number of messages in {topic} that go to {others} in the same consumer group, {progress.group}"
+        )
+        remedy = "Give each service a group of its own in agent.toml, and bill each partner in only one of them"
+        yield _item("shared_group", 1, text, remedy, "")
     if progress.error:
         text = f"an unknown number of unread messages in {topic} ({progress.error})"
         yield _item("unread_messages", max(unread, 1), text, "Restore the connection to Kafka", "ledgerctl doctor")
