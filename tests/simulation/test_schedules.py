@@ -11,7 +11,7 @@ import pytest
 from ledgerd.node.simulator.cluster import ALL_FAULTS, Fault, Simulation, run_plan
 from ledgerd.node.simulator.node import SimNode
 from ledgerd.node.simulator.plan import Plan, draw_plan
-from ledgerd.node.simulator.schedules import ScheduleSelection
+from ledgerd.node.simulator.schedules import MIX, ScheduleSelection
 from ledgerd.node.simulator.sim_chain import GENESIS_MS, SLOT_MS
 
 PLANS = Path(__file__).parent / "plans"
@@ -223,3 +223,10 @@ def test_a_node_that_was_off_catches_up() -> None:
     assert max(simulation.watch.final) - away.engine.final.height > 100
     simulation.run_until(230)
     assert simulation.has_recovered()
+
+
+def test_a_sole_voter_passes_every_type_of_schedule() -> None:
+    """No peer reports the final blocks that it wrote just before a crash, and some types need a second node."""
+    selection = ScheduleSelection(producers=1)
+    seeds = range(sum(shape.share for shape in MIX))
+    assert [seed for seed in seeds if selection.run(seed).violation] == []

@@ -111,6 +111,10 @@ class Invariants:
             # If the node crashed right after the write, it has not reported the block yet.
             if self.final.setdefault(height, block_id) != block_id:
                 raise Violation(f"n{node.number} restarted with a different final block at height {height}")
+        # A sole voter has no peer that would report those blocks instead.
+        for event in node.last_finals:
+            if read_final_id(node.store, event.node.height) == event.node.block_id:
+                self._check_in_order(node, event)
         self.on_disk_changed(node)
 
     def on_disk_changed(self, node: SimNode) -> None:
@@ -295,8 +299,12 @@ class Invariants:
             raise Violation(f"n{node.number} has a different state at height {height}")
         self._count_slots_without_finality(node)
         self.final_at_ms.setdefault(height, self._clock.now_ms)
-        if height > self._checked_height:
-            self._waiting_final.setdefault(height, (node, event))
+        self._check_in_order(node, event)
+
+    def _check_in_order(self, node: SimNode, event: BlockFinal) -> None:
+        """Check a final block once all earlier ones are checked, and then any later ones that waited for it."""
+        if event.node.height > self._checked_height:
+            self._waiting_final.setdefault(event.node.height, (node, event))
         while self._checked_height + 1 in self._waiting_final:
             self._checked_height += 1
             self._check_next_final(*self._waiting_final.pop(self._checked_height))

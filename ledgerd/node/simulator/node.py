@@ -12,7 +12,7 @@ from random import Random
 from typing import Any, Protocol
 
 from consensus.engine import Engine
-from consensus.engine_output import Event, MessageVerdict
+from consensus.engine_output import BlockFinal, Event, MessageVerdict, StepOutput
 from ledger.block import Block, Vote, block_id_of
 from ledger.crypto import PrivateKey
 from ledger.errors import InvalidBlock, InvalidVote, ProgramTooOld, RuleViolation, UnknownParent, UnusableTransaction
@@ -103,6 +103,7 @@ class SimNode:
         fate: how much of a batch is on the disk after a crash during its write.
         on_crashed: called after a crash.
         starts: number of starts.
+        last_finals: the final blocks of its latest output, which a crash may have kept it from reporting.
         clock: its own clock.
         is_honest: whether the invariants apply to it.
     """
@@ -138,6 +139,7 @@ class SimNode:
         self._choose = random.choice
         self._observer = watch
         self.starts = 0
+        self.last_finals: list[BlockFinal] = []
         self._holders: dict[bytes, set[int]] = {}
         self._accepted: set[bytes] = set()
         self._waiting: OrderedDict[bytes, tuple[Block, int]] = OrderedDict()
@@ -268,7 +270,7 @@ class SimNode:
 
     def flush(self, engine: Engine) -> None:
         """Write the engine's results to disk, then send its messages."""
-        ready = engine.take_ready()
+        ready = self._take_ready(engine)
         if ready.puts:
             self.write(WriteBatch(ready.puts))
             engine.written()
@@ -277,6 +279,11 @@ class SimNode:
             self.announce(message)
         for event in ready.events:
             self._observer.on_event(self, event)
+
+    def _take_ready(self, engine: Engine) -> StepOutput:
+        ready = engine.take_ready()
+        self.last_finals = [event for event in ready.events if isinstance(event, BlockFinal)]
+        return ready
 
     def write(self, batch: WriteBatch) -> None:
         """Write a batch to the store. The node may crash during that."""

@@ -266,7 +266,7 @@ class PeeringNode(SimNode):
         """Process the results of gossip and sync, write to the disk, then send messages."""
         self._process_gossip_and_sync(engine)
         checked = self._check_transactions(engine)
-        ready = engine.take_ready()
+        ready = self._take_ready(engine)
         puts = [*ready.puts, *((KeySpace.PENDING.value + tx.tx_id, b"") for tx, _, _ in checked)]
         if puts:
             self.write(WriteBatch(puts, [(tx.tx_id, raw) for tx, raw, _ in checked]))

@@ -108,17 +108,20 @@ class ScheduleSelection:
         producers = mixed.producers if self.producers is None else self.producers
         if extra_members:
             producers = max(producers, PERMANENT_MEMBERS)
-        # Only real peers report their clocks, and a sole voter has nobody to ask.
-        has_reports = self.peering is not False and producers > 1
+        elif self.archiving:
+            producers = max(producers, 2)
+        # Decisions and repairs involve a second node, and a sole voter has nobody to ask for the time.
+        has_peers = producers > 1
+        has_real_peers = has_peers and self.peering is not False
         return ScheduleType(
             producers,
             extra_members,
             peering=mixed.peering if self.peering is None else self.peering,
             slots=mixed.slots if self.slots is None else self.slots,
-            rule_change=mixed.rule_change and not extra_members,
-            archiving=mixed.archiving and self.peering is not False,
-            allowances=mixed.allowances and not extra_members,
-            far_jumps=mixed.far_jumps and has_reports and not extra_members,
+            rule_change=mixed.rule_change and has_peers and not extra_members,
+            archiving=mixed.archiving and has_real_peers,
+            allowances=mixed.allowances and has_peers and not extra_members,
+            far_jumps=mixed.far_jumps and has_real_peers and not extra_members,
         )
 
     def draw_plan_of(self, seed: int) -> Plan:
