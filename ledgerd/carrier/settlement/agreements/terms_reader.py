@@ -81,6 +81,12 @@ def update_keys_and_read_terms(
     while agreed.problems and (current := _update_keys(settlement)) != links:
         links = current
         agreed = read_agreed_terms(settlement, current, events)
+    # A node cannot know of a separate settlement service, and so does not backfill for it.
+    if agreed.problems and (first_height := settlement.signer.get("/v1/status").get("first_height") or 1) > 1:
+        agreed.problems.append(
+            f"the node joined from a snapshot, and lacks the terms and statements before block {first_height:,}; "
+            'restart it with initial_sync = "backfill"'
+        )
     return links, agreed
 
 

@@ -58,9 +58,21 @@ def gathered(told: Any, *links: ReferenceSecret) -> AgreedTerms:
 def test_keys_are_reported_missing_only_if_they_cannot_be_derived(key_reads, problems):
     client = FakeClient(TERMS, TERMS, prices=PRICES)
     client.update_reference_keys_with = client.agreement_with
+    client.signer = SimpleNamespace(get=lambda _: {"first_height": 1})
     client.key_store = SimpleNamespace(read_reference_keys=iter(key_reads).__next__)
     links, agreed = update_keys_and_read_terms(client, [])
     assert (links, len(agreed.problems)) == (key_reads[-1], problems)
+
+
+@pytest.mark.parametrize(("offers", "first_height", "problems"), [([], 1, 1), ([], 2_049, 2), ([TERMS], 2_049, 0)])
+def test_missing_terms_on_a_node_from_a_snapshot_ask_for_a_backfill(offers, first_height, problems) -> None:
+    client = FakeClient(TERMS, *offers, prices=PRICES)
+    client.update_reference_keys_with = client.agreement_with
+    client.key_store = SimpleNamespace(read_reference_keys=lambda: [LINK])
+    client.signer = SimpleNamespace(get={"/v1/status": {"first_height": first_height}}.get)
+    _, agreed = update_keys_and_read_terms(client, [])
+    assert len(agreed.problems) == problems
+    assert all('block 2,049; restart it with initial_sync = "backfill"' in text for text in agreed.problems[1:])
 
 
 def test_each_direction_has_its_prices() -> None:
