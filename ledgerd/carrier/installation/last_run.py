@@ -13,6 +13,7 @@ import asyncio
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from datetime import UTC, datetime
 from typing import Final
 
 from ledger.errors import ConfigError, StoreError
@@ -51,6 +52,14 @@ def check_clock(carrier: Carrier, time_ms: int) -> None:
             where=str(carrier.path),
             hint=CLOCK_ADVICE,
         )
+
+
+def check_date(date: datetime, time_ms: int) -> None:
+    """Raise ConfigError unless a clock that shows ``time_ms`` agrees with the date that a user gave as today's."""
+    noon_ms = round(1000 * date.replace(hour=12, tzinfo=UTC).timestamp())
+    # The date may be that of another time zone.
+    if abs(time_ms - noon_ms) > DAY_MS:
+        raise ConfigError(f"the clock shows {format_time(time_ms)}, not {date:%F}", hint="Correct the clock")
 
 
 def note_run(carrier: Carrier, time_ms: int) -> None:

@@ -391,7 +391,7 @@ class Router(SpoolService):
         # 1. Decide where the calls go.
         step = self._begin_step(chains, time_ms)
         arrived_row = self._spool.end.sequence
-        end = await self._in_thread(partial(self._sort, step))
+        end = await self._in_thread(partial(self._sort, step, self._settings.final_time_ms()))
         has_more_documents = end.position.sequence < arrived_row
         has_more_held = end.last_held is not None
         self._is_behind = has_more_documents or has_more_held or step.has_more_due or is_remembering
@@ -443,12 +443,12 @@ class Router(SpoolService):
             last_destinations=self._last_destinations,
         )
 
-    def _sort(self, step: SortedCalls) -> _StepEnd:
+    def _sort(self, step: SortedCalls, final_ms: int) -> _StepEnd:
         """Decide where the next new and held calls go, and note that durably."""
         batch = self._read_spool()
         self._oldest_ms = batch.frames[0].time_ms if batch.frames else None
         with batch_turn(len(batch.frames)):
-            self.sorter.sort_new(batch, step, self.plans.trunks_version(step.table))
+            self.sorter.sort_new(batch, step, self.plans.trunks_version(step.table), final_ms)
             self.store.sources.name_sources(batch.frames, step)
             if self.numbers.evidence.has_news:
                 # The new calls have shown a trunk's number format, which may settle the numbers of held ones.
@@ -570,7 +570,13 @@ class Router(SpoolService):
                 "deleting expired calls", StoreError, self._log.error, "retention: deletion failed"
             ):
                 await self.delete_expired()
+                await self.redate_future_calls()
                 await self.count_pairs()
+
+    async def redate_future_calls(self) -> None:
+        """Free the waiting calls that arrived while the clock was far ahead. Raises StoreError."""
+        settings = self._settings
+        await self._in_thread(partial(self._waiting.redate_future, settings.now_ms(), settings.final_time_ms()))
 
     async def count_pairs(self) -> None:
         """Count the calls of recent days that a source seems to report twice. Raises StoreError.

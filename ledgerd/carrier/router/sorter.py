@@ -19,7 +19,13 @@ from ledgerd.carrier.routed_calls.manifests import RowFate, RowSource
 from ledgerd.carrier.router.preparation import WorkerResult, decode_worker_result
 from ledgerd.carrier.router.sorted_calls import SortedCalls, WholeCall
 from ledgerd.intake.agent.building.call_assembly import AssembledCall, JoinTimeouts, assemble_calls, document_role
-from ledgerd.intake.agent.building.pending_documents import DocumentRole, NewDocument, PendingDocument, PendingDocuments
+from ledgerd.intake.agent.building.pending_documents import (
+    DocumentRole,
+    NewDocument,
+    PendingDocument,
+    PendingDocuments,
+    expiry_time_ms,
+)
 from ledgerd.intake.agent.dead_letters.queue import DeadLetter
 from ledgerd.intake.agent.spool.frames import Frame
 from ledgerd.intake.agent.spool.spool import SpoolBatch
@@ -42,15 +48,15 @@ class CallSorter:
         self._parts = parts
         self._times = times
 
-    def sort_new(self, batch: SpoolBatch, step: SortedCalls, trunks_version: bytes) -> None:
+    def sort_new(self, batch: SpoolBatch, step: SortedCalls, trunks_version: bytes, final_ms: int) -> None:
         """Route the complete calls in a batch of the spool, and the calls whose parts have waited long enough.
 
-        trunks_version: as in ``WorkPlan``, of the step's table.
+        trunks_version: as in ``WorkPlan``, of the step's table. final_ms: the time of the latest final block.
         """
         frames = batch.frames
         # During a backlog, reports that arrived in time may still be in the spool.
         due_ms = min(step.now_ms, frames[0].time_ms) if frames else step.now_ms
-        self._sort_joined(due_ms, step)
+        self._sort_joined(due_ms, expiry_time_ms(due_ms, final_ms), step)
         for damage in batch.damages:
             reason = f"{damage.error.sentence()}: {damage.records} records"
             step.dead.append(DeadLetter(damage.data, 0, "spool", reason))
@@ -99,8 +105,8 @@ class CallSorter:
                 readable.append(WholeCall(routed, joined.call))
         step.add_held(readable)
 
-    def _sort_joined(self, due_ms: int, step: SortedCalls) -> None:
-        due = self._parts.due_calls(due_ms, CALLS_DUE)
+    def _sort_joined(self, due_ms: int, expiry_ms: int, step: SortedCalls) -> None:
+        due = self._parts.due_calls(due_ms, CALLS_DUE, keep_ms=self._times.keep_ms, expiry_ms=expiry_ms)
         step.has_more_due = len(due) >= CALLS_DUE
         joined = list[WholeCall]()
         for parts in due:
@@ -111,7 +117,7 @@ class CallSorter:
                     step.reject_part(part, source)
                 else:
                     sources.append((part, source))
-            assembled = assemble_calls(sources, times=self._times, now_ms=due_ms)
+            assembled = assemble_calls(sources, times=self._times, now_ms=due_ms, expiry_ms=expiry_ms)
             for part, reason in assembled.dead:
                 step.reject_part(part, reason)
             step.postponed_parts += assembled.postponed

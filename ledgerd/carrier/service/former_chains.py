@@ -298,6 +298,7 @@ class FormerChains:
                     vault.erasure.set_retention(policy)
                 for month in vault.erasure.apply_retention(time_ms):
                     log.info("retention: month deleted", month=month.what, records=month.records, held=month.held)
+                vault.erasure.note_confirmed_time(time_ms)
 
 
 async def _finish(chain: Chain, own_agent: ChainAgent) -> None:

@@ -8,6 +8,7 @@ Source: docs/operate/privacy.md.
 from __future__ import annotations
 
 import dataclasses
+from datetime import datetime
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -22,6 +23,7 @@ from ledgerd.audit.receipts.revealed_fields import RevealedField, add_revealed_f
 from ledgerd.base.runtime.clock import format_time, now_ms
 from ledgerd.carrier.erasures.stored_cdrs import StoredCdrs, UnfinishedCalls
 from ledgerd.carrier.erasures.subject_records import SubjectRecords
+from ledgerd.carrier.installation.last_run import PAUSE_MAX_MS, check_date
 from ledgerd.carrier.routed_calls.held_calls import HeldCalls
 from ledgerd.cli.agent.vault_dead_letters import (
     describe_dead_letters,
@@ -362,6 +364,14 @@ def retention(
     apply: Annotated[
         bool, typer.Option("--apply", help="Delete the months whose retention period has expired.")
     ] = False,
+    today: Annotated[
+        datetime | None,
+        typer.Option(
+            metavar="DATE",
+            formats=["%Y-%m-%d"],
+            help="Today's date, as YYYY-MM-DD. Confirms the clock if the vault has been unused for over a week.",
+        ),
+    ] = None,
 ) -> None:
     """Show or set how long private fields and dead letters are kept; with --apply, delete older ones."""
     if keep and days is not None:
@@ -375,12 +385,18 @@ def retention(
         if bill:
             opened.erasure.mark_bills_final(parse_months(bill, "--billed"))
         kept = opened.erasure.retention
-        due = opened.erasure.expired_months(now_ms())
-        done = opened.erasure.apply_retention(now_ms()) if apply else []
+        time_ms = now_ms()
+        due = opened.erasure.expired_months(time_ms)
+        done = []
         if kept:
             letters = open_dead_letters(opened, vault.vault, agent)
-            target = RetentionTarget(kept, now_ms())
-            report = letters.shred(target, now_ms()) if apply else letters.find(target)
+            target = RetentionTarget(kept, time_ms)
+            report = letters.find(target)
+            if apply:
+                if due or report.shredded:
+                    _check_clock(opened, time_ms, today)
+                done = opened.erasure.apply_retention(time_ms)
+                report = letters.shred(target, time_ms)
             if letters.spool is not None and (report.shredded or report.held):
                 lines = describe_dead_letters(letters, report, 0, is_dry=not apply)
     print_line(f"private fields are kept {kept.describe('their', 'for ') if kept else 'forever'}")
@@ -390,6 +406,21 @@ def retention(
         print_line(f"due for deletion: {', '.join(due)}" if due else "nothing is due for deletion")
     for line in lines:
         print_line(line)
+
+
+def _check_clock(vault: Vault, time_ms: int, today: datetime | None) -> None:
+    """Raise ConfigError if the clock is far ahead of the chain's last known time, unless ``today`` confirms it."""
+    if today is not None:
+        check_date(today, time_ms)
+        vault.erasure.note_confirmed_time(time_ms)
+    confirmed_ms = vault.erasure.confirmed_time_ms
+    if confirmed_ms is not None and time_ms - confirmed_ms > PAUSE_MAX_MS:
+        raise ConfigError(
+            f"nothing was deleted: the clock shows {format_time(time_ms)}, but the latest time that a chain has "
+            f"confirmed for this vault is {format_time(confirmed_ms)}",
+            where="--apply",
+            hint="Correct the clock. If it is right, add --today with today's date",
+        )
 
 
 def parse_months(text: str, option: str) -> list[str]:

@@ -5,17 +5,15 @@ Source: docs/operate/upkeep.md, "The clock".
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
+from datetime import datetime
 from typing import Annotated
 
 import typer
 
-from ledger.errors import ConfigError
-from ledger.util.time_units import DAY_MS
-from ledgerd.base.runtime.clock import format_time, system_ms
+from ledgerd.base.runtime.clock import system_ms
 from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.carrier.installation.directory import Carrier
-from ledgerd.carrier.installation.last_run import note_run
+from ledgerd.carrier.installation.last_run import check_date, note_run
 from ledgerd.cli.common.carrier_defaults import Home
 
 
@@ -31,10 +29,7 @@ def confirm_clock(
     """
     carrier = Carrier.open(home)
     time_ms = system_ms()
-    noon_ms = round(1000 * date.replace(hour=12, tzinfo=UTC).timestamp())
-    # The date may be that of another time zone.
-    if abs(time_ms - noon_ms) > DAY_MS:
-        raise ConfigError(f"the clock shows {format_time(time_ms)}, not {date:%F}", hint="Correct the clock")
+    check_date(date, time_ms)
     with keep_owner(carrier.path):
         note_run(carrier, time_ms)
     typer.echo("The clock is confirmed. You can now start the service; a running one continues by itself.")

@@ -127,8 +127,9 @@ class ChainAgent(AgentService):
             times=settings.times,
             make_pool=lambda maker: WorkerPool(maker, in_force),
             price_records=price_records,
+            final_time_ms=lambda: self._delivery.final_time_ms,
         )
-        self._delivery = Delivery(
+        self._delivery: Delivery = Delivery(
             self._outbox,
             self._waiting,
             self._node_selector,
@@ -233,12 +234,13 @@ class ChainAgent(AgentService):
             raise StoreFull("the disk is full", where=str(self._settings.spool), actual=free, hint=DISK_FULL_HINT)
 
     async def _scan_waiting_calls(self) -> None:
-        """Keep ``window_left_ms`` up to date, until cancelled."""
+        """Keep ``window_left_ms`` up to date, and free calls that a wrong clock has delayed, until cancelled."""
         while True:
             with self.failed_jobs.attempt(
                 "checking the age of waiting calls", StoreError, self._log.error, "outbox: access failed"
             ):
                 await self._in_thread(lambda: self._scanner.check(self._spool_position, now_ms()))
+                await self._in_thread(partial(self._waiting.redate_future, now_ms(), self._delivery.final_time_ms))
             await asyncio.sleep(CHECK_INTERVAL_S)
 
     async def _retry_ended_calls(self) -> None:
@@ -280,6 +282,7 @@ class ChainAgent(AgentService):
         reader = DocumentParser(self.adapters.by_kind, self._settings.profile.region)
         if count := erase_expired_letters(self._settings.spool, reader, self.vault, time_ms):
             self._log.info("retention: dead letters deleted", count=count)
+        erasure.note_confirmed_time(time_ms)
 
     # -- state -------------------------------------------------------------------------------------------------------
 

@@ -31,7 +31,13 @@ from ledgerd.intake.agent.building.build_results import (
 )
 from ledgerd.intake.agent.building.call_assembly import JoinTimeouts, assemble_calls
 from ledgerd.intake.agent.building.failed_attempts import SUPERSEDED, AttemptConflicts
-from ledgerd.intake.agent.building.pending_documents import DocumentRole, NewDocument, PendingDocument, PendingDocuments
+from ledgerd.intake.agent.building.pending_documents import (
+    DocumentRole,
+    NewDocument,
+    PendingDocument,
+    PendingDocuments,
+    expiry_time_ms,
+)
 from ledgerd.intake.agent.building.record_builder import ChainRules, RecordBuilder
 from ledgerd.intake.agent.building.record_drafter import CallToBuild, slip_of_call
 from ledgerd.intake.agent.building.routed_sides import SideFate
@@ -42,7 +48,7 @@ from ledgerd.intake.agent.spool.frames import Frame
 from ledgerd.intake.cdr.builder import CarrierProfile
 from ledgerd.intake.cdr.call_routes import decode_slip
 from ledgerd.intake.cdr.partner_references import PartnerReferences
-from ledgerd.intake.cdr.platforms.base import Adapter, DocumentKind
+from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX, Adapter, DocumentKind
 from ledgerd.intake.cdr.platforms.parsed_calls import Source
 from ledgerd.intake.cdr.sensitive_calls import is_reduced
 from ledgerd.intake.vault.entries import EncodedEntry
@@ -170,8 +176,12 @@ class Recorder:
         times: JoinTimeouts,
         make_pool: Callable[[RecordBuilder], WorkerPool] | None = None,
         price_records: PriceRecords | None = None,
+        final_time_ms: Callable[[], int] = lambda: TIME_MS_MAX,
     ) -> None:
-        """adapters: the adapter for each kind of document. make_pool: creates worker processes."""
+        """adapters: the adapter for each kind of document. make_pool: creates worker processes.
+
+        final_time_ms: returns the time of the final block, by which incomplete calls expire.
+        """
         self.counters = BuildCounters()
         self.builder = RecordBuilder(
             adapters=adapters, profile=profile, chain=chain, member_id=signer.member_id, times=times
@@ -184,6 +194,7 @@ class Recorder:
         self._price_records = price_records
         self._add_dead_letters = add_dead_letters
         self._times = times
+        self._final_time_ms = final_time_ms
         self._hurried: set[bytes] = set()
         """The keys of records of emergency calls that were built before it was their documents' turn."""
         self._log = structlog.get_logger().bind(part="builder")
@@ -234,7 +245,8 @@ class Recorder:
 
     def add_due_calls(self, batch: BuiltBatch, due_ms: int) -> None:
         """Build the calls that have waited long enough by ``due_ms``, and add them to a batch. Raises StoreError."""
-        for waiters in self._waiting.due_calls(due_ms, CALLS_DUE):
+        expiry_ms = expiry_time_ms(due_ms, self._final_time_ms())
+        for waiters in self._waiting.due_calls(due_ms, CALLS_DUE, keep_ms=self._times.keep_ms, expiry_ms=expiry_ms):
             sources: list[tuple[PendingDocument, Source]] = []
             for waiter in waiters:
                 source = self.builder.parse(waiter)
@@ -242,7 +254,7 @@ class Recorder:
                     batch.reject([waiter], source.reason)
                 else:
                     sources.append((waiter, source))
-            gathered = assemble_calls(sources, times=self._times, now_ms=due_ms)
+            gathered = assemble_calls(sources, times=self._times, now_ms=due_ms, expiry_ms=expiry_ms)
             for waiter, reason in gathered.dead:
                 batch.reject([waiter], reason)
             batch.postponed += gathered.postponed

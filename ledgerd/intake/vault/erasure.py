@@ -12,10 +12,12 @@ from __future__ import annotations
 import sqlite3
 import threading
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from typing import Any, Final
 
-from ledger.errors import ConfigError
+from ledger.errors import ConfigError, StoreFull
 from ledger.state.erasures import REQUEST
+from ledger.util.time_units import DAY_MS
 from ledgerd.intake.cdr.mentions import MentionFinder
 from ledgerd.intake.cdr.numbers import ANONYMOUS
 from ledgerd.intake.vault.dispute_holds import DisputeHolds
@@ -23,7 +25,14 @@ from ledgerd.intake.vault.erasure_log import save_rule
 from ledgerd.intake.vault.key_files import end_of_month_ms, months_with_keys
 from ledgerd.intake.vault.old_rows.erasure import RowEraser
 from ledgerd.intake.vault.private_parts import BY_REQUEST, LoggedErasure
-from ledgerd.intake.vault.retention import Retention, load_retention, save_final_bill_months, save_retention
+from ledgerd.intake.vault.retention import (
+    Retention,
+    load_confirmed_time_ms,
+    load_retention,
+    save_confirmed_time_ms,
+    save_final_bill_months,
+    save_retention,
+)
 from ledgerd.intake.vault.segments.erasure import SegmentEraser, Target
 from ledgerd.intake.vault.segments.reader import SegmentReader
 from ledgerd.intake.vault.segments.writer import SegmentWriter
@@ -150,6 +159,20 @@ class VaultEraser:
             end_of_month_ms(period)
         with self._files.lock, self._files.converted_errors(), self._files.transaction() as db:
             save_final_bill_months(db, periods)
+
+    @property
+    def confirmed_time_ms(self) -> int | None:
+        """The latest time from ``note_confirmed_time``, to within a day; None if there is none."""
+        with self._files.lock, self._files.converted_errors():
+            return load_confirmed_time_ms(self._files.db)
+
+    def note_confirmed_time(self, time_ms: int) -> None:
+        """Keep a time that is known to have come, for commands that cannot ask the chain. Raises StoreError."""
+        if time_ms - (self.confirmed_time_ms or 0) < DAY_MS:
+            return
+        # At worst, such a command asks for the date.
+        with suppress(StoreFull), self._files.lock, self._files.converted_errors(), self._files.transaction() as db:
+            save_confirmed_time_ms(db, time_ms)
 
     def expired_months(self, now_ms: int) -> list[str]:
         """Return the months that are past their retention period and not erased yet, the oldest first."""

@@ -120,3 +120,14 @@ def save_retention(db: sqlite3.Connection, retention: Retention | None) -> None:
 def save_final_bill_months(db: sqlite3.Connection, periods: Iterable[str]) -> None:
     """Mark months whose bills are final, in an open transaction."""
     db.executemany("INSERT OR REPLACE INTO vault VALUES (?, 1)", [(_FINAL_BILL_PREFIX + period,) for period in periods])
+
+
+def load_confirmed_time_ms(db: sqlite3.Connection) -> int | None:
+    """Return the latest time that a chain has confirmed to the vault's node or agent; None if there is none."""
+    row = db.execute("SELECT value FROM vault WHERE name = 'confirmed_ms'").fetchone()
+    return None if row is None else int(row[0])
+
+
+def save_confirmed_time_ms(db: sqlite3.Connection, time_ms: int) -> None:
+    """Save a confirmed time, in an open transaction."""
+    db.execute("INSERT OR REPLACE INTO vault VALUES ('confirmed_ms', ?)", (time_ms,))

@@ -35,13 +35,15 @@ async def apply_retention(vault: Vault, node: Node) -> None:
 
 def delete_expired_months(vault: Vault, *, chain_ms: int) -> None:
     """Erase private data that is past its retention period by both the local clock and the chain. Raises StoreError."""
-    for month in vault.erasure.apply_retention(confirmed_ms(now_ms(), chain_ms)):
+    time_ms = confirmed_ms(now_ms(), chain_ms)
+    for month in vault.erasure.apply_retention(time_ms):
         get_log("retention").info("retention: month deleted", month=month.what, records=month.records, held=month.held)
+    vault.erasure.note_confirmed_time(time_ms)
 
 
 def chain_time_ms(node: Node) -> int:
     """Return the time of the final block, in UTC milliseconds."""
-    return block_time_ms(node.genesis, max(node.status().final.slot, 0))
+    return block_time_ms(node.genesis, max(node.engine.final.slot, 0))
 
 
 async def report_erasures(vault: Vault, node: Node) -> None:

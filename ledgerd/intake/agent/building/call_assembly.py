@@ -25,6 +25,7 @@ from ledgerd.intake.cdr.joining import (
     merge_call_documents,
 )
 from ledgerd.intake.cdr.platforms.asterisk_rows_of_call import mark_failed_dials
+from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.intake.cdr.platforms.parsed_calls import PARTIAL, PartRole, Source, SourceCall, SourcePart
 from ledgerd.intake.cdr.platforms.streaming.logs import may_be_partial_session, merge_sessions
 from ledgerd.intake.cdr.rows.parts import MISSING_PART, group_partial_records, join_partial_records, part_of
@@ -101,22 +102,23 @@ class _CompleteCall(NamedTuple):
 
 
 def assemble_calls(
-    found: Sequence[tuple[PendingDocument, Source]], *, times: JoinTimeouts, now_ms: int
+    found: Sequence[tuple[PendingDocument, Source]], *, times: JoinTimeouts, now_ms: int, expiry_ms: int = TIME_MS_MAX
 ) -> AssemblyResult:
     """Join waiting documents into calls; return these, the dead letters, and the documents that still wait.
 
     found: all waiting documents with the same key (``merge_key``), each with its parsed form. They may describe several
-    calls, as after a transfer.
+    calls, as after a transfer. expiry_ms: no incomplete call expires after this time, which the chain has confirmed.
     """
+    expiry_ms = min(now_ms, expiry_ms)
     result = AssemblyResult()
     wholes = [
         _CompleteCall(source, [waiter], waiter.taken_ms + times.call_wait_ms(source))
         for waiter, source in found
         if isinstance(source, SourceCall)
     ]
-    wholes = _join_partial_records(wholes, result, times, now_ms)
+    wholes = _join_partial_records(wholes, result, times, now_ms=now_ms, expiry_ms=expiry_ms)
     wholes = _merge_documents_of_same_call(_merge_streaming_sessions(wholes))
-    wholes = _absorb_failed_attempts(wholes + _join_parts(found, result, times, now_ms))
+    wholes = _absorb_failed_attempts(wholes + _join_parts(found, result, times, expiry_ms))
     added: dict[int, list[SourcePart]] = {index: [] for index in range(len(wholes))}
     used: dict[int, list[PendingDocument]] = {index: [] for index in range(len(wholes))}
     unused = []
@@ -136,12 +138,12 @@ def assemble_calls(
             result.postponed += [(waiter.number, due_ms) for waiter in parts]
         else:
             result.calls.append(AssembledCall(add_quality_reports(bare, added[index]), bare, [*parts, *used[index]]))
-    _postpone_or_reject(unused, NO_CALL, result, times, now_ms)
+    _postpone_or_reject(unused, NO_CALL, result, times, expiry_ms)
     return result
 
 
 def _join_partial_records(
-    wholes: list[_CompleteCall], result: AssemblyResult, times: JoinTimeouts, now_ms: int
+    wholes: list[_CompleteCall], result: AssemblyResult, times: JoinTimeouts, *, now_ms: int, expiry_ms: int
 ) -> list[_CompleteCall]:
     """Join the partial records of long calls. Incomplete ones keep waiting, and unclear ones are rejected."""
     records = [whole for whole in wholes if whole.call.group == PARTIAL]
@@ -159,7 +161,7 @@ def _join_partial_records(
             continue
         if call == MISSING_PART:
             due_ms = max(waiter.taken_ms for waiter in waiters) + times.keep_ms
-        if due_ms > now_ms:
+        if due_ms > (expiry_ms if call == MISSING_PART else now_ms):
             result.postponed += [(waiter.number, due_ms) for waiter in waiters]
         else:
             result.dead += [(waiter, call) for waiter in waiters]
@@ -235,7 +237,7 @@ def _find_calls_of_report(report: SourcePart, wholes: Sequence[_CompleteCall]) -
 
 
 def _join_parts(
-    found: Sequence[tuple[PendingDocument, Source]], result: AssemblyResult, times: JoinTimeouts, now_ms: int
+    found: Sequence[tuple[PendingDocument, Source]], result: AssemblyResult, times: JoinTimeouts, expiry_ms: int
 ) -> list[_CompleteCall]:
     """Join the begin and end documents of calls; those without a counterpart keep waiting.
 
@@ -260,14 +262,14 @@ def _join_parts(
         if any(may_belong_to_call(dialog, first) for dialog in dialogs):
             result.dead.append((begin, DUPLICATE_EVENT))
         elif not matching:
-            _postpone_or_reject([begin], NO_REST, result, times, now_ms)
+            _postpone_or_reject([begin], NO_REST, result, times, expiry_ms)
         else:
             taken.update(end.number for end, _ in matching)
             whole = _join_first_match(begin, first, matching, result, times)
             if whole is not None:
                 wholes.append(whole)
                 dialogs.append(whole.call)
-    _postpone_or_reject([end for end, _ in ends if end.number not in taken], NO_REST, result, times, now_ms)
+    _postpone_or_reject([end for end, _ in ends if end.number not in taken], NO_REST, result, times, expiry_ms)
     return wholes
 
 
@@ -310,12 +312,12 @@ def _sort_key(part: tuple[PendingDocument, SourcePart]) -> tuple[int, int, bytes
 
 
 def _postpone_or_reject(
-    waiters: Sequence[PendingDocument], reason: str, result: AssemblyResult, times: JoinTimeouts, now_ms: int
+    waiters: Sequence[PendingDocument], reason: str, result: AssemblyResult, times: JoinTimeouts, expiry_ms: int
 ) -> None:
     """Keep documents waiting, and reject those that have waited too long, with ``reason``."""
     for waiter in waiters:
         due_ms = waiter.taken_ms + times.keep_ms
-        if due_ms > now_ms:
+        if due_ms > expiry_ms:
             result.postponed.append((waiter.number, due_ms))
         else:
             result.dead.append((waiter, reason))

@@ -15,8 +15,10 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final, NamedTuple
 
+from ledgerd.base.runtime.clock import confirmed_ms
 from ledgerd.intake.agent.spool.frames import attach_slip, detach_slip
 from ledgerd.intake.cdr.call_routes import account_of_slip
+from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.intake.vault.vault import Vault
 
 _SCHEMA: Final = (
@@ -41,6 +43,13 @@ _SCHEMA: Final = (
 PARTS_MAX: Final = 1_000
 """The most documents of one call that are read together: a report every ten seconds for almost three hours. It limits
 the memory that a sender can occupy with endless reports for one Call-ID."""
+FINAL_LAG_MS: Final = 600_000
+"""The final block confirms the times up to this long after its own, because an idle chain has only heartbeats."""
+
+
+def expiry_time_ms(now_ms: int, final_ms: int) -> int:
+    """Return the time by which incomplete calls expire, given the clock's time and that of the final block."""
+    return confirmed_ms(now_ms, final_ms + FINAL_LAG_MS)
 
 
 class DocumentRole(IntEnum):
@@ -112,23 +121,43 @@ class PendingDocuments:
             kind, document, _ = detach_slip(stored_kind, vault.decrypt_with_member_secret(body, name))
             yield kind, document, taken_ms
 
-    def due_calls(self, now_ms: int, limit: int) -> list[list[PendingDocument]]:
+    def due_calls(
+        self, now_ms: int, limit: int, *, keep_ms: int = 0, expiry_ms: int = TIME_MS_MAX
+    ) -> list[list[PendingDocument]]:
         """Return up to ``limit`` calls that have to be checked again by now, each as the list of its waiting documents.
 
         A call is returned once the ``due_ms`` of one of its documents has passed, with at most PARTS_MAX documents at a
         time. Documents that are due come first, then those that describe the whole call, its beginning or its end, and
         then the latest quality reports.
+
+        A wait of at least ``keep_ms`` is the timeout of an incomplete call, and must also have ended by ``expiry_ms``.
         """
         with self._vault.read_connection() as db:
             # Without INDEXED BY, SQLite would read all calls to find the distinct ones.
             query = """SELECT DISTINCT call FROM waiting INDEXED BY waiting_pending_due
-                WHERE due_ms <= ? AND body IS NOT NULL LIMIT ?"""
-            calls = [row[0] for row in db.execute(query, (now_ms, limit))]
+                WHERE due_ms <= ? AND body IS NOT NULL AND (due_ms <= ? OR due_ms - taken_ms < ?) LIMIT ?"""
+            calls = [row[0] for row in db.execute(query, (now_ms, expiry_ms, keep_ms, limit))]
             query = """SELECT number, call, role, kind, taken_ms, document, body
                 FROM waiting INDEXED BY waiting_pending_call WHERE call = ? AND body IS NOT NULL
                 ORDER BY due_ms > ?, role, CASE role WHEN ? THEN -number ELSE number END LIMIT ?"""
             found = [db.execute(query, (call, now_ms, DocumentRole.QUALITY, PARTS_MAX)).fetchall() for call in calls]
         return [self._decrypt(rows) for rows in found]
+
+    def redate_future(self, now_ms: int, final_ms: int) -> None:
+        """Begin the wait again for documents that arrived while the clock was far ahead. Raises StoreError.
+
+        Nothing changes unless the final block's time confirms ``now_ms``, because the clock may be behind instead.
+        """
+        if not self.count or not final_ms <= now_ms <= final_ms + FINAL_LAG_MS:
+            return
+        table = "waiting INDEXED BY waiting_pending_due"
+        is_future = "body IS NOT NULL AND due_ms > :limit AND taken_ms > :limit"
+        values = {"now": now_ms, "limit": now_ms + FINAL_LAG_MS}
+        with self._vault.read_connection() as db:
+            if db.execute(f"SELECT 1 FROM {table} WHERE {is_future}", values).fetchone() is None:  # noqa: S608
+                return
+        with self._vault.transaction() as db:
+            db.execute(f"UPDATE {table} SET taken_ms = :now, due_ms = :now WHERE {is_future}", values)  # noqa: S608
 
     def calls_by_number(self) -> dict[int, bytes]:
         """Return the call of each waiting document that is not a quality report."""

@@ -11,7 +11,7 @@ import pytest
 from typer.testing import CliRunner
 
 from ledger.errors import StoreError, StoreFull
-from ledger.util.time_units import DAY_MS
+from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.routed_calls.held_calls import STATES
 from ledgerd.carrier.routed_calls.table import ALWAYS, Destination, RoutingTable
@@ -185,6 +185,22 @@ async def test_held_calls_expire_only_by_the_final_block_too(tmp_path):
         for final_ms, state in ((0, "unassigned"), (now_ms(), "unassigned"), (now_ms() + 36 * DAY_MS, "expired")):
             await alpha.router.delete_expired()
             assert alpha.counts() == {state: 1}, final_ms
+
+
+async def test_waiting_call_from_a_clock_that_was_ahead_is_routed_after_the_correction(tmp_path):
+    final_ms = 0
+    times = JoinTimeouts(wait_ms={"kamailio": 60_000})
+    async with Installation(tmp_path, times=times, final_time_ms=lambda: final_ms) as alpha:
+        await alpha.post(cdr("unassigned", "", "gamma"))
+        await alpha.router.step()
+        right_ms = now_ms() - HOUR_MS
+        # A final block that is later than the clock, or much earlier, confirms nothing.
+        for final_ms, counts in ((now_ms(), {}), (0, {}), (right_ms, {"unassigned": 1})):
+            alpha.ahead_ms = -HOUR_MS
+            await alpha.router.redate_future_calls()
+            alpha.ahead_ms += 61_000
+            await alpha.router.step()
+            assert alpha.counts() == counts, final_ms
 
 
 async def test_other_calls_go_to_the_own_chain_and_later_to_a_partner(tmp_path):

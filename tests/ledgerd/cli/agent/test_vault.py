@@ -16,7 +16,7 @@ from ledger.cdr import record_key_of
 from ledger.commitment import PrivateField, check_field, make_private_part, party_commitment
 from ledger.errors import ConfigError, FieldError, InvalidProof, StoreLocked
 from ledgerd.audit.receipts.receipt import verify_receipt
-from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.clock import format_time, now_ms
 from ledgerd.cli.agent.agent import app
 from ledgerd.cli.agent.vault import parse_months
 from ledgerd.intake.agent.building.pending_documents import DocumentRole, NewDocument, PendingDocuments
@@ -25,6 +25,7 @@ from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, QueueEvent,
 from ledgerd.intake.agent.spool.spool import Spool
 from ledgerd.intake.cdr.platforms.base import DocumentKind
 from ledgerd.intake.vault.vault import Vault, VaultEntry
+from ledgerd.node.service.vault_maintenance import delete_expired_months
 from tests.ledgerd.audit.receipts.made_chain import PRIVATE, World, private_part
 from tests.ledgerd.cli.agent.vault_commands import ANNA, BEN, NOVEMBER_MS, PARTS, SECRET, Commands, bytes_in, key
 
@@ -198,6 +199,25 @@ def test_expired_data_is_shredded(commands: Commands, monkeypatch: pytest.Monkey
     assert "due for deletion: 2026-11" in commands.said("retention", "--days", "365")
     assert "3 records of period 2026-11 erased" in commands.said("retention", "--apply")
     assert "nothing is due" in commands.said("retention")
+
+
+@pytest.mark.parametrize(("unused_days", "is_refused"), [(6, False), (8, True), (365, True)])
+def test_retention_needs_the_date_if_the_clock_is_far_ahead_of_the_chain(
+    commands: Commands, monkeypatch: pytest.MonkeyPatch, unused_days: int, *, is_refused: bool
+) -> None:
+    clock_ms = NOVEMBER_MS + 400 * 86_400_000
+    for module in ("cli.agent.vault", "node.service.vault_maintenance"):
+        monkeypatch.setattr(f"ledgerd.{module}.now_ms", lambda: clock_ms)
+    vault = Vault(commands.folder, SECRET)
+    delete_expired_months(vault, chain_ms=clock_ms - unused_days * 86_400_000)
+    vault.close()
+    assert "erased" not in commands.said("retention", "--days", "500", "--apply")
+    apply = ["retention", "--days", "365", "--apply"]
+    if is_refused:
+        assert "nothing was deleted" in str(commands.refused(*apply))
+        assert "not 2026-12-01" in str(commands.refused(*apply, "--today", "2026-12-01"))
+        apply += ["--today", format_time(clock_ms)[:10]]
+    assert "3 records of period 2026-11 erased" in commands.said(*apply)
 
 
 def test_a_month_is_kept_until_its_bill_stands(commands: Commands, monkeypatch: pytest.MonkeyPatch) -> None:

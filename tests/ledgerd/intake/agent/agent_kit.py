@@ -39,7 +39,7 @@ from ledgerd.intake.agent.recorder import Recorder
 from ledgerd.intake.agent.spool.spool import Spool
 from ledgerd.intake.agent.spool_processor import SpoolProcessor, align_spool_with_outbox
 from ledgerd.intake.cdr.builder import CarrierProfile
-from ledgerd.intake.cdr.platforms.base import Adapter, DocumentKind
+from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX, Adapter, DocumentKind
 from ledgerd.intake.cdr.platforms.registry import Adapters
 from ledgerd.intake.vault.vault import Vault
 
@@ -248,6 +248,7 @@ class Parts:
         make_pool: Callable[[RecordBuilder], WorkerPool] | None = None,
         remaking: RebuildCallbacks | None = None,
         by_name: Mapping[str, Adapter] | None = None,
+        final_time_ms: Callable[[], int] = lambda: TIME_MS_MAX,
     ) -> None:
         self.world = world
         FaultyVault.faults = world.faults
@@ -280,6 +281,7 @@ class Parts:
             add_dead_letters=self.add_dead_letters,
             times=times or JoinTimeouts(),
             make_pool=make_pool,
+            final_time_ms=final_time_ms,
         )
         self.builder = SpoolProcessor(self.spool, self.outbox, self.recorder, spool_id=id_, clock=clock)
         self.targets = NodeSelector(NODES, lambda: 0.0)

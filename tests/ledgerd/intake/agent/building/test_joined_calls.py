@@ -352,6 +352,21 @@ async def test_unmatched_part_is_kept_intact_as_a_dead_letter_after_timeout(worl
         assert parts.waiting.count == 1
 
 
+@pytest.mark.parametrize(
+    ("kind", "document", "reason"),
+    [(DocumentKind.RTPENGINE, ANSWER, NO_CALL), (DocumentKind.KAMAILIO_ACC, LINES[0], NO_REST)],
+)
+async def test_incomplete_call_expires_only_by_the_final_block_too(world, times, kind, document, reason):
+    final_ms = world.ledger_ms
+    with opened(world, times=times, final_time_ms=lambda: final_ms) as parts:
+        take(parts, (kind, document))
+        await pass_time(parts, 3 * 86_400)
+        assert (parts.waiting.count, letters(parts), parts.builder.process_batch()) == (1, [], False)
+        final_ms = world.ledger_ms
+        await pass_time(parts, 1)
+        assert letters(parts) == [(reason, document)]
+
+
 async def test_report_of_another_dialog_does_not_displace_the_matching_one(world, times):
     """A report of another dialog of this Call-ID waits for that dialog; the other one counts."""
     other = json.loads(ANSWER.replace(LAB["cdrs"][0]["to_tag"].encode(), b"another-branch"))
