@@ -21,6 +21,7 @@ from itertools import product
 import pytest
 from typer.testing import CliRunner
 
+from ledgerd.cli import ledgerctl
 from ledgerd.cli.agent.agent import app as agent_app
 from tests.integration.carrier.standby.kit import ServiceWithStandby
 from tests.integration.service.billing_model import Call
@@ -285,7 +286,13 @@ class Company:
     def erase(self):
         self.bill_all_calls()
         if numbers := [call.called for call in self.all_calls() if not call.is_erased]:
-            self.alpha.command("erase", number := self.random.choice(numbers), "--reason", "request")
+            number = self.random.choice(numbers)
+            home = self.alpha.carrier.path
+            result = CliRunner().invoke(ledgerctl.app, ["erase", number, "--reason", "request", "--home", str(home)])
+            left = [line.partition(":")[0] for line in result.output.splitlines() if line.startswith("LEFT")]
+            # The standby is updated only when a step says so.
+            expected = (1, ["LEFT standby"]) if self.alpha.standby.exists() else (0, [])
+            assert (result.exit_code, left) == expected, (result.output, result.exception)
             for call in self.all_calls():
                 call.is_erased |= call.called == number
 
