@@ -37,15 +37,15 @@ def check_sealed_header(sealed: SealedHeader, public_key: bytes, chain_id: bytes
     public_key: of the header's producer.
     """
     header = sealed.header
-    # [REJECT] It is for this chain
+    # [REJECT] The header is for this chain
     if header.chain_id != chain_id:
         raise InvalidBlock(
             "the block is for a different chain", where="chain_id", expected=chain_id, actual=header.chain_id
         )
-    # [REJECT] Its producer signed it
+    # [REJECT] The header is signed by its producer
     if not is_valid(public_key, block_id_of(header), sealed.signature):
         raise InvalidBlock("invalid signature", where="signature", actual=sealed.signature)
-    # [REJECT] The certificate is the one in the header
+    # [REJECT] The certificate has the hash that the header states
     if certificate_hash(sealed.certificate) != header.qc_hash:
         raise InvalidBlock("the certificate does not match the header", where="qc_hash", actual=header.qc_hash)
 
@@ -55,7 +55,7 @@ def check_slot(parent: BlockNode, slot: int, producer_key_id: bytes) -> Schedule
 
     Raises InvalidBlock.
     """
-    # [REJECT] Slots only go up
+    # [REJECT] The block's slot is later than its parent's
     if slot <= parent.slot:
         raise InvalidBlock(
             "the block's slot is not later than its parent's slot",
@@ -95,7 +95,7 @@ def check_carried_certificate(
     link = link_of(certificate)
     last = parent.finality.justified.height
     votable = votable_at(link.target.height) if link.target.height > last else None
-    # [REJECT] The target is an ancestor, higher than any certified before in this chain
+    # [REJECT] The certificate's target is an ancestor, and is higher than any that this branch has certified
     if votable is None:
         raise InvalidBlock(
             "the certificate must be for an ancestor of this block that is later than the last certified block",
@@ -103,7 +103,7 @@ def check_carried_certificate(
             expected=f"{last + 1} to {parent.height}",
             actual=link.target.height,
         )
-    # [REJECT] Target and source are the blocks that the target's own chain gives
+    # [REJECT] The certificate's target and source are the blocks that follow from the target's own branch
     for name, expected, actual in (
         ("t_id", votable.link.target.block_id, link.target.block_id),
         ("s_height", votable.link.source.height, link.source.height),

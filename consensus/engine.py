@@ -28,9 +28,7 @@ Invariants:
 A crash before the write loses a step of which no peer has heard. After a later crash, the stored guard covers all that
 may have been sent, and ``_restore_unfinal`` rebuilds the tree from the stored blocks.
 
-A comment ``[IGNORE]`` or ``[REJECT]`` states what a message must satisfy. A message that fails the first kind of check
-is of no use, through no fault of its sender. One that fails the second kind raises an error, and its sender is
-penalised.
+``ledger.errors`` explains the comments ``[IGNORE]`` and ``[REJECT]``.
 
 Source: docs/spec/consensus.md.
 """
@@ -253,7 +251,7 @@ class Engine(KnownChain):
         header = block.sealed.header
         block_id = block_id_of(header)
 
-        # [IGNORE] It is new and above the final block
+        # [IGNORE] The block is new, and is above the final block
         if block_id in self.tree.nodes or block_id in self.rule_changes.unsupported:
             return MessageVerdict.IGNORE
         if header.height <= self.tree.root.height:
@@ -261,15 +259,15 @@ class Engine(KnownChain):
             self.faults.check_late_header(block.sealed)
             return MessageVerdict.IGNORE
 
-        # [REJECT] Its producer, if known here by now, sealed it for this chain
+        # [REJECT] The header is for this chain, and is signed by its producer if that key is known here
         self._now_slot = self.slot_at(now_ms)
         is_signed = self.check_header(block.sealed)
 
-        # [IGNORE] Its slot has begun, or is at most AHEAD_SLOTS_MAX ahead
+        # [IGNORE] The block's slot has begun, or is at most AHEAD_SLOTS_MAX ahead
         if header.slot > self._now_slot + AHEAD_SLOTS_MAX:
             return MessageVerdict.IGNORE
 
-        # [IGNORE] Its producer has at most two blocks in this slot, unless others have built on this one
+        # [IGNORE] The producer has at most two blocks in this slot, unless others have built on this one
         same_slot = [
             known.block.sealed.header for known in self.tree.nodes.values() if known.slot == header.slot and known.block
         ]
@@ -277,7 +275,7 @@ class Engine(KnownChain):
         if len(rivals) >= BLOCKS_PER_SLOT_MAX and not self._orphans.is_awaited(block_id):
             return MessageVerdict.IGNORE
 
-        # [IGNORE] This program supports the rules that it follows
+        # [IGNORE] This program supports the rules that the block follows
         if header.parent_id in self.rule_changes.unsupported:
             if is_signed:
                 self.rule_changes.unsupported.add_header(block.sealed)
@@ -289,7 +287,7 @@ class Engine(KnownChain):
                 self._orphans.add(block)
             raise UnknownParent("unknown parent block", where="parent_id", actual=header.parent_id)
 
-        # [REJECT] It is valid on top of its parent
+        # [REJECT] The block is valid on top of its parent
         node = self._validator.validate(block, is_signed=is_signed)
         if not self.rule_changes.can_build_on(node):
             return MessageVerdict.IGNORE
@@ -315,7 +313,7 @@ class Engine(KnownChain):
         # [IGNORE] The voter is in a voting set, and the target is above the final block and near enough
         public_key = self._voter_key(vote.key_id, target)
         is_near = self.tree.root.height < link.target.height <= self.tree.root.height + TARGET_AHEAD_MAX
-        # [IGNORE] The voter does not flood everybody with votes on blocks or sources that nobody knows
+        # [IGNORE] A vote on an unknown link is within the voter's limit of such votes
         is_unknown_link = target is None or target.link != link
         is_flood = is_unknown_link and self.votes.is_full_for(vote.key_id)
         if public_key is None or not is_near or is_flood:
@@ -323,13 +321,13 @@ class Engine(KnownChain):
             self.faults.check_late_vote(vote)
             return MessageVerdict.IGNORE
 
-        # [REJECT] The target is above the source
+        # [REJECT] The vote's target is above its source
         if link.source.height >= link.target.height:
             raise InvalidVote(
                 "the vote's target block must be higher than its source block", where="t_height", actual=vote.t_height
             )
 
-        # [REJECT] The signature is valid
+        # [REJECT] The vote's signature is valid
         # [IGNORE] The vote is new
         if not self.votes.add(vote, public_key):
             return MessageVerdict.IGNORE

@@ -151,7 +151,7 @@ class DoubleSigningEvidence:
         public_key = self._finder.double_signing_key(vote)
         if public_key is None or vote.key_id in self.kept:
             return
-        # [REJECT] Its voter signed it
+        # [REJECT] The vote is signed by its voter
         if not self._is_valid(public_key, digest_of(self._chain_id, link_of(vote)), vote.signature):
             raise InvalidVote("invalid signature", where="signature", actual=vote.signature)
         self.add_vote(vote, public_key)

@@ -32,12 +32,12 @@ def check_linked(headers: Sequence[SealedHeader], final: SealedHeader) -> None:
     """Check that ``headers``, ascending, lead to ``final`` without a gap. Raises InvalidProof."""
     above = final.header
     for sealed in reversed(headers):
-        # [REJECT] It is the one that the next one names
+        # [REJECT] Each header is the parent of the one above it
         if sealed.header.height != above.height - 1 or block_id_of(sealed.header) != above.parent_id:
             raise InvalidProof("the headers do not form a chain", where="headers", expected=above.parent_id)
         above = sealed.header
     for sealed in (*headers, final):
-        # [REJECT] The certificate is the one that the header carries
+        # [REJECT] The certificate has the hash that the header states
         if certificate_hash(sealed.certificate) != sealed.header.qc_hash:
             raise InvalidProof("the certificate does not match the header", where="headers.certificate")
 

@@ -168,7 +168,8 @@ class SigningPermissions:
         Raises InvalidVote or InvalidBlock for a signature that is not ours; the report does not count then.
         """
         for vote in votes:
-            # [IGNORE] It is of a key of this node, and says something new
+            # [IGNORE] The reported vote is by a key of this node, and goes beyond what this node knows that key to have
+            # signed
             if self._is_worth_verifying(vote.key_id, VoteGuard().after_vote(link_of(vote))):
                 self._check_vote(vote)
                 self.add_vote(link_of(vote), vote.key_id, vote.signature)
@@ -301,14 +302,14 @@ class SigningPermissions:
             self._put(signing_wait_key(key_id), encode(SigningWaitRow(status.value)) if is_waiting else None)
 
     def _check_vote(self, vote: Vote) -> None:
-        # [REJECT] The signature is ours
+        # [REJECT] The reported vote is signed by this node's key
         digest = digest_of(self._chain.chain_id, link_of(vote))
         if not self._is_valid(self._keys[vote.key_id].public_key, digest, vote.signature):
             raise InvalidVote("the signature is not from this node's key", where="seen.votes", actual=vote.signature)
 
     def _check_header(self, sealed: SealedHeader) -> None:
         header = sealed.header
-        # [REJECT] It is of this chain, and the signature is ours
+        # [REJECT] The reported header is of this chain, and is signed by this node's key
         is_ours = self._is_valid(self._keys[header.producer_key_id].public_key, block_id_of(header), sealed.signature)
         if header.chain_id != self._chain.chain_id or not is_ours:
             raise InvalidBlock(

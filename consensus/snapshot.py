@@ -99,7 +99,7 @@ class SnapshotReceiver:
         headers_first: how many headers are requested at first.
         """
         header = sealed.header
-        # [REJECT] Proof, header and body are of one block
+        # [REJECT] The proof, the header and the body are of the same block
         if header != proof.header or len(body) != header.tx_count or body_root(body) != header.tx_root:
             raise InvalidProof(
                 "the block does not match the finality proof", where="snapshot", expected=proof.header.height
@@ -139,7 +139,7 @@ class SnapshotReceiver:
     def receive(self, part: Part) -> None:
         """Process the requested part. Raises InvalidProof if it is wrong, EncodingError, ProgramTooOld."""
         section = self._step[0]
-        # [REJECT] There is a row, or there are no more
+        # [REJECT] The part has a row, unless it is the last of its section
         if not part.rows and not part.is_last:
             raise InvalidProof("the snapshot part is empty", where=f"snapshot.{section.name.lower()}")
         for index, (key, value) in enumerate(part.rows, 1):
@@ -159,14 +159,14 @@ class SnapshotReceiver:
     def _receive_row(self, key: bytes, value: bytes, *, is_whole: bool) -> None:
         assert self.wanted is not None
         if self._partial_row is not None:
-            # [REJECT] What follows the beginning of a row is more of it
+            # [REJECT] A row that was cut at the end of one part continues in the next
             if key != self._partial_row[0]:
                 raise InvalidProof("a snapshot row is incomplete", where="snapshot.rows", expected=self._partial_row[0])
             value = self._partial_row[1] + value
         # [REJECT] Rows ascend from the requested key. The peer cannot know which later days are stored already.
         elif key < self.wanted.start or (self._last_key and key <= self._last_key):
             raise InvalidProof("the rows are out of order", where="snapshot.rows", actual=key)
-        # [REJECT] None is larger than any can be
+        # [REJECT] No row exceeds the size limit
         if len(value) > VALUE_BYTES_MAX:
             raise InvalidProof("a row is too large", where="snapshot.rows", expected=VALUE_BYTES_MAX)
         self._partial_row = None if is_whole else (key, value)
@@ -223,13 +223,13 @@ class SnapshotReceiver:
         changes[0] = VotingSetStart(0, voting_sets(founding_state(self._genesis))[0])
         while row := (yield Section.SET_CHANGES, b""):
             set_id = len(changes)
-            # [REJECT] One change after the other
+            # [REJECT] The voting set changes are numbered consecutively
             if row[0] != set_id.to_bytes(8):
                 raise InvalidProof("unexpected voting set change", where="snapshot.set_changes", expected=set_id)
             proof = decode(row[1], VotingProof)
             trusted = changes[set_id - 1].voting_set
             following = check_voting_proof(proof, trusted, self._chain_id, is_valid=self._is_valid)
-            # [REJECT] There is a change under way in its state
+            # [REJECT] The proof's state has a pending change of the voting set
             if following is None or proof.voting.pending is None:
                 raise InvalidProof(
                     "the proof does not show a voting set change", where="snapshot.set_changes", expected=set_id
@@ -237,12 +237,12 @@ class SnapshotReceiver:
             changes[set_id] = VotingSetStart(proof.voting.pending.height, following)
             self._last_puts.append((voting_set_change_key(set_id), row[1]))
         voting = self._proof.voting
-        # [REJECT] The changes lead to the present set
+        # [REJECT] The changes lead to the voting set of the snapshot's block
         if voting.set_id not in changes:
             raise InvalidProof("voting set changes are missing", where="snapshot.set_changes", expected=voting.set_id)
         present = changes[voting.set_id].voting_set
         following = check_voting_proof(self._proof, present, self._chain_id, is_valid=self._is_valid)
-        # [REJECT] And no further than to the following one
+        # [REJECT] The changes end with that set, or with the next one if a change is pending
         if len(changes) != voting.set_id + (1 if following is None else 2):
             raise InvalidProof(
                 "invalid snapshot: its voting set changes do not match its chain state",
@@ -261,7 +261,7 @@ class SnapshotReceiver:
             first = max(1, height - count)
             while row := (yield Section.HEADERS, first.to_bytes(8)):
                 sealed = decode(row[1], SealedHeader)
-                # [REJECT] Each is where it belongs, and there are no more than requested
+                # [REJECT] Each header is stored under its own height, and there are no more than were requested
                 if row[0] != sealed.header.height.to_bytes(8) or len(found) == count:
                     raise InvalidProof("unexpected headers", where="snapshot.headers", expected=count)
                 found.append(sealed)
@@ -269,7 +269,7 @@ class SnapshotReceiver:
             if are_headers_sufficient([*found, self._final]):
                 self._headers = found
                 return
-            # [REJECT] There are as many as requested
+            # [REJECT] There are as many headers as were requested
             if len(found) != height - first:
                 raise InvalidProof("headers are missing", where="snapshot.headers", expected=first)
             count *= HEADERS_FACTOR
@@ -280,7 +280,7 @@ class SnapshotReceiver:
         room = STATE_BYTES_MAX
         while row := (yield Section.STATE, b""):
             room -= len(row[0]) + len(row[1])
-            # [REJECT] It is no larger than any state
+            # [REJECT] The state does not exceed the size limit
             if room < 0:
                 raise InvalidProof("the chain state is too large", where="snapshot.state", expected=STATE_BYTES_MAX)
             rows.append((KeySpace.STATE.value + row[0], row[1]))
@@ -290,7 +290,7 @@ class SnapshotReceiver:
             raise InvalidProof(error.what, where="snapshot.state", expected=self._final.header.state_root) from None
         self._check_header_signatures(state)
         why_not = why_no_snapshot(state)
-        # [REJECT] It covers all records that may still matter
+        # [REJECT] The state covers all records of which a new record could be a duplicate
         if why_not:
             raise InvalidProof(why_not, where="snapshot.state")
         self._state = state
@@ -302,7 +302,8 @@ class SnapshotReceiver:
     def _check_header_signatures(self, state: State) -> None:
         for sealed in (*self._headers, self._final):
             producer = state.keys.get(sealed.header.producer_key_id)
-            # [REJECT] Its producer signed it: peers that request headers from this node will check that
+            # [REJECT] Each header is signed by its producer, which peers that later request it from this node will
+            # check
             try:
                 check_sealed_header(sealed, producer.public_key if producer else b"", self._chain_id, self._is_valid)
             except InvalidBlock as error:
@@ -321,14 +322,15 @@ class SnapshotReceiver:
         size = self._final.header.height // HISTORY_LEAVES
         first_root = b""
         while row := (yield Section.HISTORY, b""):
-            # [REJECT] One root after the other, and no more than there are
+            # [REJECT] The history roots are numbered consecutively, and there are no more than the block's height
+            # implies
             is_next = row[0] == roots.size.to_bytes(8) and roots.size < size
             if not is_next or len(row[1]) != merkle.HASH_BYTES:
                 raise InvalidProof("unexpected history root", where="snapshot.history", expected=roots.size)
             self._last_puts.append((history_root_key(roots.size), row[1]))
             first_root = first_root or row[1]
             roots = roots.append(row[1])
-        # [REJECT] As many as there are
+        # [REJECT] No history root is missing
         if roots.size != size:
             raise InvalidProof("history roots are missing", where="snapshot.history", expected=size)
         # Subtrees of roots are subtrees of leaves as well, the larger ones on the left.
@@ -336,13 +338,13 @@ class SnapshotReceiver:
         node = merkle.leaf_hash(genesis_block_id(self._chain_id))
         level = 0
         while row := (yield Section.BEGINNING, b""):
-            # [REJECT] One level after the other
+            # [REJECT] The hashes of the Merkle path are numbered consecutively by level
             if row[0] != level.to_bytes(8) or len(row[1]) != merkle.HASH_BYTES or not first_root:
                 raise InvalidProof("unexpected tree level", where="snapshot.beginning", expected=level)
             self._last_puts.append((history_subtree_key(level), row[1]))
             node = merkle.node_hash(node, row[1])
             level = level + 1
-        # [REJECT] They lead there
+        # [REJECT] The Merkle path leads from the genesis block to the first history root
         if first_root and node != first_root:
             raise InvalidProof(
                 "the Merkle path does not match the first history root", where="snapshot.beginning", expected=first_root
@@ -356,12 +358,12 @@ class SnapshotReceiver:
         start = self._history.size.to_bytes(8)
         while row := (yield Section.BLOCKS, start):
             size = self._history.size
-            # [REJECT] One id after the other, up to the final block's parent
+            # [REJECT] The block IDs are numbered consecutively, and end with the final block's parent
             if row[0] != size.to_bytes(8) or size >= header.height or len(row[1]) != merkle.HASH_BYTES:
                 raise InvalidProof("unexpected block id", where="snapshot.blocks", expected=size)
             self._last_puts.append((height_key(size), row[1]))
             self._history = self._history.append(merkle.leaf_hash(row[1]))
-        # [REJECT] The history is that of the final block
+        # [REJECT] The block IDs complete the history whose root is in the final block's header
         if self._history.size != header.height or self._history.root() != header.history_root:
             raise InvalidProof("the history does not match the header", where="snapshot.blocks", expected=header.height)
 

@@ -96,12 +96,12 @@ class ReceivedRecordKeys:
             self._begin_day(name)
         day = self._days.get(name)
         self._taken += len(value) // KEY_BYTES
-        # [REJECT] It is of a block up to the final one, and of a day that has as many records
+        # [REJECT] The row is of a block up to the final one, and its day has no more records than the state counts
         if len(key) != 12 or height > self._height or day is None or self._taken > day.records:
             raise InvalidProof(
                 "invalid snapshot: it contains unexpected record keys", where="snapshot.records", actual=key
             )
-        # [REJECT] It has record keys
+        # [REJECT] The row consists of one or more whole record keys
         if not value or len(value) % KEY_BYTES:
             raise InvalidProof("a row of record keys is truncated", where="snapshot.records", actual=key)
         if name not in self._wanted:
@@ -114,7 +114,7 @@ class ReceivedRecordKeys:
     def check_complete(self) -> None:
         """Check that no rows are missing, after the last one. Raises InvalidProof."""
         self._begin_day(_END)
-        # [REJECT] All of them are here
+        # [REJECT] The snapshot has as many record keys as its state counts
         if self.records != self.records_in_all:
             raise InvalidProof("records are missing", where="snapshot.records", expected=self.records_in_all)
 
@@ -162,7 +162,7 @@ def verify_day(store: Store, name: bytes, places: Iterable[int], expected: Daily
         minutes = [minute + (place & (1 << _MINUTE_BITS) - 1) for place in group]
         rows = [(m, store.get(record_keys_key(m, height.to_bytes(8))) or b"") for m in minutes]
         found = update_counted_days(found, height, rows)
-    # [REJECT] They are those that counted
+    # [REJECT] The day's record keys have the count and the digest that the state has for that day
     if found[name] != expected:
         raise InvalidProof(
             "invalid snapshot: its record keys do not match its chain state", where="records", actual=name

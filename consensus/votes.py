@@ -192,7 +192,7 @@ class VotePool:
         if self.signature(link, vote.key_id) is not None:
             return False
 
-        # [REJECT] The signature is the producer's
+        # [REJECT] The vote is signed by its producer
         if not self._is_valid(public_key, digest_of(self._chain_id, link), vote.signature):
             raise InvalidVote("invalid signature", where="signature", actual=vote.signature)
 
@@ -257,7 +257,7 @@ def check_certificate(
     link = link_of(certificate)
     digest = digest_of(chain_id, link)
 
-    # [REJECT] The target is above the source
+    # [REJECT] The certificate's target is above its source
     if link.target.height <= link.source.height:
         raise InvalidVote(
             "the vote's target block must be higher than its source block",
@@ -265,7 +265,7 @@ def check_certificate(
             expected=f"> {link.source.height}",
         )
 
-    # [REJECT] It has a part for each set that must sign
+    # [REJECT] The certificate has a part for each voting set that must sign
     if [part.set_id for part in certificate.parts] != [voting_set.set_id for voting_set in sets]:
         raise InvalidVote(
             "the certificate was signed by the wrong voting sets",
@@ -287,7 +287,7 @@ def check_certificate(
                 expected=f"{size} producers",
             )
 
-        # [REJECT] It has exactly a quorum of signers, with one signature each
+        # [REJECT] The part has exactly a quorum of signers, with one signature each
         if len(signers) != voting_set.quorum or len(part.signatures) != len(signers):
             raise InvalidVote(
                 "the certificate does not have a quorum of signatures",

@@ -52,14 +52,14 @@ def check_voting_proof(
     header = proof.header
     voting = proof.voting
     certificate = proof.certificate
-    # [REJECT] The block is of this chain, and its state has this entry
+    # [REJECT] The block is of this chain, and its state has the voting sets that the proof states
     if header.chain_id != chain_id:
         raise InvalidProof(
             "the proof is for a different chain", where="header.chain_id", expected=chain_id, actual=header.chain_id
         )
     tree_proof = StateProof(tuple(proof.siblings))
     verify_state_proof(header.state_root, state_path("voting"), encode(voting), tree_proof)
-    # [REJECT] The current set is the one trusted
+    # [REJECT] The block's current voting set is the trusted one
     if voting.set_id != trusted.set_id or tuple(voting.producers) != trusted.producers:
         raise InvalidProof(
             "the current voting set differs from the trusted one",
@@ -67,7 +67,7 @@ def check_voting_proof(
             expected=trusted.set_id,
             actual=voting.set_id,
         )
-    # [REJECT] The certificate is on the link from the block to a child of it
+    # [REJECT] The certificate is for the link from the block to one of its children
     link = (certificate.s_height, certificate.s_id, certificate.t_height)
     if link != (header.height, block_id_of(header), header.height + 1):
         raise InvalidProof(
@@ -79,7 +79,7 @@ def check_voting_proof(
     pending = None
     if voting.pending is not None:
         pending = VotingSet(voting.set_id + 1, tuple(voting.pending.producers))
-    # [REJECT] A quorum of every set that must sign did
+    # [REJECT] The certificate is signed by a quorum of the trusted set, and of the pending set if there is one
     try:
         check_certificate(certificate, [trusted, pending] if pending else [trusted], chain_id, is_valid=is_valid)
     except InvalidVote as error:

@@ -1,6 +1,8 @@
 """All errors that the project raises on purpose, as a tree of classes.
 
-If a peer sent the cause of an error, [REJECT] means that the peer is penalised, and [IGNORE] that it is not.
+A comment that begins with [REJECT] or [IGNORE], anywhere in the project, states the condition for passing the check
+below it. What fails a [REJECT] check is invalid, and a peer that sent it is penalised. What fails an [IGNORE] check is
+of no use here and now, through no fault of its sender.
 
 ::
 

@@ -50,27 +50,28 @@ class BlockAssembler:
         """Process a block from a peer; return whether it is new. Raises PeerError, InvalidBlock for an invalid one."""
         block_id = block_id_of(block.sealed.header)
         holders = self._seen.get(block_id)
-        # [IGNORE] It was seen already.
+        # [IGNORE] The block has not been seen before.
         if holders is not None:
             holders.add(sender)
             return False
         header = block.sealed.header
-        # [REJECT] The body is as long as the header says.
+        # [REJECT] The body has as many transactions as the header states.
         if header.tx_count != len(block.body):
             raise PeerError("the block body has the wrong length", where="block.body", expected=header.tx_count)
         has_transaction = self._inventory.has_transaction
         missing = {item.tx_id: None for item in block.body if not has_transaction(item.tx_id)}
         if missing:
             # Before memory is spent on waiting. The engine checks a complete block, these included.
-            # [REJECT] The body is the one of the header.
+            # [REJECT] The body has the root that the header states.
             if body_root(block.body) != header.tx_root:
                 raise InvalidBlock(
                     "the block body does not match its header", where="block.body", expected=header.tx_root
                 )
-            # [REJECT] Its producer signed the header. [IGNORE] That key is known here: otherwise sync brings the block.
+            # [REJECT] The header is signed by its producer. [IGNORE] That key is known here; otherwise, sync brings the
+            # block.
             if not self._check_header(block.sealed):
                 return False
-            # [IGNORE] The sender has too many incomplete blocks.
+            # [IGNORE] The sender stays within its limits of incomplete blocks and of their missing transactions.
             waiting = [len(entry.missing) for entry in self._waiting.values() if entry.sender == sender]
             named = sum(waiting) + len(missing)
             if len(waiting) >= limits.BLOCKS_WAITING_PER_PEER_MAX or named > limits.BLOCKS_MISSING_PER_PEER_MAX:

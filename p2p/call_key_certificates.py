@@ -55,29 +55,30 @@ class CallKeyCertificateStore:
 
     def _add_if_newer(self, card: CallKeyCertificate, *, now_ms: int, wall_ms: int) -> bool:
         known = self._cards.get(card.key_id)
-        # [IGNORE] It is here, or was replaced.
+        # [IGNORE] The certificate is newer than the one that is stored for its node key.
         if known is not None and _sort_key(known) >= _sort_key(card):
             return False
-        # [REJECT] It holds for a day and no longer.
+        # [REJECT] The certificate is valid for at most a day.
         if not card.from_ms <= card.until_ms <= card.from_ms + limits.CARD_LIFE_MS_MAX:
             raise PeerError(
                 "the call key certificate's lifetime exceeds the limit",
                 where="cards.until_ms",
                 actual=card.until_ms - card.from_ms,
             )
-        # [IGNORE] It has expired, or comes from a clock that is ahead.
+        # [IGNORE] The certificate is less than a day old, and does not come from a clock that is far ahead.
         if not wall_ms - limits.CARD_LIFE_MS_MAX < card.from_ms <= wall_ms + limits.CARD_AHEAD_MS_MAX:
             return False
-        # [IGNORE] Its node key is unknown: it may have been revoked, or be in a later block.
+        # [IGNORE] The node key is known here. If not, it may have been revoked, or be in a later block.
         node = self._node_key(card.key_id)
         if node is None:
             return False
         member_id, public_key = node
-        # [IGNORE] The member has too many, or makes them too often: a signature takes long to check.
+        # [IGNORE] The member stays within its limits of certificates and of their rate, as a signature is slow to
+        # check.
         others = self._members.get(member_id, set()) - {card.key_id}
         if len(others) >= limits.CARDS_PER_MEMBER_MAX or not self._rate_limit_of(member_id).take(now_ms=now_ms):
             return False
-        # [REJECT] It is signed by the key of its node, and holds a key.
+        # [REJECT] The certificate is signed by its node key, and its call key is a point on P-256.
         verify(public_key, call_key_digest(self._chain_id, card), card.signature, where="cards.signature")
         check_public_key(card.call_key, where="cards.call_key")
         self.add(card, member_id)

@@ -123,22 +123,23 @@ class ChainDownload:
         pending_blocks: list[PendingBlock] = []
         for sealed in headers:
             header = sealed.header
-            # [REJECT] They are consecutive, and not more than requested.
+            # [REJECT] The headers have consecutive heights, and there are no more than were requested.
             if header.height != height + 1 or len(pending_blocks) == count:
                 raise PeerError("unexpected headers", where="headers.height", expected=height + 1)
             if header.parent_id != tail_id:
-                # [IGNORE] The peer switched to another branch between two answers.
+                # [IGNORE] The answer continues the previous one. If not, the peer has switched to another branch.
                 if not pending_blocks:
                     raise BranchSwitchError("the headers do not follow the previous batch", where="headers.parent_id")
-                # [REJECT] Within one answer they link.
+                # [REJECT] Within one answer, each header is the parent of the next.
                 raise PeerError("the headers do not form a chain", where="headers.parent_id", expected=tail_id)
             height = header.height
             tail_id = block_id_of(header)
-            # [REJECT] None was found invalid here.
+            # [REJECT] No header is of a block that this node has found invalid.
             if is_refused(tail_id):
                 raise PeerError("the block was rejected earlier", where="headers", actual=tail_id)
             if not self._chain.has_block(tail_id):
-                # [REJECT] Its producer signed it. A key admitted on the way is known when the block's turn comes.
+                # [REJECT] The header is signed by its producer. A key that is admitted on the way is checked with its
+                # block.
                 self._chain.check_header(sealed)
                 pending_blocks.append(PendingBlock(sealed, tail_id))
             else:
@@ -173,11 +174,11 @@ class ChainDownload:
         """Add those bodies of blocks that are missing. Raises PeerError if one does not match its header."""
         for body in bodies:
             pending = self._by_id.get(body.block_id)
-            # [IGNORE] It is still missing: an answer may be late.
+            # [IGNORE] The body is still missing. If not, this answer is late.
             if pending is None or pending.body is not None:
                 continue
             header = pending.sealed.header
-            # [REJECT] The body is the one of the header.
+            # [REJECT] The body has the count and the root that the header states.
             if len(body.items) != header.tx_count or body_root(body.items) != header.tx_root:
                 raise PeerError(
                     "the block body does not match its header", where="bodies.items", expected=header.tx_root

@@ -144,7 +144,7 @@ class PeerReportExchange:
     def receive(self, message: Seen, sender: PeerId, *, wall_ms: int) -> MessageVerdict:
         """Process a message; ``wall_ms`` is this node's clock. Raises LedgerError for an invalid signature."""
         peer = self._peers.get(sender)
-        # [IGNORE] The connection is gone: the message waited while it closed.
+        # [IGNORE] The sender is still connected. Its message may have waited while the connection closed.
         if peer is None:
             return MessageVerdict.IGNORE
         is_first = not peer.samples_ms

@@ -160,7 +160,7 @@ class Connection:
         if whole is None:
             return None
         message = decode_message(whole)
-        # [REJECT] Pieces are not nested.
+        # [REJECT] The reassembled message is not itself a piece.
         if isinstance(message, Piece):
             raise PeerError("unexpected piece within a piece", where="piece.data")
         return message, len(whole)

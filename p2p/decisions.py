@@ -50,7 +50,7 @@ class DecisionExchange:
 
     def receive(self, message: Decisions, sender: PeerId, *, now_ms: int) -> MessageVerdict:
         """Process a message, and forward new decisions. Raises LedgerError for an invalid signature."""
-        # [IGNORE] The connection is gone: the message waited while it closed.
+        # [IGNORE] The sender is still connected. Its message may have waited while the connection closed.
         if sender not in self._peers:
             return MessageVerdict.IGNORE
         if not self._on_decisions(sender, message.wanted):

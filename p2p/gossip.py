@@ -147,7 +147,7 @@ class Gossip:
         Returns ACCEPT if it contains anything new, which may still fail later checks, else IGNORE. Raises LedgerError
         for an invalid message; the caller penalises the sender with ``penalise``.
         """
-        # [IGNORE] The connection was closed while the message waited.
+        # [IGNORE] The sender is still connected. Its message may have waited while the connection closed.
         if sender not in self._inventory.peers:
             return MessageVerdict.IGNORE
         fresh = self._dispatch(message, sender, now_ms)
@@ -179,7 +179,7 @@ class Gossip:
                 self._inventory.receive_not_found(message.ids, sender, now_ms=now_ms)
                 return False
             case _:
-                # [IGNORE] It is not for gossip.
+                # [IGNORE] The message is of a type that gossip handles.
                 return False
 
     def _receive_block(self, block: Block, sender: PeerId, now_ms: int) -> bool:
@@ -192,7 +192,7 @@ class Gossip:
         fresh = False
         for vote in message.votes:
             holders = self._votes_seen.get(vote)
-            # [IGNORE] The vote was seen already.
+            # [IGNORE] The vote has not been seen before.
             if holders is None:
                 fresh = True
                 self._mark_vote_seen(vote)

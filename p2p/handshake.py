@@ -192,7 +192,7 @@ class Handshake:
             raise PeerError.from_error(error, where=f"handshake.{error.where}") from None
 
     def _check_hello(self, hello: Hello) -> None:
-        # [REJECT] Both are on one chain.
+        # [REJECT] Both nodes are on the same chain.
         if hello.chain_id != self._hello.chain_id:
             raise _peer_error(
                 "the nodes are on different chains",
@@ -201,17 +201,17 @@ class Handshake:
                 actual=hello.chain_id.hex(),
                 hint="The two genesis files differ",
             )
-        # [REJECT] There is a common protocol version.
+        # [REJECT] The nodes have a peering version in common.
         if not set(VERSIONS) & set(hello.versions):
             expected = list(VERSIONS)
             raise _peer_error("no common protocol version", "hello.versions", expected=expected, actual=hello.versions)
         # [REJECT] The node did not dial itself.
         if hello.public_key == self._key.public_key:
             raise SelfDialError("both sides use the same node key", where="handshake.hello.public_key")
-        # [REJECT] The nonce is fresh.
+        # [REJECT] The peer's nonce has not been used before.
         if not self._nonces.is_new(hello.nonce):
             raise _peer_error("the nonce was used before", "hello.nonce", actual=hello.nonce)
-        # [REJECT] It is an active node key of a member.
+        # [REJECT] The peer's key is an active node key of a member.
         key_id = key_id_of(hello.public_key)
         entry = self._node_key(key_id)
         if entry is None and self._accepts_unknown_key(key_id):
@@ -229,7 +229,7 @@ class Handshake:
         self._member_id = entry.member_id
 
     def _check_proof(self, proof: Proof, hello: Hello) -> None:
-        # [REJECT] The signature is valid for the key of the hello.
+        # [REJECT] The proof is signed by the key in the peer's hello.
         if not is_valid_signature(hello.public_key, self._digest(self._side.other), proof.signature):
             raise _peer_error(
                 "invalid handshake proof",

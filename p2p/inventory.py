@@ -31,8 +31,7 @@ Invariants:
 - The number of entries, the missing ids that each peer may announce, and the unchecked bytes are all limited.
 
 The inventory is only in memory. After a restart, ``transactions_restored`` adds the pending transactions on disk, and
-peers report theirs when they connect. A comment ``[IGNORE]`` or ``[REJECT]`` states what a message must satisfy; only
-the second kind of failure is the sender's fault.
+peers report theirs when they connect.
 
 Source: docs/spec/protocol.md, "Peering".
 """
@@ -176,7 +175,7 @@ class Inventory:
     def receive_transactions(self, message: Transactions, sender: PeerId, *, now_ms: int) -> bool:
         """Process received transactions; return whether any is new. Raises EncodingError if one is malformed."""
         peer = self._peers[sender]
-        # [REJECT] Each is an array of three parts.
+        # [REJECT] Each transaction is encoded as an array of three parts.
         ids = raw_transaction_ids(message.raws)
         is_any_new = False
         for tx_id, raw in zip(ids, message.raws, strict=True):
@@ -240,17 +239,17 @@ class Inventory:
         """Queue one received transaction for its check; return False if it is not needed, or there is no room."""
         entry = self._entries.get(tx_id)
         if entry is None:
-            # [IGNORE] The peer has not announced too many, and the transaction is neither final nor unusable.
+            # [IGNORE] The peer is within its limit of announcements, and the transaction is neither final nor unusable.
             if peer.missing_announced >= limits.OFFERS_PER_PEER_MAX or self._is_useless(tx_id, peer, now_ms):
                 return False
             entry = self._add_entry(tx_id, TransferStage.DELAYED, peer)
         entry.holders |= peer.bit
 
-        # [IGNORE] It is not stored or being checked already.
+        # [IGNORE] The transaction is neither stored nor being checked.
         if entry.stage >= TransferStage.CHECKING:
             return False
 
-        # [IGNORE] There is room among the unchecked transactions. If not, it is requested again later.
+        # [IGNORE] The transaction fits among the unchecked ones. If not, it is requested again later.
         if self._unchecked_bytes + len(raw) > limits.UNCHECKED_BYTES_MAX:
             entry.stage = TransferStage.WANTED
             _offers_for(entry, peer).append(tx_id)
@@ -307,7 +306,7 @@ class Inventory:
         peer = self._peers[sender]
         for tx_id in ids:
             request = next((request for request in peer.requests if tx_id in request.tx_ids), None)
-            # [IGNORE] It was requested.
+            # [IGNORE] The transaction was requested from this peer.
             if request is None:
                 continue
             del request.tx_ids[tx_id]
@@ -610,7 +609,7 @@ class Inventory:
         """
         entry = self._entries.get(tx_id)
         if entry is None:
-            # [IGNORE] The peer has not announced too many, and the transaction is neither final nor unusable.
+            # [IGNORE] The peer is within its limit of announcements, and the transaction is neither final nor unusable.
             if peer.missing_announced >= limits.OFFERS_PER_PEER_MAX or self._is_useless(tx_id, peer, now_ms):
                 return False
             entry = self._add_entry(tx_id, TransferStage.DELAYED, peer)

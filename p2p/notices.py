@@ -151,30 +151,30 @@ class NoticeStore:
 
         asked: the peer that sent the notice as an answer; None if the notice was forwarded.
         """
-        # [REJECT] It holds for an hour at most.
+        # [REJECT] The notice is valid for at most an hour.
         if not notice.from_ms <= notice.until_ms <= notice.from_ms + limits.NOTICE_LIFE_MS_MAX:
             raise PeerError(
                 "the notice's lifetime exceeds the limit",
                 where="notices.until_ms",
                 actual=notice.until_ms - notice.from_ms,
             )
-        # [IGNORE] It has expired, or comes from a clock that is ahead.
+        # [IGNORE] The notice has not expired, and does not come from a clock that is far ahead.
         if notice.until_ms <= wall_ms or notice.from_ms > wall_ms + limits.CARD_AHEAD_MS_MAX:
             return None
-        # [IGNORE] Its node key is unknown.
+        # [IGNORE] The notice's node key is known here.
         node = self._node_key(notice.key_id)
         if node is None:
             return None
         member_id, public_key = node
         own = self._by_member.setdefault(member_id, _MemberNotices())
-        # [IGNORE] It is here, or was replaced.
+        # [IGNORE] The notice is newer than the one that is stored under its name.
         known = own.find(notice.name)
         if known is not None and _sort_key(known) >= _sort_key(notice):
             return None
-        # [IGNORE] The member has used its share of the memory, or publishes too often.
+        # [IGNORE] The member stays within its share of the memory, and within its rate of notices.
         if not own.has_room(notice, self._bytes_per_member()) or not self._is_within_rate(asked, own, now_ms=now_ms):
             return None
-        # [REJECT] It is signed by the key of its node.
+        # [REJECT] The notice is signed by its node key.
         verify(public_key, notice_digest(self._chain_id, notice), notice.signature, where="notices.signature")
         own.put(notice)
         return member_id
@@ -220,14 +220,14 @@ class NoticeStore:
     def receive_digests(self, message: NoticeDigests, sender: PeerId, *, now_ms: int) -> None:
         """Compare the digests of a peer with ours, to find the notices that are missing here."""
         heard = self._comparisons.get(sender)
-        # [IGNORE] The peer is disconnected, or sends digests too often.
+        # [IGNORE] The peer is connected, and stays within its rate of digests.
         if heard is None or not heard.take(now_ms=now_ms):
             return
         members = self._members()
         missing = self._missing.setdefault(sender, {})
         missing.clear()
         for said in message.members:
-            # [IGNORE] The member is unknown.
+            # [IGNORE] The digest is of a known member.
             if said.member_id not in members:
                 continue
             own = self._by_member.setdefault(said.member_id, _MemberNotices())

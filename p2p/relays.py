@@ -81,7 +81,7 @@ class Relays:
 
     def receive(self, message: Relay | Relayed, sender: PeerId) -> None:
         """Pass a step of a tunnel on, or deliver it. Raises PeerError if the sender may not send it."""
-        # [REJECT] It came over a direct connection of a version with relays
+        # [REJECT] The message came over a direct connection whose peering version has relays
         if self._relay(sender) is None:
             raise PeerError("unexpected relay message", where="frame")
         if isinstance(message, Relayed):

@@ -158,10 +158,10 @@ class SnapshotClient:
             self._request = None
         elif isinstance(message, Snapshot) and not request.block_id:
             is_too_old = message.sealed.header.height < request.from_height
-            # [IGNORE] It cannot be the late answer to an earlier request
+            # [IGNORE] A snapshot that is too old cannot be the late answer to an earlier request
             if is_too_old and peer.failures:
                 return
-            # [REJECT] It is not older than requested
+            # [REJECT] The snapshot is not older than was requested
             if is_too_old:
                 raise PeerError("the snapshot is older than requested", where="snapshot", expected=request.from_height)
             self.receiver = self._begin(message)

@@ -24,7 +24,6 @@ Invariants:
 - A *failure*, such as a timeout, is not a penalty. The peer only *cools off* for a while, and others are preferred.
 
 No progress is stored. After a crash or a restart, the download begins above the final block and skips what is on disk.
-A comment ``[IGNORE]`` or ``[REJECT]`` states what a message must satisfy; only failing the second is a fault.
 
 Source: docs/spec/protocol.md, "Peering".
 """
@@ -230,10 +229,10 @@ class Sync:
         download = self._download
         asked_count = peer.headers_asked
 
-        # [IGNORE] A request is open.
+        # [IGNORE] Headers were requested from the sender, which leads the download.
         if asked_count == 0 or download is None or download.leader != sender:
             return False
-        # [IGNORE] It can be the answer to that request, and not only to one that was given up.
+        # [IGNORE] The headers can answer the open request, and not only one that was given up.
         may_be_answer = is_only_request or (
             download.continues_with(message.headers) and len(message.headers) <= asked_count
         )
@@ -294,7 +293,8 @@ class Sync:
             # that lacks a certificate may be on another branch for a while.
             peer.count_failure(now_ms)
             self._restart()
-            # [REJECT] The peer does not report another block as final at that height.
+            # [REJECT] The peer has not claimed finality at the height where its branch differs from this node's final
+            # block.
             if promised_height >= download.anchor_height:
                 self._continue_download(now_ms)
                 raise PeerError(
@@ -339,7 +339,7 @@ class Sync:
 
         answered = {body.block_id for body in message.bodies}
         request = next((request for request in peer.body_requests if answered.intersection(request.block_ids)), None)
-        # [IGNORE] It answers an open request.
+        # [IGNORE] The bodies answer an open request.
         if request is None:
             return False
 
@@ -354,7 +354,7 @@ class Sync:
         """Note which requested bodies a peer lacks, so that others are asked; return whether there were any."""
         requested = {block_id for request in peer.body_requests for block_id in request.block_ids}
         lacking = set(message.ids) & requested
-        # [IGNORE] At least one of them was requested.
+        # [IGNORE] At least one of the bodies that the peer lacks was requested from it.
         if not lacking or self._download is None:
             return False
         self._download.release_body_requests(sender, lacking, lacks=True)

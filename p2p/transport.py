@@ -682,7 +682,7 @@ class Transport:
             now_s = asyncio.get_running_loop().time()
             self.farewells.note_close(peer.key_id, message, now_s=now_s, member=peer.member_id)
             return CloseReason(f"the peer closed: {message.reason}")
-        # [REJECT] The handshake is over.
+        # [REJECT] No handshake message follows the handshake.
         if isinstance(message, Hello | Proof):
             raise PeerError(f"{type(message).__name__} after the handshake")
         if isinstance(message, Peers):
@@ -753,7 +753,7 @@ class Transport:
             if not can_both_be_dialled:
                 self._relays.introduce(sender.key_id, address.key_id)
 
-            # [IGNORE] It is a producer or candidate that is not connected yet, and its address is allowed.
+            # [IGNORE] The address is allowed, and is that of a producer or candidate that is not connected yet.
             is_connected = address.key_id in self._connections
             if is_connected or not address.endpoint or not self._is_producer_or_candidate(address.key_id):
                 continue

@@ -114,7 +114,7 @@ def pair_of(a: str, b: str) -> tuple[str, str]:
 def check_mailbox(payload: Mailbox) -> None:
     """Check that a member's new public key for encrypted messages is valid. Raises BadSignature."""
     if payload.public_key is not None:
-        # [REJECT] Its key is a point on P-256
+        # [REJECT] The mailbox key is a point on P-256
         check_public_key(payload.public_key)
 
 
@@ -123,12 +123,12 @@ def check_agreement(payload: Agreement) -> None:
     accepted = payload.accepted
     if accepted is None:
         return
-    # [REJECT] Its keys are points on P-256
+    # [REJECT] The keys of the proposer, the arbiter and the acceptor are points on P-256
     check_public_key(accepted.offer.public_key, where="accepted.offer.public_key")
     if accepted.offer.disputes.arbiter is not None:
         check_public_key(accepted.offer.disputes.arbiter, where="accepted.offer.disputes.arbiter")
     check_public_key(accepted.public_key, where="accepted.public_key")
-    # [REJECT] Those of the two differ: with one for both, links of either side would be the other's
+    # [REJECT] The two parties' keys differ; otherwise, one party's links could pass for the other's
     if accepted.public_key == accepted.offer.public_key:
         raise InvalidTransaction(
             "the key belongs to the proposer", where="accepted.public_key", expected="a different key"
@@ -152,7 +152,7 @@ def apply_mailbox(state: State, payload: Mailbox, context: TransactionContext) -
     check_member(state, member_id)
     if payload.public_key is not None:
         return state.changed({("mailbox", member_id): MailboxEntry(payload.public_key)})
-    # [IGNORE] Who gives up a mailbox has one
+    # [IGNORE] A member that gives up its mailbox has one
     if member_id not in state.entries_of("mailbox"):
         raise UnusableTransaction("the member has no mailbox", "public_key", "", "")
     return state.changed({("mailbox", member_id): None})
@@ -170,7 +170,7 @@ def apply_message(state: State, letter: EncryptedMessage, context: TransactionCo
         (member_id, "sender_key", letter.sender_key),
         (letter.member_id, "addressee_key", letter.addressee_key),
     ):
-        # [IGNORE] It is sealed for the mailboxes of the two
+        # [IGNORE] The letter is sealed for the present mailbox keys of its sender and its addressee
         if mailboxes.get(name) != MailboxEntry(key):
             raise UnusableTransaction(
                 "the key is not this member's current mailbox key", where, f"the mailbox key of {name}", key
@@ -188,13 +188,13 @@ def apply_agreement(state: State, payload: Agreement, context: TransactionContex
     pair = pair_of(member_id, other)
     present: AgreementEntry | None = state.entries_of("agreement").get(pair)
     if accepted is None:
-        # [IGNORE] There is something to end
+        # [IGNORE] The agreement that is to end is in force
         if present is None or present.last_day is not None:
             raise UnusableTransaction("no agreement between these members is in force", "accepted", "", "")
         return state.changed({("agreement", *pair): replace(present, last_day=time_ms // DAY_MS)})
     offer = accepted.offer
     number = present.number + 1 if present is not None else 1
-    # [IGNORE] It is the next one: an offer is accepted once, and none that came before another
+    # [IGNORE] The offer has the pair's next number, so it is accepted only once, and never after a later offer
     if offer.number != number:
         raise UnusableTransaction(
             "the agreement number is out of sequence",
@@ -202,7 +202,7 @@ def apply_agreement(state: State, payload: Agreement, context: TransactionContex
             number,
             offer.number,
         )
-    # [IGNORE] The offer stands
+    # [IGNORE] The offer has not expired
     if offer.expires_ms <= time_ms:
         raise UnusableTransaction(
             "the offer has expired", "accepted.offer.expires_ms", f"> {time_ms}", offer.expires_ms
@@ -210,7 +210,7 @@ def apply_agreement(state: State, payload: Agreement, context: TransactionContex
     key = state.key_with_role(accepted.consent.key_id, Role.GOVERN)
     cleared_height = state.members[member_id].cleared_height
     digest = offer_digest(context.chain_id, other, member_id, offer, cleared_height=cleared_height)
-    # [IGNORE] Who is said to have offered it did
+    # [IGNORE] The offer is signed by an active govern key of the partner
     if (
         key is None
         or key.member_id != other
@@ -229,7 +229,7 @@ def apply_agreement(state: State, payload: Agreement, context: TransactionContex
 
 def check_member(state: State, member_id: str) -> None:
     """Raise UnusableTransaction unless ``member_id``, the sender, is a member of the chain."""
-    # [IGNORE] Its member is still one
+    # [IGNORE] The sender is still a member
     if member_id not in state.members:
         raise UnusableTransaction("unknown member", "envelope.member_id", "", member_id)
 
@@ -237,6 +237,6 @@ def check_member(state: State, member_id: str) -> None:
 def check_members(state: State, member_id: str, other: str) -> None:
     """Raise UnusableTransaction unless both are members of the chain, and different ones."""
     check_member(state, member_id)
-    # [IGNORE] The other one is a member, and another one
+    # [IGNORE] The partner is a member, and is not the sender
     if other not in state.members or other == member_id:
         raise UnusableTransaction("the partner must be another member of this chain", "member_id", "", other)

@@ -29,7 +29,7 @@ def checkpoint_digest(checkpoint: CarrierCheckpoint) -> bytes:
 def check_checkpoint(payload: CarrierCheckpoint) -> None:
     """Check what needs no state. Raises InvalidTransaction."""
     for name, stated in (("books", payload.books), ("batches", payload.batches)):
-        # [REJECT] A range does not end before it begins
+        # [REJECT] The range of each log does not end before it begins
         if stated.first > stated.last:
             raise InvalidTransaction("the range ends before it begins", where=f"{name}.last", actual=stated.last)
 
@@ -40,7 +40,7 @@ def apply_checkpoint(state: State, payload: CarrierCheckpoint, context: Transact
     entry = state.entries_of("anchor").get(context.member_id, AnchorEntry(NO_CHECKPOINT, payload.books))
     before = entry.latest
     what = "the checkpoint does not extend the previous one"
-    # [IGNORE] It follows the member's latest checkpoint
+    # [IGNORE] The checkpoint has the next number after the member's latest one
     if payload.number != before.number + 1:
         raise UnusableTransaction(what, "number", before.number + 1, payload.number)
     if payload.previous != checkpoint_digest(before):

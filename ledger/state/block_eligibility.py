@@ -70,11 +70,11 @@ def check_for_block(tx: CheckedTransaction, state: State, block_time_ms: int) ->
     """
     envelope = tx.envelope
     slack_ms = AHEAD_SLOTS * state.parameters.slot_ms
-    # [IGNORE] The key is still the member's and may sign this kind
+    # [IGNORE] The signing key still belongs to the member, and may sign this kind of transaction
     key = state.key_with_role(envelope.key_id, role_of(envelope.kind))
     if key is None or key.member_id != envelope.member_id:
         raise wrong_key_error(envelope)
-    # [IGNORE] It was checked under the rules in force
+    # [IGNORE] The transaction was checked under the rules in force
     if not tx.is_checked_for(state):
         raise UnusableTransaction(
             "the rules have changed since the transaction was validated",
@@ -82,7 +82,7 @@ def check_for_block(tx: CheckedTransaction, state: State, block_time_ms: int) ->
             expected=state.rule_set,
             actual=tx.rule_set,
         )
-    # [IGNORE] It fits into a block, alone
+    # [IGNORE] The transaction alone fits into the member's share of a block
     records_max, bytes_max = member_limits_in_block(state.parameters)
     if tx.record_count > records_max or tx.size > bytes_max:
         raise UnusableTransaction(
@@ -92,7 +92,7 @@ def check_for_block(tx: CheckedTransaction, state: State, block_time_ms: int) ->
             actual=f"{tx.record_count} records in {tx.size} bytes",
             hint="Split it into smaller transactions",
         )
-    # [IGNORE] It has begun and has not expired
+    # [IGNORE] The transaction has not expired, and was not created in the future
     if envelope.expires_ms <= block_time_ms:
         raise UnusableTransaction(
             "expired", where="envelope.expires_ms", expected=f"> {block_time_ms}", actual=envelope.expires_ms
@@ -106,7 +106,7 @@ def check_for_block(tx: CheckedTransaction, state: State, block_time_ms: int) ->
         )
     if tx.payload is not None:
         return
-    # [IGNORE] Its records are inside the chain's window
+    # [IGNORE] Each record ends within the chain's record window
     if tx.first_end_ms < block_time_ms - state.parameters.record_window_ms:
         age_days = (block_time_ms - tx.first_end_ms) // DAY_MS
         raise UnusableTransaction(
@@ -124,7 +124,7 @@ def check_for_block(tx: CheckedTransaction, state: State, block_time_ms: int) ->
             actual=tx.last_end_ms,
         )
     first_minute = earliest_setup_minute(state)
-    # [IGNORE] The state covers every record of which one of its own may be a duplicate
+    # [IGNORE] No call was set up before the oldest minute in which the state can still find its duplicates
     if tx.minutes[0].minute < first_minute:
         raise UnusableTransaction(
             "the call was set up before the chain's retention cutoff",

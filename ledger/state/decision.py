@@ -71,7 +71,7 @@ def withdrawal_digest(decision_id: bytes) -> bytes:
 
 def check_decision(decision: Decision) -> None:
     """Raise FieldError if the parts of a decision contradict each other."""
-    # [REJECT] It may take effect at some time
+    # [REJECT] The decision's last epoch is not before its first
     if decision.last_epoch < decision.first_epoch:
         raise FieldError(
             "the last epoch is before the first epoch",
@@ -80,10 +80,10 @@ def check_decision(decision: Decision) -> None:
             actual=decision.last_epoch,
         )
     if decision.rules is not None:
-        # [REJECT] Its rules are in order
+        # [REJECT] The decision's rule set is well formed
         check_rule_set_pin(decision.rules, where="decision.rules")
     if decision.written is not None:
-        # [REJECT] So are those that members wrote, and each says something
+        # [REJECT] The decision's written rules are well formed
         check_written_rules(decision.written, decision.version)
 
 
@@ -91,7 +91,7 @@ def check_signed_decision(amendment: SignedDecision) -> None:
     """Check the form of a decision and its signatures' order; the state is not needed. Raises FieldError."""
     check_decision(amendment.decision)
     ids = [consent.key_id for consent in amendment.consents]
-    # [REJECT] Consents are ascending, one for each key
+    # [REJECT] The consents are sorted by key, and no key has two
     if ids != sorted(set(ids)):
         raise FieldError("values must be sorted and unique", where="consents.key_id")
 
@@ -100,7 +100,7 @@ def check_applicable(state: State, decision: Decision) -> None:
     """Raise UnusableTransaction if a decision can never take effect on ``state``, even with all signatures."""
     protocol = state.protocol
     parameters = decision.parameters
-    # [IGNORE] It is the next one
+    # [IGNORE] The decision has the chain's next number
     if decision.number != protocol.decisions + 1:
         hint = (
             "If other decisions have taken effect in the meantime, propose this one again. Otherwise, "
@@ -109,13 +109,13 @@ def check_applicable(state: State, decision: Decision) -> None:
         raise UnusableTransaction(
             "wrong decision number", "decision.number", protocol.decisions + 1, decision.number, hint
         )
-    # [IGNORE] There is no way back
+    # [IGNORE] The decision does not lower the protocol version
     if decision.version < protocol.version:
         raise UnusableTransaction(
             "the protocol version cannot be lowered", "decision.version", f">= {protocol.version}", decision.version
         )
     for name in FIXED_PARAMETERS if parameters is not None else ():
-        # [IGNORE] The chain's clock stays as it is
+        # [IGNORE] The decision leaves the fixed parameters, which define slots and epochs, unchanged
         present = getattr(state.parameters, name)
         wanted = getattr(parameters, name)
         if wanted != present:
@@ -146,7 +146,7 @@ def apply_signed_decision(state: State, amendment: SignedDecision, context: Tran
     decision = amendment.decision
     epoch = state.epoch.epoch
     check_applicable(state, decision)
-    # [IGNORE] Its time has come, and has not passed
+    # [IGNORE] The present epoch is one of those in which the decision may take effect
     if not decision.first_epoch <= epoch <= decision.last_epoch:
         expected = f"epoch {decision.first_epoch} to {decision.last_epoch}"
         hint = "Wait for that epoch or, if it has passed, propose the decision again"
@@ -155,7 +155,7 @@ def apply_signed_decision(state: State, amendment: SignedDecision, context: Tran
         )
     decision_id = decision_id_of(context.chain_id, decision)
     keys = [state.key_with_role(consent.key_id, Role.GOVERN) for consent in amendment.consents]
-    # [IGNORE] Members with two thirds of the weight want it. First the sum, which costs nothing
+    # [IGNORE] The consenting members have two thirds of the weight. This is cheaper than the signatures, so it is first
     if not has_two_thirds(state, {key.member_id for key in keys if key is not None}):
         raise UnusableTransaction(
             "not enough approvals",
@@ -164,7 +164,7 @@ def apply_signed_decision(state: State, amendment: SignedDecision, context: Tran
             hint=Text("Other members can approve it", Text(" with: ", Command("ledgerctl approve"))),
         )
     for index, consent in enumerate(amendment.consents):
-        # [IGNORE] Each of them signed it
+        # [IGNORE] Each consent is signed by an active govern key
         if consenting_member(state, decision_id, consent) is None:
             what = "the signature is not from an active govern key"
             raise UnusableTransaction(what, f"consents[{index}]", "", consent.key_id)

@@ -118,7 +118,7 @@ def make_step_row(member_id: str, payload: DisputeStep, tx_id: bytes, time_ms: i
 def check_step(payload: DisputeStep) -> None:
     """Check that a step in a dispute has the fields that it needs, and no others. Raises InvalidTransaction."""
     given = payload.opening, payload.dispute_id, payload.document, payload.signature
-    # [REJECT] It has the fields of its step, and no others
+    # [REJECT] The payload has the fields of its step, and no others
     if tuple(each is not None for each in given) != _FIELDS.get(payload.step, (False, True, False, False)):
         raise InvalidTransaction("invalid fields for this dispute step", where="step", actual=payload.step.name.lower())
 
@@ -176,7 +176,7 @@ def apply_step(state: State, payload: DisputeStep, context: TransactionContext) 
         present = [*_drop_oldest_ended(present, member_index), opened]
     else:
         index = next((i for i, one in enumerate(present) if one.dispute_id == payload.dispute_id), None)
-        # [IGNORE] There is such a dispute of the two, and it is not over
+        # [IGNORE] The two members have this dispute, and it is not over
         if index is None or is_over(present[index]):
             raise UnusableTransaction(
                 "no such open dispute between these members", "dispute_id", "", payload.dispute_id
@@ -189,7 +189,7 @@ def _new_dispute(
     state: State, pair: tuple[str, str], member_index: Literal[0, 1], payload: DisputeStep, context: TransactionContext
 ) -> DisputeState:
     agreement: AgreementEntry | None = state.entries_of("agreement").get(pair)
-    # [IGNORE] The two have or had an agreement
+    # [IGNORE] The two members have, or once had, an agreement
     if agreement is None:
         raise UnusableTransaction("these members have never had an agreement", "member_id", "", payload.member_id)
     opening = payload.opening
@@ -198,7 +198,7 @@ def _new_dispute(
     assert opening is not None
     assert document is not None
     stated: StatementEntry = state.entries_of("statement").get(pair, StatementEntry([]))
-    # [IGNORE] One of the two has named the statement
+    # [IGNORE] One of the two members has named the disputed statement on the chain
     if not any(opening.statement in (*one.digests, one.agreed) for one in stated.periods):
         raise UnusableTransaction(
             "no such statement between these members",
@@ -231,7 +231,7 @@ def _drop_oldest_ended(present: list[DisputeState], member_index: int) -> list[D
     if len(mine) < DISPUTES_PER_MEMBER_MAX:
         return present
     ended = [dispute for dispute in mine if is_over(dispute)]
-    # [IGNORE] The member has not too many open
+    # [IGNORE] A member at its limit of disputes has one that has ended, which can be dropped
     if not ended:
         expected = f"< {DISPUTES_PER_MEMBER_MAX}"
         raise UnusableTransaction("too many open disputes with this member", "opening", expected, len(mine))
@@ -247,7 +247,7 @@ def _dispute_after(
     stage = dispute.stage
     document = payload.document
     time_ms = context.time_ms
-    # [IGNORE] It is for this member to do so, at this stage
+    # [IGNORE] The sender may take this step at the dispute's present stage
     if step not in allowed_steps(dispute, member_index):
         raise UnusableTransaction(
             "this member is not allowed to perform this action at this stage of the dispute",
@@ -289,6 +289,6 @@ def _check_award(dispute: DisputeState, payload: DisputeStep, chain_id: bytes) -
     assert arbiter is not None
     assert award is not None
     assert signature is not None
-    # [IGNORE] The arbiter has signed it
+    # [IGNORE] The award is signed by the arbiter
     if not is_valid_signature(arbiter, award_digest(chain_id, dispute.dispute_id, award), signature):
         raise UnusableTransaction("the arbiter's signature is missing or invalid", "signature", "", arbiter)

@@ -95,7 +95,7 @@ def check_erasures(payload: ErasureNotes) -> None:
     """Check that the figures in reports of erasures are rounded, and the reports sorted. Raises FieldError."""
     for index, one in enumerate(payload.erased):
         where = f"erased[{index}]"
-        # [REJECT] The months are in order, and whole years by request
+        # [REJECT] The receipt's last month is not before its first
         if one.last_month < one.first_month:
             raise FieldError(
                 "the last month is before the first month",
@@ -104,7 +104,7 @@ def check_erasures(payload: ErasureNotes) -> None:
                 actual=one.last_month,
             )
         right = make_erasure_note(one.rule, (one.first_month, one.last_month), one.records, one.day_ms)
-        # [REJECT] It is rounded
+        # [REJECT] The receipt's months, count and day are rounded as its rule requires
         for name in ErasureNote.__struct_fields__:
             if getattr(one, name) != getattr(right, name):
                 raise FieldError(
@@ -122,7 +122,7 @@ def apply_erasures(state: State, payload: ErasureNotes, context: TransactionCont
     """
     time_ms = context.time_ms
     for index, one in enumerate(payload.erased):
-        # [IGNORE] It has been erased
+        # [IGNORE] The erasure is not dated later than the block
         if one.day_ms > time_ms:
             raise UnusableTransaction(
                 "the erasure date is in the future",

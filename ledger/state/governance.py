@@ -53,7 +53,7 @@ def apply_non_record_payload(
 
     time_ms: time of the block. Raises UnusableTransaction naming the field that does not fit this state.
     """
-    # [IGNORE] Its member is still one
+    # [IGNORE] The sender is still a member
     if member_id not in state.members:
         raise UnusableTransaction("unknown member", "envelope.member_id", actual=member_id)
     match payload:
@@ -90,7 +90,7 @@ def _change_keys(state: State, member_id: str, payload: KeyChanges, time_ms: int
             own[change.key_id] = _revoked_entry(own[change.key_id], change.key_id in office)
         if change.public_key is not None:
             new_id = key_id_of(change.public_key)
-            # [IGNORE] The key is new to the chain, and nobody is about to be admitted with it
+            # [IGNORE] The added key is new to the chain, and no open proposal would admit a member with it
             if new_id in state.keys or new_id in own or change.public_key in reserved:
                 hint = (
                     "The key is reserved by an open proposal to admit a member" if change.public_key in reserved else ""
@@ -110,7 +110,7 @@ def _change_keys(state: State, member_id: str, payload: KeyChanges, time_ms: int
 
 def _active_key(own: Mapping[bytes, KeyEntry], key_id: bytes, where: str) -> KeyEntry:
     entry = own.get(key_id)
-    # [IGNORE] The key is an active one of the member
+    # [IGNORE] The key to be changed is an active key of the sender
     if entry is None or entry.standing is not KeyStatus.ACTIVE:
         raise UnusableTransaction("the key is not an active key of this member", f"{where}.key_id", actual=key_id)
     return entry
@@ -118,14 +118,14 @@ def _active_key(own: Mapping[bytes, KeyEntry], key_id: bytes, where: str) -> Key
 
 def _check_own_keys(own: Mapping[bytes, KeyEntry]) -> None:
     active = [key for key in own.values() if key.standing is KeyStatus.ACTIVE]
-    # [IGNORE] The member can still govern itself
+    # [IGNORE] The member keeps an active govern key
     if not any(key.roles & Role.GOVERN for key in active):
         raise UnusableTransaction(
             "this would leave the member without a govern key",
             "changes",
             hint="Add another govern key in the same change",
         )
-    # [IGNORE] It has not too many keys, now or with those it had: what was a key is remembered for ever
+    # [IGNORE] The member stays within the limits of active keys and of all its keys, as revoked ones are kept for ever
     if len(active) > KEYS_MAX:
         raise UnusableTransaction("too many active keys", "changes", expected=f"<= {KEYS_MAX}", actual=len(active))
     if len(own) > LIFETIME_KEYS_MAX:
@@ -158,17 +158,17 @@ def keys_in_office(state: State) -> set[bytes]:
 def _change_candidate(state: State, member_id: str, payload: CandidateChange) -> State:
     candidate = payload.candidate
     if candidate is None:
-        # [IGNORE] Who withdraws stands
+        # [IGNORE] A member that withdraws its candidacy is a candidate
         if member_id not in state.candidates:
             raise UnusableTransaction("the member is not a candidate", "candidate")
         return state.changed({("candidate", member_id): None})
-    # [IGNORE] Who stands has not been struck
+    # [IGNORE] A member that becomes a candidate has not been ejected
     if member_id in state.struck:
         raise UnusableTransaction(
             "the member was ejected", "candidate", hint="It must first be readmitted through a proposal"
         )
     key = state.key_with_role(candidate.key_id, Role.NODE)
-    # [IGNORE] It stands with a node key of its own
+    # [IGNORE] The candidate's key is an active node key of that member
     if key is None or key.member_id != member_id:
         raise UnusableTransaction(
             "the key is not a node key of this member",
@@ -188,7 +188,7 @@ def _delegate(state: State, member_id: str, payload: Delegations) -> State:
             "the delegated weight exceeds the member's weight", "parts", expected=f"<= {weight}", actual=total
         )
     for part in payload.parts:
-        # [IGNORE] Those delegated to stand
+        # [IGNORE] Each member that receives a delegation is a candidate, and has not been ejected
         if part.candidate_id not in state.candidates or part.candidate_id in state.struck:
             raise UnusableTransaction(
                 "unknown candidate",
@@ -205,7 +205,7 @@ def _delegate(state: State, member_id: str, payload: Delegations) -> State:
 
 
 def _propose(state: State, member_id: str, proposal: Proposal, tx_id: bytes, time_ms: int, height: int) -> State:
-    # [IGNORE] It has not expired, and will within the bound
+    # [IGNORE] The proposal has not expired, and expires within the longest allowed lifetime
     if not time_ms < proposal.expires_ms <= time_ms + PROPOSAL_LIFETIME_MS_MAX:
         raise UnusableTransaction(
             "the proposal's expiry is in the past or too far in the future",
@@ -216,7 +216,7 @@ def _propose(state: State, member_id: str, proposal: Proposal, tx_id: bytes, tim
     expired = [i for i, entry in state.proposals.items() if entry.proposal.expires_ms <= time_ms]
     state = state.changed({("proposal", i): None for i in expired})
     own = sum(entry.proposer == member_id for entry in state.proposals.values())
-    # [IGNORE] The member has not too many open
+    # [IGNORE] The sender stays within its limit of open proposals
     if own >= PROPOSALS_PER_MEMBER_MAX:
         raise UnusableTransaction(
             "this member has too many open proposals",
@@ -224,17 +224,17 @@ def _propose(state: State, member_id: str, proposal: Proposal, tx_id: bytes, tim
             expected=f"< {PROPOSALS_PER_MEMBER_MAX}",
             actual=own,
         )
-    # [IGNORE] It can be carried out as things stand
+    # [IGNORE] The proposal could be carried out in the present state
     carry_out(state, proposal, height)
     return _count_approvals(state, tx_id, ProposalEntry(member_id, proposal, [member_id]), height)
 
 
 def _approve(state: State, member_id: str, payload: Approval, time_ms: int, height: int) -> State:
     entry = state.proposals.get(payload.proposal_id)
-    # [IGNORE] The proposal is open
+    # [IGNORE] The approved proposal is open
     if entry is None or entry.proposal.expires_ms <= time_ms:
         raise UnusableTransaction("no such open proposal", "proposal_id", actual=payload.proposal_id)
-    # [IGNORE] Nobody approves twice
+    # [IGNORE] The sender has not approved this proposal already
     if member_id in entry.approvals:
         raise UnusableTransaction(
             "the member has already approved this proposal",
@@ -269,7 +269,7 @@ def carry_out(state: State, proposal: Proposal, height: int) -> State:
             return state.changed({("allowance", ALL_MEMBERS): AllowanceEntry(proposal.weight)})
     member_id = proposal.member_id or ""
     member = state.members.get(member_id)
-    # [IGNORE] The member concerned is one
+    # [IGNORE] The member that the proposal concerns exists
     if member is None:
         raise UnusableTransaction(
             "unknown member", "proposal.member_id", expected="a member of this chain", actual=member_id
@@ -280,7 +280,7 @@ def carry_out(state: State, proposal: Proposal, height: int) -> State:
         case ProposalAction.REMOVE:
             return _remove(state, member_id)
         case ProposalAction.READMIT:
-            # [IGNORE] Who is readmitted was struck
+            # [IGNORE] The member to be readmitted has been ejected
             if member_id not in state.struck:
                 raise UnusableTransaction("the member has not been ejected", "proposal.member_id", actual=member_id)
             cleared = replace(member, cleared_height=height)
@@ -292,7 +292,7 @@ def carry_out(state: State, proposal: Proposal, height: int) -> State:
 
 def _admit(state: State, proposal: Proposal, height: int) -> State:
     member_id = proposal.member_id or ""
-    # [IGNORE] Who is admitted is new, and there is room
+    # [IGNORE] The member to be admitted is not one yet, and the chain is below its limit of members
     if member_id in state.members:
         raise UnusableTransaction(
             "the member already exists", "proposal.member_id", expected="an unused member id", actual=member_id
@@ -302,7 +302,7 @@ def _admit(state: State, proposal: Proposal, height: int) -> State:
     changes: dict[StateKey, Any] = {("member", member_id): MemberEntry(proposal.weight, height)}
     for index, key in enumerate(proposal.keys):
         key_id = key_id_of(key.public_key)
-        # [IGNORE] Its keys are new to the chain
+        # [IGNORE] The new member's keys are new to the chain
         if key_id in state.keys:
             raise UnusableTransaction(
                 "the key is already registered on this chain", f"proposal.keys[{index}].public_key", actual=key_id
@@ -325,7 +325,7 @@ def _change_weight(state: State, member_id: str, member: MemberEntry, weight: in
 
 
 def _remove(state: State, member_id: str) -> State:
-    # [IGNORE] Somebody remains
+    # [IGNORE] The member to be removed is not the last one
     if len(state.members) == 1:
         raise UnusableTransaction("the last member cannot be removed", "proposal.member_id", actual=member_id)
     changes: dict[StateKey, Any] = {("member", member_id): None}
@@ -367,15 +367,15 @@ def find_accused_member(state: State, evidence: Evidence) -> str:
     """Return the member that ``evidence`` would eject. Raises UnusableTransaction if it would eject nobody."""
     key = state.keys.get(key_id_of(evidence.public_key))
     member = state.members.get(key.member_id) if key else None
-    # [IGNORE] The key accused is a member's
+    # [IGNORE] The accused key belongs to a member
     if key is None or member is None:
         raise UnusableTransaction(
             "the accused key does not belong to a member", "public_key", actual=evidence.public_key
         )
-    # [IGNORE] The key has not ended: one that was given up because somebody stole it harms its member no more
+    # [IGNORE] The accused key is not revoked, so that a thief cannot harm a member with a key that it has given up
     if key.standing is KeyStatus.REVOKED:
         raise UnusableTransaction("the accused key has been revoked", "public_key", actual=evidence.public_key)
-    # [IGNORE] The member is not struck already, and the fault is not settled
+    # [IGNORE] The member has not been ejected already, and was not readmitted after the fault
     if key.member_id in state.struck:
         raise UnusableTransaction("the member has already been ejected", "public_key", actual=key.member_id)
     if evidence.height <= member.cleared_height:

@@ -168,12 +168,12 @@ def read_payload(
     version: protocol version of the chain.
     Raises InvalidTransaction or EncodingError naming the field.
     """
-    # [REJECT] There is exactly one item
+    # [REJECT] The transaction has exactly one item
     if len(items) != 1:
         raise InvalidTransaction(
             "a governance transaction must have exactly one item", where="items", expected=1, actual=len(items)
         )
-    # [REJECT] It is canonical and within its bounds
+    # [REJECT] The payload is canonically encoded, and each field is within its bounds
     payload: Payload = decode(items[0], PAYLOADS[kind])
     match payload:
         case KeyChanges():
@@ -181,7 +181,7 @@ def read_payload(
                 _check_key_change(change, f"changes[{index}]")
         case Delegations():
             names = [part.candidate_id for part in payload.parts]
-            # [REJECT] Delegations are ascending, one for each candidate
+            # [REJECT] The delegations are sorted by candidate, and no candidate has two
             if names != sorted(set(names)):
                 raise InvalidTransaction("values must be sorted and unique", where="parts.candidate_id")
         case Proposal():
@@ -232,7 +232,7 @@ def _check_proposal(proposal: Proposal) -> None:
     # [REJECT] A proposal has the fields of its action and no others
     if given != right:
         raise InvalidTransaction("invalid fields for this action", where="proposal", expected=fields)
-    # [REJECT] An allowance leaves room to govern
+    # [REJECT] A proposed allowance is large enough for the member's governance transactions
     if action is ProposalAction.ALLOWANCE and proposal.weight < ALLOWANCE_MB_MIN:
         raise InvalidTransaction(
             "the allowance is too small",
@@ -242,18 +242,18 @@ def _check_proposal(proposal: Proposal) -> None:
         )
     ids = set()
     for index, key in enumerate(proposal.keys):
-        # [REJECT] The keys of a new member are points on P-256, each once
+        # [REJECT] The keys of a new member are points on P-256, and are all different
         check_public_key(key.public_key, where=f"proposal.keys[{index}].public_key")
         ids.add(key_id_of(key.public_key))
     if len(ids) != len(proposal.keys):
         raise InvalidTransaction("a key is listed twice", where="proposal.keys")
-    # [REJECT] A new member can govern itself
+    # [REJECT] A new member has a govern key
     if proposal.keys and not any(key.roles & Role.GOVERN for key in proposal.keys):
         raise InvalidTransaction("a key with the govern role is required", where="proposal.keys")
 
 
 def _check_evidence(evidence: Evidence, chain_id: bytes, is_valid: IsValid, version: int) -> None:
-    # [REJECT] Its headers are of a version that the chain has reached: none else is known to every node
+    # [REJECT] The headers in the evidence are of a version that the chain has reached, so every node can read them
     for index, given in enumerate(evidence.headers):
         if given.header.version > version:
             raise FieldError(
@@ -263,7 +263,7 @@ def _check_evidence(evidence: Evidence, chain_id: bytes, is_valid: IsValid, vers
                 actual=given.header.version,
             )
     check_public_key(evidence.public_key, where="public_key")
-    # [REJECT] There are two votes or two headers, in order
+    # [REJECT] The evidence has either two votes or two headers, in their canonical order
     if {len(evidence.votes), len(evidence.headers)} != {0, 2}:
         raise InvalidTransaction("must consist of two votes or two headers", where="evidence")
     pair: Sequence[Vote | SignedHeader] = evidence.votes or evidence.headers
@@ -271,14 +271,14 @@ def _check_evidence(evidence: Evidence, chain_id: bytes, is_valid: IsValid, vers
         raise FieldError(
             "the messages must be sorted by their encoding", where="votes" if evidence.votes else "headers"
         )
-    # [REJECT] The two contradict each other
+    # [REJECT] The two messages contradict each other
     if not (is_vote_fault(*evidence.votes) if evidence.votes else _is_double_block(*evidence.headers)):
         raise InvalidTransaction("the two messages do not contradict each other", where="evidence")
     signed = [
         (v.key_id, vote_digest(chain_id, v.s_height, v.s_id, v.t_height, v.t_id), v.signature) for v in evidence.votes
     ]
     for by, digest, signature in signed + [_read_signed_header(header, chain_id) for header in evidence.headers]:
-        # [REJECT] Both are signed by the key accused
+        # [REJECT] Both messages are signed by the accused key
         if by != key_id_of(evidence.public_key) or not is_valid(evidence.public_key, digest, signature):
             raise InvalidTransaction(
                 "the message was not signed by the accused key",
@@ -293,7 +293,7 @@ def _read_signed_header(signed: SignedHeader, chain_id: bytes) -> tuple[bytes, b
 
     Raises InvalidTransaction if the header is of another chain.
     """
-    # [REJECT] It is about this chain
+    # [REJECT] The header is of this chain
     if signed.header.chain_id != chain_id:
         raise InvalidTransaction(
             "the evidence belongs to a different chain", where="headers.header.chain_id", expected=chain_id

@@ -99,7 +99,7 @@ class WarningChange(Wire, frozen=True):
 
 def check_prefixes(payload: Grant | AnnouncingChange) -> None:
     """Check that prefixes are sorted and none is repeated. Raises InvalidTransaction."""
-    # [REJECT] Prefixes are ascending, each once
+    # [REJECT] The prefixes are sorted, and none is repeated
     if payload.prefixes != sorted(set(payload.prefixes)):
         raise InvalidTransaction("values must be sorted and unique", where="prefixes")
 
@@ -107,7 +107,7 @@ def check_prefixes(payload: Grant | AnnouncingChange) -> None:
 def check_interconnection(payload: InterconnectionChange) -> None:
     """Check that points of interconnection are sorted, and no name is repeated. Raises InvalidTransaction."""
     names = [point.name for point in payload.points]
-    # [REJECT] Points are ascending by name, each once
+    # [REJECT] The points are sorted by name, and no name is repeated
     if names != sorted(set(names)):
         raise InvalidTransaction("values must be sorted and unique", where="points.name")
 
@@ -144,7 +144,7 @@ def apply_grant(state: State, payload: Grant, context: TransactionContext) -> St
     time_ms = context.time_ms
     check_member(state, member_id)
     wanted = payload.member_id
-    # [IGNORE] Who is to serve them is a member
+    # [IGNORE] The carrier that is to serve the ranges is a member
     if wanted is not None and wanted not in state.members:
         raise UnusableTransaction("unknown member", "member_id", "a member of this chain", wanted)
     ranges: Mapping[str, NumberRangeEntry] = state.entries_of("range")
@@ -155,7 +155,8 @@ def apply_grant(state: State, payload: Grant, context: TransactionContext) -> St
         present = ranges.get(prefix)
         is_taken_back = own.pop(prefix, None) is not None
         if (present.member_id if present else None) == wanted:
-            # [IGNORE] Something changes: it is otherwise, or the member wished it otherwise
+            # [IGNORE] Naming a range's present holder withdraws an open vote of the sender; otherwise, nothing would
+            # change
             if not is_taken_back:
                 raise UnusableTransaction(
                     "the number range already has this assignment",
@@ -169,7 +170,7 @@ def apply_grant(state: State, payload: Grant, context: TransactionContext) -> St
             own[prefix] = NumberVote(prefix, wanted, time_ms + NUMBER_VOTE_MS)
             if has_two_thirds(state, supporters(wishes, prefix, wanted)):
                 changes["range", prefix] = NumberRangeEntry(wanted, 0, None) if wanted else None
-    # [IGNORE] The member has not too many open wishes
+    # [IGNORE] The sender stays within its limit of open votes on ranges
     if len(own) > NUMBER_VOTES_MAX:
         raise UnusableTransaction(
             "this member has too many open requests", "prefixes", f"<= {NUMBER_VOTES_MAX}", len(own)
@@ -217,7 +218,7 @@ def _check_granted(state: State, member_id: str) -> None:
     if len(ranges) <= GRANTED_MAX:
         return
     granted = sum(entry.granted_by == member_id for entry in ranges.values())
-    # [IGNORE] The member has not granted too many
+    # [IGNORE] The sender stays within its limit of ranges that it has assigned
     if granted > GRANTED_MAX:
         raise UnusableTransaction(
             "this member has assigned too many number ranges", "prefixes", f"<= {GRANTED_MAX}", granted
@@ -235,7 +236,7 @@ def apply_announcing(state: State, payload: AnnouncingChange, context: Transacti
     changes: dict[StateKey, NumberRangeEntry] = {}
     for prefix in payload.prefixes:
         present = ranges.get(prefix)
-        # [IGNORE] The member holds the range, and has not said so already
+        # [IGNORE] The sender serves the range, and the transaction changes the range's setting
         if present is None or present.member_id != member_id:
             raise UnusableTransaction(
                 "the range does not belong to this member", "prefixes", f"a range assigned to {member_id}", prefix
@@ -256,7 +257,7 @@ def apply_interconnection(state: State, payload: InterconnectionChange, context:
     member_id = context.member_id
     check_member(state, member_id)
     entry = InterconnectionEntry(payload.points) if payload.points else None
-    # [IGNORE] It is news
+    # [IGNORE] The points differ from those that the member has published
     if entry == state.entries_of("points").get(member_id):
         raise UnusableTransaction(
             "the member has already published these values", "points", "different values", len(payload.points)
@@ -273,18 +274,18 @@ def apply_warning(state: State, payload: WarningChange, context: TransactionCont
     present = {(one.prefix, one.reason): one for one in (entry.warnings if entry else []) if one.until_ms > time_ms}
     name = payload.prefix, payload.reason
     if payload.until_ms is None:
-        # [IGNORE] There is something to take back
+        # [IGNORE] The warning to be withdrawn exists
         if present.pop(name, None) is None:
             raise UnusableTransaction("there is no matching warning to withdraw", "prefix", "", payload.prefix)
     else:
-        # [IGNORE] It is not over, and will be within the bound
+        # [IGNORE] The warning ends in the future, and within the longest allowed time
         if not time_ms < payload.until_ms <= time_ms + WARNING_MS_MAX:
             expected = f"{time_ms + 1} to {time_ms + WARNING_MS_MAX}"
             raise UnusableTransaction(
                 "the expiry is in the past or too far in the future", "until_ms", expected, payload.until_ms
             )
         present[name] = WarnedPrefix(*name, payload.until_ms)
-    # [IGNORE] The member has not too many
+    # [IGNORE] The sender stays within its limit of warnings
     if len(present) > WARNINGS_MAX:
         raise UnusableTransaction(
             "this member has issued too many warnings", "prefix", f"<= {WARNINGS_MAX}", len(present)

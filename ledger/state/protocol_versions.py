@@ -132,7 +132,7 @@ def read_payload(
     added = ADDED_KINDS.get(kind)
     if added is None:
         first = read_first(kind, items, chain_id, is_valid, version=version)
-        # [REJECT] The chain has the action that is proposed
+        # [REJECT] The proposed action exists in the chain's protocol version
         if isinstance(first, Proposal) and ADDED_ACTIONS.get(first.action, 1) > version:
             raise InvalidTransaction(
                 "this action is not enabled on this chain",
@@ -141,12 +141,12 @@ def read_payload(
                 hint=LATER_PROTOCOL_HINT,
             )
         return first
-    # [REJECT] There is exactly one item
+    # [REJECT] The transaction has exactly one item
     if len(items) != 1:
         raise InvalidTransaction(
             "a transaction of this kind must have exactly one item", where="items", expected=1, actual=len(items)
         )
-    # [REJECT] It is canonical and within its bounds
+    # [REJECT] The payload is canonically encoded, and each field is within its bounds
     payload = decode(items[0], added.payload)
     if added.check is not None:
         added.check(payload)

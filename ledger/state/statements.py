@@ -40,7 +40,7 @@ def check_statement(payload: StatementDigest) -> None:
     """Check that a statement is about one day or one month. Raises InvalidTransaction."""
     first = payload.first_day
     last = payload.last_day
-    # [REJECT] It is about one day, or one month of the calendar
+    # [REJECT] The statement's period is one day or one calendar month
     if first != last and not is_month(first, last):
         raise InvalidTransaction("the period must be a day or a month", where="last_day", actual=f"{first} to {last}")
 
@@ -57,11 +57,11 @@ def apply_statement(state: State, payload: StatementDigest, context: Transaction
     check_members(state, member_id, payload.member_id)
     pair = pair_of(member_id, payload.member_id)
     today = context.time_ms // DAY_MS
-    # [IGNORE] The two have or had an agreement
+    # [IGNORE] The two members have, or once had, an agreement
     if pair not in state.entries_of("agreement"):
         raise UnusableTransaction("these members have never had an agreement", "member_id", "", payload.member_id)
     days = payload.first_day, payload.last_day
-    # [IGNORE] The period is over, and not long ago
+    # [IGNORE] The period has ended, and is recent enough for the state to keep it
     if payload.last_day >= today or not _is_kept(*days, today):
         raise UnusableTransaction(
             "the period has not ended, or is too old",
@@ -75,7 +75,7 @@ def apply_statement(state: State, payload: StatementDigest, context: Transaction
     }
     before = periods.get(days, PeriodStatementDigests(*days, [None, None], None))
     own = pair.index(member_id)
-    # [IGNORE] It is news
+    # [IGNORE] The digest differs from the one that the sender has stated for this period
     if before.digests[own] == payload.digest:
         raise UnusableTransaction(
             "the member has already published this statement", "digest", "a different statement", payload.digest

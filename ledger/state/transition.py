@@ -183,17 +183,17 @@ class BodyBuilder:
                 "the transaction exceeds the block limit, the member's share of a block, or the member's "
                 "daily allowance"
             )
-        # [IGNORE] A decision takes effect in a block of its own
+        # [IGNORE] A decision is the only transaction in its block
         if self.body and ((self._has_payloads and self.has_decision) or tx.envelope.kind is Kind.AMEND):
             raise UnusableTransaction("a decision must be the only transaction in its block", where="envelope.kind")
         self._context.check(tx)
-        # [IGNORE] The branch does not hold it yet
+        # [IGNORE] The transaction is not on this branch yet
         if self.seen.has_transaction(tx.tx_id):
             raise UnusableTransaction("the transaction is already in the chain", where="tx_id", actual=tx.tx_id)
         if tx.payload is not None:
             self._apply_payload(tx)
         void, counted, totals = judge_records(tx, self.seen, self._read_items)
-        # [IGNORE] At least one record counts
+        # [IGNORE] At least one of the transaction's records is not a duplicate
         if void and not totals.records:
             raise UnusableTransaction("all records in the transaction are duplicates", where="tx_id", actual=tx.tx_id)
         for minute, keys in counted:
@@ -437,7 +437,7 @@ def apply_block(
     """
     builder = BodyBuilder(begin, parent.height + 1, time_ms, seen, read_items)
     _, refusal = next(builder.add_all(transactions), (None, None))
-    # [REJECT] The void records are those
+    # [REJECT] The block marks exactly the duplicate records as void
     if builder.body != block.body:
         for index, (expected, actual) in enumerate(zip(builder.body, block.body, strict=refusal is None)):
             if expected != actual:
@@ -447,7 +447,7 @@ def apply_block(
                     expected=expected.void_bitmap.hex() or "none",
                     actual=actual.void_bitmap.hex() or "none",
                 )
-    # [REJECT] Every transaction may be in it
+    # [REJECT] Every transaction is allowed in this block
     if refusal is not None:
         where = f"body[{len(builder.body)}]" + ("" if isinstance(refusal, NoRoomInBlock) else f".{refusal.where}")
         raise InvalidBlock.from_error(refusal, where=where)
@@ -470,7 +470,7 @@ def check_header_fields(actual: Header, expected: Header) -> None:
 
 
 def _check_equal(name: str, actual: object, expected: object) -> None:
-    # [REJECT] The header says what the contents give
+    # [REJECT] Each field of the header has the value that follows from the block's contents
     if actual != expected:
         raise InvalidBlock(
             "the header does not match the block's contents", where=name, expected=expected, actual=actual

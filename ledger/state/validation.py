@@ -151,7 +151,7 @@ def check_transaction(
     usual = check_without_signature(raw, chain_id=chain_id, key_of=key_of, rules=rules)
     if usual is not None:
         return usual.verified(is_valid)
-    # [REJECT] The size is within the bound
+    # [REJECT] The transaction does not exceed the size limit
     if len(raw) > TRANSACTION_BYTES_MAX:
         raise FieldError(
             "the transaction is too large",
@@ -165,10 +165,10 @@ def check_transaction(
     tx_id = tx_id_of(envelope)
     check_envelope(transaction, chain_id=chain_id, version=rules.version)
     key = key_of(envelope.key_id)
-    # [IGNORE] The key is known here and has the role. Whether it is active is up to the block with the transaction.
+    # [IGNORE] The signing key is known here and has the role. The block's check decides whether it is still active
     if key is None or not _may_sign(key, envelope):
         raise wrong_key_error(envelope)
-    # [REJECT] The signature is by that key
+    # [REJECT] The transaction is signed by that key
     if key_id_of(key.public_key) != envelope.key_id or not is_valid(key.public_key, tx_id, transaction.signature):
         raise _bad_signature(transaction.signature)
     if envelope.kind is not Kind.RECORDS:
@@ -413,7 +413,7 @@ def check_envelope_fields(envelope: Envelope, count: int, *, chain_id: bytes, ve
 
     count: how many items the transaction really has.
     """
-    # [REJECT] It is for this chain
+    # [REJECT] The transaction is for this chain
     if envelope.chain_id != chain_id:
         raise InvalidTransaction(
             "the transaction is for a different chain",
@@ -421,7 +421,7 @@ def check_envelope_fields(envelope: Envelope, count: int, *, chain_id: bytes, ve
             expected=chain_id,
             actual=envelope.chain_id,
         )
-    # [REJECT] The kind is one this version handles
+    # [REJECT] The transaction's kind exists in this protocol version
     if not is_in_use(envelope.kind, version):
         raise InvalidTransaction(
             "this transaction kind is not enabled on this chain",
@@ -429,7 +429,7 @@ def check_envelope_fields(envelope: Envelope, count: int, *, chain_id: bytes, ve
             expected=", ".join(kind.name.lower() for kind in Kind if is_in_use(kind, version)),
             hint=LATER_PROTOCOL_HINT,
         )
-    # [REJECT] The lifetime is within the bound
+    # [REJECT] The transaction expires after its creation, and within the longest allowed lifetime
     if not 0 < envelope.expires_ms - envelope.created_ms <= LIFETIME_MS_MAX:
         raise InvalidTransaction(
             "invalid transaction lifetime",
@@ -437,7 +437,7 @@ def check_envelope_fields(envelope: Envelope, count: int, *, chain_id: bytes, ve
             expected=f"1 to {LIFETIME_MS_MAX} ms after created_ms",
             actual=envelope.expires_ms - envelope.created_ms,
         )
-    # [REJECT] The items are those signed
+    # [REJECT] The number of items is the one in the signed envelope
     if envelope.item_count != count:
         raise InvalidTransaction(
             "wrong number of items", where="envelope.item_count", expected=count, actual=envelope.item_count
@@ -446,7 +446,7 @@ def check_envelope_fields(envelope: Envelope, count: int, *, chain_id: bytes, ve
 
 def check_records(items: Sequence[bytes], rules: Rules) -> list[CallRecord]:
     """Decode and check the records of a transaction. Raises EncodingError or RuleViolation naming item and field."""
-    # [REJECT] No record is longer than any record can be
+    # [REJECT] No record exceeds the size limit
     if max(map(len, items)) > RECORD_BYTES_MAX:
         index = next(i for i, item in enumerate(items) if len(item) > RECORD_BYTES_MAX)
         raise FieldError(

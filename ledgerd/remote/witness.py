@@ -158,7 +158,7 @@ def cosign_newest_note(
     """
     note = parse_note(node.get_bytes("/checkpoint?newest=1", bytes_max=NOTE_BYTES_MAX))
     head = parse_tree_head(note.text)
-    # [REJECT] It is the note of the chain that is meant
+    # [REJECT] The note is of the expected chain
     if head.origin != log_name_of(chain_id):
         raise EncodingError(
             "the note belongs to a different log", where="origin", expected=log_name_of(chain_id), actual=head.origin

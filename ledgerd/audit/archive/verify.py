@@ -114,7 +114,7 @@ def verify_archive(
     """
     span = reader.span
     chain_id = chain_id_of(genesis)
-    # [REJECT] It is of this chain
+    # [REJECT] The archive file is of this chain
     if span.chain_id != chain_id:
         raise InvalidProof(
             "the archive and the genesis file belong to different chains",
@@ -155,9 +155,9 @@ def _check_final(proof: ArchiveProof, genesis: Genesis, chain_id: bytes) -> Voti
     """
     trusted = genesis_voting_set(genesis)
     for number, change in enumerate(proof.set_changes):
-        # [REJECT] Each voting set is agreed on by the one before
+        # [REJECT] Each voting set was agreed on by the one before it
         trusted = check_set_change(change, trusted, chain_id, where=f"set_changes[{number}]")
-    # [REJECT] The last one made the block final
+    # [REJECT] The last voting set has made the block final
     check_final_block(proof.final, trusted, chain_id, where="final")
     return trusted
 
@@ -243,7 +243,7 @@ class _BlockVerifier:
         index = span.last_height
         final = proof.final.header
         path = [*merkle.inclusion_proof(self._leaves, span.leaf_count - 1), *proof.path]
-        # [REJECT] They lead to the root that the final block has of its history
+        # [REJECT] The blocks' IDs lead to the history root in the final block's header
         try:
             merkle.verify_inclusion(self._leaves[-1], index, final.height, path, final.history_root)
         except InvalidProof as error:
@@ -253,12 +253,12 @@ class _BlockVerifier:
     def _check_header(self, sealed: SealedHeader) -> None:
         header = sealed.header
         parent = self._parent
-        # [REJECT] It is of this chain, and the next block
+        # [REJECT] The header is of this chain, and is that of the next block
         _check_equal("chain_id", self._report.chain_id, header.chain_id)
         _check_equal("height", self.height, header.height)
         if parent is not None:
             _check_equal("parent_id", self._report.last_id, header.parent_id)
-        # [REJECT] The certificate beside it is the one in it, and its producer signed it
+        # [REJECT] The certificate has the hash that the header states, and the header is signed by its producer
         _check_equal("qc_hash", certificate_hash(sealed.certificate), header.qc_hash)
         producer = self._keys.get(header.producer_key_id)
         if producer is None or not is_valid_signature(producer.public_key, block_id_of(header), sealed.signature):
@@ -277,7 +277,7 @@ class _BlockVerifier:
             rules = self._rules if is_judged else NoRules(header.version)
             rules.version = header.version
             tx = check_transaction(raw, chain_id=self._report.chain_id, key_of=self._keys.get, rules=rules)
-            # [REJECT] It is the one that the body names
+            # [REJECT] The transaction has the ID that the body names
             _check_equal("tx_id", item.tx_id, tx.tx_id)
             return _record_totals(tx, item.void_bitmap, raw)
         except LedgerError as error:

@@ -135,7 +135,8 @@ class ChainAuditor:
         counted = RecordsOnBranch(self.index, [])
         time_ms = block_time_ms(self.genesis, header.slot)
         begin = parent.state_before_child(header.slot, finality)
-        # [REJECT] Bounds, void records, counts, totals and roots are what the contents give
+        # [REJECT] The block is within the limits, and its void records, counts, totals and roots follow from its
+        # contents
         chain = apply_block(
             parent=parent.chain,
             begin=begin,
@@ -146,7 +147,7 @@ class ChainAuditor:
             read_items=self._read_items,
         )
         self._check_signature(sealed, schedule)
-        # [REJECT] It is stored under its own id
+        # [REJECT] The block is stored under its own ID
         if raw.stated_id is not None and raw.stated_id != chain.block_id:
             raise InvalidBlock(
                 "the block is stored under a different id",
@@ -233,7 +234,7 @@ class ChainAuditor:
 
         stated_id: the id under which a data directory stores the block at this height; None for other sources.
         """
-        # [REJECT] It is for this chain
+        # [REJECT] The header is for this chain
         _check_equal("chain_id", self.chain.chain_id, header.chain_id)
         if header.height != self.chain.height + 1 and stated_id == block_id_of(header):
             raise InvalidBlock(
@@ -242,7 +243,7 @@ class ChainAuditor:
                 expected=f"the block at height {self.chain.height + 1}",
                 actual=f"{stated_id.hex()} at height {header.height}",
             )
-        # [REJECT] It is the next block, on the last one, under the rules in force
+        # [REJECT] The block has the next height, builds on the last block, and follows the rules in force
         _check_equal("height", self.chain.height + 1, header.height)
         _check_equal("parent_id", self.chain.block_id, header.parent_id)
         _check_equal("rule_set", self.chain.state.rule_set, header.rule_set)
@@ -250,7 +251,7 @@ class ChainAuditor:
     def _check_signature(self, sealed: SealedHeader, schedule: Schedule) -> None:
         owner = producer_at(schedule, sealed.header.slot)
         block_id = block_id_of(sealed.header)
-        # [REJECT] The producer signed it
+        # [REJECT] The header is signed by its producer
         if not self._prechecked.is_valid(owner.public_key, block_id, sealed.signature):
             raise InvalidBlock(
                 "invalid producer signature",
@@ -275,7 +276,7 @@ class ChainAuditor:
             except LedgerError as error:
                 error.where = where + _field_suffix(error.where)
                 raise
-            # [REJECT] It is the one that the body names
+            # [REJECT] The transaction has the ID that the body names
             _check_equal(f"{where}.tx_id", item.tx_id, tx.tx_id)
             self._raw[tx.tx_id] = data
             checked.append(tx)

@@ -67,7 +67,7 @@ def _voting_sets_until_snapshot(
         next_set = check_set_change(proof, changes[set_id - 1].voting_set, chain_id, where=f"set_change_row[{set_id}]")
         assert proof.voting.pending is not None
         changes[set_id] = VotingSetStart(proof.voting.pending.height, next_set)
-    # [REJECT] They lead to the set that made it final
+    # [REJECT] The voting set changes lead to the set that made the snapshot's block final
     if current not in changes:
         raise InvalidProof(
             "voting set changes are missing", where="set_change_row", expected=current, actual=len(changes) - 1
@@ -102,7 +102,7 @@ def _history_before(store: Store, base: AuditStartRow, chain_id: bytes) -> merkl
             subtrees += tree.subtree_roots(begin >> bit, 1, 1 << bit)
             begin += 1 << bit
     history = merkle.Frontier(size, tuple(subtrees))
-    # [REJECT] It is that of the header
+    # [REJECT] The stored history has the root that the header states
     if history.root() != base.proof.header.history_root:
         expected = base.proof.header.history_root
         raise InvalidProof(
@@ -129,7 +129,7 @@ def _add_records(store: Store, state: State, height: int, auditor: ChainAuditor,
         if has_backfill and state.horizon is not None and minute // DAY_MINUTES < state.horizon.oldest_day:
             # A backfill has added them. They cannot affect any later block.
             continue
-        # [REJECT] The state names its day
+        # [REJECT] The state lists the day of these record keys
         if name not in days:
             raise InvalidProof(
                 "invalid snapshot: it contains record keys for an unexpected day", where=f"record_row[minute {minute}]"

@@ -139,7 +139,7 @@ class LightClient:
         """
         with _add_height_to_errors(proof.header):
             check_final_block(proof, self.trusted, self.chain_id, where="")
-        # [REJECT] It is not below the last final block
+        # [REJECT] The proven block is not below the last final block
         if proof.header.height < self.point.height:
             expected = f">= {self.point.height}"
             raise _header_error(
@@ -166,7 +166,7 @@ class LightClient:
         assert self.final is not None
         last = self.final.header
         for sealed in page:
-            # [REJECT] The certificate beside a header is the one in it
+            # [REJECT] The certificate has the hash that its header states
             _check_equal(sealed.header, "qc_hash", sealed.header.qc_hash, certificate_hash(sealed.certificate))
         headers = [sealed.header for sealed in page]
         point, slot = (Checkpoint(0, self.chain_id), -1) if before is None else (point_of(before), before.slot)
@@ -181,7 +181,7 @@ class LightClient:
                 )
             point = point_of(header)
             slot = header.slot
-        # [REJECT] The last of them is in the history of the final block
+        # [REJECT] The last header is in the history of the final block
         if path is not None:
             check_history(point, last, path)
 

@@ -234,7 +234,7 @@ def check_same_block(note: SeenState, seen: Sequence[SeenState]) -> None:
         # [REJECT] The block is the one seen earlier
         if note.block_id is not None and state.block_id != note.block_id:
             raise _other_block_error(state, note.block_id)
-        # [REJECT] So is its history
+        # [REJECT] The block's history root is the one seen earlier
         if state.history_root != note.history_root:
             raise InvalidProof(
                 "the history differs from the one seen earlier",
@@ -280,7 +280,7 @@ def check_note(
     note = parse_note(data)
     head = _parse_head(note.text, genesis)
     signed = note.verify(keys)
-    # [REJECT] Every key asked for signed it
+    # [REJECT] The note is signed by every key that was asked for
     for key in keys:
         if key not in [signature.key for signature in signed]:
             raise BadSignature("a signature is missing", where="note", expected=f"a signature from {key.to_text()}")
@@ -292,7 +292,7 @@ def check_note(
     number = proof.voting.set_id
     if number not in trusted:
         return CheckedNote(head, signed, None, f"the header's certificate is from unknown voting set {number}")
-    # [REJECT] A quorum made its block final
+    # [REJECT] A quorum has made the note's block final
     check_final_block(proof, trusted[number], chain_id, where="final")
     return CheckedNote(head, signed, number, "")
 

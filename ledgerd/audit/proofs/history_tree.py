@@ -80,7 +80,7 @@ class HistoryTree:
                 break
             self._roots[index * CHUNK_LEAVES, (index + 1) * CHUNK_LEAVES] = row
             self._stored_count = index + 1
-        # [REJECT] They lead to the root in the header of the block that has these leaves as its history
+        # [REJECT] The leaves lead to the history root in the header of the block that follows them
         size = self._first_checkable_height()
         if self._stored_count and self._root(0, size) != self._root_in_header(size):
             self._roots.clear()

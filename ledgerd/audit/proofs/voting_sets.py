@@ -34,7 +34,7 @@ def check_final_block(proof: VotingProof, trusted: VotingSet, chain_id: bytes, *
 def check_set_change(proof: VotingProof, trusted: VotingSet, chain_id: bytes, *, where: str) -> VotingSet:
     """Verify the proof of a change of the voting set; return the set that follows ``trusted``. Raises InvalidProof."""
     pending = check_final_block(proof, trusted, chain_id, where=where)
-    # [REJECT] There is a change under way in its state
+    # [REJECT] The proof's state has a pending change of the voting set
     if pending is None:
         raise InvalidProof(
             "the proof does not show a voting set change",

@@ -234,8 +234,8 @@ def _verify_signature(key: NoteKey, line: NoteSignature, text: str) -> VerifiedS
         time_s = int.from_bytes(line.body[:_TIME_BYTES])
         signature = line.body[_TIME_BYTES:]
         message = _cosignature_message(text, time_s)
-    # [REJECT] The signature has the length of its kind, and a time that there may be
-    # [REJECT] It is by that key over that message
+    # [REJECT] The signature has the length of its kind, and its time is in range
+    # [REJECT] The signature is by that key, over that message
     if (
         len(signature) != _SIGNATURE_BYTES
         or (time_s or 0) > SIZE_MAX

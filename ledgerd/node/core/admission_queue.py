@@ -125,7 +125,7 @@ class AllowanceCheck:
             spare -= final.record_bytes if is_records else final.other_bytes
             self._spare_bytes[member_id, kind] = spare
         pending = pool.bytes_of(member_id, is_records=is_records)
-        # [IGNORE] It fits into the allowance, together with today's transactions of the member
+        # [IGNORE] The transaction fits into the member's allowance, together with its others of today
         if pending + tx.size > spare:
             limit = daily_byte_limit(allowance_of(state, member_id), kind)
             until_ms = (day + 1) * DAY_MS
@@ -424,7 +424,7 @@ class AdmissionQueue:
 
     def _check_usable(self, tx: CheckedTransaction) -> None:
         """Raise UnusableTransaction if no block can contain a transaction now, or the pool is full."""
-        # [IGNORE] Its key has not ended
+        # [IGNORE] The signing key is still active
         envelope = tx.envelope
         state = self._engine.head.chain.state
         if self._signers[0] is not state:
@@ -434,7 +434,7 @@ class AdmissionQueue:
                 raise UnusableTransaction("the key has been revoked", where="envelope.key_id", actual=envelope.key_id)
             if tx.payload is None:
                 self._signers[1].add(envelope.key_id)
-        # [IGNORE] Its member has not filled its share of the pool
+        # [IGNORE] The member has not filled its share of the pool
         if not self._engine.pool.has_room_for(tx):
             raise UnusableTransaction(NO_ROOM, where="pool")
         self._allowances.check(tx, now_ms=self._time_ms)

@@ -230,7 +230,7 @@ class DecisionStore:
         return None if key is None or signed.key_id in stored else key.member_id
 
     def _check_signature(self, signed: KeySignature, digest: bytes) -> None:
-        # [REJECT] Its signature holds
+        # [REJECT] The consent's signature is valid
         if not is_valid_signature(self.state.keys[signed.key_id].public_key, digest, signed.signature):
             hint = Text(
                 "The signature is for a different decision or chain",

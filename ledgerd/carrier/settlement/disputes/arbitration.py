@@ -114,7 +114,7 @@ def verify_evidence(evidence: Evidence, genesis: Genesis) -> VerifiedEvidence:
     for tx_id in claim.more:
         if tx_id in letters and (part := letters[tx_id][1].calls) is not None:
             calls += part.calls
-    # [REJECT] The claim is what its calls come to
+    # [REJECT] The claim's amounts are the sums of its calls
     if not is_claim_consistent(claim, calls, dispute.opened_by):
         raise InvalidProof("the calls do not add up to the claim", where="letters", expected=claim.whole)
     terms = evidence.terms
@@ -196,7 +196,7 @@ def _decode_transaction_content(proof: TransactionContent, chain_id: bytes, kind
     kind: type of the content. where: part of the evidence, for errors. Raises InvalidProof.
     """
     envelope = proof.envelope
-    # [REJECT] It is of this chain, and the item is the one under its root
+    # [REJECT] The transaction is of this chain, and its root covers exactly this item
     if envelope.chain_id != chain_id or envelope.items_root != merkle.root_of([proof.item]):
         raise InvalidProof("the transaction belongs to a different chain, or was altered", where=where)
     try:
@@ -225,7 +225,7 @@ def _verify_comment(signed: SignedComment, dispute_id: bytes, genesis: Genesis) 
     envelope = signed.letter.transaction.envelope
     tx_id, (sender, contents) = _decrypt_message(signed.letter, chain_id_of(genesis))
     key = verify_state_answer(_parse_answer(signed.signer, "said"), genesis, f"key/{envelope.key_id.hex()}").value
-    # [REJECT] It is about this dispute, and signed by a key of who is said to have written it
+    # [REJECT] The letter is about this dispute, and is signed by a key of its stated author
     if (
         contents.said is None
         or contents.said.dispute_id != dispute_id
@@ -272,7 +272,7 @@ def _verify_calls(
                 continue
             _check_record(side, verdict, member, f"calls[{number}]")
             named = amounts.get((side.tx_id, side.index))
-            # [REJECT] The statement has it as the claim says
+            # [REJECT] The statement has the call with the seconds and the amount that the claim states
             if named not in {None, (call.charged_by, side.seconds, side.amount)}:
                 raise InvalidProof("the statement and the claim differ for this call", where=f"calls[{number}]")
         tokens = [None if one is None else _decrypt_partner_reference(one, keys, f"calls[{number}]") for one in sides]
@@ -289,7 +289,7 @@ def _verify_calls(
 
 def _check_record(side: CallSide, verdict: ReceiptFacts, member: str, where: str) -> None:
     seconds = -(-talk_ms(verdict.record) // 1000)
-    # [REJECT] The record is that member's, counts, and is as long as the claim says
+    # [REJECT] The record is that member's, is not void, and has the duration that the claim states
     if verdict.member_id != member or verdict.void or seconds != side.seconds:
         raise InvalidProof(
             "the record does not match the claim",
@@ -311,5 +311,5 @@ def _decrypt_partner_reference(verdict: ReceiptFacts, keys: dict[int, bytes], wh
         tokens = read_references(key, [name], [record.link])[0]
         if tokens is not None:
             return tokens
-    # [REJECT] Each record was made for the other of the two
+    # [REJECT] Each record names the other member as its partner
     raise InvalidProof("there is no proof that this record describes a call between the two carriers", where=where)

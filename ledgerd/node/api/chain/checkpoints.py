@@ -124,13 +124,13 @@ class SignedCheckpoints:
         """
         note = parse_note(data)
         own = note.verify([key.note_key(self._origin)])
-        # [REJECT] It is a note of this node
+        # [REJECT] The note is signed by this node
         if not own:
             raise BadSignature(
                 "the note is not signed by this node", where="note", expected=f"a signature from {self._origin}"
             )
         verified = note.verify(self.witnesses)
-        # [REJECT] A witness that this node knows cosigned it
+        # [REJECT] The note is cosigned by a witness that this node knows
         if not verified:
             expected = ", ".join(witness.to_text() for witness in self.witnesses)
             raise BadSignature("the note has no cosignature from a configured witness", where="note", expected=expected)
@@ -163,7 +163,7 @@ class SignedCheckpoints:
         Raises EncodingError or BadSignature.
         """
         note = parse_note(data)
-        # [REJECT] This node signed it, and the proof in it is of the same block
+        # [REJECT] The note is signed by this node, and its proof is of the same block
         if not note.verify([key.note_key(self._origin)]):
             raise BadSignature(
                 "the note is not signed by this node", where="note", expected=f"a signature from {self._origin}"
