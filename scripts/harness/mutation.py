@@ -1,4 +1,4 @@
-"""Runs mutmut over the code that computes amounts, for ``scripts/mutate``."""
+"""Runs mutmut over the code that computes amounts or keeps a chain safe, for ``scripts/mutate``."""
 
 from __future__ import annotations
 
@@ -51,6 +51,13 @@ GROUPS: Final = {
         ".",
     ),
     "first_books": Group("ledgerd/upgrades/from_1_2", "books", "../../carrier/books"),
+    "signing": Group(
+        "consensus", "signing_permissions restart_guard", "test_signing_permissions.py test_restart_guard.py"
+    ),
+    "votes": Group("consensus", "votes evidence", "test_votes.py test_evidence.py"),
+    "blocks": Group("consensus", "block_checks", "test_engine.py test_late_signature_check.py"),
+    "elections": Group("consensus", "election epochs", "test_election.py test_epochs.py"),
+    "transactions": Group("ledger/state", "validation", "test_validation.py"),
 }
 
 
@@ -58,9 +65,10 @@ def copy_tree(group: Group, folder: Path) -> None:
     """Copy the sources and tests, and configure mutmut."""
     for name in SOURCES:
         shutil.copytree(ROOT / name, folder / name, dirs_exist_ok=True)
+    mutated = group.package.partition("/")[0]
     settings = {
-        "source_paths": [SOURCES[0]],
-        "also_copy": SOURCES[1:],
+        "source_paths": [mutated],
+        "also_copy": [name for name in SOURCES if name != mutated],
         "only_mutate": [f"{group.package}/{module}.py" for module in group.modules.split()],
         "disable_mutation_types": SKIPPED_MUTATIONS,
         "pytest_add_cli_args": ["-m", "not slow and not system", "--tb=no", "--assert=plain"],
