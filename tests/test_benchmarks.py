@@ -10,7 +10,7 @@ import sys
 import tomllib
 from importlib import import_module
 from io import StringIO
-from itertools import islice, pairwise
+from itertools import pairwise
 from pathlib import Path
 
 import msgspec
@@ -23,8 +23,8 @@ ROOT = Path(__file__).parent.parent
 
 sys.path.insert(0, str(ROOT / "scripts"))
 
-from benchmarks import aged_chain, finality, frames, rules, traffic, turns, way_documents  # noqa: E402
 from benchmarks import calls as call_rates  # noqa: E402
+from benchmarks import finality, frames, rules, traffic, turns, way_documents  # noqa: E402
 from benchmarks.__main__ import PARTS, PUBLISHED  # noqa: E402
 from benchmarks.figures_file import add_run  # noqa: E402
 from benchmarks.load import percentile  # noqa: E402
@@ -37,7 +37,7 @@ from manual import figures as published  # noqa: E402
 from manual import month_tables  # noqa: E402
 
 from ledger.cdr import CallRecord, QualityMethod, record_key_of  # noqa: E402
-from ledger.codec import decode, encode  # noqa: E402
+from ledger.codec import decode  # noqa: E402
 from ledger.crypto import PrivateKey, is_valid_signature  # noqa: E402
 from ledger.transaction import Transaction, tx_id_of  # noqa: E402
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall  # noqa: E402
@@ -258,19 +258,6 @@ def test_records_are_distinct_ordered_by_their_ends_and_signed(tmp_path: Path, m
     transactions = [decode(raw, Transaction) for raw in raws]
     assert [transaction.items for transaction in transactions] == batches
     assert all(is_valid_signature(key.public_key, tx_id_of(t.envelope), t.signature) for t in transactions)
-
-
-def test_aged_chain_repeats_calls_on_earlier_days() -> None:
-    records = [*islice(generate_records(Traffic(seed=1, start_ms=10**12)), 40)]
-    assert 0 < sum(not record.answer_ms for record in records) < 40
-    for record in records:
-        assert decode(aged_chain._as_another_call(encode(record), b"ab", 500), CallRecord) == msgspec.structs.replace(
-            record,
-            call_commitment=b"ab" + record.call_commitment[2:],
-            setup_ms=record.setup_ms - 500,
-            answer_ms=record.answer_ms and record.answer_ms - 500,
-            end_ms=record.end_ms - 500,
-        )
 
 
 @pytest.mark.parametrize("platform", way_documents.PLATFORMS, ids=lambda platform: platform.name)
