@@ -1,5 +1,16 @@
 """Second, independent implementation of the audit: phone number ranges, points of entry and warnings.
 
+The state has four kinds of entry for these:
+
+- ``range``, by prefix: the member that serves the numbers, who granted them, and whether it announces all their calls.
+- ``wishes``, by member: its open votes on ranges, each of which lasts 30 days.
+- ``points``, by member: where it accepts calls.
+- ``warning``, by member: the prefixes that it warns of, each with a reason and an expiry.
+
+A ``grant`` does one of three things for each of its prefixes. If it names the present holder, it withdraws the sender's
+vote. If the sender serves the enclosing range, or gives up its own, it takes effect at once. Otherwise it is a vote,
+which takes effect once members with two thirds of the weight have named the same holder.
+
 Source: docs/spec/protocol.md, "Numbers".
 """
 
@@ -62,6 +73,7 @@ def _grant_ranges(state: State, own: str, payload: Any, time_ms: int) -> None:
         for wish in entry.wishes
         if wish.until_ms > time_ms
     }
+    # The changes are collected, so that each prefix is judged by the ranges from before the transaction.
     ranges: dict[str, Any] = {}
     for prefix in payload.prefixes:
         has_wished = wishes.pop((own, prefix), None) is not None
@@ -83,6 +95,7 @@ def _grant_ranges(state: State, own: str, payload: Any, time_ms: int) -> None:
     _check_range_count(state, own, ranges)
     for prefix, entry in ranges.items():
         state.put(("range", prefix), entry)
+    # The votes that have just been fulfilled are dropped.
     _put_wishes(state, {key: wish for key, wish in wishes.items() if key[1] not in ranges or wish[0] != new_holder})
 
 

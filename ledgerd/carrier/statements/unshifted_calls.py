@@ -1,6 +1,11 @@
 """Finds the calls that a time shift may have missed, because their CDRs were held when it was made.
 
-Such a call has its right times if its CDR was read again with a corrected time zone, so a person decides.
+A *shift* corrects the times of the calls that an account has when it is made, for example by an hour after a switch
+used the wrong time zone. A call that was still held then, for want of a trunk or of rates, reaches the account later
+and is not shifted. Each shift notes whether any calls were held, and only such shifts are examined here.
+
+A call is suspect if it is unshifted, and began in the span of such a shift. It may still be right, if its CDR was read
+again with a corrected time zone. The data cannot tell, so these calls stop the closing, and a person decides.
 
 Source: docs/settle/balances.md, "Shift your times".
 """
@@ -18,6 +23,7 @@ from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.installation.reconciliation import OpenItem, Size
 
 _IN_ACCOUNTS: Final = frozenset({"rate_by", "recorded_twice", "parallel_sources"})
+"""The kinds of open item whose calls are in an account already."""
 _HELD: Final = frozenset({
     "unassigned", "no_customer", "no_supplier", "number_format", "no_agreement", "waiting", "dead_letters",
 })  # fmt: skip
@@ -48,9 +54,12 @@ def find_unshifted(
     for entry in journal.entries():
         if entry.shift is not None and entry.shift.has_held_calls and (shift := entry.shift.shift).minutes:
             shift_ms = shift.minutes * MINUTE_MS
-            # A call that really began after the shift was not held then.
-            until_ms = min(shift.until_ms, entry.time_ms - shift_ms, span_ms[1] - min(shift_ms, 0))
-            spans.add((max(shift.from_ms, span_ms[0] - max(shift_ms, 0)), until_ms))
+            # The recorded times of the calls that are in the period now, or would be once shifted.
+            earliest_ms = span_ms[0] - max(shift_ms, 0)
+            latest_ms = span_ms[1] - min(shift_ms, 0)
+            # A call that really began after the shift was made cannot have been held then.
+            made_ms = entry.time_ms - shift_ms
+            spans.add((max(shift.from_ms, earliest_ms), min(shift.until_ms, made_ms, latest_ms)))
     if not spans:
         return
     froms, untils = map(list, zip(*spans, strict=True))

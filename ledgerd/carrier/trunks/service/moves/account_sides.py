@@ -1,4 +1,19 @@
-"""Finds and corrects our records of a call in the accounts of all running chains."""
+"""Finds and corrects our records of a call in the accounts of all running chains.
+
+When corrected trunks move a call to another partner, its record is withdrawn from one account, and a new one arrives in
+another. To complete the move, the service must find the new record, and give it the corrections of the old one. A
+*side* is one such record: a transit call has one in the customer's account, and one in the supplier's.
+
+No account has an index of Call-IDs, which are private. So a call is found in two steps:
+
+1. ``with_times_of`` selects the records with the call's setup time and duration as they are on the chain. The database
+   has shifted times, so the query subtracts each record's shift, and searches as far as a shift can reach.
+2. ``of_call`` keeps those whose reference matches the Call-ID, under a key of that partner and day.
+
+If an account cannot be searched, ``is_complete`` is false, and the absence of a record proves nothing.
+
+Source: docs/settle/balances.md, "Correct your trunks".
+"""
 
 from __future__ import annotations
 
