@@ -1,4 +1,7 @@
-"""Selects the tests of a tier: ``--tier quick``, ``default``, ``ci`` or ``full``. See CONTRIBUTING.md, "Test tiers"."""
+"""Selects the tests of a tier: ``--tier quick``, ``default``, ``ci`` or ``full``.
+
+Source: docs/develop/testing.md, "Test tiers".
+"""
 
 from __future__ import annotations
 
