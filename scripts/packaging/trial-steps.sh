@@ -32,9 +32,9 @@ CDR
 }
 
 wait_for() {
-    local left=60
+    local left=240 # a restored node waits two minutes before it signs
     until bash -c "$2" >/dev/null 2>&1; do
-        ((left--)) || { echo "timed out after a minute waiting for $1" && return 1; }
+        ((left--)) || { echo "timed out after four minutes waiting for $1" && return 1; }
         sleep 1
     done
 }
