@@ -114,5 +114,8 @@ async def test_both_accept_the_signatures_of_the_other(tmp_path: Path) -> None:
 async def test_opensips_refuses_a_certificate_that_was_revoked(tmp_path: Path) -> None:
     root = make_root()
     carrier = root.issue("carrier", code="1234")
+    # Built with wolfSSL, the module of OpenSIPS 4 reports a revoked certificate as an internal error.
+    has_wolfssl = b"libwolfssl" in (FOLDER / "stir_shaken.so").read_bytes()
+    refusal = "500 Error validating certificate" if has_wolfssl else "437 Unsupported Credential"
     async with opensips(tmp_path, root, carrier, [carrier.certificate]) as phone:
-        assert (await answer_to(phone, sign(carrier))).start == "SIP/2.0 437 Unsupported Credential"
+        assert (await answer_to(phone, sign(carrier))).start == f"SIP/2.0 {refusal}"
