@@ -33,7 +33,7 @@ from ledgerd.cli.common.export_files import (
 from ledgerd.cli.common.output import escape_unprintable
 from ledgerd.cli.verify.target_detection import NOT_OK, OK
 from ledgerd.cli.verify.verify_audit import block_time_of, head_time_ms
-from ledgerd.node.api.records.columns import BLOCK_BITS, COLUMNS, EXPORTED_COLUMNS, make_types_sql
+from ledgerd.node.api.records.columns import BLOCK_BITS, COLUMNS, EXPORTED_COLUMNS, IS_USER_RECORD, make_types_sql
 from ledgerd.node.api.records.duckdb_import import encode_rows, read_rows_sql
 from ledgerd.node.api.records.filters import FILTERS, Condition, Filters, read_filters, read_time_ms
 
@@ -193,6 +193,9 @@ class ExportComparison(Closable):
     def _create_comparison_views(self, info: ExportInfo | None) -> None:
         """Create two database views: ``given`` with the rows of the file, ``expected`` with the rows it should have."""
         where, parameters = _filters_of(info).where()
+        # Release 1.7, and a table that it has filled, export a user's record like any other.
+        self._db.execute(f"""UPDATE record SET counts = true WHERE {IS_USER_RECORD} AND (tx_id, "index"::VARCHAR) IN (
+            SELECT tx_id, "index"::VARCHAR FROM {self._given} WHERE counts::VARCHAR = 'true')""")
         columns = ", ".join(f'{value} AS "{name}"' for name, value in EXPORTED_COLUMNS.items())
         path = self._folder / f"again.{self._kind}"
         shown = f"* REPLACE ({', '.join(formula_escaping_sql(name) for name in TEXTS)})" if self._kind == "csv" else "*"

@@ -17,6 +17,7 @@ import fsspec
 import pytest
 from aiohttp.test_utils import TestClient, TestServer
 from harness.synthetic_records import Traffic, generate_records
+from msgspec.structs import replace
 from typer.testing import CliRunner, Result
 
 from consensus.rows import JOINED, JoinedSnapshotRow
@@ -25,7 +26,7 @@ from ledger.codec import encode
 from ledger.errors import ConfigError, LedgerError
 from ledger.storage.store import WriteBatch
 from ledgerd.cli import ledgerctl
-from ledgerd.cli.common.export_files import ExportFolder
+from ledgerd.cli.common.export_files import FORMATS, ExportFolder
 from ledgerd.cli.verify.verify import app as verify_app
 from ledgerd.node.api.app import make_app
 from ledgerd.node.api.context import ApiParts
@@ -281,6 +282,26 @@ async def test_filtered_daily_csv_and_jsonl_exports_can_be_verified(served, tmp_
     (tmp_path / "calls.csv").write_text("".join(text[:5]) + text[5].replace(MEMBER, "other"))
     status, verdict = await verify(served, "calls.csv")
     assert (status, f"column carrier: expected {MEMBER}, found other" in verdict) == (1, True)
+
+
+@pytest.mark.parametrize("name", ["calls.parquet", "calls.csv", "calls.jsonl"])
+async def test_users_records_are_exported_but_do_not_count(served, name):
+    own = [
+        replace(record, call_commitment=b"user-rec" + index.to_bytes(8), energy=None)
+        for index, record in enumerate(RECORDS[-3:])
+    ]
+    await served.node.submit_transactions([encode(sign([encode(record) for record in own]))])
+    await served.node.tick(3)
+    assert (await served.export(name)).exit_code == 0
+    assert duckdb.sql(f"SELECT count(*), count(*) FILTER (counts) FROM '{name}'").fetchall() == [(123, 120)]
+    assert (await verify(served, name))[0] == 0
+
+    # Release 1.7 lets every record count. No other record can pass as a user's.
+    source = f"read_csv('{name}', all_varchar = true)" if name.endswith("csv") else f"'{name}'"
+    for counts, status in (("true", 0), ("NULL::BOOLEAN", 1)):
+        options = FORMATS[name.removeprefix("calls.")]
+        duckdb.sql(f"COPY (SELECT * REPLACE ({counts} AS counts) FROM {source}) TO 'other-{name}' ({options})")
+        assert (await verify(served, f"other-{name}"))[0] == status
 
 
 async def test_invalid_export_is_refused(served, tmp_path):

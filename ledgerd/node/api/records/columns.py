@@ -105,7 +105,8 @@ COLUMNS: Final = {
 """The type of each column in DuckDB. ``server_mj`` includes the PUE, as in the totals of a block.
 
 ``counts`` is false for a duplicate, and null for a user's own record of a call. A column for that mark would need a new
-``TABLE_FORMAT``, and so a rebuild. This way, ``WHERE counts`` also counts each call once in an archived partition.
+``TABLE_FORMAT``, and so a rebuild. This way, ``WHERE counts`` also counts each call once in an archived partition
+and in an export, whose columns stay those that earlier releases verify.
 """
 
 IS_ORIGINAL: Final = "counts IS NOT false"
@@ -159,7 +160,7 @@ EXPORTED_COLUMNS: Final = {
     "grid_zone": "grid_zone",
     "co2_g": "co2_ug / 1000000",
     "co2_g_per_kwh": "intensity_mg_per_kwh / 1000",
-    "counts": IS_ORIGINAL,
+    "counts": "counts",
     "height": f"position >> {BLOCK_BITS}",
     "tx_id": "tx_id",
     "index": '"index"',
