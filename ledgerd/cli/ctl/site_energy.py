@@ -78,6 +78,9 @@ def _print_report(energy: dict[str, Any]) -> None:
         if energy["total"][part] is not None:
             print_line(f"\n{title}")
             print_rows([_row(name, each["seconds"], each[part]) for name, each in named])
+            # Warnings go to standard error, which a saved report lacks.
+            if part == "own_servers_metered" and (unread := energy["months_without_reading"]):
+                print_line(f"The minutes include {', '.join(unread)}, but Wh and CO2e do not, for lack of a reading.")
     print_line("\nNew calls are estimated as follows:" if energy["site"]["country"] else "")
     for assumption in energy["site"]["assumptions"]:
         print_line(f"- {assumption}")

@@ -90,6 +90,7 @@ def check_range_adds_up_its_months(alpha, month_report, file):
     assert (report["customers"], report["methods"]) == (month_report["customers"], month_report["methods"])
     printed = alpha.command("energy", "report", period)
     assert f"which have no reading: {second}." in printed
+    assert f"The minutes include {second}, but Wh and CO2e do not" in printed
     assert f"not allocated for lack of minutes: {first}." in printed
     alpha.command("energy", "report", period, "--out", file)
     rows = list(csv.DictReader(io.StringIO(file.read_text("utf-8-sig"))))
