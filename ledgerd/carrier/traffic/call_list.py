@@ -76,16 +76,22 @@ class MosChoice(NamedTuple):
     side: str = ""
     """``customer`` or ``supplier`` for the MOS of that side, where it is known; empty for that of the whole call."""
     is_worst_first: bool = False
+    partner: str = ""
+    """Only the calls from and to this partner, by the MOS of its own side. This overrides ``side``."""
 
     @property
     def mos_sql(self) -> str:
         """The MOS of an attempt, times 1000."""
+        if self.partner:
+            own_side = f"if(customer = {quote_sql(self.partner)}, customer_mos_milli, supplier_mos_milli)"
+            return f"coalesce({own_side}, mos_milli)"
         return f"coalesce({self.side}_mos_milli, mos_milli)" if self.side else "mos_milli"
 
     @property
     def condition(self) -> str:
         """The choice in SQL."""
         tests = ["seconds > 0", "mos_milli > 0"]
+        tests += [f"{quote_sql(self.partner)} IN (customer, supplier)"] if self.partner else []
         tests += [f"mos_scale = {quote_sql(self.scale)}"] if self.scale else []
         tests += [f"{self.mos_sql} < {self.below_milli:d}"] if self.below_milli is not None else []
         return " AND ".join(tests)

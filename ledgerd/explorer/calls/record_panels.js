@@ -82,7 +82,7 @@ export function causeOfMos(quality) {
 }
 
 /** Return [name, text] if the record shows one-way audio or dead air. Source: docs/reference/quality.md. */
-function describeFault(quality) {
+export function describeFault(quality) {
   if (quality?.worst?.loss_ppm !== ALL_LOST_PPM) return null;
   const side = { caller: "the caller", callee: "the callee" }[quality.observer] ?? "one side";
   return quality.mean.loss_ppm >= ONE_WAY_PPM && quality.observer !== "both"

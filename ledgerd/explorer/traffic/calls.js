@@ -1,6 +1,6 @@
 // Single attempts with both their sides, and the search by number.
 
-import { causeOfMos } from "../calls/record_panels.js";
+import { causeOfMos, describeFault } from "../calls/record_panels.js";
 import { fetchJson, queryString, serviceUrl } from "../lib/api.js";
 import { choiceLinks, emptyCell, field } from "../lib/components.js";
 import { h, setContent } from "../lib/dom.js";
@@ -46,7 +46,7 @@ export async function callsView(query, signal) {
   let [answered, isAllDays] = [false, false];
   const byMos = Object.fromEntries(Object.keys(ANY_MOS).map((name) => [name, query[name] ?? ""]));
   const isWorstFirst = byMos.order === "worst";
-  const isRatedOnly = Boolean(byMos.mos_below || byMos.mos_scale || isWorstFirst);
+  const isRatedOnly = Boolean(byMos.mos_below || byMos.mos_scale || byMos.mos_partner || isWorstFirst);
   const load = async (offset) => {
     const request = {
       ...selectionOf(isAllDays ? { ...query, from: FIRST_DAY, until: f.utcDay(Date.now() + DAY_MS) } : query),
@@ -120,11 +120,12 @@ export async function callsView(query, signal) {
 
 /** Return the links that filter and sort the list by MOS, and a note on what is in force. */
 function mosChoices(query) {
-  const { mos_below: below, mos_scale: scale, mos_side: side, order } = query;
+  const { mos_below: below, mos_scale: scale, mos_side: side, mos_partner: partner, order } = query;
   const notes = [
     below && `Only calls with a MOS below ${below} are listed.`,
     scale && `The scale is ${scaleName(scale)}.`,
-    side && `The MOS is that of the ${side}'s side, where the records show it.`,
+    partner && `These are the calls from and to ${displayName(partner)}, by its own side where the records show it.`,
+    side && !partner && `The MOS is that of the ${side}'s side, where the records show it.`,
     order === "worst" && !scale && "MOS values on different scales are not comparable.",
   ].filter(Boolean);
   return [
@@ -132,7 +133,7 @@ function mosChoices(query) {
       "div",
       { class: "tools" },
       choiceLinks("Quality", [
-        ["Any MOS", changed(query, { ...ANY_MOS, order }), !below && !scale],
+        ["Any MOS", changed(query, { ...ANY_MOS, order }), !below && !scale && !partner],
         ["Bad calls", changed(query, { mos_below: BAD_MOS }), below === BAD_MOS],
       ]),
       choiceLinks("Sort order", [
@@ -178,6 +179,8 @@ function callRow(call) {
       : side.price === null
         ? h("span", { class: "warn" }, "no price")
         : `${side.price}\u00a0${side.currency}`;
+  // A few seconds of dead air need not make a long call bad.
+  const hasCause = call.quality && (call.mos < Number(BAD_MOS) || describeFault(call.quality));
   const failure = call.sip_code ? f.sip(call.sip_code) : "Not answered";
   return [
     [f.utcTime(call.start_ms), second(f.utcDay(call.start_ms))],
@@ -194,7 +197,7 @@ function callRow(call) {
     ],
     delay(call.post_dial_ms),
     call.mos ? h("span", { title: scaleName(call.mos_scale) }, call.mos.toFixed(2), sideScores(call)) : emptyCell(),
-    call.quality && call.mos < Number(BAD_MOS) ? causeOfMos(call.quality) : emptyCell(),
+    hasCause ? causeOfMos(call.quality) : emptyCell(),
     price(call.customer),
     price(call.supplier),
     call.energy_wh ? energy(call.energy_wh) : emptyCell(),

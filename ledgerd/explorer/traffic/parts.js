@@ -24,7 +24,7 @@ export const NONE = "-";
 export const changed = (query, changes) => viewUrl("traffic", { ...query, ...changes });
 
 /** The values of an address by which the list of calls is filtered and sorted by MOS, all unset. */
-export const ANY_MOS = { mos_below: "", mos_scale: "", mos_side: "", order: "" };
+export const ANY_MOS = { mos_below: "", mos_scale: "", mos_side: "", mos_partner: "", order: "" };
 /** Below this MOS, a call is bad. */
 export const BAD_MOS = "3.6";
 

@@ -164,6 +164,16 @@ async def test_three_clicks_lead_to_the_worst_call_and_its_cause(alpha, page, fa
     await rows.first.get_by_role("link", name="Details").last.click()
     await analyst.sees("Call with dear", "loss 25", "on the customer's account")
 
+    # The loss was on the supplier's side, and one more call has no audio from it.
+    mute = {"packets_b": "0", "octets_b": "0", "last_rtp_b": "1000", "last_rtp_a": "1060"}
+    alpha.send([relayed_cdr(noon_s + 300) | ends | mute | {"on_hold_a": "0", "on_hold_b": "0"}])
+    until_equal(lambda: alpha.request("GET", "/v1/traffic")["total"]["answered"], 8)
+    for partner, figure, bad_calls in (("dear", "%", 4), ("dear", re.compile("^1$"), 4), ("buyer", "%", 1)):
+        await page.goto(f"{alpha.carrier.api_url}/chains/{partner}-own/#/settlement?period={TODAY - timedelta(1)}")
+        await page.get_by_role("table", name="Voice quality by partner").get_by_role("link", name=figure).click()
+        await expect(rows).to_have_count(bad_calls)
+        await expect(rows.first).to_contain_text("One-way audio")
+
     await page.goto(f"{alpha.carrier.api_url}/chains/dear-own/#/")
     await page.get_by_role("button", name="All", exact=True).click()
     await analyst.sees("not in these records")

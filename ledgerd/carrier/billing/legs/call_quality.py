@@ -57,7 +57,7 @@ class CallQuality(msgspec.Struct, frozen=True):
     """Calls with a MOS below 3.6."""
     days: list[DayQuality]
     one_way: int
-    """Calls in which one side heard nothing. This and ``dead_air`` are only detected in captures and by HEP."""
+    """Calls in which one side heard nothing."""
     dead_air: int
     """Other calls whose audio stopped for several seconds."""
     whole_call: int

@@ -118,17 +118,19 @@ class _CallsQuery(_Selected, frozen=True, kw_only=True):
     mos_below: Mos | None = None
     mos_scale: Annotated[str, msgspec.Meta(pattern=r"^[a-z0-9_,]{0,60}\Z")] = ""
     mos_side: Literal["", "customer", "supplier"] = ""
+    mos_partner: Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9._-]{0,64}\Z")] = ""
     order: Literal["newest", "worst"] = "newest"
 
     def mos_choice(self) -> MosChoice | None:
         """Return None if calls without a MOS are listed too."""
-        if self.mos_below is None and not self.mos_scale and self.order == "newest":
+        if self.mos_below is None and not (self.mos_scale or self.mos_partner) and self.order == "newest":
             return None
         return MosChoice(
             below_milli=None if self.mos_below is None else math.ceil(Decimal(str(self.mos_below)) * 1000),
             scale=self.mos_scale,
             side=self.mos_side,
             is_worst_first=self.order == "worst",
+            partner=self.mos_partner,
         )
 
 
@@ -319,6 +321,7 @@ TRAFFIC_ROUTES: Final = (
                 Literal["customer", "supplier"],
                 "Filter and sort by the MOS of this side, where it is known. Defaults to that of the whole call.",
             ),
+            Parameter("mos_partner", str, "Only calls with a MOS from or to this partner, by that of its own side."),
             Parameter(
                 "order",
                 Literal["newest", "worst"],

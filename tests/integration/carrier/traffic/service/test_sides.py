@@ -119,7 +119,8 @@ def test_each_share_of_bad_calls_leads_to_those_calls_with_their_loss(alpha, mon
             scores = [call[side]["mos"] or call["mos"] for call in calls]
             assert (len(calls), scores) == (scale["bad_calls"], sorted(scores))
             assert scale["bad_percent"] == pytest.approx(100 * len(calls) / scale["calls"], abs=0.05)
-    for query in ("mos_below=9", "mos_below=nan", "mos_side=both", "order=best", "mos_scale=%27"):
+            assert listed(f"mos_partner={partner}&mos_below=3.6&order=worst") == calls
+    for query in ("mos_partner=%27", "mos_below=9", "mos_below=nan", "mos_side=both", "order=best", "mos_scale=%27"):
         with pytest.raises(RefusedError, match=r"^400"):
             listed(query)
 
