@@ -76,6 +76,11 @@ CALLS = {
     ),
     "failover: hold": replace(ROUTINGS["failover"], hold=Span(9, 11)),
 }
+SILENT_CALLERS = {
+    "failover: silent caller": replace(ROUTINGS["failover"], caller=AudioScript(outage=Span())),
+    "parallel: silent caller": replace(ROUTINGS["parallel, ringback lingers"], caller=AudioScript(outage=Span())),
+}
+"""Only for the supplied configurations. With others, neither side's packets are found, and so no codec either."""
 
 KAMAILIO_FAILOVER = """if (t_check_status("503") && $avp(next) != $null) {
     $ru = $avp(next); $du = $ru; $avp(next) = $null; t_on_failure("CALL_FAILED"); t_relay(); exit; }"""
@@ -168,11 +173,12 @@ async def running(name: str, folder: Path, config: str) -> AsyncIterator[Proxy]:
 
 
 async def faults_of_calls(name: str, folder: Path, *, is_supplied: bool) -> dict[str, str]:
+    calls = CALLS | SILENT_CALLERS if is_supplied else CALLS
     async with running(name, folder, configuration(name, is_supplied=is_supplied)) as proxy:
-        heard = await place_calls(proxy.address, own_places(), CALLS, folder)
-        await waiting.until(lambda: len(proxy.answered()) == len(CALLS), proxy.log, pause_s=0.5)
+        heard = await place_calls(proxy.address, own_places(), calls, folder)
+        await waiting.until(lambda: len(proxy.answered()) == len(calls), proxy.log, pause_s=0.5)
         assert re.findall(r".*ERROR.*", proxy.log()) == []
-        return find_faults(proxy.answered(), CALLS, heard)
+        return find_faults(proxy.answered(), calls, heard)
 
 
 @pytest.mark.parametrize("name", PROXIES)

@@ -135,12 +135,16 @@ def without_good_relay_mos(qualities: Iterable[SourceQuality]) -> list[SourceQua
 
 
 def _find_sides_without_packets(call: SourceCall) -> set[Observer]:
-    """Return the sides whose packets were not found. In a fork, rtpengine may count them under another branch."""
+    """Return the sides whose packets were not found.
+
+    In a fork, rtpengine may count the callee's under another branch. The caller has one tag for all branches, so its
+    count of 0 is true, provided that the relay has the callee's packets.
+    """
     if call.relayed is None:
         return set()
-    is_forked = call.relayed.is_forked
     counted = {Observer.CALLER: call.caller_packets, Observer.CALLEE: call.callee_packets}
-    return {side for side, packets in counted.items() if packets is None or (is_forked and not packets)}
+    may_be_confused = call.relayed.is_forked and not call.callee_packets
+    return {side for side, packets in counted.items() if packets is None or (may_be_confused and not packets)}
 
 
 def _lacks_reports_of_fork(call: SourceCall) -> bool:
@@ -193,6 +197,7 @@ def _find_missed_audio(call: SourceCall) -> list[_Missed]:
     must_flow = not (relayed.caller.is_held or relayed.callee.is_held)
     from_caller = call.caller_packets, call.caller_octets
     from_callee = call.callee_packets, call.callee_octets
+    unfound = _find_sides_without_packets(call)
     missed = []
     for direction in (
         _Direction(Observer.CALLER, relayed.caller, relayed.callee, *from_caller, *from_callee),
@@ -200,7 +205,8 @@ def _find_missed_audio(call: SourceCall) -> list[_Missed]:
     ):
         may_be_hold = (direction.listener.lost or 0) * PACKET_MS_MIN <= _before_reinvite_ms(call)
         lost_ppm = 0 if may_be_hold else _cumulative_loss_ppm(direction, call)
-        dead_ms = _dead_ms(direction, talk_ms, is_forked=relayed.is_forked) if must_flow else 0
+        is_sender_found = not unfound - {direction.observer}
+        dead_ms = _dead_ms(direction, talk_ms, is_forked=relayed.is_forked) if must_flow and is_sender_found else 0
         if lost_ppm or dead_ms:
             missed.append(_Missed(direction.observer, lost_ppm, dead_ms))
     return missed
@@ -259,12 +265,9 @@ def _dead_ms(direction: _Direction, talk_ms: int, *, is_forked: bool) -> int:
     sender = direction.sender
     listener_rtp_s = direction.listener.last_rtp_s if direction.listener_packets else None
     end_s = max(listener_rtp_s or 0, direction.listener.last_rtcp_s or 0)
-    if not sender.last_rtp_s or direction.sender_packets is None:
+    if not sender.last_rtp_s:
         return 0
     silent_ms = 1000 * (end_s - sender.last_rtp_s)
-    if is_forked and not direction.sender_packets:
-        # They may be counted under another branch.
-        return 0
     since_answer_ms = talk_ms - ANSWER_SLACK_MS
     has_only_ringback = is_forked and silent_ms >= since_answer_ms
     if not direction.sender_packets or has_only_ringback:

@@ -124,10 +124,14 @@ def test_one_report_after_a_hold_is_no_heavy_loss(offered_s: int, loss_percent: 
 
 @pytest.mark.parametrize("method", [OLD, NEW])
 @pytest.mark.parametrize("read", [from_kamailio, from_opensips, from_answer])
-@pytest.mark.parametrize("unfound", [NO_RTP, Side(loss_percent=None)], ids=["no packets", "RTCP without figures"])
-def test_fork_with_a_side_that_was_not_found_has_no_good_mos(unfound: Side, read, method: QualityMethod) -> None:
+@pytest.mark.parametrize(
+    ("unfound", "orders"),
+    [(NO_RTP, (1,)), (Side(loss_percent=None), (1, -1))],
+    ids=["callee without packets", "RTCP without figures"],
+)
+def test_fork_with_a_side_that_was_not_found_has_no_good_mos(unfound: Side, orders, read, method) -> None:
     """The other side's MOS is recorded only if it is bad, because the call may be worse than that side."""
-    for order in (1, -1):
+    for order in orders:
         good, bad = (
             build_record(read((found, unfound)[::order], method, 60, is_forked=True), CarrierProfile(KEY), SALTS)
             for found in (FINE, Side(loss_percent=12))
@@ -141,6 +145,19 @@ def test_side_that_the_relay_does_not_list_leaves_no_good_mos(suffix: str) -> No
     cdr = kamailio_cdr((FINE, FINE), OLD, 60, is_forked=False)
     without_side = {name: value for name, value in cdr.items() if not name.endswith(suffix)}
     assert build_record(parse_cdr(without_side), CarrierProfile(KEY), SALTS).record.quality is None
+
+
+@pytest.mark.parametrize("method", [OLD, NEW])
+@pytest.mark.parametrize("read", [from_kamailio, from_opensips, from_answer])
+def test_fork_does_not_hide_a_caller_that_sends_nothing(read, method: QualityMethod) -> None:
+    def quality(callee: Side, *, is_forked: bool):
+        call = read((NO_RTP, callee), method, 60, is_forked=is_forked)
+        return holds(build_record(call, CarrierProfile(KEY), SALTS)).quality
+
+    for callee in (FINE, UNREPORTED):
+        assert quality(callee, is_forked=True) == quality(callee, is_forked=False)
+        assert quality(callee, is_forked=True).mean.mos_milli == 1_000
+    assert quality(NO_RTP, is_forked=True) is None
 
 
 def test_ringback_does_not_hide_a_callee_that_sends_nothing() -> None:
