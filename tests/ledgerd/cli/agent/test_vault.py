@@ -425,8 +425,8 @@ def test_erasure_is_verified(agents: Commands, tmp_path: Path) -> None:
     )
     assert isinstance(agents.refused("verify", "--backup", str(tmp_path / "nowhere")), ConfigError)
     (tmp_path / "agent.backup").touch()
-    packed = agents.refused("verify", "--backup", str(tmp_path / "agent.backup"))
-    assert "ledgerctl restore" in str(packed)
+    packed = agents.run("verify", "--backup", str(tmp_path / "agent.backup"))
+    assert (packed.exit_code, f"FAIL not checked: {tmp_path}/agent.backup" in packed.stdout) == (1, True), packed.stdout
 
 
 def test_dropped_dead_letter_is_found_and_deleted(agents: Commands, tmp_path: Path) -> None:
