@@ -52,12 +52,22 @@ GROUPS: Final = {
     ),
     "first_books": Group("ledgerd/upgrades/from_1_2", "books", "../../carrier/books"),
     "signing": Group(
-        "consensus", "signing_permissions restart_guard", "test_signing_permissions.py test_restart_guard.py"
+        "consensus",
+        "signing_permissions restart_guard",
+        "test_latest_signatures.py test_restart_guard.py test_signing_limits.py test_signing_permissions.py",
     ),
-    "votes": Group("consensus", "votes evidence", "test_votes.py test_evidence.py"),
+    "votes": Group("consensus", "votes evidence", "test_finality.py test_votes.py test_evidence.py"),
     "blocks": Group("consensus", "block_checks", "test_engine.py test_late_signature_check.py"),
-    "elections": Group("consensus", "election epochs", "test_election.py test_epochs.py"),
-    "transactions": Group("ledger/state", "validation", "test_validation.py"),
+    "elections": Group(
+        "consensus",
+        "election epochs",
+        "test_schedule.py test_election.py test_epochs.py test_set_change.py test_ejection.py",
+    ),
+    "transactions": Group(
+        "ledger/state",
+        "validation",
+        "test_validation.py test_governance_payloads.py ../rules/test_record_checks_in_c.py",
+    ),
 }
 
 

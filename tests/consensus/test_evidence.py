@@ -52,6 +52,10 @@ def faults_of(bench: Bench, number: int = -1) -> list[FaultProven]:
 # -- the finder ----------------------------------------------------------------------------------------------------
 
 
+def test_a_vote_that_arrives_late_is_remembered_too() -> None:
+    assert len(found(FaultFinder(), [vote(2, 3), vote(6, 7), vote(4, 5), vote(4, 5, 1)])) == 1
+
+
 @pytest.mark.parametrize(
     ("one", "other", "fault"),
     [

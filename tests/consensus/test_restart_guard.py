@@ -295,6 +295,11 @@ def test_the_wait_lasts_an_epoch_while_the_original_is_running() -> None:
     assert slot_of_release((0, 1), (0, 1), lambda _: [1], signed_at=[1], status=SigningStatus.ALLOWED) == 1_000
 
 
+def test_a_twin_is_remembered_while_it_goes_on_signing() -> None:
+    """Its second signature arrives when the key is waiting already, and must not make the wait shorter."""
+    assert slot_of_release((0, 1), (0, 1), lambda _: [1], signed_at=[1, 2], status=SigningStatus.ALLOWED) == 1_000
+
+
 class LostRecords(RuleBasedStateMachine):
     """One producer of four that loses its disk or is restored, over and over.
 

@@ -212,3 +212,33 @@ def test_guard_at_the_maximum_height_and_slot_round_trips() -> None:
     link = Link(Checkpoint(INT_MAX - 1, bytes(32)), Checkpoint(INT_MAX, bytes(32)))
     guard = VoteGuard().after_vote(link).after_seal(INT_MAX)
     assert decode(encode(guard), VoteGuard) == VoteGuard(INT_MAX, INT_MAX - 1, INT_MAX)
+
+
+@pytest.mark.parametrize("forged", range(3))
+def test_known_signatures_do_not_excuse_a_forged_one(forged: int) -> None:
+    """Otherwise, one vote that a node has seen would let a block become final without a quorum."""
+    certificate = make_certificate(CHAIN, voting_set(), LINK, range(3))
+    signatures = certificate.parts[0].signatures
+    signatures[forged] = signatures[forged - 1]
+    with pytest.raises(InvalidVote, match="invalid signature"):
+        check_certificate(certificate, [voting_set()], CHAIN, pool_with([0, 1, 2]).signature, is_stand_in_signature)
+
+
+def test_a_voter_that_floods_the_pool_drops_no_vote_of_another() -> None:
+    pool = pool_with([0, 1, 2, 3])
+    for tag in range(1, VOTES_PER_PRODUCER_MAX + 1):
+        link = Link(point(3), Checkpoint(4, tag.to_bytes(32)))
+        pool.add(make_vote(CHAIN, 0, link), producer_key(0).public_key)
+    assert pool.signature(LINK, producer_key(0).key_id) is None
+    assert pool.certificate(LINK, [voting_set()]) == make_certificate(CHAIN, voting_set(), LINK, [1, 2, 3])
+
+
+def test_a_quorum_counts_only_the_keys_of_the_set() -> None:
+    voters = ([0, 1], [0, 1, 7, 8], [0, 1, 2], [0, 1, 2, 3])
+    key_sets = [{producer_key(number).key_id for number in numbers} for numbers in voters]
+    assert [voting_set().is_quorum(keys) for keys in key_sets] == [False, False, True, True]
+
+
+def test_a_guard_covers_only_what_it_already_forbids() -> None:
+    others = VoteGuard(5, 3, 9), VoteGuard(), VoteGuard(6, 3, 9), VoteGuard(5, 4, 9), VoteGuard(5, 3, 10)
+    assert [VoteGuard(5, 3, 9).covers(other) for other in others] == [True, True, False, False, False]
