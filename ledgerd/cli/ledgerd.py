@@ -10,7 +10,7 @@ from typing import Annotated, Any, Final, Literal
 import typer
 
 from ledger.errors import LedgerError, ProgramTooOld
-from ledgerd.base.runtime.file_owner import explain_permission_error
+from ledgerd.base.runtime.file_owner import explain_permission_error, guard_data
 from ledgerd.base.runtime.keys.passphrases import KEYS
 from ledgerd.base.runtime.process.service_manager import print_fatal
 from ledgerd.base.runtime.structlog_import import import_structlog
@@ -105,14 +105,15 @@ def serve(
     import_structlog()
     from ledgerd.base.runtime.logs import set_up_logs
     from ledgerd.carrier.app.main import run_service
-    from ledgerd.setup.carrier_location import home_path
+    from ledgerd.setup.carrier_location import SERVICE_UNIT, home_path
 
     set_up_logs(log_level, log_format)
     KEYS.use_file(passphrase_file)
     try:
-        sys.exit(run_service(home_path(home)))
+        with guard_data(SERVICE_UNIT, home_path(home)):
+            sys.exit(run_service(home_path(home)))
     except LedgerError as error:
-        print_fatal(f"ledgerd: {explain_permission_error(error, home_path(home)).sentence()}")
+        print_fatal(f"ledgerd: {explain_permission_error(error).sentence()}")
         sys.exit(exit_status_of(error))
 
 
@@ -134,16 +135,15 @@ def _run(context: typer.Context, flags: dict[str, Any], config_file: Path | None
     from ledgerd.base.runtime.logs import set_up_logs
     from ledgerd.node.programs.ledgerd import run_node
 
-    data = None
     try:
         origins = option_origins(NodeConfig, flags, os.environ, config_file)
         with options_as_given(lambda: origins | command_line_spellings(context)):
             config = load_config(flags, os.environ, config_file)
-            data = config.data
             set_up_logs(config.log_level, config.log_format)
-            return run_node(config, lambda: load_config(flags, os.environ, config_file), node_extensions(config))
+            with guard_data("ledgerd", config.data, config.agent_spool):
+                return run_node(config, lambda: load_config(flags, os.environ, config_file), node_extensions(config))
     except LedgerError as error:
-        print_fatal(f"ledgerd: {explain_permission_error(error, data).sentence()}")
+        print_fatal(f"ledgerd: {explain_permission_error(error).sentence()}")
         return EXIT_PROGRAM_TOO_OLD if isinstance(error, ProgramTooOld) else exit_status_of(error)
 
 

@@ -100,9 +100,12 @@ def examine_files(carrier: Carrier) -> Iterator[DoctorFinding]:
         yield warn("files", about, f"{what} {gap.interval}", f"{gap.remedy} with ledgerctl books confirm")
 
 
-def examine_owners(directory: Path) -> Iterator[DoctorFinding]:
-    """Yield a finding if a directory has files of another user that its owner cannot use."""
-    if denials := list(find_unusable_files(directory)):
+def examine_owners(directory: Path, needed: Collection[Path] | None = None) -> Iterator[DoctorFinding]:
+    """Yield a finding if a directory has files of another user that its owner cannot use.
+
+    needed: the only files that count, where root also keeps its own, such as systemd's credentials.
+    """
+    if denials := [denial for denial in find_unusable_files(directory) if needed is None or denial.path in needed]:
         first = denials[0]
         others = f", and neither can it use {format_count(len(denials) - 1, 'other')}" if len(denials) > 1 else ""
         what = f"belongs to {first.owner}, so the service cannot use it{others}"

@@ -21,6 +21,7 @@ from ledgerd.carrier.standby.link import (
     read_standby_link,
 )
 from ledgerd.doctor.findings import DoctorFinding, bad, duration_text, good, warn
+from ledgerd.setup.carrier_location import start_command
 
 LAG_WARN_MS: Final = 2 * MINUTE_MS
 LAG_BAD_MS: Final = HOUR_MS
@@ -40,7 +41,8 @@ def examine_standby(home: Path, now_ms: int) -> Iterator[DoctorFinding]:
     if primary is not None:
         if primary.stop or primary.promotion:
             yield _unfinished_take_over(primary)
-        yield _check_lag(primary.copied_ms, now_ms, "Check that ledgerd serve is running on both machines")
+        todo = f"Check that ledgerd serve is running on both machines. Start it with {start_command(home)}"
+        yield _check_lag(primary.copied_ms, now_ms, todo)
         yield from _check_database(primary.database_ms, primary.copied_ms, now_ms)
         if primary.error:
             yield warn("standby", "this machine", "the last update failed", primary.error.removesuffix("."))

@@ -6,6 +6,7 @@ import os
 from pathlib import Path
 from typing import Final
 
+from ledger.storage.file_access import name_of_user
 from ledgerd.base.runtime.file_owner import find_other_owner
 
 HOME_VARIABLE: Final = "LEDGERD_HOME"
@@ -45,6 +46,14 @@ def is_packaged_default(option: Path | None = None) -> bool:
 def yields_to_node(option: Path | None = None) -> bool:
     """Return whether a command that works on a node too is meant for the packaged node, and not for the service."""
     return is_packaged_default(option) and os.path.exists(PACKAGED_NODE_DATA / "FORMAT")  # noqa: PTH110
+
+
+def explain_closed_home(option: Path | None = None) -> str:
+    """Return advice if this user may not enter the named directory, or else the packaged one; otherwise nothing."""
+    home = new_home_path(option) if option or os.environ.get(HOME_VARIABLE) else PACKAGED_HOME
+    if not os.path.isdir(home) or os.access(home, os.X_OK, effective_ids=True):  # noqa: PTH112 - Path.is_dir may raise
+        return ""
+    return f"{home} belongs to {name_of_user(home.stat().st_uid)}. To use it, run this command as root or as that user"
 
 
 def start_command(home: Path) -> str:

@@ -19,12 +19,15 @@ from typing import Final
 
 from ledger.errors import ConfigError, LedgerError
 from ledger.storage.file_access import Denial, find_denial, name_of_user
+from ledger.texts import Text
 
 SNAPSHOTS_DIRECTORY: Final = ".snapshots"
 """Where root may keep snapshots of a directory that is a volume of its own. No program looks into it."""
 _OF_ROOT: Final = frozenset({"lost+found", SNAPSHOTS_DIRECTORY})
 _OFFLINE_KEY: Final = "govern.pem"
 """The service runs without it, so root may keep it from the service's user."""
+_SERVICE_FILES: Final = ("carrier.toml", "node.toml", "agent.toml", "tokens.json", "FORMAT", "calls.duckdb")
+"""A directory with one of these has the configuration or the data of a daemon."""
 _CLOCK_TICK_NS: Final = 20_000_000
 """The times of files lag behind the clock by up to this."""
 
@@ -75,6 +78,15 @@ def _entries(directory: Path) -> Iterator[tuple[str, int]]:
         yield from ((name, at) for name in (*folders, *files))
 
 
+def find_service_directory(path: Path) -> Path | None:
+    """Return the nearest directory of a daemon that is or contains a path, which need not exist."""
+    path = Path(os.path.abspath(path))  # noqa: PTH100 - Path.absolute keeps "..", whose parents are other directories
+    for directory in (path, *path.parents):
+        if any(os.path.lexists(directory / name) for name in _SERVICE_FILES):
+            return directory
+    return None
+
+
 def find_other_owner(directory: Path) -> str:
     """Return the owner of a directory, if this process is root's and the directory is not; else an empty string."""
     with contextlib.suppress(OSError):
@@ -83,8 +95,27 @@ def find_other_owner(directory: Path) -> str:
     return ""
 
 
-def refuse_root(directory: Path | None, unit: str) -> None:
-    """Raise ConfigError if a daemon would leave root's files in another user's directory. unit: which runs it."""
+@contextlib.contextmanager
+def guard_data(unit: str, *directories: Path | None) -> Iterator[None]:
+    """Run a daemon in the ``with`` block, and name the owner of a file that it cannot use. Raises LedgerError.
+
+    Root may not run it on another user's directories. unit: which runs it.
+    """
+    for directory in filter(None, directories):
+        _refuse_root(directory, unit)
+    try:
+        with permission_errors():
+            yield
+    except LedgerError as error:
+        for directory in filter(None, directories):
+            if name_unusable_file(error, directory):
+                break
+        raise
+
+
+def _refuse_root(data: Path, unit: str) -> None:
+    # Before the first start, the data directory is yet to be created, possibly beside the configuration.
+    directory = data if os.path.lexists(data) else find_service_directory(data)
     if directory is not None and (owner := find_other_owner(directory)):
         raise ConfigError(
             f"the directory belongs to {owner}, who could not use the files that root would create in it",
@@ -124,18 +155,41 @@ def chown_advice(directory: Path, denial: Denial) -> str:
     return f"As root, run: chown -R {denial.user}: {shlex.quote(str(directory))}"
 
 
-def explain_permission_error(error: LedgerError, directory: Path | None = None) -> LedgerError:
-    """Return an error with the owner and the remedy as its hint, if another user's file has caused it.
+def name_unusable_file(error: LedgerError, directory: Path) -> bool:
+    """Add to an error's hint which file of another user a daemon's directory has; return whether there is one.
 
-    directory: that of a daemon. Its databases do not say which file they could not open, so it is searched.
+    Databases do not say which file they could not open, so the directory is searched.
     """
-    if directory is not None and (denial := next(find_unusable_files(directory), None)) is not None:
-        hint = f"{denial.path} belongs to {denial.owner}. {chown_advice(directory, denial)}"
-        # The file need not be the cause.
-        is_cause = _find_cause(error) is not None or not error.hint
-        return LedgerError.from_error(error, hint=hint if is_cause else f"{error.hint}. Also, {hint}")
+    if (denial := next(find_unusable_files(directory), None)) is None:
+        return False
+    hint = f"{denial.path} belongs to {denial.owner}. {chown_advice(directory, denial)}"
+    # The file need not be the cause.
+    is_cause = _find_cause(error) is not None or not error.hint or f"belongs to {denial.owner}" in error.hint
+    error.replace_hint(Text(hint if is_cause else f"{error.hint}. Also, {hint}"))
+    return True
+
+
+def describe_permission_error(error: PermissionError) -> LedgerError:
+    """Return the error to show for a PermissionError, which is no fault of the program."""
+    denial = find_denial(error)
+    return LedgerError("permission denied", where=str(error.filename or ""), hint=denial.remedy if denial else "")
+
+
+@contextlib.contextmanager
+def permission_errors() -> Iterator[None]:
+    """Raise LedgerError for a PermissionError in the ``with`` block."""
+    try:
+        yield
+    except PermissionError as error:
+        raise describe_permission_error(error) from None
+
+
+def explain_permission_error(error: LedgerError) -> LedgerError:
+    """Return an error with the owner and the remedy as its hint, if another user's file has caused it."""
     denial = _find_cause(error)
-    return error if denial is None else LedgerError.from_error(error, hint=denial.remedy)
+    if denial is None or f"belongs to {denial.owner}" in error.hint:
+        return error
+    return LedgerError.from_error(error, hint=denial.remedy)
 
 
 def _find_cause(error: BaseException) -> Denial | None:

@@ -22,7 +22,6 @@ from ledger.errors import LedgerError
 from ledgerd.base.http.connection_limits import PortLimits
 from ledgerd.base.runtime.c_modules import log_missing_modules
 from ledgerd.base.runtime.disk_usage import warn_world_readable
-from ledgerd.base.runtime.file_owner import refuse_root
 from ledgerd.base.runtime.keys.protected_files import MARKER, unlock_for_service
 from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.process.file_limit import raise_file_limit
@@ -54,7 +53,7 @@ from ledgerd.carrier.workers.worker import run_worker
 from ledgerd.intake.config.options import load_config, parse_address
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.programs.ledgerd import FOR_CLIENTS, FOR_PEERS, serve_app
-from ledgerd.setup.carrier_location import SERVICE_UNIT, is_standby, is_worker
+from ledgerd.setup.carrier_location import is_standby, is_worker
 from p2p.transport import PATH
 
 STANDBY_POLL_S: Final = 0.1
@@ -66,7 +65,6 @@ THREADS_MAX: Final = 256
 
 def run_service(home: Path) -> int:
     """Run the service until SIGTERM or SIGINT; return the exit status. Raises LedgerError if it cannot start."""
-    refuse_root(home, SERVICE_UNIT)
     os.umask(0o077)
     raise_file_limit()
     if is_worker(home):

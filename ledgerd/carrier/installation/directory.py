@@ -83,6 +83,7 @@ from ledgerd.node.backup.installation import SETTLEMENT_DATABASE, TRAFFIC_DATABA
 from ledgerd.setup.carrier_location import (
     HOME_VARIABLE,
     SETTINGS_FILE,
+    explain_closed_home,
     home_path,
     is_initialised,
     is_standby,
@@ -311,7 +312,8 @@ class Carrier:
             raise ConfigError(
                 ("the carrier's directory does not exist, is not initialised, or is not readable by this user"),
                 where=str(path),
-                hint=f"Create it with ledgerctl init, or specify its location with --home or {HOME_VARIABLE}",
+                hint=explain_closed_home(home)
+                or f"Create it with ledgerctl init, or specify its location with --home or {HOME_VARIABLE}",
             )
         file = path / SETTINGS_FILE
         table = read_toml(file)

@@ -13,6 +13,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import Any, Final, Protocol
 
 import structlog
@@ -26,6 +27,7 @@ from ledgerd.base.http.client_limits import ClientLimits
 from ledgerd.base.http.connection_limits import PortLimits
 from ledgerd.base.http.draining import drain_on_shutdown
 from ledgerd.base.http.local_api import LocalApi
+from ledgerd.base.runtime.file_owner import describe_permission_error, name_unusable_file
 from ledgerd.base.runtime.keyfile import Token, make_private_directory, read_secret
 from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.tasks import wait_for_event
@@ -288,11 +290,11 @@ class ChainRunner:
                 pause_s = min(2 * pause_s, RESTART_MAX_S)
 
     def _report_failure(self, error: Exception) -> None:
-        self.error = _describe(error)
+        self.error = _describe(error, self.chain.path)
         self._log.error("chain failed, restarting it", error=self.error, **_traceback_of(error))
 
     def _report_settlement_failure(self, error: Exception) -> None:
-        self.settlement_error = _describe(error)
+        self.settlement_error = _describe(error, self.chain.settlement)
         self._log.error("settlement failed, restarting it", error=self.settlement_error, **_traceback_of(error))
 
     def _read_files(self) -> None:
@@ -576,8 +578,13 @@ def _partners_among(partners: Sequence[Partner], members: frozenset[str]) -> tup
     return tuple(partner for partner in partners if partner.member_id in members)
 
 
-def _describe(error: Exception) -> str:
-    return error.sentence() if isinstance(error, LedgerError) else f"internal error: {type(error).__name__}"
+def _describe(error: Exception, directory: Path) -> str:
+    if isinstance(error, PermissionError):
+        error = describe_permission_error(error)
+    if not isinstance(error, LedgerError):
+        return f"internal error: {type(error).__name__}"
+    name_unusable_file(error, directory)
+    return error.sentence()
 
 
 def _traceback_of(error: Exception) -> dict[str, Exception]:

@@ -24,7 +24,14 @@ from ledgerd.cli.common.passphrase_options import (
 )
 from ledgerd.intake.config.energy_options import energy_in_country
 from ledgerd.intake.config.options import SITE_COUNTRY_HELP, parse_address
-from ledgerd.setup.carrier_location import HOME_VARIABLE, home_path, new_home_path, start_command
+from ledgerd.setup.carrier_location import (
+    HOME_VARIABLE,
+    PACKAGED_HOME,
+    home_path,
+    is_packaged_default,
+    new_home_path,
+    start_command,
+)
 from ledgerd.setup.member_file import check_member_name
 
 
@@ -77,8 +84,15 @@ def init(
     governance_lock = choose_lock(new_home_path(home) / "govern.pem") if needs_governance_lock else None
     if lock is not None:
         check_locks(new_home_path(home), lock, governance_lock, KEYS.file)
+    hides_service = is_packaged_default(home)
     carrier = create_carrier(new_home_path(home), settings, energy=energy, lock=lock, governance_lock=governance_lock)
     _print_next_steps(carrier, energy)
+    if hides_service:
+        typer.echo(
+            f"warning: this machine already has a service in {PACKAGED_HOME}. Your commands and backups now use the "
+            f"new carrier instead. If you did not want a second one, delete {carrier.path}.",
+            err=True,
+        )
 
 
 def _print_next_steps(carrier: Carrier, energy: Mapping[str, Any]) -> None:

@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Collection, Iterator, Mapping
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from copy import copy
 from functools import cache
 from importlib import import_module
+from pathlib import Path
 from typing import Annotated, Any, ClassVar
 
 import typer
 from typer.core import TyperCommand, TyperGroup
 
 from ledger.errors import LedgerError
-from ledger.storage.file_access import find_denial
-from ledgerd.base.runtime.file_owner import keep_owner
+from ledgerd.base.runtime.file_owner import find_service_directory, keep_owner, permission_errors
+from ledgerd.base.runtime.process.service_manager import logs_to_journal, print_fatal
 from ledgerd.cli.common.ca_file import add_ca_file_option
 from ledgerd.cli.common.carrier_defaults import add_carrier_defaults
 from ledgerd.cli.common.exit_status import exit_status_of
@@ -25,17 +27,40 @@ from ledgerd.cli.common.option_spelling import ARGUMENTS_KEY, command_line_spell
 from ledgerd.cli.common.output import print_error
 from ledgerd.setup.carrier_location import home_path, new_home_path, node_home_path
 
+_UsageError: Any = typer.BadParameter.__base__
+"""Typer does not export it, and some of its versions have their own copy of Click."""
+
 
 class Command(HelpLayout, TyperCommand):
     """A command with the project's layout of the help."""
 
     def invoke(self, ctx: Any) -> Any:
-        """Run the command. What root creates in the carrier's or the node's directory goes to its owner."""
-        home = ctx.params.get("home")
+        """Run the command. What root creates in the directory of a daemon goes to its owner."""
         with ExitStack() as stack:
-            for directory in {home_path(home), new_home_path(home), node_home_path(home)}:
+            for directory in _service_directories(ctx.params) if os.geteuid() == 0 else ():
                 stack.enter_context(keep_owner(directory, only_changed=True))
             return super().invoke(ctx)
+
+
+def _service_directories(parameters: Mapping[str, Any]) -> set[Path]:
+    """Return the directories of daemons that a command may write to: the defaults, and those that it names."""
+    home = parameters.get("home")
+    values = [one for value in parameters.values() for one in (value if isinstance(value, list | tuple) else [value])]
+    # Some paths are declared as text, such as a key that may also be a token's URI.
+    named = (find_service_directory(Path(value)) for value in values if value and isinstance(value, str | Path))
+    return {home_path(home), new_home_path(home), node_home_path(home), *filter(None, named)}
+
+
+@contextmanager
+def _usage_errors_for_journal() -> Iterator[None]:
+    """Write the error for a unit's wrong option or variable with its priority, which typer would not."""
+    try:
+        yield
+    except _UsageError as error:
+        if not logs_to_journal():
+            raise
+        print_fatal(f"error: {error.format_message()}")
+        sys.exit(error.exit_code)
 
 
 class _Group(HelpLayout, TyperGroup):
@@ -48,11 +73,12 @@ class _Group(HelpLayout, TyperGroup):
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Parse the arguments, and keep the program's whole command line for error messages."""
         ctx.meta.setdefault(ARGUMENTS_KEY, list(args))
-        return super().parse_args(ctx, args)
+        with _usage_errors_for_journal():
+            return super().parse_args(ctx, args)
 
     def invoke(self, ctx: Any) -> Any:
         """Run the command."""
-        with options_as_given(lambda: command_line_spellings(ctx)):
+        with _usage_errors_for_journal(), options_as_given(lambda: command_line_spellings(ctx)):
             return super().invoke(ctx)
 
 
@@ -202,11 +228,8 @@ def make_program(
 def run_program(app: typer.Typer) -> None:
     """Run a program. Exit status: 0 for success, 1 for errors, 2 for a wrong command line, 5 for a refused PIN."""
     try:
-        app()
+        with permission_errors():
+            app()
     except LedgerError as error:
         print_error(error)
         sys.exit(exit_status_of(error))
-    except PermissionError as error:
-        denial = find_denial(error)
-        print_error(LedgerError("permission denied", where=error.filename or "", hint=denial.remedy if denial else ""))
-        sys.exit(1)

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
-from dataclasses import asdict, replace
+from dataclasses import asdict, fields, replace
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -22,11 +22,14 @@ from ledgerd.cli.verify.auditor_files import read_genesis
 from ledgerd.client.default_tokens import use_default_tokens
 from ledgerd.doctor.examine import examine
 from ledgerd.doctor.findings import EXIT_STATUS, DoctorFinding, Level, worst_level
-from ledgerd.doctor.gather import gather
+from ledgerd.doctor.gather import START_HINT, gather
 from ledgerd.remote.certificate_errors import explain_certificate_error
 from ledgerd.setup.carrier_location import (
+    DEFAULT_NODE_HOME,
+    NODE_CONFIG_FILE,
     PACKAGED_HOME,
     SETTINGS_FILE,
+    explain_closed_home,
     home_path,
     is_in_use,
     is_packaged_default,
@@ -34,6 +37,9 @@ from ledgerd.setup.carrier_location import (
     is_worker,
     yields_to_node,
 )
+
+if TYPE_CHECKING:
+    from ledgerd.setup.node_directory import NodeDirectory
 
 TIMEOUT_S = 5.0
 CHECK_COLUMNS = 11
@@ -95,11 +101,11 @@ def doctor(
         findings = [_explain_untrusted_certificate(one) for one in examine(answers)]
         findings += _examine_certificates(addresses)
         if node is not None:
-            from ledgerd.doctor.file_findings import examine_owners
-
-            findings += examine_owners(node.home / node.config.data)
+            findings = _with_node_files(findings, node)
     if not (is_service or names_addresses) and is_packaged_default(home):
         typer.echo(f"Not examined: the service on this machine. For that, add --home {PACKAGED_HOME}", err=True)
+    elif not (is_service or names_addresses) and (advice := explain_closed_home(home)):
+        typer.echo(f"Not examined: the service on this machine. {advice}", err=True)
     if keys is not None:
         from ledgerd.doctor.key_findings import examine_keys
 
@@ -115,17 +121,32 @@ def doctor(
     raise typer.Exit(EXIT_STATUS[level])
 
 
+def _with_node_files(findings: list[DoctorFinding], node: NodeDirectory) -> list[DoctorFinding]:
+    """Return the findings about this machine's node, with those about its files, and with its unit's name."""
+    from ledgerd.doctor.file_findings import examine_owners
+
+    if node.home == DEFAULT_NODE_HOME:
+        todo = "Start it with systemctl start ledgerd. If it is running, see journalctl -u ledgerd, and restart it"
+        findings = [replace(one, todo=todo) if one.todo == START_HINT else one for one in findings]
+    config = node.config
+    values = [Path(NODE_CONFIG_FILE), *(getattr(config, option.name) for option in fields(config))]
+    of_files = list(examine_owners(node.home, {node.home / value for value in values if isinstance(value, Path)}))
+    for directory in filter(None, (config.data, config.agent_spool)):
+        of_files += examine_owners(node.home / directory)
+    return findings + of_files
+
+
 def _examine_carrier(home: Path | None, chain: str, timeout_s: float) -> list[DoctorFinding]:
     from ledgerd.carrier.installation.directory import Carrier
-    from ledgerd.doctor.file_findings import damaged_file
+    from ledgerd.doctor.file_findings import damaged_file, examine_owners
     from ledgerd.doctor.service_findings import examine_service
     from ledgerd.doctor.standby_findings import examine_standby
     from ledgerd.doctor.worker_findings import examine_worker
 
     if is_worker(home_path(home)):
-        return list(examine_worker(home_path(home), timeout_s))
+        return [*examine_worker(home_path(home), timeout_s), *examine_owners(home_path(home))]
     if is_standby(home_path(home)):
-        return list(examine_standby(home_path(home), now_ms()))
+        return [*examine_standby(home_path(home), now_ms()), *examine_owners(home_path(home))]
     try:
         carrier = Carrier.open(home)
     except ConfigError as error:

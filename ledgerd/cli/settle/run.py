@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
 import typer
 
-from ledgerd.base.runtime.file_owner import refuse_root
+from ledgerd.base.runtime.file_owner import guard_data
 from ledgerd.base.runtime.structlog_import import import_structlog
 from ledgerd.cli.settle.agreement import SettlementOptions
 
@@ -113,7 +113,6 @@ def run(
     from ledgerd.rating.money import format_amount, parse_amount
     from ledgerd.remote import Client
 
-    refuse_root(at.folder, "ledger-settle")
     set_up_logs(log_level, log_format)
     if not balances:
         warn_unused_options("it only applies with --balances", {"--tolerance": tolerance != TOLERANCE_DEFAULT})
@@ -127,19 +126,20 @@ def run(
         warn_unused_options("it only applies with --webhook-file", {"--webhook-format": webhook_format != "auto"})
     hook = read_webhook(webhook_file, webhook_format) if webhook_file is not None else None
     given = parse_amount(tolerance, "--tolerance")
-    settings = SettleSettings(
-        settlement=retry_until_answered(at.open),
-        folder=at.folder,
-        agents=agents,
-        wait_ms=wait * 1000,
-        metrics=listen,
-        alert_over=limit,
-        webhook=hook,
-        balances=balances or None,
-        tolerance=given,
-        govern_key=agreement_key,
-    )
-    raise typer.Exit(run_settle(settings))
+    with guard_data("ledger-settle", at.folder):
+        settings = SettleSettings(
+            settlement=retry_until_answered(at.open),
+            folder=at.folder,
+            agents=agents,
+            wait_ms=wait * 1000,
+            metrics=listen,
+            alert_over=limit,
+            webhook=hook,
+            balances=balances or None,
+            tolerance=given,
+            govern_key=agreement_key,
+        )
+        raise typer.Exit(run_settle(settings))
 
 
 def differences(

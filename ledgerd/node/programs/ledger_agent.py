@@ -26,7 +26,7 @@ from ledgerd.base.http.messages import ROLE
 from ledgerd.base.http.server_tls import ApiTls, CertificateMetrics
 from ledgerd.base.runtime.c_modules import log_missing_modules
 from ledgerd.base.runtime.disk_usage import size_of, warn_world_readable
-from ledgerd.base.runtime.file_owner import refuse_root
+from ledgerd.base.runtime.file_owner import guard_data
 from ledgerd.base.runtime.keyfile import (
     DEVELOPMENT_NAMES,
     ReloadableFile,
@@ -90,12 +90,11 @@ def run_agent(config: AgentConfig, reread: Callable[[], AgentConfig], read_expor
 
     reread: reads the configuration again, after SIGHUP.
     """
-    for directory in (config.spool, config.vault):
-        refuse_root(directory, "ledger-agent")
-    KEYS.use_file(config.passphrase_file)
-    ask_for_pins(secret_paths(config))
-    unlock_for_service(secret_paths(config))
-    return run_main(_serve(config, ConfigReloader(config, reread), read_export))
+    with guard_data("ledger-agent", config.spool, config.vault):
+        KEYS.use_file(config.passphrase_file)
+        ask_for_pins(secret_paths(config))
+        unlock_for_service(secret_paths(config))
+        return run_main(_serve(config, ConfigReloader(config, reread), read_export))
 
 
 async def _serve(config: AgentConfig, reloading: ConfigReloader[AgentConfig], read_export: ReadExport) -> int:

@@ -38,7 +38,7 @@ from ledgerd.base.runtime.c_modules import log_missing_modules
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.control_socket import SOCKET_NAME
 from ledgerd.base.runtime.disk_usage import DiskMonitor, warn_world_readable
-from ledgerd.base.runtime.file_owner import SNAPSHOTS_DIRECTORY, refuse_root
+from ledgerd.base.runtime.file_owner import SNAPSHOTS_DIRECTORY
 from ledgerd.base.runtime.keyfile import (
     ReloadableFile,
     Token,
@@ -168,8 +168,6 @@ def run_node(
 
     reread: reads the configuration again, after SIGHUP.
     """
-    for directory in (config.data, config.agent_spool):
-        refuse_root(directory, "ledgerd")
     KEYS.use_file(config.passphrase_file)
     ask_for_pins(secret_paths(config))
     unlock_for_service(secret_paths(config))

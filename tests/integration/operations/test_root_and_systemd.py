@@ -14,7 +14,12 @@ from ledger.errors import ConfigError, LedgerError
 from ledger.genesis import chain_id_of, genesis_from_json
 from ledger.storage.file_access import find_denial
 from ledgerd.base.http.http_server import listen_errors
-from ledgerd.base.runtime.file_owner import explain_permission_error
+from ledgerd.base.runtime.file_owner import guard_data, name_unusable_file
+from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.service.chain_runner import _describe
+from ledgerd.cli.carrier import init
+from ledgerd.cli.ctl import doctor
+from ledgerd.setup import carrier_location
 from tests.carrier_kit import free_addresses, make_carrier
 from tests.integration.operations.snapshot_kit import ctl, succeed
 from tests.service_kit import Served
@@ -69,17 +74,72 @@ def test_service_refuses_root_and_the_doctor_advises_the_unit(home):
     assert "Start it with systemctl start ledgerd-serve" in ctl("doctor", "--home", home).output
 
 
-@as_root
-def test_node_refuses_root(tmp_path, monkeypatch):
+@pytest.fixture
+def node(tmp_path, monkeypatch):
+    """Return the directory of a node that root has set up for the service's user, and that has never run."""
     monkeypatch.chdir(tmp_path)
-    succeed("node", "init", "alpha", "--home", "node")
+    (node := tmp_path / "node").mkdir(mode=0o700)
+    os.chown(node, SERVICE, SERVICE)
+    succeed("node", "init", "alpha", "--home", "node", "--api", free_addresses(1)[0])
     succeed("genesis", "new", "--name", "trial", "--out", "genesis.json", "--member", "alpha.member.json:100")
     chain_id = chain_id_of(genesis_from_json(Path("genesis.json").read_bytes())).hex()
     succeed("node", "join", "genesis.json", "--home", "node", "--chain-id", chain_id)
-    (data := tmp_path / "node/data").mkdir(exist_ok=True)
-    os.chown(data, SERVICE, SERVICE)
+    return node
+
+
+@as_root
+@pytest.mark.parametrize("has_data", [True, False])
+def test_node_refuses_root(node, has_data):
+    if has_data:
+        (node / "data").mkdir()
+        os.chown(node / "data", SERVICE, SERVICE)
+        os.chown(node, 0, 0)
     done = run("ledgerd", "--config", "node/node.toml")
-    assert (done.returncode != 0, "systemctl start ledgerd," in done.stderr, of_root(data)) == (True, True, [])
+    assert (done.returncode != 0, "systemctl start ledgerd," in done.stderr, of_root(node)) == (True, True, [])
+
+
+@as_root
+def test_commands_keep_the_owner_of_a_directory_that_only_a_path_names(node, tmp_path):
+    (passphrase := tmp_path / "passphrase").write_text("a passphrase for a test")
+    passphrase.chmod(0o600)
+    for words in (
+        ("keygen", "node/next.pem"),
+        ("token", "new", "proxy", "--file", node / "other-tokens.json"),
+        ("passphrase", node, "--new-passphrase-file", passphrase),
+    ):
+        succeed(*words)
+        assert of_root(node) == [], words
+    (elsewhere := tmp_path / "user").mkdir()
+    os.chown(elsewhere, SERVICE, SERVICE)
+    succeed("keygen", "node/../user/governance.pem")
+    assert elsewhere / "governance.pem" in of_root(elsewhere)
+
+
+@as_root
+def test_doctor_names_the_nodes_unit_and_only_the_files_that_it_needs(node, monkeypatch):
+    monkeypatch.setattr(doctor, "DEFAULT_NODE_HOME", node)
+    (node / "settle.env").touch(0o600)
+    report = ctl("doctor", "--home", node).output
+    assert ("Start it with systemctl start ledgerd." in report, "belongs to" in report) == (True, False)
+    os.chown(node / "submit.pem", 0, 0)
+    assert f"{node}/submit.pem: belongs to root" in ctl("doctor", "--home", node).output
+
+
+@as_root
+@pytest.mark.parametrize("link", ["primary.json", "service.json"])
+def test_doctor_names_a_file_of_root_on_a_standby_or_worker(home, link):
+    (home / link).touch(0o600)
+    assert f"{home / link}: belongs to root" in ctl("doctor", "--home", home).output
+
+
+def test_init_warns_if_it_hides_the_packaged_service(tmp_path, monkeypatch):
+    packaged = make_carrier(tmp_path, "alpha").path
+    for module in (carrier_location, init):
+        monkeypatch.setattr(module, "PACKAGED_HOME", packaged)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.delenv("LEDGERD_HOME")
+    assert "already has a service" not in succeed("init", "beta", "--home", tmp_path / "beta")
+    assert f"already has a service in {packaged}" in succeed("init", "gamma")
 
 
 @as_root
@@ -87,10 +147,17 @@ def test_file_of_root_is_named_with_its_remedy(home):
     (home / "trunks.toml").touch(0o600)
     os.chown(home / "trunks.toml", 0, 0)
     remedy = f"chown -R {SERVICE}: {home}"
-    hint = explain_permission_error(LedgerError("cannot open the database"), home).hint
-    assert hint == f"{home}/trunks.toml belongs to root. As root, run: {remedy}"
+    assert name_unusable_file(error := LedgerError("cannot open the database"), home)
+    assert error.hint == f"{home}/trunks.toml belongs to root. As root, run: {remedy}"
     report = ctl("doctor", "--home", home).output
     assert (f"{home}/trunks.toml: belongs to root" in report, remedy in report) == (True, True)
+
+
+@as_root
+@pytest.mark.parametrize("failure", [PermissionError(13, "Permission denied"), ConfigError("cannot open the vault")])
+def test_failed_chain_names_a_file_of_root(home, failure):
+    (vault := home / "vault.sqlite").touch(0o600)
+    assert _describe(failure, home).endswith(f"{vault} belongs to root. As root, run: chown -R {SERVICE}: {home}")
 
 
 @contextmanager
@@ -116,6 +183,27 @@ def test_chown_is_advised_only_inside_the_users_own_directory(parent_owner, advi
     assert (remedy.startswith(f"{closed} belongs to root. "), "chown" in remedy) == (True, advises_chown)
 
 
+@as_root
+def test_user_who_may_not_enter_the_packaged_directory_is_told_so(monkeypatch):
+    monkeypatch.delenv("LEDGERD_HOME")
+    with tempfile.TemporaryDirectory(dir="/tmp") as name:
+        monkeypatch.setattr(carrier_location, "PACKAGED_HOME", Path(name))
+        with as_the_service(), pytest.raises(ConfigError) as caught:
+            Carrier.open(None)
+    assert caught.value.hint.startswith(f"{name} belongs to root. ")
+
+
+@as_root
+@pytest.mark.parametrize("failure", [PermissionError(13, "Permission denied"), ConfigError("cannot open the vault")])
+def test_daemon_names_a_file_of_root_in_any_of_its_directories(failure):
+    with tempfile.TemporaryDirectory(dir="/tmp") as name:
+        os.chown(name, SERVICE, SERVICE)
+        (vault := Path(name, "vault.sqlite")).touch(0o600)
+        with as_the_service(), pytest.raises(LedgerError) as caught, guard_data("ledger-agent", None, Path(name)):
+            raise failure
+    assert caught.value.hint == f"{vault} belongs to root. As root, run: chown -R {SERVICE}: {name}"
+
+
 def test_service_reports_ready_once_its_api_listens(tmp_path):
     carrier = make_carrier(tmp_path, "alpha")
     address = f"@ledgerd-test-{os.getpid()}"
@@ -133,7 +221,14 @@ def test_service_reports_ready_once_its_api_listens(tmp_path):
 
 @pytest.mark.parametrize("is_journal", [True, False])
 @pytest.mark.parametrize(
-    "words", [("ledgerd", "serve", "--home"), ("ledgerd", "--config"), ("ledger-agent", "run", "--config")]
+    "words",
+    [
+        ("ledgerd", "serve", "--home"),
+        ("ledgerd", "--config"),
+        ("ledger-agent", "run", "--config"),
+        ("ledgerd", "--no-such-option"),
+        ("ledger-settle", "run", "--log-level"),
+    ],
 )
 def test_fatal_error_has_its_priority_only_in_the_journal(tmp_path, words, is_journal):
     with (tmp_path / "journal").open("w+") as journal:
