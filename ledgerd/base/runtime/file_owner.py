@@ -23,7 +23,8 @@ from ledger.texts import Text
 
 SNAPSHOTS_DIRECTORY: Final = ".snapshots"
 """Where root may keep snapshots of a directory that is a volume of its own. No program looks into it."""
-_OF_ROOT: Final = frozenset({"lost+found", SNAPSHOTS_DIRECTORY})
+VOLUME_NAMES: Final = frozenset({"lost+found", SNAPSHOTS_DIRECTORY})
+"""These belong to the volume and to root. A directory with nothing else counts as empty."""
 _OFFLINE_KEY: Final = "govern.pem"
 """The service runs without it, so root may keep it from the service's user."""
 _SERVICE_FILES: Final = ("carrier.toml", "node.toml", "agent.toml", "tokens.json", "FORMAT", "calls.duckdb")
@@ -74,7 +75,7 @@ def _entries(directory: Path) -> Iterator[tuple[str, int]]:
     """Yield each name below a directory, with the descriptor of the directory that has it."""
     # The directory itself may be a link, as that of a unit with a dynamic user is.
     for _, folders, files, at in os.fwalk(directory.resolve()):
-        folders[:] = [name for name in folders if name not in _OF_ROOT]
+        folders[:] = [name for name in folders if name not in VOLUME_NAMES]
         yield from ((name, at) for name in (*folders, *files))
 
 
@@ -136,7 +137,7 @@ def find_unusable_files(directory: Path) -> Iterator[Denial]:
     with contextlib.suppress(OSError):
         owner = directory.stat()
         for folder, folders, files in os.walk(directory) if owner.st_uid else ():
-            folders[:] = [name for name in folders if name not in _OF_ROOT]
+            folders[:] = [name for name in folders if name not in VOLUME_NAMES]
             for path in (Path(folder, name) for name in (*folders, *files) if name != _OFFLINE_KEY):
                 with contextlib.suppress(OSError):
                     if _is_unusable(found := path.lstat(), owner, is_setting=Path(folder) == directory):

@@ -25,7 +25,7 @@ from msgspec.structs import replace
 from ledger.errors import ConfigError, LedgerError
 from ledger.storage.durable_files import FULL, disk_errors, locked, replace_file, sync_directory
 from ledgerd.base.runtime.copies.scratch_files import remove_abandoned
-from ledgerd.base.runtime.file_owner import check_owner, keep_owner
+from ledgerd.base.runtime.file_owner import VOLUME_NAMES, check_owner, keep_owner
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.installation.invitations.code import SECRET_BYTES, Code, pin_of
 from ledgerd.carrier.standby.changes import (
@@ -58,7 +58,7 @@ def create_standby(home: Path, code: Code) -> None:
         link = read_primary_link(home)
         if link is not None and link.credential.startswith(code.secret):
             return
-        has_data = link.sequence if link is not None else {path.name for path in home.iterdir()} - {"lost+found"}
+        has_data = link.sequence if link is not None else {path.name for path in home.iterdir()} - VOLUME_NAMES
         if has_data:
             hint = "Move its contents elsewhere, or specify another directory with --home"
             raise ConfigError("the directory is not empty", where=str(home), hint=hint)

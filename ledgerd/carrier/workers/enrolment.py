@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import locked, replace_file
-from ledgerd.base.runtime.file_owner import check_owner
+from ledgerd.base.runtime.file_owner import VOLUME_NAMES, check_owner
 from ledgerd.carrier.installation.activity import record_activity
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.invitations.code import SECRET_BYTES, parse_code
@@ -135,7 +135,7 @@ def new_service_link(home: Path, text: str, kafka_config: Path | None) -> Servic
     code = parse_code(text.removeprefix(CODE_PREFIX))
     home.mkdir(mode=0o700, parents=True, exist_ok=True)
     check_owner(home)
-    if {path.name for path in home.iterdir() if path != kafka_config} - {"lost+found", SERVICE_LINK_FILE}:
+    if {path.name for path in home.iterdir() if path != kafka_config} - {*VOLUME_NAMES, SERVICE_LINK_FILE}:
         raise ConfigError("the directory is not empty", where=str(home), hint="Choose another directory with --home")
     credential = read_service_link(home).credential if (home / SERVICE_LINK_FILE).exists() else b""
     if not credential.startswith(code.secret):

@@ -20,7 +20,7 @@ from ledger.storage.durable_files import disk_errors, sync_directory
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.leveldb_handle import write_rows
 from ledger.storage.store import WriteBatch
-from ledgerd.base.runtime.file_owner import SNAPSHOTS_DIRECTORY
+from ledgerd.base.runtime.file_owner import VOLUME_NAMES
 from ledgerd.base.runtime.spool_files import FORMAT_LINE, RESTORING
 from ledgerd.base.runtime.spool_gap import open_gap
 from ledgerd.intake.vault.key_files import check_key_file_lengths
@@ -120,7 +120,7 @@ def restoring(directory: Path) -> Iterator[Path]:
 def _prepare_directory(directory: Path) -> None:
     """Create the directory, or empty it if a restore crashed there. Raises ConfigError if it has any other files."""
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-    names = {entry.name for entry in directory.iterdir()} - {"lost+found", SNAPSHOTS_DIRECTORY}
+    names = {entry.name for entry in directory.iterdir()} - VOLUME_NAMES
     if names and (RESTORING not in names or names & _START_FILES):
         raise ConfigError(
             "is not empty",

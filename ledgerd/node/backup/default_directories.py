@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from ledger.errors import ConfigError
+from ledgerd.base.runtime.file_owner import VOLUME_NAMES
 from ledgerd.setup.carrier_location import (
     DEFAULT_NODE_HOME,
     HOME_VARIABLE,
@@ -64,7 +65,7 @@ def _has_carrier(home: Path) -> bool:
 def _separate_in_use() -> list[Path]:
     """Return the directories of separate services that have keys or data, as far as this user can tell."""
     with_keys = [path for path in _PACKAGED_CONFIGURATIONS if any(name.endswith(".pem") for name in _names_in(path))]
-    return with_keys + [path for path in _PACKAGED_DATA if _names_in(path) - {"lost+found"}]
+    return with_keys + [path for path in _PACKAGED_DATA if _names_in(path) - VOLUME_NAMES]
 
 
 def _names_in(directory: Path) -> set[str]:

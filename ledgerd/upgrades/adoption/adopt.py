@@ -23,6 +23,7 @@ from ledger.genesis import Role
 from ledger.state.state import State
 from ledger.storage.durable_files import FULL, locked, replace_file, store_error_of, sync_directory
 from ledger.storage.leveldb import LevelStore
+from ledgerd.base.runtime.file_owner import VOLUME_NAMES
 from ledgerd.base.runtime.keyfile import (
     edit_tokens,
     make_private_directory,
@@ -105,7 +106,7 @@ def _check_empty(home: Path) -> None:
     hint = "Choose a new directory with --home; ledgerctl init is not needed"
     if is_initialised(home):
         raise ConfigError("already initialised", where=str(home), hint=hint)
-    if not (home / STAGING).exists() and any(entry.name != "lost+found" for entry in home.iterdir()):
+    if not (home / STAGING).exists() and any(entry.name not in VOLUME_NAMES for entry in home.iterdir()):
         raise ConfigError("the directory is not empty", where=str(home), hint=hint)
 
 
@@ -115,7 +116,7 @@ def _undo(old: OldInstallation, home: Path) -> None:
     reinstate(old, home if is_unfinished else None)
     if is_unfinished:
         for entry in sorted(home.iterdir(), key=lambda entry: entry.name == STAGING):
-            if entry.name != "lost+found":
+            if entry.name not in VOLUME_NAMES:
                 shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
 
 

@@ -20,6 +20,7 @@ from ledger.errors import ConfigError, LedgerError
 from ledger.storage.data_directory import check_free_space
 from ledger.storage.durable_files import sync_directory
 from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.file_owner import VOLUME_NAMES
 from ledgerd.base.runtime.keyfile import make_private_directory
 from ledgerd.carrier.installation.directory import Chain
 from ledgerd.intake.agent.building.pending_documents import PendingDocuments, read_waiting_rows
@@ -33,7 +34,7 @@ from ledgerd.node.programs.agent_trunks import read_assigned_trunks
 from ledgerd.upgrades.adoption.old_installation import OldInstallation
 from ledgerd.upgrades.adoption.vault_merging import merge_vaults
 
-_NOT_COPIED: Final = ("LOCK", "lost+found", SPOOL_PATH_FILE, SCRUB_PROGRESS_FILE, "watch.copy", "*.spill")
+_NOT_COPIED: Final = ("LOCK", *VOLUME_NAMES, SPOOL_PATH_FILE, SCRUB_PROGRESS_FILE, "watch.copy", "*.spill")
 _NODE_VAULT: Final = "node-vault"
 """Where the node's own vault is until it has been merged."""
 

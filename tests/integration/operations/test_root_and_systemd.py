@@ -16,9 +16,12 @@ from ledger.storage.file_access import find_denial
 from ledgerd.base.http.http_server import listen_errors
 from ledgerd.base.runtime.file_owner import guard_data, name_unusable_file
 from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.installation.machine_links import new_code
 from ledgerd.carrier.service.chain_runner import _describe
+from ledgerd.carrier.standby.follower import create_standby
 from ledgerd.cli.carrier import init
 from ledgerd.cli.ctl import doctor
+from ledgerd.intake.agent.discovery.source_finder import find_call_source
 from ledgerd.setup import carrier_location
 from tests.carrier_kit import free_addresses, make_carrier
 from tests.integration.operations.snapshot_kit import ctl, succeed
@@ -202,6 +205,22 @@ def test_daemon_names_a_file_of_root_in_any_of_its_directories(failure):
         with as_the_service(), pytest.raises(LedgerError) as caught, guard_data("ledger-agent", None, Path(name)):
             raise failure
     assert caught.value.hint == f"{vault} belongs to root. As root, run: chown -R {SERVICE}: {name}"
+
+
+@as_root
+def test_connect_names_the_directory_that_it_may_not_enter():
+    with tempfile.TemporaryDirectory(dir="/tmp") as name, as_the_service(), pytest.raises(PermissionError) as caught:
+        find_call_source(name, "UTC")
+    assert caught.value.filename == name
+
+
+def test_volume_with_only_snapshots_counts_as_empty(tmp_path):
+    for name in ("primary", "standby"):
+        (tmp_path / name / ".snapshots/latest").mkdir(parents=True)
+    succeed("init", "alpha", "--home", tmp_path / "primary")
+    create_standby(tmp_path / "standby", new_code(Carrier.open(tmp_path / "primary"), "wss://127.0.0.1:1"))
+    assert carrier_location.is_standby(tmp_path / "standby")
+    assert [path.parent.parent.name for path in sorted(tmp_path.glob("*/.snapshots/latest"))] == ["primary", "standby"]
 
 
 def test_service_reports_ready_once_its_api_listens(tmp_path):

@@ -5,6 +5,7 @@ Source: docs/connect/connect.md.
 
 from __future__ import annotations
 
+import errno
 import os
 from pathlib import Path
 from typing import Final
@@ -60,6 +61,9 @@ def find_call_source(location: str, timezone: str) -> CallSource:
 
 def _find_in_folder(path: Path, timezone: str) -> CallSource:
     """Return how to read the calls of a folder that contains a platform's configuration, or files of CDRs."""
+    # Otherwise the error would name the first file that is looked for, which need not exist.
+    if not os.access(path, os.X_OK, effective_ids=True):
+        raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(path))
     for name in ("kamailio.cfg", "opensips.cfg"):
         if (path / name).is_file():
             return read_sip_proxy_config(path / name, timezone)
