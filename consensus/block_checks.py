@@ -103,7 +103,8 @@ def check_carried_certificate(
             expected=f"{last + 1} to {parent.height}",
             actual=link.target.height,
         )
-    # [REJECT] The certificate's target and source are the blocks that follow from the target's own branch
+    # [REJECT] The certificate's target is this branch's block at that height, and its source is the highest block that
+    # was certified in the chain up to the target
     for name, expected, actual in (
         ("t_id", votable.link.target.block_id, link.target.block_id),
         ("s_height", votable.link.source.height, link.source.height),

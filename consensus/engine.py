@@ -310,10 +310,10 @@ class Engine(KnownChain):
         link = link_of(vote)
         target = self.tree.get(link.target.block_id)
 
-        # [IGNORE] The voter is in a voting set, and the target is above the final block and near enough
+        # [IGNORE] The voter is in a voting set, and the target is 1 to TARGET_AHEAD_MAX blocks above the final block
         public_key = self._voter_key(vote.key_id, target)
         is_near = self.tree.root.height < link.target.height <= self.tree.root.height + TARGET_AHEAD_MAX
-        # [IGNORE] A vote on an unknown link is within the voter's limit of such votes
+        # [IGNORE] The vote's link is that of a known block, or the pool has room for another vote of this voter
         is_unknown_link = target is None or target.link != link
         is_flood = is_unknown_link and self.votes.is_full_for(vote.key_id)
         if public_key is None or not is_near or is_flood:

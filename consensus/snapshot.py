@@ -163,7 +163,7 @@ class SnapshotReceiver:
             if key != self._partial_row[0]:
                 raise InvalidProof("a snapshot row is incomplete", where="snapshot.rows", expected=self._partial_row[0])
             value = self._partial_row[1] + value
-        # [REJECT] Rows ascend from the requested key. The peer cannot know which later days are stored already.
+        # [REJECT] The row's key is not below the requested key, and is above the previous row's key
         elif key < self.wanted.start or (self._last_key and key <= self._last_key):
             raise InvalidProof("the rows are out of order", where="snapshot.rows", actual=key)
         # [REJECT] No row exceeds the size limit
@@ -242,7 +242,7 @@ class SnapshotReceiver:
             raise InvalidProof("voting set changes are missing", where="snapshot.set_changes", expected=voting.set_id)
         present = changes[voting.set_id].voting_set
         following = check_voting_proof(self._proof, present, self._chain_id, is_valid=self._is_valid)
-        # [REJECT] The changes end with that set, or with the next one if a change is pending
+        # [REJECT] The changes end with the voting set of the snapshot's block, or with the next set if one is pending
         if len(changes) != voting.set_id + (1 if following is None else 2):
             raise InvalidProof(
                 "invalid snapshot: its voting set changes do not match its chain state",
@@ -302,8 +302,7 @@ class SnapshotReceiver:
     def _check_header_signatures(self, state: State) -> None:
         for sealed in (*self._headers, self._final):
             producer = state.keys.get(sealed.header.producer_key_id)
-            # [REJECT] Each header is signed by its producer, which peers that later request it from this node will
-            # check
+            # [REJECT] Each header is signed by its producer. Peers that later fetch it from this node check this too.
             try:
                 check_sealed_header(sealed, producer.public_key if producer else b"", self._chain_id, self._is_valid)
             except InvalidBlock as error:

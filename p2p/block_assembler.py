@@ -67,8 +67,8 @@ class BlockAssembler:
                 raise InvalidBlock(
                     "the block body does not match its header", where="block.body", expected=header.tx_root
                 )
-            # [REJECT] The header is signed by its producer. [IGNORE] That key is known here; otherwise, sync brings the
-            # block.
+            # [REJECT] The header is signed by its producer.
+            # [IGNORE] The producer's key is known here. If not, sync fetches the block later.
             if not self._check_header(block.sealed):
                 return False
             # [IGNORE] The sender stays within its limits of incomplete blocks and of their missing transactions.

@@ -138,8 +138,8 @@ class ChainDownload:
             if is_refused(tail_id):
                 raise PeerError("the block was rejected earlier", where="headers", actual=tail_id)
             if not self._chain.has_block(tail_id):
-                # [REJECT] The header is signed by its producer. A key that is admitted on the way is checked with its
-                # block.
+                # [REJECT] The header is signed by its producer. If the producer's key is not known yet, the signature
+                # is checked later, when the block is validated.
                 self._chain.check_header(sealed)
                 pending_blocks.append(PendingBlock(sealed, tail_id))
             else:

@@ -104,7 +104,7 @@ class Forwarding:
 
     def receive(self, message: Neighbours | Have | Want, sender: PeerId) -> bool:
         """Process a message from a connected peer; return whether it was of any use."""
-        # [IGNORE] The sender's peering version has these messages.
+        # [IGNORE] The sender's peering version supports ``Neighbours``, ``Have`` and ``Want``.
         if sender not in self._neighbours:
             return False
         if isinstance(message, Neighbours):

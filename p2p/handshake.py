@@ -211,7 +211,8 @@ class Handshake:
         # [REJECT] The peer's nonce has not been used before.
         if not self._nonces.is_new(hello.nonce):
             raise _peer_error("the nonce was used before", "hello.nonce", actual=hello.nonce)
-        # [REJECT] The peer's key is an active node key of a member.
+        # [REJECT] The peer's key is a node key that is active or belongs to a current producer. An unknown key also
+        # passes if ``accepts_unknown_key`` allows it.
         key_id = key_id_of(hello.public_key)
         entry = self._node_key(key_id)
         if entry is None and self._accepts_unknown_key(key_id):

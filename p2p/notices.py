@@ -220,7 +220,7 @@ class NoticeStore:
     def receive_digests(self, message: NoticeDigests, sender: PeerId, *, now_ms: int) -> None:
         """Compare the digests of a peer with ours, to find the notices that are missing here."""
         heard = self._comparisons.get(sender)
-        # [IGNORE] The peer is connected, and stays within its rate of digests.
+        # [IGNORE] The peer is connected, and stays within its rate limit for ``NoticeDigests`` messages.
         if heard is None or not heard.take(now_ms=now_ms):
             return
         members = self._members()

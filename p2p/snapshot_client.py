@@ -158,7 +158,7 @@ class SnapshotClient:
             self._request = None
         elif isinstance(message, Snapshot) and not request.block_id:
             is_too_old = message.sealed.header.height < request.from_height
-            # [IGNORE] A snapshot that is too old cannot be the late answer to an earlier request
+            # [IGNORE] The snapshot is recent enough, or the peer has no earlier failed request that it may answer late
             if is_too_old and peer.failures:
                 return
             # [REJECT] The snapshot is not older than was requested

@@ -185,7 +185,7 @@ class Sync:
         caller penalises the sender with ``Gossip.penalise``, and the data are requested from another peer.
         """
         peer = self._peers.get(sender)
-        # [IGNORE] The peer is still connected, although the message may have waited.
+        # [IGNORE] The sender is still connected. Its message may have waited while the connection closed.
         if peer is None:
             return MessageVerdict.IGNORE
 
@@ -232,7 +232,7 @@ class Sync:
         # [IGNORE] Headers were requested from the sender, which leads the download.
         if asked_count == 0 or download is None or download.leader != sender:
             return False
-        # [IGNORE] The headers can answer the open request, and not only one that was given up.
+        # [IGNORE] The open request is the only unanswered one, or the headers match its start and its count.
         may_be_answer = is_only_request or (
             download.continues_with(message.headers) and len(message.headers) <= asked_count
         )
@@ -274,7 +274,7 @@ class Sync:
         peer.count_failure(now_ms)
         height = download.tail_height + 1
         self._change_leader(now_ms)
-        # [REJECT] A peer with a final block has the headers below it.
+        # [REJECT] The header that the peer did not send is above the height that it reported as final.
         if promised_height >= height:
             self._continue_download(now_ms)
             raise PeerError(

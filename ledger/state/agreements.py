@@ -128,7 +128,7 @@ def check_agreement(payload: Agreement) -> None:
     if accepted.offer.disputes.arbiter is not None:
         check_public_key(accepted.offer.disputes.arbiter, where="accepted.offer.disputes.arbiter")
     check_public_key(accepted.public_key, where="accepted.public_key")
-    # [REJECT] The two parties' keys differ; otherwise, one party's links could pass for the other's
+    # [REJECT] The two parties' keys differ, so that one party's partner references cannot pass for the other's
     if accepted.public_key == accepted.offer.public_key:
         raise InvalidTransaction(
             "the key belongs to the proposer", where="accepted.public_key", expected="a different key"
@@ -170,7 +170,7 @@ def apply_message(state: State, letter: EncryptedMessage, context: TransactionCo
         (member_id, "sender_key", letter.sender_key),
         (letter.member_id, "addressee_key", letter.addressee_key),
     ):
-        # [IGNORE] The letter is sealed for the present mailbox keys of its sender and its addressee
+        # [IGNORE] The message is encrypted with the present mailbox keys of its sender and its recipient
         if mailboxes.get(name) != MailboxEntry(key):
             raise UnusableTransaction(
                 "the key is not this member's current mailbox key", where, f"the mailbox key of {name}", key

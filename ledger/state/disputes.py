@@ -198,7 +198,7 @@ def _new_dispute(
     assert opening is not None
     assert document is not None
     stated: StatementEntry = state.entries_of("statement").get(pair, StatementEntry([]))
-    # [IGNORE] One of the two members has named the disputed statement on the chain
+    # [IGNORE] One of the two members has submitted the digest of the disputed statement
     if not any(opening.statement in (*one.digests, one.agreed) for one in stated.periods):
         raise UnusableTransaction(
             "no such statement between these members",

@@ -95,7 +95,7 @@ def check_erasures(payload: ErasureNotes) -> None:
     """Check that the figures in reports of erasures are rounded, and the reports sorted. Raises FieldError."""
     for index, one in enumerate(payload.erased):
         where = f"erased[{index}]"
-        # [REJECT] The receipt's last month is not before its first
+        # [REJECT] The report's last month is not before its first
         if one.last_month < one.first_month:
             raise FieldError(
                 "the last month is before the first month",
@@ -104,7 +104,7 @@ def check_erasures(payload: ErasureNotes) -> None:
                 actual=one.last_month,
             )
         right = make_erasure_note(one.rule, (one.first_month, one.last_month), one.records, one.day_ms)
-        # [REJECT] The receipt's months, count and day are rounded as its rule requires
+        # [REJECT] The report's months, count and day are rounded as its rule requires
         for name in ErasureNote.__struct_fields__:
             if getattr(one, name) != getattr(right, name):
                 raise FieldError(

@@ -168,7 +168,7 @@ def _change_candidate(state: State, member_id: str, payload: CandidateChange) ->
             "the member was ejected", "candidate", hint="It must first be readmitted through a proposal"
         )
     key = state.key_with_role(candidate.key_id, Role.NODE)
-    # [IGNORE] The candidate's key is an active node key of that member
+    # [IGNORE] The candidate's key is an active node key of the sender
     if key is None or key.member_id != member_id:
         raise UnusableTransaction(
             "the key is not a node key of this member",
@@ -231,7 +231,7 @@ def _propose(state: State, member_id: str, proposal: Proposal, tx_id: bytes, tim
 
 def _approve(state: State, member_id: str, payload: Approval, time_ms: int, height: int) -> State:
     entry = state.proposals.get(payload.proposal_id)
-    # [IGNORE] The approved proposal is open
+    # [IGNORE] The proposal that the sender approves is still open, and has not expired
     if entry is None or entry.proposal.expires_ms <= time_ms:
         raise UnusableTransaction("no such open proposal", "proposal_id", actual=payload.proposal_id)
     # [IGNORE] The sender has not approved this proposal already

@@ -107,7 +107,7 @@ def check_prefixes(payload: Grant | AnnouncingChange) -> None:
 def check_interconnection(payload: InterconnectionChange) -> None:
     """Check that points of interconnection are sorted, and no name is repeated. Raises InvalidTransaction."""
     names = [point.name for point in payload.points]
-    # [REJECT] The points are sorted by name, and no name is repeated
+    # [REJECT] The points of interconnection are sorted by name, and no name is repeated
     if names != sorted(set(names)):
         raise InvalidTransaction("values must be sorted and unique", where="points.name")
 
@@ -155,8 +155,8 @@ def apply_grant(state: State, payload: Grant, context: TransactionContext) -> St
         present = ranges.get(prefix)
         is_taken_back = own.pop(prefix, None) is not None
         if (present.member_id if present else None) == wanted:
-            # [IGNORE] Naming a range's present holder withdraws an open vote of the sender; otherwise, nothing would
-            # change
+            # [IGNORE] A sender that names the range's present holder has an open vote on the range, which this
+            # withdraws
             if not is_taken_back:
                 raise UnusableTransaction(
                     "the number range already has this assignment",
@@ -257,7 +257,7 @@ def apply_interconnection(state: State, payload: InterconnectionChange, context:
     member_id = context.member_id
     check_member(state, member_id)
     entry = InterconnectionEntry(payload.points) if payload.points else None
-    # [IGNORE] The points differ from those that the member has published
+    # [IGNORE] The points of interconnection differ from those that the member has published
     if entry == state.entries_of("points").get(member_id):
         raise UnusableTransaction(
             "the member has already published these values", "points", "different values", len(payload.points)
