@@ -231,7 +231,7 @@ class Engine(KnownChain):
         self._is_block_due = self._is_slot_unused
 
     def note_final_before_snapshot(self, tx_ids: Iterable[bytes]) -> None:
-        """Note that the store now has the locations of old transactions. Any that was sent again stops waiting."""
+        """Note that the store now has the locations of old transactions. Those that were sent again leave the pool."""
         self.index.forget_absent()
         self.pending.remove_final(filter(self.pool.__contains__, tx_ids))
 
@@ -255,7 +255,7 @@ class Engine(KnownChain):
         if block_id in self.tree.nodes or block_id in self.rule_changes.unsupported:
             return MessageVerdict.IGNORE
         if header.height <= self.tree.root.height:
-            # It comes too late for the chain, but may still prove that its producer sealed two blocks.
+            # The block is too late for the chain, but may still prove that its producer sealed two blocks.
             self.faults.check_late_header(block.sealed)
             return MessageVerdict.IGNORE
 
@@ -317,7 +317,7 @@ class Engine(KnownChain):
         is_unknown_link = target is None or target.link != link
         is_flood = is_unknown_link and self.votes.is_full_for(vote.key_id)
         if public_key is None or not is_near or is_flood:
-            # It does not count, but may still prove that its producer contradicted itself.
+            # The vote does not count, but may still prove that its producer contradicted itself.
             self.faults.check_late_vote(vote)
             return MessageVerdict.IGNORE
 
@@ -434,7 +434,8 @@ class Engine(KnownChain):
         if entry is None:
             return False
         check_sealed_header(sealed, entry.public_key, self.chain_id, self._is_valid)
-        # Its block may never be complete, so the header is compared now. Headers of later slots would push out others.
+        # The block may never be complete, so its header is checked for double signing now. Headers of later slots are
+        # skipped, because they would evict other remembered headers.
         if sealed.header.slot <= self._now_slot + AHEAD_SLOTS_MAX:
             self.faults.add_header(sealed, entry.public_key)
         return True

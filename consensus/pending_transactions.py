@@ -149,7 +149,7 @@ class PendingTransactions:
         for tx, error in builder.add_all(
             candidates, lambda tx: tx.payload is None or failed[signer_of(tx)] < PAYLOAD_FAILURES_MAX
         ):
-            # A revoked key fails at no cost: whoever stole one must not use up its member's tries.
+            # Failures of a revoked key are not counted, so that a thief of the key cannot use up the member's tries.
             if tx.payload is not None and not isinstance(error, NoRoomInBlock) and error.where != "envelope.key_id":
                 failed[signer_of(tx)] += 1
 

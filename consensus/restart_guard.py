@@ -191,8 +191,8 @@ class RestartGuard:
                 key.quiet_slots += passed if self._other_nodes(chain) <= self._reporting_keys else 0
         if not waiting or self._missing_reports(chain.sets) or self._height_to_reach(chain):
             return []
-        # If this clock was behind at the start, blocks from before it must not look like later ones. If it was ahead,
-        # its correction lowers the slot: the present is also after the start.
+        # If this clock was behind at the start, the slots that peers report keep older blocks from appearing to be
+        # sealed after the start. If it was ahead and has been corrected, the current slot replaces the start slot.
         reported = [_honest_maximum([r.slot for r in self._reports_of(s)], s) for s in chain.sets]
         safe_slot = max(min(self._start_slot, chain.slot), *reported) + 1
         self._safe_slot = safe_slot if self._safe_slot is None else min(self._safe_slot, safe_slot)

@@ -208,7 +208,8 @@ class SigningPermissions:
         for key_id in self.restart_guard.update_waits(chain):
             if key_id not in with_record:
                 # The key may only vote for blocks above the present ones, with no source below the justified block. It
-                # may only seal in later slots than before. An unconfirmed time may be far ahead, and must not lock it.
+                # may only seal in later slots than before. An unconfirmed time may be far ahead, and must not block the
+                # key.
                 next_slot = (slot if self.is_time_confirmed(slot) else self._chain.head.slot) + 1
                 beyond = VoteGuard(chain.head_height + 1, max(justified_height, chain.final_height), next_slot)
                 self._set_guard(self._chain.guard.combined_with(beyond))
@@ -271,7 +272,7 @@ class SigningPermissions:
             if sealed is not None:
                 self.add_header(sealed)
                 if sealed.certificate is not None:
-                    # On a final chain a set is known by its number.
+                    # On the final chain, a set id identifies exactly one voting set.
                     self.add_certificate(sealed.certificate, final.next_voting)
 
     def _is_worth_verifying(self, key_id: bytes, proven: VoteGuard) -> bool:

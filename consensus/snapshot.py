@@ -332,7 +332,7 @@ class SnapshotReceiver:
         # [REJECT] No history root is missing
         if roots.size != size:
             raise InvalidProof("history roots are missing", where="snapshot.history", expected=size)
-        # Subtrees of roots are subtrees of leaves as well, the larger ones on the left.
+        # Each complete subtree over the stored roots is also a complete subtree over the block ids, in the same order.
         self._history = merkle.Frontier(size * HISTORY_LEAVES, roots.subtrees)
         node = merkle.leaf_hash(genesis_block_id(self._chain_id))
         level = 0

@@ -33,7 +33,7 @@ _END: Final = b"\xff" * 4
 
 
 def read_complete_days(store: Store) -> dict[bytes, bytes]:
-    """Return the rows that mark complete days: a joining node already has all their record keys."""
+    """Return the rows that mark the days whose record keys a joining node has already received in full."""
     return dict(store.scan(JOINING_DAY_PREFIX, JOINING_DAY_PREFIX + b"\xff" * 5))
 
 

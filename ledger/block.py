@@ -215,7 +215,7 @@ def sum_totals(totals: Sequence[Totals]) -> Totals:
     """Return the sum of many totals; MOS of different methods or kinds stay separate."""
     records = void = talk = octets = device = network = server = co2 = 0
     mos: dict[tuple[int, int], list[int]] = {}
-    # Each is looked at once: those of thousands of short transactions are in no core's cache any more.
+    # A single pass is faster: the totals of thousands of short transactions are no longer in the CPU cache.
     for t in totals:
         records += t.records
         void += t.void
@@ -255,7 +255,7 @@ def totals_of(records: Sequence[CallRecord]) -> Totals:
     mos: dict[tuple[int, int], list[int]] = {}
     for r in records:
         answer_ms = r.answer_ms
-        # The second is a matter of rules, which a chain may not have; a sum is never negative all the same.
+        # A chain may lack the rule that a call ends after it is answered, and the sum must never be negative.
         if answer_ms and answer_ms < r.end_ms:
             talk += r.end_ms - answer_ms
         octets += r.octets_sent + r.octets_received

@@ -408,7 +408,7 @@ def _decode_records(items: Sequence[bytes], version: int, where: str) -> list[Ca
         try:
             found = decode_each([items[index] for index in own], _record_type(number, version))
         except EncodingError:
-            # The first that is wrong may be of another version.
+            # The first invalid record may have another version, so all records are decoded again in order.
             kinds = [_record_type(item[_VERSION_AT : _VERSION_AT + 1], version) for item in items]
             return [decode_item(item, kinds[i], f"{where}[{i}]") for i, item in enumerate(items)]
         records |= zip(own, found, strict=True)

@@ -35,7 +35,7 @@ bytes."""
 
 _TAG = tagged_preimage("private", b"")
 
-# What stands before one field, and before those that are neither caller nor callee: the head of an array.
+# The MessagePack array headers for a single field, and for all fields other than caller and callee.
 _ONE = b"\x91"
 _OTHERS = bytes([0x90 | len(PRIVATE_FIELDS) - 2])
 
@@ -135,7 +135,7 @@ def commitment_of_fields(encoded: Sequence[bytes]) -> bytes:
     right = begin_node()
     top = begin_node()
     left.update(parties.digest() + tags.digest())
-    # The seventh has no neighbour and is carried up.
+    # The seventh leaf has no sibling, so it moves up a level unchanged.
     right.update(others.digest() + raw)
     top.update(left.digest() + right.digest())
     return top.digest()

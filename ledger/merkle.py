@@ -29,7 +29,7 @@ EMPTY_ROOT = sha256(b"").digest()
 
 _LEAF = b"\x00"
 _NODE = b"\x01"
-# Copying a begun hash costs less than beginning another.
+# Copying a hasher that has already read its prefix is faster than creating a new one.
 begin_leaf = sha256(_LEAF).copy
 """Return a hasher for the data of a leaf."""
 begin_node = sha256(_NODE).copy
@@ -153,7 +153,7 @@ def consistency_proof(subtree_root: Callable[[int, int], bytes], old_size: int, 
         else:
             path.append(subtree_root(start, split))
             start = split
-    # A verifier who has the old root knows the subtree that is the old tree itself, and only that one.
+    # If the remaining subtree starts at leaf 0, it is the old tree, whose root the verifier already has.
     if start:
         path.append(subtree_root(start, stop))
     path.reverse()

@@ -114,10 +114,10 @@ def _build(value: Any, kind: Any, path: str) -> Any:
         return _build_list(value, get_args(kind)[0], path)
     if isinstance(kind, type) and issubclass(kind, msgspec.Struct):
         return _build_struct(value, kind, path)
-    # However deep it is nested, nobody walks through it after this.
+    # A list or object is rejected here, so that no later step recurses into a deeply nested value.
     if isinstance(value, list | dict):
         raise FieldError("wrong type", where=path, expected="a single value", actual=type(value).__name__)
-    # JSON may spell half of a pair: no text, and nothing that could be encoded.
+    # JSON can contain a lone surrogate, which is not valid Unicode and cannot be encoded as UTF-8.
     if isinstance(value, str) and not value.isascii() and any("\ud800" <= char <= "\udfff" for char in value):
         raise FieldError("invalid string", where=path, expected="Unicode without lone surrogates", actual=ascii(value))
     if not isinstance(kind, type):

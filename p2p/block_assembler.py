@@ -61,7 +61,7 @@ class BlockAssembler:
         has_transaction = self._inventory.has_transaction
         missing = {item.tx_id: None for item in block.body if not has_transaction(item.tx_id)}
         if missing:
-            # Before memory is spent on waiting. The engine checks a complete block, these included.
+            # These checks run before an incomplete block takes up memory. The engine runs them for a complete block.
             # [REJECT] The body has the root that the header states.
             if body_root(block.body) != header.tx_root:
                 raise InvalidBlock(

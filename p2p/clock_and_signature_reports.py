@@ -42,7 +42,7 @@ class _PeerClock:
     votes: Sequence[Vote] = ()
 
     def add(self, sample_ms: int, reported_ms: int | None) -> None:
-        """Add the sample and the report of a message, without what dates from before either clock was set."""
+        """Add the sample and the report of a message, and discard values from before either clock was set."""
         if not self._is_stale(sample_ms, reported_ms):
             self.reported_ms = reported_ms
         self.doubtful_reports = max(self.doubtful_reports - 1, 0)
@@ -53,7 +53,7 @@ class _PeerClock:
         self.samples_ms.append(sample_ms)
 
     def _is_stale(self, sample_ms: int, reported_ms: int | None) -> bool:
-        """Return whether a report has missed a step of our clock: the corrected one gives a likelier round trip."""
+        """Return whether a report predates a step of our clock: the stored report gives a round trip closer to zero."""
         if not self.doubtful_reports or reported_ms is None or self.reported_ms is None:
             return False
         return abs(sample_ms + self.reported_ms) < abs(sample_ms + reported_ms)
@@ -151,7 +151,7 @@ class PeerReportExchange:
         peer.add(message.now_ms - wall_ms, message.skew_ms)
         peer.votes = message.votes
         if is_first and message.skew_ms is None:
-            # Its clock can be reported now.
+            # This is the first sample of the peer's clock, so the skew can now be reported to the peer.
             self._send(sender)
         self._on_message(sender, message)
         return MessageVerdict.ACCEPT

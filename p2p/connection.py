@@ -1,7 +1,8 @@
 """WebSocket connections to peers: writing and reading frames, noticing a dead one, limits before the handshake.
 
 The buffers of aiohttp, of TLS and of the kernel would together take megabytes, and a vote would wait behind them.
-So bulk is written only while the kernel has little unsent data, which keeps the buffers above it empty too.
+So bulk (see ``p2p.send_queue``) is written only while the kernel has little unsent data, which keeps the buffers above
+it empty too.
 
 Source: docs/spec/protocol.md, "Sharing a connection".
 """
@@ -122,7 +123,7 @@ class Connection:
     def _room(self) -> int:
         """Return how much bulk may be written now."""
         if isinstance(self.ws, Tunnel):
-            # A tunnel waits for its relay's connection itself. Its pieces only let the peer see progress.
+            # A tunnel does its own flow control. Frames are still split, so that the peer can see progress.
             return limits.PUSH_BYTES_MIN
         figures = self._figures()
         if figures is None:
@@ -308,7 +309,7 @@ class HandshakeReadBuffer(asyncio.Protocol):
         """Remove the limit after the handshake, and pass the kept bytes to the WebSocket."""
         self._transport.set_protocol(self._protocol)
         if self._waiting and not self._transport.is_closing():
-            # [order] First: the protocol may pause it again.
+            # [order] Reading resumes first, because ``data_received`` may pause it again.
             self._transport.resume_reading()
             self._protocol.data_received(self._waiting)
             self._waiting = b""

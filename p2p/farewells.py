@@ -13,7 +13,7 @@ CHAIN_CLOSED = "this member has closed the chain"
 CHAIN_NOT_RUNNING = "this chain is not running on this server"
 DISPLACED_MIN = 4
 DISPLACED_WITHIN_S = 120.0
-"""A peer drops a duplicate once if both sides dial. If one does so DISPLACED_MIN times within this time, another
+"""A peer closes one duplicate connection if both sides dial. If it closes DISPLACED_MIN within this time, another
 process keeps connecting to it with the same key."""
 REPEATED_MIN = 10
 REPEATED_WITHIN_S = 60.0

@@ -42,7 +42,7 @@ PUSH_BYTES_MAX = 8 * 1024 * 1024
 LINK_FULL_WAIT_MS = 500
 """A link counts as full if bulk has waited this long for it."""
 LINK_FULL_PAUSE_MS = 3_000
-"""It stays so until no bulk has waited that long for this time."""
+"""A full link counts as free again once this time has passed without such a wait."""
 PROGRESS_BYTES_MIN = 4 * 1024
 """A request does not time out if this much of a large message has arrived within its timeout."""
 ANSWER_MS_MAX = 60_000
@@ -221,8 +221,9 @@ SNAPSHOT_IDLE_MS = 30_000
 SNAPSHOT_AGE_MS = HOUR_MS
 """Greatest age of a snapshot: it is then closed, even if a peer still reads it."""
 SNAPSHOT_RECORDS_PER_S = 200_000
-"""The two times above grow by a second for this many record keys: the age for all keys, which takes a peer at a
-tenth of the rate, and the idle time for the busiest day, which the peer verifies between two requests."""
+"""A snapshot's greatest age and idle time each grow by a second for this many record keys. The age counts all keys, to
+allow for a peer at a tenth of the rate. The idle time counts the keys of the busiest day, which the peer verifies
+between two requests."""
 SNAPSHOT_BEHIND_BLOCKS = 1_000
 """A snapshot may be this much older than the final height in the sender's status: the rest is synced quickly."""
 SNAPSHOT_ANSWER_MS = 15_000

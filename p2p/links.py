@@ -1,7 +1,7 @@
 """What gossip and sync know about the connection to a peer, and timeouts that follow its progress. Does no I/O.
 
 Members' links differ by a factor of a thousand, so no fixed size or timeout suits them all. The transport measures each
-connection, and the cores size their pushes and answers by these figures.
+connection, and gossip and sync size their pushes and answers by these figures.
 
 Source: docs/spec/protocol.md, "Sharing a connection".
 """

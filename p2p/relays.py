@@ -59,7 +59,7 @@ class Relays:
         self.tasks: set[asyncio.Task[None]] = set()
 
     def introduce(self, relay: PeerId, target: PeerId) -> None:
-        """Note that ``relay`` is connected to ``target``, and stay connected to that through a tunnel if necessary."""
+        """Note that ``relay`` is connected to ``target``, and keep a tunnel to ``target`` open if one is needed."""
         if self._relay(relay) is None:
             return
         reachable = self._reachable.setdefault(relay, set())
@@ -132,7 +132,7 @@ class Relays:
             if target in self._connections:
                 await asyncio.wait([self._connections[target].end])
             elif self._is_wanted(target):
-                # At random, so that no relay can keep two nodes apart.
+                # The relay is chosen at random, so that no single relay can keep two nodes apart.
                 route = _Route(secrets.choice(relays), target, secrets.token_bytes(16))
                 await self._run(route, self._add_tunnel(route, Side.DIALLER))
             has_lasted = 1000 * (clock() - began) > wait_ms

@@ -1,11 +1,13 @@
 """Orders the messages for one peer so that consensus never waits behind bulk, and splits bulk into pieces. Does no I/O.
 
+*Bulk* is the data that may wait, such as transactions and the answers to sync.
+
 A TCP connection delivers bytes in the order in which they were written, so a vote can overtake only what has not been
 written yet. The caller therefore says how much room the socket has, and bulk stays here until there is some. A large
 message is written in pieces, and votes go between them. A second connection for bulk would not need pieces, but would
 need a second handshake, and would compete with the first for the same link.
 
-Messages of one lane keep their order. Messages of different lanes do not, and no core may rely on that.
+Messages of one lane keep their order. Messages of different lanes do not, so no caller may rely on their order.
 
 Source: docs/spec/protocol.md, "Sharing a connection".
 """
@@ -146,7 +148,7 @@ class SendQueue:
         return self._pop(Lane.LONG) if fits or not self._has_pieces else self._take_piece(piece_bytes, full_ms)
 
     def full_ms(self, *, now_ms: int) -> int:
-        """Return for how long bulk has kept waiting too long for the link; 0 if it has not lately."""
+        """Return for how long the link has been full (see ``limits.LINK_FULL_WAIT_MS``); 0 if it is not full."""
         was_full = self._full_until_ms is not None and now_ms < self._full_until_ms
         oldest_ms = min((lane[0].since_ms for lane in self._lanes[Lane.SHORT :] if lane), default=now_ms)
         if now_ms - oldest_ms >= limits.LINK_FULL_WAIT_MS:

@@ -251,7 +251,8 @@ class Sync:
             download.add_headers(message.headers, count=asked_count, is_refused=self._refused.__contains__)
             is_withholding = len(message.headers) < asked_count and peer.has_block_at(download.tail_height + 1)
             if is_withholding:
-                # A complete answer always fits. A peer that sends single headers could keep this node behind for ever.
+                # The peer sent fewer headers than it has, although all would fit. Sending them one at a time could keep
+                # this node behind for ever.
                 peer.failures += 1
                 self._change_leader(now_ms)
         except BranchSwitchError:

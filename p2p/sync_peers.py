@@ -49,7 +49,7 @@ class SyncOutput:
 
 @dataclass(slots=True, eq=False)
 class BodyRequest:
-    """An open request for the bodies of blocks; ``size`` is the size that their headers let expect."""
+    """An open request for the bodies of blocks; ``size`` is their size as estimated from their headers."""
 
     block_ids: list[bytes]
     size: int
@@ -120,6 +120,7 @@ class SyncPeer:
             return False
         if self.status.head_height >= own.head_height + limits.SYNC_LAG_BLOCKS:
             return True
-        # As high is ahead as well: branches that grow in step would never meet.
+        # A different branch of equal height also counts as ahead. Otherwise, two branches that grow at the same rate
+        # would never converge.
         is_as_high = (self.status.justified_height, self.status.head_height) >= (own.justified_height, own.head_height)
         return is_as_high and now_ms >= self.unknown_since_ms + limits.SYNC_GRACE_MS

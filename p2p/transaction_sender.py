@@ -126,7 +126,7 @@ class TransactionSender:
             self._announce_at_ms = now_ms + limits.ANNOUNCE_DELAY_MS + limits.BUNDLE_DELAY_MS
         self._unreported += tx_ids
         if self._report_at_ms is None:
-            # At once under low load, in bundles under high load.
+            # Under low load the ids are sent at once, and under high load in batches.
             self._report_at_ms = max(now_ms, self._reported_ms + limits.BUNDLE_DELAY_MS)
             if self._report_at_ms == now_ms:
                 self._flush_stored(now_ms)

@@ -140,9 +140,9 @@ def _least_r_by_mos() -> list[int]:
     steps = [r_milli]
     gap = 0
     for target in range(MOS_MILLI_MIN + 2, mos_milli(R0_MILLI) + 1):
-        # Every program does this at its start, so mos_milli is written out: here is what its cubic must reach.
+        # This runs at every start, so mos_milli is inlined: ``least`` is the value that its cubic must reach.
         least = (1000 * target - 500) * 10**9 - 10**9 // 2 - 10**15
-        # From one thousandth to the next it takes about as much R as for the one before.
+        # Each thousandth of MOS needs about as much R as the previous one, so the search starts there.
         r_milli += gap
         while r_milli * (35 * 10**9 + 7 * (r_milli - 60_000) * (100_000 - r_milli)) >= least:
             r_milli -= 1

@@ -106,7 +106,7 @@ _LINE_MW: Final = {
 METERED_MAX: Final[Mapping[int, tuple[int, int]]] = MappingProxyType(
     {
         boundary: (
-            # No method has the standing power of this boundary alone: it is a part of the one with the router.
+            # No method has an idle power for CORE_ACCESS, so that of CORE_ACCESS_CPE, which includes it, is used.
             _LINE_MW[EnergyBoundary.CORE_ACCESS_CPE if boundary is EnergyBoundary.CORE_ACCESS else boundary],
             max(
                 # 1 mWh is 3.6 J, and a GB 10^9 octets.

@@ -251,7 +251,7 @@ def _rate_by_rtpengine_13(codec: Codec, network: Network) -> QualityRating:
 
 def _rate_by_freeswitch(network: Network) -> QualityRating:
     received = PPM - network.loss_ppm
-    # Of so many packets sent the missing ones are its flaws, counted against those that came.
+    # Of a million packets sent, the lost ones count as flaws, relative to those that were received.
     rated = freeswitch_mos.rate(received, network.loss_ppm) if network.loss_ppm < PPM else None
     if rated is None:
         raise FieldError(

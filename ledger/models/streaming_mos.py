@@ -132,7 +132,7 @@ def rate(stream: Stream, startup_ms: int) -> SessionMos | None:
             stream.stalls.total_ms + startup_ms,
         )
     except OverflowError:
-        # No record has such numbers, but what a player sends may.
+        # These numbers are too large for the C module. No record has them, but a player's report may.
         return rate_in_python(stream, startup_ms)
     return None if found is None else SessionMos(*found)
 
@@ -197,7 +197,7 @@ def video_mos_micro(
     left = max(0, _SCALE_MAX_MILLI - coding - scaling)
     mos = _mos_micro_of(left - _jerkiness_milli(left, fps_milli))
     if codec in _BETTER_CODECS:
-        # The cubic dips under the line near the top, where no codec needs more bits than H.264.
+        # Near the top of the scale, the cubic would rate a newer codec below H.264, so the higher MOS is used.
         mos = max(mos, _cubic_micro(_BETTER_CODECS[codec], mos))
     return _cubic_micro(_HANDHELD, mos) if is_handheld else mos
 

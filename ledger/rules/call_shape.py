@@ -98,7 +98,7 @@ def _compile(parameters: Mapping[str, int], _context: RuleContext) -> Check:
             packets_sent = record.packets_sent
             if packets_sent and packet_us:
                 fitting = -(-1000 * (end_ms - setup_ms) // packet_us)
-                # Only a stream at its very limit needs the second, exact question.
+                # The exact limit is slower to compute, and is needed only if this lower bound is exceeded.
                 if packets_sent > fitting + slack:
                     most = fitting + slack + divide_half_up(fitting * drift_ppm, 1_000_000)
                     most *= count_streams(record)[0]

@@ -69,7 +69,7 @@ def _compile(parameters: Mapping[str, int], context: RuleContext) -> Check:
             device_class = energy.device_class
             if not total_mj and talk_ms and device_class != no_device:
                 return _missing_energy_violation(energy, talk_ms)
-            # Floor and ceiling, as device_bounds_mj says, without dividing.
+            # These are the bounds of ``device_bounds_mj``, compared without a division.
             least_mw, most_mw = power_mw_of[device_class]
             device_uj = 1000 * device_mj
             if not least_mw * talk_ms - 1000 < device_uj < most_mw * (end_ms - record.setup_ms) + 1000:

@@ -47,15 +47,15 @@ def best_possible_mos_milli(
     method = quality.method
     top_milli = _TOP_MILLI[method, quality.band]
     most_milli = 1_000 + (top_milli - 1_000) * (_PPM - loss_ppm) // _PPM
-    # Delay does not matter to who only listens, nor to FreeSWITCH.
+    # Delay affects only a conversational MOS, and FreeSWITCH's formula ignores it.
     if quality.kind != MosKind.CQ or method == QualityMethod.FREESWITCH:
         return most_milli
     if method in _RTPENGINE:
-        # The delay of a mean may be that of a few intervals.
+        # A mean delay may come from only a few intervals, so only their share of the call is reduced.
         longest_us = min(delay_us_max, max(reading.rtt_us, reading.jitter_us))
         cost_milli = LATEST_COST_MILLI * longest_us // delay_us_max
     else:
-        # The jitter buffer holds packets back for at least as long as they differ.
+        # The jitter buffer adds a delay of at least the jitter.
         cost_milli = mos_lost_to_delay_milli(max(one_way_us, reading.rtt_us // 2 + reading.jitter_us))
     return min(most_milli, top_milli - cost_milli)
 

@@ -153,7 +153,7 @@ def _compile_rtpengine(parameters: Mapping[str, int], recompute: _Formula, ceili
             mos_milli = recompute(worst.rtt_us, worst.jitter_us, worst.loss_ppm)
             if not -step_milli <= worst.mos_milli - mos_milli <= step_milli:
                 return _reading_violation(quality, "worst", worst, mos_milli, step_milli)
-        # One report is worst and best at once.
+        # With a single report, the best reading equals the worst, which was checked above.
         if best is not None and best != worst:
             mos_milli = recompute(best.rtt_us, best.jitter_us, best.loss_ppm)
             if not -step_milli <= best.mos_milli - mos_milli <= step_milli:

@@ -175,7 +175,8 @@ def run_vectors(module: RuleModule) -> int:
             "the rule module's test cases are damaged", where=where, actual=error, hint=_INSTALL_HINT
         ) from error
     check = module.compile_check(module.defaults, RuleContext(frozenset(vectors.carbon_tables)))
-    # Natively, call-shape is asked as well. What is taken there must hold; the rest is judged here.
+    # The C module needs call-shape, so that is compiled in too. A case that the C module accepts must be valid; the
+    # others are judged by the Python check alone.
     natively = {(one.name, one.version): one.defaults for one in (call_shape.MODULE, module)}
     plan = compile_rules_for_c(natively, vectors.carbon_tables, version=module.since)
     for case, record in zip(vectors.cases, records, strict=True):

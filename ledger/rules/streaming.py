@@ -192,7 +192,8 @@ def _check_scores(record: StreamRecord, parameters: Mapping[str, int]) -> Violat
     least_milli = min(
         score for score in (quality.coding_milli, quality.stalling_milli, _BEST_MILLI) if score is not None
     )
-    # A quarter comes from elsewhere, and is 5 at most: 1 + 3/4 (least - 1) + 1/4 (5 - 1).
+    # In P.1203.3, a quarter of the MOS comes from a random forest, whose result is at most 5. So the limit is 1 + 3/4
+    # (least - 1) + 1/4 (5 - 1).
     most_milli = 2_000 + 3 * (least_milli - 1_000) // 4 + parameters["mos_slack_milli"]
     if quality.mos_milli <= most_milli:
         return None

@@ -397,7 +397,7 @@ def compile_condition(root: RuleNode) -> Find:
                 is_missing = "record.version != 3" if inner == "stream" else f"{outer} is None"
                 lines.append(f"{_INDENT}{places[inner]} = None if {is_missing} else {outer}.{name}")
         if path not in tested:
-            # What a record does not say makes no rule true.
+            # A rule does not match a record that lacks one of its fields, unless it tests that field with ``has``.
             lines.append(f"{_INDENT}if {places[path]} is None: continue")
     lines += [f"{_INDENT}if {_python_source(root, places, tested)}: return record", "    return None"]
     scope: dict[str, Any] = {}

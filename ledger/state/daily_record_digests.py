@@ -97,7 +97,7 @@ def drop_old_days(state: State, height: int, time_ms: int) -> State:
     horizon = state.horizon
     oldest = max(0, time_ms - parameters.record_window_ms - CALL_MS_MAX) // DAY_MS
     if horizon is None:
-        # Blocks before this one may have counted records that end as far ahead as theirs may.
+        # Earlier blocks have no digests, and may have counted records that end up to AHEAD_SLOTS in the future.
         complete = 0 if height == 1 else (time_ms + AHEAD_SLOTS * parameters.slot_ms) // DAY_MS + 1
         return state.changed({("horizon",): RetentionEntry(oldest, complete, height)})
     if oldest <= horizon.oldest_day:

@@ -260,7 +260,7 @@ def _dispute_after(
         case Step.REJECT:
             return replace(dispute, stage=DisputeStage.REJECTED, changed_ms=time_ms, due_ms=due_ms)
         case Step.COUNTER if stage is DisputeStage.REFERRED:
-            # The arbiter goes on meanwhile.
+            # The dispute stays with the arbiter, so its stage and its deadline do not change.
             return replace(dispute, said_by=member_index, document=document, changed_ms=time_ms)
         case Step.COUNTER:
             return replace(

@@ -32,7 +32,7 @@ IDLE_KEYS_MAX = 200_000
 IDLE_BLOCKS = 2
 BUSY_IDLE_BLOCKS = 120
 """A minute is idle if more blocks than this have become final since it was used. Paging cannot be undone, so a busy
-minute gets longer."""
+minute has the higher limit."""
 MINUTES_MAX = 50_000
 """Most sets: somebody may report calls of scattered times, and most minutes are then empty."""
 DIRECTORY_BYTES_MAX = 16 << 20

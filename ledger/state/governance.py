@@ -343,7 +343,7 @@ def _remove(state: State, member_id: str) -> State:
     for key_id, key in state.keys.items():
         if key.member_id == member_id and key.standing is not KeyStatus.REVOKED:
             changes["key", key_id] = _revoked_entry(key, key_id in office)
-    # Whoever is admitted under this name later has approved of nothing yet.
+    # The member's approvals are removed, so that a later member with the same name does not inherit them.
     for proposal_id, entry in state.proposals.items():
         if member_id in entry.approvals:
             left = [name for name in entry.approvals if name != member_id]

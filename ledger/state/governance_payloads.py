@@ -226,7 +226,7 @@ def _check_proposal(proposal: Proposal) -> None:
         ProposalAction.REMOVE: ((True, False, False, False), "member_id"),
         ProposalAction.READMIT: ((True, False, False, False), "member_id"),
         ProposalAction.SEATS: ((False, False, False, True), "seats"),
-        # Without a member it is about all of them.
+        # An allowance proposal without a member id applies to all members that have no allowance of their own.
         ProposalAction.ALLOWANCE: ((given[0], True, False, False), "weight"),
     }[action]
     # [REJECT] A proposal has the fields of its action and no others

@@ -81,20 +81,20 @@ class AddedKind(NamedTuple):
 
 ADDED_KINDS: Final[Mapping[Kind, AddedKind]] = MappingProxyType(
     {
-        # It leads to version 2, and so has to be understood before.
+        # A chain reaches version 2 by this transaction, so version 1 must already accept it.
         Kind.AMEND: AddedKind(1, SignedDecision, Role.NODE, check_signed_decision, apply_signed_decision),
         Kind.ERASURE: AddedKind(2, ErasureNotes, Role.SUBMIT, check_erasures, apply_erasures),
         Kind.AGREEMENT: AddedKind(2, Agreement, Role.GOVERN, check_agreement, apply_agreement),
-        # Programs write letters, and they bind nobody.
+        # A submit key is enough: programs send encrypted messages, and a message commits the member to nothing.
         Kind.LETTER: AddedKind(2, EncryptedMessage, Role.SUBMIT, None, apply_message, without_contents),
         Kind.MAILBOX: AddedKind(2, Mailbox, Role.GOVERN, check_mailbox, apply_mailbox),
-        # Billing signs these: whoever does so every day has no business with the keys that govern.
+        # The billing service signs statements and disputes every day, and must not need a govern key for that.
         Kind.STATEMENT: AddedKind(2, StatementDigest, Role.SUBMIT, check_statement, apply_statement),
         Kind.DISPUTE: AddedKind(2, DisputeStep, Role.SUBMIT, check_step, apply_step),
         Kind.GRANT: AddedKind(2, Grant, Role.GOVERN, check_prefixes, apply_grant),
         Kind.ANNOUNCING: AddedKind(2, AnnouncingChange, Role.GOVERN, check_prefixes, apply_announcing),
         Kind.POINTS: AddedKind(2, InterconnectionChange, Role.GOVERN, check_interconnection, apply_interconnection),
-        # Programs warn, as soon as they see an attack.
+        # A submit key is enough, so that a program can publish a warning as soon as it detects an attack.
         Kind.WARNING: AddedKind(2, WarningChange, Role.SUBMIT, None, apply_warning),
         Kind.ANCHOR: AddedKind(ANCHORS_SINCE, CarrierCheckpoint, Role.SUBMIT, check_checkpoint, apply_checkpoint),
     }

@@ -120,7 +120,7 @@ class RuleSetCache:
             rules.run_conformance_vectors()
         except ConfigError as error:
             if not protocol.decisions:
-                # As the chain was founded: a wrong genesis file, or an old program from the start.
+                # The rules are still those of genesis, so either the genesis file is wrong or the program is too old.
                 raise
             raise ProgramTooOld.from_error(
                 error,

@@ -235,7 +235,7 @@ def state_changes(old: State, new: State, kinds: Collection[str] | None = None) 
     for kind, before, after in maps:
         if before is after or (kinds is not None and kind not in kinds):
             continue
-        # Most are the same object, which costs less to see than what is in them.
+        # Most entries are the same object in both states, and identity is cheaper to test than equality.
         others = [inner for inner, value in after.items() if before.get(inner) is not value]
         more = sum(inner not in before for inner in others)
         if len(before) + more != len(after):

@@ -76,7 +76,7 @@ class _Inner:
         self._hash = b""
 
     def hash(self) -> bytes:
-        # As deep as the tree, at most DEPTH_MAX calls, and only into nodes made since the last root.
+        # The recursion is at most DEPTH_MAX calls deep, and only enters nodes made since the last root was computed.
         if not self._hash:
             self._hash = inner_hash(_hash_of(self.left), _hash_of(self.right))
         return self._hash
@@ -247,7 +247,7 @@ def _change_subtree(node: _Node | None, changes: list[tuple[bytes, bytes | None]
         left = _change_subtree(left, changes[:middle], depth + 1)
         right = _change_subtree(right, changes[middle:], depth + 1)
     if left is None or right is None:
-        # A single leaf moves up for as long as nothing stands beside it.
+        # A leaf without a sibling replaces its parent node.
         only = left or right
         if only is None or isinstance(only, _Leaf):
             return only

@@ -221,7 +221,7 @@ class BodyBuilder:
             envelopes[envelope.member_id] = envelope
             records[envelope.member_id] += envelope.item_count
             sizes[envelope.member_id] += tx.size
-        # Before the rest, which takes longer: a producer tries all pending transactions, also once its block is full.
+        # This fast check comes first: a producer tries all pending transactions, even once its block is full.
         if not self._room.has_room_for(len(txs), records, sizes):
             return False
         keys = _RecordKeysToCheck()

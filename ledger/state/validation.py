@@ -79,7 +79,7 @@ class Rules(Protocol):
     def are_all_valid(self, records: Sequence[CallRecord]) -> bool:
         """Return whether all records are valid."""
 
-    # Rules that ``ledger.rules.record_checks_in_c`` can judge by have a ``plan`` as well.
+    # A rule set that ``ledger.rules.record_checks_in_c`` can apply also has a ``plan`` attribute.
 
 
 class RecordKeysOfMinute(msgspec.Struct, frozen=True, gc=False):
@@ -380,7 +380,7 @@ def _valid_record_chunks(items: Sequence[bytes], rules: Rules) -> Iterator[list[
         except EncodingError:
             records = []
         if not records or not rules.are_all_valid(records):
-            # The first error is that of the first check that fails, not of the first chunk.
+            # All records are checked again together, so that the error does not depend on the size of the chunks.
             yield check_records(items, rules)[first:]
             return
         yield records

@@ -39,7 +39,7 @@ def replacing_file(path: Path, *, mode: int = 0o600) -> Iterator[BinaryIO]:
     temporary.unlink(missing_ok=True)
     try:
         with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode), "wb") as file:
-            # By its descriptor: a service that owns the folder could put a link to another file in its place.
+            # The file is changed by its descriptor: a service that owns the directory could replace it with a link.
             with suppress(FileNotFoundError, PermissionError):
                 before = path.stat()
                 os.fchown(file.fileno(), before.st_uid, before.st_gid)

@@ -139,7 +139,7 @@ class LevelStore(Store):
         self._compaction.measure()
         rows = self._own_rows()
         if fresh:
-            # A crash while the store was made leaves a database without rows; more was never acknowledged.
+            # A crash while the store was being created leaves no rows. If there are rows, FORMAT was lost later.
             if rows:
                 raise StoreDamaged("the FORMAT file is missing", where=str(self._path), hint=REPAIR)
             sync_directory(self._path / "db")
@@ -148,7 +148,7 @@ class LevelStore(Store):
         self._segments.recover(TAIL.unpack(tail) if tail else (0, 0), segment_sizes(rows))
         if not self._segments.is_read_only:
             if version == FORMAT_BEFORE:
-                # Before anything is written that an older program would take for damage.
+                # The format is raised before anything is written that an older program would report as damage.
                 write_format(self._path)
             # A crash may have come after the row that gives up a segment, and before its file was deleted.
             self._finish_deletions(rows)
@@ -325,7 +325,7 @@ class LevelStore(Store):
             return None if pointer is None else self._segments.read(tx_id, pointer)
         except StoreDamaged as error:
             if self.get(transaction_key(tx_id)) is None:
-                # Dropped since the pointer was read, and its file with it.
+                # The transaction may have been dropped, and its file deleted, since the pointer was read.
                 return None
             self._damages.setdefault(int.from_bytes((pointer or b"")[:4]), error)
             raise
@@ -389,7 +389,7 @@ class LevelStore(Store):
             yield VerifiedPortion(0, place := _END, error)
         # A bare ``_END`` is padded to segment 0, offset 0.
         first, offset = TAIL.unpack(place[len(_END) :].ljust(TAIL.size, b"\0"))
-        # A segment never changes up to where it ended.
+        # The bytes of a segment up to its recorded end never change.
         ends = {**segment_sizes(self._own_rows()), self._segments.tail[0]: self._segments.tail[1]}
         for segment in sorted(number for number in ends if number >= first):
             begin = offset if segment == first else 0
@@ -502,7 +502,7 @@ class LevelStore(Store):
             self._check_writable(0)
             # A body that was written again meanwhile is in another file.
             keys = [key for key in map(transaction_key, spent.waste) if (self.get(key) or b"")[:4] == number]
-            # From here on nobody looks for the file, whether a crash leaves it or not.
+            # After this commit, no row refers to the file, even if a crash leaves it on disk.
             self._commit([*((key, None) for key in keys), (SIZE_KEY + number, None), (_GONE_KEY + number, b"")])
             self._damages.pop(spent.number, None)
             if not self._copies:

@@ -41,7 +41,7 @@ def begin_rebuild(path: Path) -> Path:
         (new / "segments").symlink_to(Path("..") / "segments", target_is_directory=True)
         last = max(Segments(path / "segments", is_read_only=True).numbers(), default=None)
         rows = [] if last is None else [(TAIL_KEY, TAIL.pack(last + 1, 0)), (UNINDEXED_KEY, TAIL.pack(last, 0))]
-        # Before the store is opened, which deletes all segments beyond the tail.
+        # The tail is written before the store is opened, because opening deletes all segments beyond the tail.
         write_rows(new, rows)
     return new
 

@@ -199,7 +199,7 @@ class Segments:
             portion = _read_at(path, offset, size)
             used = _valid_length(portion)
             if not used:
-                # It begins with a larger body, or with damage.
+                # The portion begins with a body that is larger than a portion, or with damaged data.
                 _, length, _, _ = _FRAME.unpack(portion[: _FRAME.size].ljust(_FRAME.size, b"\0"))
                 size = _FRAME.size + length
                 portion = _read_at(path, offset, size if end is None else min(size, end - offset))
