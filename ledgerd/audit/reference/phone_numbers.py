@@ -1,4 +1,4 @@
-"""Second, independent implementation of the audit: phone number ranges, points of entry and warnings.
+"""Second, independent implementation of the audit: phone number ranges, points of interconnection and warnings.
 
 The state has four kinds of entry for these:
 
@@ -7,9 +7,11 @@ The state has four kinds of entry for these:
 - ``points``, by member: where it accepts calls.
 - ``warning``, by member: the prefixes that it warns of, each with a reason and an expiry.
 
-A ``grant`` does one of three things for each of its prefixes. If it names the present holder, it withdraws the sender's
-vote. If the sender serves the enclosing range, or gives up its own, it takes effect at once. Otherwise it is a vote,
-which takes effect once members with two thirds of the weight have named the same holder.
+A ``grant`` transaction does one of three things for each of its prefixes:
+
+- If it names the present holder, it withdraws the sender's open vote, and is refused if there is none.
+- If the sender serves the nearest enclosing range, or gives up its own range, it takes effect at once.
+- Otherwise it is a vote, which takes effect once members with two thirds of the weight have named the same holder.
 
 Source: docs/spec/protocol.md, "Numbers".
 """

@@ -1,11 +1,14 @@
 """Finds the calls that a time shift may have missed, because their CDRs were held when it was made.
 
 A *shift* corrects the times of the calls that an account has when it is made, for example by an hour after a switch
-used the wrong time zone. A call that was still held then, for want of a trunk or of rates, reaches the account later
-and is not shifted. Each shift notes whether any calls were held, and only such shifts are examined here.
+used the wrong time zone. A call that was *held* then, for example because it had no trunk or no rates, reaches the
+account later and is not shifted. A shift is marked if any calls were held, and only marked shifts are examined here.
 
-A call is suspect if it is unshifted, and began in the span of such a shift. It may still be right, if its CDR was read
-again with a corrected time zone. The data cannot tell, so these calls stop the closing, and a person decides.
+An answered call is suspect if it is unshifted, and began in the span of a marked shift. Its times may still be right,
+if its CDR was read again with a corrected time zone. The data cannot tell, so these calls stop the closing of their
+period, and a person decides.
+
+A shift in an account that is shared with a partner has no such mark, so ``refuse_held_calls`` refuses it instead.
 
 Source: docs/settle/balances.md, "Shift your times".
 """

@@ -6,9 +6,11 @@ another. To complete the move, the service must find the new record, and give it
 
 No account has an index of Call-IDs, which are private. So a call is found in two steps:
 
-1. ``with_times_of`` selects the records with the call's setup time and duration as they are on the chain. The database
-   has shifted times, so the query subtracts each record's shift, and searches as far as a shift can reach.
-2. ``of_call`` keeps those whose reference matches the Call-ID, under a key of that partner and day.
+1. ``with_times_of`` selects the records with the call's setup time and duration as they are on the chain. The
+   constructor loads them by setup time. The database has the times after any *shift* (a correction of a wrong time
+   zone), so the query subtracts each record's shift, and widens its range by the largest possible shift.
+2. ``of_call`` keeps the withdrawn record itself, and those whose partner reference (``ledger.partner_references``)
+   matches the Call-ID under a key of that partner and day.
 
 If an account cannot be searched, ``is_complete`` is false, and the absence of a record proves nothing.
 
