@@ -256,7 +256,14 @@ def with_erasure(desk: Desk) -> None:
     shutil.copytree(desk.terminal.folder / "spool", desk.terminal.folder / "root" / "backup" / "monday")
 
 
+def with_piped_backup(desk: Desk) -> None:
+    """Have the file that kubectl would write."""
+    desk.terminal.places["NODE_DIRECTORY"] = str(desk.alpha.home)
+    desk.terminal.type("ledgerctl backup NODE_DIRECTORY - > node.backup.new")
+
+
 PREPARE: dict[tuple[str, str], Callable[[Desk], None]] = {
+    ("docs/operate/node.md", "On Kubernetes"): with_piped_backup,
     ("docs/connect/agent.md", "HTTP responses"): with_sample,
     ("docs/connect/agent.md", "Dead letters"): with_dead_letter,
     ("docs/connect/agent.md", "Submit files manually"): with_master,
