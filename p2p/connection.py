@@ -309,7 +309,7 @@ class HandshakeReadBuffer(asyncio.Protocol):
         """Remove the limit after the handshake, and pass the kept bytes to the WebSocket."""
         self._transport.set_protocol(self._protocol)
         if self._waiting and not self._transport.is_closing():
-            # [order] Reading resumes first, because ``data_received`` may pause it again.
+            # Reading resumes first, because ``data_received`` may pause it again.
             self._transport.resume_reading()
             self._protocol.data_received(self._waiting)
             self._waiting = b""

@@ -6,7 +6,7 @@ from consensus.signing_permissions import LatestSignaturesByKey
 from consensus.votes import Link, VotingSet
 from ledger.block import SealedHeader
 from ledgerd.node.simulator.sim_chain import producer_key
-from tests.consensus.bench_kit import Bench, make_certificate, make_vote, point
+from tests.consensus.bench_kit import Bench, make_certificate, make_vote, point, resign
 
 CHAIN_ID = bytes(32)
 
@@ -54,3 +54,14 @@ def test_the_header_of_the_latest_slot_without_its_certificate() -> None:
     assert {key_id: latest.header_of(key_id) for key_id in by_key} == {
         key_id: SealedHeader(s.header, s.signature, None) for key_id, s in by_key.items()
     }
+
+
+def test_an_earlier_header_does_not_replace_the_latest() -> None:
+    """A producer that has lost its record would be told too low a slot, and could seal one twice."""
+    bench = Bench()
+    bench.submit([1])
+    block = bench.run_slot(0)
+    latest = LatestSignaturesByKey()
+    for slot in (8, 12, 4):
+        latest.add_header(resign(block, slot=slot).sealed)
+    assert latest.header_of(block.sealed.header.producer_key_id).header.slot == 12

@@ -39,3 +39,13 @@ def test_a_slot_outside_the_epoch_is_refused(slot: int) -> None:
     with pytest.raises(LedgerError) as caught:
         producer_at(compute_schedule(PRODUCERS, 3, 70, bytes(32)), slot)
     assert caught.value.where == "slot"
+
+
+def test_every_order_of_the_producers_can_occur() -> None:
+    orders = {compute_schedule(PRODUCERS[:3], epoch, 10, bytes(32)).order for epoch in range(100)}
+    assert len(orders) == 6
+
+
+def test_each_epoch_begins_with_the_first_producer_of_its_order() -> None:
+    schedule = compute_schedule(PRODUCERS, 3, 10, bytes(32))
+    assert tuple(producer_at(schedule, slot) for slot in range(30, 37)) == schedule.order

@@ -153,3 +153,12 @@ def test_rotating_member_counts_towards_the_quorum_by_its_old_key() -> None:
     assert head.voting_keys_of_owners(met) - met == {producer_key(9).key_id}
     assert engine.is_quorum(met | head.voting_keys_of_owners(met))
     assert head.voting_keys_of_owners(set()) == set()
+
+
+def test_a_pending_set_names_the_block_that_began_the_change() -> None:
+    bench = Bench(5, seats=4)
+    bench.govern(3, Kind.DELEGATE, Delegations([DelegationPart(member_name(4), 100)]))
+    run(bench, 0, 2 * EPOCH_SLOTS)
+    assert bench.observer.head.chain.state.voting.pending is None
+    run(bench, 2 * EPOCH_SLOTS, 2 * EPOCH_SLOTS + 1)
+    assert bench.observer.head.chain.state.voting.pending.height == bench.observer.head.height

@@ -62,9 +62,10 @@ def test_a_report_counts_for_the_member_of_its_key(monkeypatch):
     """During a rotation, a peer connects with one key and votes with another."""
     signing, members = founded().engines[0].signing, []
     monkeypatch.setattr(signing.restart_guard, "receive_report", lambda *_, member_id: members.append(member_id))
+    monkeypatch.setattr(signing._times, "add", lambda peer, **_: members.append(peer))
     for number in (1, 9):
         signing.receive_report(producer_key(number).key_id, PeerReport(0, 13), [], [], slot=13)
-    assert members == [member_name(1), ""]
+    assert members == [member_name(1), member_name(1), "", producer_key(9).key_id]
 
 
 def test_an_unknown_vote_of_its_own_in_a_certificate_stops_a_key():

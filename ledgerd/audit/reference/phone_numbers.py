@@ -58,7 +58,7 @@ def apply_numbers(state: State, envelope: Any, payload: Any, time_ms: int) -> No
     elif kind == POINTS:
         previous = state.get("points", own)
         if payload.points == (previous.points if previous else []):
-            raise Refused("points", "the range already has these settings")
+            raise Refused("points", "the member already has these points")
         state.put(("points", own), POINTS_ENTRY(payload.points) if payload.points else None)
     else:
         _change_warning(state, own, payload, time_ms)

@@ -47,6 +47,7 @@ from ledger.state.record_index import RecordIndex, RecordsOnBranch
 from ledger.state.state import State, genesis_state
 from ledger.state.transition import block_time_ms
 from ledger.state.validation import (
+    CHUNK_RECORDS,
     CheckedTransaction,
     RecordKeysOfMinute,
     check_records,
@@ -535,3 +536,11 @@ def test_chunked_summary_matches_the_summary_of_all_records() -> None:
 def test_unlisted_grid_zone_does_not_change_the_summary(at: int) -> None:
     items = [*ITEMS[:at], spoiled("unusual", at), *ITEMS[at + 1 :]]
     assert summary_of(items, NoRules()) == summary_of(ITEMS, NoRules())
+
+
+def test_the_summary_of_a_long_transaction_covers_every_chunk() -> None:
+    """Otherwise, a record outside the chain's window could enter a block in an early chunk."""
+    early, late = make_record(0, setup_ms=GENESIS_MS), make_record(1, setup_ms=GENESIS_MS + 90_000)
+    checked = check(sign_records([early, late, *map(make_record, range(2, CHUNK_RECORDS + 2))]))
+    assert (checked.first_end_ms, checked.last_end_ms) == (early.end_ms, late.end_ms)
+    assert (checked.record_count, checked.is_urgent) == (CHUNK_RECORDS + 2, False)
