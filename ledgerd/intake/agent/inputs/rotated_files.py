@@ -81,7 +81,7 @@ class OpenFile:
         self._fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
         if not stat.S_ISREG(self.status().st_mode):
             self.close()
-            raise StoreError("not a regular file", where=str(path))
+            raise StoreError("the path must be a regular file", where=str(path))
 
     def status(self) -> os.stat_result:
         """Return the status of the file, even if it has been renamed or deleted."""

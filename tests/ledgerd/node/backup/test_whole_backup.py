@@ -12,6 +12,7 @@ from consensus.rows import WAIT_PREFIX
 from ledger.errors import LedgerError, StoreDamaged
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import MemoryStore, WriteBatch
+from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.base.runtime.spool_gap import read_gap
 from ledgerd.carrier.billing.legs.call_database import CallDatabase, open_read_only
 from ledgerd.carrier.installation.creation import create_carrier
@@ -45,13 +46,13 @@ def original(tmp_path_factory):
     store = LevelStore(chain / "data")
     fill(Cluster(make_genesis(), [store, *(MemoryStore() for _ in range(3))]))
     store.close()
-    make_spool(home / "intake")
+    make_spool(home / "agent")
     make_spool(chain / "agent")
     for path in (*(home / name for name in plain), *(chain / name for name in of_chain)):
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(f"contents of {path.name}")
-    for directory in (home / "intake", chain / "data"):
-        Vault(directory / "vault", bytes(32)).close()
+    for directory, secret in ((home / "agent", read_secret(carrier.secret)), (chain / "data", keys.secret)):
+        Vault(directory / "vault", secret).close()
     CallDatabase(chain / "settlement" / "calls.duckdb", bytes(32), "alpha", 7).close()
     return home
 
@@ -77,9 +78,9 @@ def test_carrier_directory_is_restored_to_its_original_path(home, tmp_path):
     shutil.rmtree(home)
     restore(str(tmp_path / "file"))
     assert contents(home) == before
-    assert read_gap(home / "intake").from_ms > 0
-    resent(spool=home / "intake")
-    assert read_gap(home / "intake") is None
+    assert read_gap(home / "agent").from_ms > 0
+    resent(spool=home / "agent")
+    assert read_gap(home / "agent") is None
     assert {path.stat().st_mode & 0o077 for path in home.rglob("*") if path.is_dir() or path.suffix == ".pem"} == {0}
     changed = rows_before ^ set(rows(home / "chains/beta/data"))
     assert {key[: len(WAIT_PREFIX)] for key, _ in changed} == {WAIT_PREFIX}
@@ -89,9 +90,9 @@ def test_carrier_directory_is_restored_to_its_original_path(home, tmp_path):
 
 def test_separate_directories_keep_their_paths_and_a_nodes_spool_is_found(home, tmp_path):
     chain = home / "chains/beta"
-    backup(str(chain / "data"), str(tmp_path / "file"), include=[chain / "settlement", home / "intake"])
+    backup(str(chain / "data"), str(tmp_path / "file"), include=[chain / "settlement", home / "agent"])
     restore(str(tmp_path / "file"), tmp_path / "new")
-    for path in (chain / "data", chain / "agent", chain / "settlement", home / "intake"):
+    for path in (chain / "data", chain / "agent", chain / "settlement", home / "agent"):
         assert contents(tmp_path / "new" / path.relative_to("/")) == contents(path) != {}
 
 
