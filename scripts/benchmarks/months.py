@@ -153,7 +153,7 @@ class MonthsService(WholesaleService):
         self.model.add(calls)
         self.wait_until_recorded()
         self.time_ms = until_ms
-        self._clock.set(until_ms + HOUR_MS)
+        self._set_clock(until_ms + HOUR_MS)
         self.send(cdrs)
         self._cdrs += len(cdrs)
 
@@ -163,13 +163,18 @@ class MonthsService(WholesaleService):
 
     def advance_clock(self, time_ms: int) -> None:
         """Set the clock, unless it is already later."""
-        self._clock.set(max(time_ms, now_ms()))
+        self._set_clock(max(time_ms, now_ms()))
+
+    def _set_clock(self, time_ms: int) -> None:
+        self._clock.set(time_ms)
+        # A running service ignores a far step until it is confirmed.
+        note_run(self.carrier, time_ms)
 
     def pass_hours(self, hours: int) -> None:
         """Let time pass, so that the hourly upkeep is due."""
         self.wait_until_recorded()
         self.time_ms += hours * HOUR_MS
-        self._clock.set(self.time_ms + HOUR_MS)
+        self._set_clock(self.time_ms + HOUR_MS)
 
     def close(self, last_day: date) -> None:
         """Preview and close all periods up to a day. Raises RuntimeError if one is stopped."""
