@@ -17,6 +17,7 @@ REGROUPED: Final = {
     **{f"intake.{name}": name for name in ("agent", "cdr", "config", "kafka", "sip", "vault")},
     **{f"node.{name}": name for name in ("api", "backup", "calls", "programs", "simulator")},
     **{f"carrier.{name}": name for name in ("account_pages", "billing", "settlement", "traffic", "workers")},
+    "base.runtime.process.file_limit": "base.runtime.file_limit",
     "carrier.app": "carrier_service",
     "carrier.billing.postings": "billing.accounts",
     "carrier.erasures": "agent.erasure",
@@ -28,7 +29,7 @@ REGROUPED: Final = {
     "node.core": "node",
     "node.service": "node_service",
 }
-"""Current name of a package or module in ``ledgerd`` -> its name in release 1.4. The longest name applies."""
+"""Current name of a package or module in ``ledgerd`` -> its name before its last move. The longest name applies."""
 MOVED: Final = {
     "consensus.pending_transactions": "consensus.transaction_pool",
     "ledgerd.account_pages.database_socket": "ledgerd.settlement.service.database_socket",
@@ -68,7 +69,11 @@ class MovedModules(Loader):
         if name in BORROWED:
             return spec_from_file_location(name, BORROWED[name])
         earlier = earlier_name(name)
-        spec = find_spec(earlier) if earlier else None
+        try:
+            spec = find_spec(earlier) if earlier else None
+        except ModuleNotFoundError:
+            # The earlier package is older than the release under test.
+            spec = None
         if spec is not None and spec.submodule_search_locations is None:
             return ModuleSpec(name, self, loader_state=earlier)
         # A package stays empty. With the earlier one's directory, its modules would be imported a second time.
