@@ -128,7 +128,8 @@ def checks_of_contents(carrier: Carrier, original: Path, coverage: Coverage) -> 
 
 def check_blocks(data: Path, coverage: Coverage, *, is_required: bool) -> None:
     """Raise StoreDamaged if a node's directory lacks its store. is_required: even with ``--no-chain``."""
-    if (data / "db").is_dir():
+    # Not the directory, which another check's attempt to open the store leaves behind.
+    if (data / "db" / "CURRENT").exists():
         return
     if coverage.with_chain or is_required:
         raise StoreDamaged("the chain's blocks are missing")

@@ -44,6 +44,12 @@ def test_backup_of_a_service_that_has_lost_a_part_keeps_the_earlier_one(world, l
     assert (world.root / f"{BACKUP}.unverified").exists()
 
 
+def test_snapshot_without_the_own_chains_index_fails(world):
+    shutil.rmtree(world.root / "alpha/chains/alpha-own/data/db")
+    outcome = run("ledgerctl", "backup", "--check", "alpha")
+    assert (outcome.status, "the chain's blocks are missing" in outcome.err) == (1, True), outcome
+
+
 @pytest.mark.parametrize(("mishap", "is_started"), [(remove, False), (age, False), (remove, True), (age, True)])
 def test_backup_of_books_that_lack_anchored_lines_fails_until_they_are_confirmed(world, mishap, is_started):
     for name in ("alpha/books.log", "alpha/books.head"):
