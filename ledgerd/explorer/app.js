@@ -1,6 +1,6 @@
 // The explorer's main module: shows the view that the part of the address after "#" names.
 
-import { ApiError, followEvents, parseHash, readStored, serviceUrl, store } from "./lib/api.js";
+import { ApiError, followEvents, isNotConfigured, parseHash, readStored, serviceUrl, store } from "./lib/api.js";
 import { errorBanner, pageHeading } from "./lib/components.js";
 import { h, setContent } from "./lib/dom.js";
 import { showLedgerPages } from "./lib/navigation.js";
@@ -134,6 +134,7 @@ async function show(visit) {
     clearTimeout(refreshTimer);
     if (!(error instanceof ApiError) || error.status >= 500) refreshTimer = setTimeout(() => show(null), RETRY_MS);
     if (error.status === 401) showSignIn(main, name = "Sign in", error);
+    else if (isNotConfigured(error)) setContent(main, pageHeading(name = "Not available"), errorBanner(error));
     else setContent(main, pageHeading(error instanceof ApiError && error.status === 404 ? "Not found" : "Error"), errorBanner(error, error instanceof ApiError ? error.document.hint : "Retrying automatically."));
   }
   if (mine.signal.aborted) return;

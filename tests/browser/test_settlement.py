@@ -285,9 +285,17 @@ async def test_a_comparison_of_two_files_prints_legibly(page: Page, tmp_path: Pa
 
 
 async def test_a_node_without_settlement_says_so(page: Page, node: DevNode, faults: list[str]) -> None:
-    await show(page, node, "settlement")
-    await expect(page.get_by_role("alert")).to_contain_text("settlement is not enabled on this node")
-    faults.clear()
+    await show(page, node)
+    tabs = page.get_by_role("navigation", name="Views").get_by_role("link")
+    await expect(tabs.filter(has_text="Governance")).to_be_visible()
+    await expect(tabs.filter(has_text="Settlement")).to_have_count(0)
+    for bookmark in ("settlement", "settlement?period=latest", "settlement/disputes"):
+        await page.goto("about:blank")
+        await show(page, node, bookmark)
+        await expect(page.get_by_text("Settlement is not enabled on this node")).to_be_visible()
+        await expect(page.get_by_role("heading", level=1)).to_have_text("Settlement")
+        await expect(page.get_by_role("alert").filter(visible=True)).to_have_count(0)
+    faults[:] = [fault for fault in faults if "503" not in fault]
 
 
 async def test_sums_are_exact_and_only_amounts_are_numbers_in_a_file(page: Page) -> None:

@@ -11,6 +11,9 @@ export class ApiError extends Error {
   }
 }
 
+/** Return whether a request failed because the node's operator has not enabled what it needs. */
+export const isNotConfigured = (error) => error.document?.type === "urn:ledgerd:problem:not-configured";
+
 /** Return the node's answer at `path`; `options` are those of fetch. Throws Error if the node does not answer. */
 export async function request(path, options = {}) {
   return fetch(path, { cache: "no-store", credentials: isServed() ? "same-origin" : "omit", ...options }).catch((error) => {

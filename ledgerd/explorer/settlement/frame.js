@@ -1,6 +1,6 @@
 // What all settlement pages share: signing in and out, and the links between them.
 
-import { ApiError, serviceUrl } from "../lib/api.js";
+import { ApiError, isNotConfigured, serviceUrl } from "../lib/api.js";
 import { pageHeading } from "../lib/components.js";
 import { h, setContent } from "../lib/dom.js";
 import { findTab, pageLinks, setSteps, settlementTabs } from "../lib/navigation.js";
@@ -40,12 +40,24 @@ export function settlementPage(section, show) {
       setContent(main, header, page);
       return title;
     } catch (error) {
-      if (!isAboutToken(error)) throw error;
       signal.throwIfAborted();
+      if (isNotConfigured(error)) return explainAbsence(main);
+      if (!isAboutToken(error)) throw error;
       showSignIn(main, "Settlement", error);
       return "Sign in";
     }
   };
+}
+
+/** Answer a typed or bookmarked address on a node without settlement. Return the page's title. */
+function explainAbsence(main) {
+  setContent(
+    main,
+    pageHeading("Settlement"),
+    h("p", null, "Settlement is not enabled on this node, so it has no statements, rates or disputes to show."),
+    h("p", null, "Ask the node's operator where your settlement pages are, or to enable them here."),
+  );
+  return "Settlement";
 }
 
 async function readChain(signal) {

@@ -43,8 +43,18 @@ def page_files() -> dict[str, PageFile]:
     return files
 
 
+@cache
+def _page_without_settlement() -> PageFile:
+    """Return the start page without that tab. A script could only remove it later, which would move the other tabs."""
+    page = page_files()[PAGE]
+    body = b"".join(line for line in page.body.splitlines(keepends=True) if b'data-tab="settlement"' not in line)
+    return PageFile(body, page.content_type, f"{page.etag}-no-settlement")
+
+
 async def get_page(request: web.Request) -> web.Response:
-    """Return the start page of the explorer."""
+    """Return the start page of the explorer. It has a Settlement tab only if the node has a settlement service."""
+    if request.app[CONTEXT].parts.settlement is None:
+        return _respond_with(request, _page_without_settlement())
     return _file_response(request, PAGE)
 
 
@@ -78,6 +88,10 @@ def _file_response(request: web.Request, name: str) -> web.Response:
     file = page_files().get(name)
     if file is None:
         raise NotFound("file not found", where="path", actual=name)
+    return _respond_with(request, file)
+
+
+def _respond_with(request: web.Request, file: PageFile) -> web.Response:
     headers = {**HEADERS, "ETag": f'"{file.etag}"'}
     phone = request.app[CONTEXT].parts.phone if CONTEXT in request.app else None
     if phone is not None:
