@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from datetime import UTC, datetime
+from itertools import combinations
 from pathlib import Path
 
 import pytest
@@ -92,6 +93,18 @@ async def test_page_and_audit_give_the_shares_of_an_adopted_rule(page: Page, tmp
         assert run_program("ledgerd.cli.verify.verify", "rule", node.url, RULE, *options).returncode == 1
         names = ("member_id", "month", "answered", "matched")
         assert [[str(share[name]) for name in names] for share in json.loads(report.read_bytes())["shares"]] == expected
+
+
+async def test_fields_and_button_of_the_counter_do_not_overlap(page: Page, node: DevNode) -> None:
+    await show(page, node, "governance")
+    controls = page.locator(".governance form").locator("input, button")
+    await expect(controls).to_have_count(3)
+    for width in (320, 390, 480, 600, 1280):
+        await page.set_viewport_size({"width": width, "height": 780})
+        boxes = await controls.evaluate_all("all => all.map((each) => each.getBoundingClientRect().toJSON())")
+        for first, second in combinations(boxes, 2):
+            assert first["right"] <= second["left"] or first["bottom"] <= second["top"], width
+        assert max(box["right"] for box in boxes) <= width
 
 
 async def test_plain_node_shows_the_votes_that_await_its_member(page: Page, tmp_path: Path) -> None:
