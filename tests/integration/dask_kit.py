@@ -26,10 +26,10 @@ class DaskCluster:
         self.workers: list[subprocess.Popen[bytes]] = []
         self._stack, self._directory = stack, directory
 
-    def start_missing_workers(self) -> None:
+    def start_missing_workers(self, count: int = WORKERS) -> None:
         """Start workers until enough are running, and wait until the scheduler knows them."""
         self.workers = [worker for worker in self.workers if worker.poll() is None]
-        if missing := WORKERS - len(self.workers):
+        if missing := count - len(self.workers):
             options = (
                 "--host",
                 "127.0.0.1",
@@ -41,7 +41,7 @@ class DaskCluster:
             )
             self.workers += [start(self._stack, "dask_worker", self.address, *options) for _ in range(missing)]
             with Client(self.address, set_as_default=False) as client:
-                client.wait_for_workers(WORKERS, timeout=WAIT_S)
+                client.wait_for_workers(count, timeout=WAIT_S)
 
 
 def start(stack: ExitStack, module: str, *options: str) -> subprocess.Popen[bytes]:

@@ -6,6 +6,9 @@ Source: docs/audit/large-audits.md, "Across machines".
 from __future__ import annotations
 
 import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
 from functools import lru_cache
 from importlib.metadata import PackageNotFoundError, version
 from queue import Empty, SimpleQueue
@@ -24,7 +27,10 @@ BATCHES_PER_THREAD_MAX: Final = 8
 Several are needed so that a thread has work while answers and new batches are on the network."""
 CONNECT_S: Final = 10.0
 CONNECTION_CHECK_S: Final = 5.0
-"""While no result arrives, the connection to the scheduler is checked at this interval."""
+"""While no result arrives, the connection to the scheduler and the number of workers are checked at this interval."""
+FIRST_WORKER_WAIT_S: Final = 600.0
+"""Time that a cluster has to start its first worker. Nothing is lost by giving up then, unlike later in the audit."""
+FIRST_WORKER_CHECK_S: Final = 0.5
 VOTING_SETS_SENT_MAX: Final = 16
 """Number of voting sets, the newest ones, whose keys workers receive. This process checks votes of older sets."""
 INSTALL_HINT: Final = "pip install '.[dask]'"
@@ -44,11 +50,11 @@ class DaskPool(Pool):
         count: number of threads in the cluster.
     """
 
-    def __init__(self, address: str, genesis: Genesis) -> None:
-        """Connect to the scheduler at ``address``.
+    def __init__(self, address: str, genesis: Genesis, notify: Callable[[str], None]) -> None:
+        """Connect to the scheduler at ``address``, and wait until it has a worker.
 
-        Raises ConfigError if Dask or this release of the program is missing, WorkInterrupted if the scheduler does not
-        answer.
+        notify: gets a message for the user when a wait for workers begins or ends. Raises ConfigError if Dask or this
+        release of the program is missing, WorkInterrupted if the scheduler does not answer or no worker starts.
         """
         try:
             import distributed
@@ -57,6 +63,8 @@ class DaskPool(Pool):
                 "Dask is not installed", where="--dask", hint=f"In your clone of ledgerd, run: {INSTALL_HINT}"
             ) from None
         self._address = address
+        self._notify = notify
+        self._lacks_workers = False
         connect: Any = distributed.Client
         try:
             self._client: Any = connect(address, timeout=CONNECT_S, set_as_default=False)
@@ -71,8 +79,10 @@ class DaskPool(Pool):
         self._sent_update = ChainUpdate([], [], None)
         self._remote_update: Any = None
         try:
-            self.count = self._count_threads()
+            # This task comes first, because a cluster that scales from zero starts workers only if it has work.
             self._remote_genesis = self._share(encode(genesis))
+            self.count = self._wait_for_threads()
+            self._check_releases()
         except BaseException:
             self.close()
             raise
@@ -86,11 +96,40 @@ class DaskPool(Pool):
         return self._client.submit(bytes, data, pure=False)
 
     def _count_threads(self) -> int:
-        """Return the cluster's threads. Raises WorkInterrupted if it is 0, ConfigError if releases differ."""
-        threads = int(sum(self._client.nthreads().values()))
-        if not threads:
-            hint = f"dask worker {self._address}"
-            raise WorkInterrupted("the Dask cluster has no workers", where=self._address, hint=hint)
+        """Return the cluster's threads. Raises WorkInterrupted if the connection to the scheduler is lost."""
+        if self._client.status == "running":
+            with suppress(OSError):
+                return int(sum(self._client.nthreads().values()))
+        raise WorkInterrupted(
+            "lost the connection to the Dask scheduler",
+            where=self._address,
+            hint="If the audit was started with --resume, run the same command again to continue",
+        )
+
+    def _wait_for_threads(self) -> int:
+        """Return the cluster's threads once it has any. Raises WorkInterrupted if that takes too long."""
+        deadline = time.monotonic() + FIRST_WORKER_WAIT_S
+        while not (threads := self._count_threads()):
+            self._report_workers(are_missing=True)
+            if time.monotonic() >= deadline:
+                hint = f"dask worker {self._address}"
+                raise WorkInterrupted("the Dask cluster has no workers", where=self._address, hint=hint)
+            time.sleep(FIRST_WORKER_CHECK_S)
+        self._report_workers(are_missing=False)
+        return threads
+
+    def _report_workers(self, *, are_missing: bool) -> None:
+        """Tell the user if the cluster has lost its last worker, or has one again."""
+        if are_missing == self._lacks_workers:
+            return
+        self._lacks_workers = are_missing
+        if are_missing:
+            self._notify(f"waiting for a Dask worker: the cluster has none. To start one: dask worker {self._address}")
+        else:
+            self._notify("a Dask worker has joined; continuing")
+
+    def _check_releases(self) -> None:
+        """Raise ConfigError if a worker runs another release than this program."""
         release = _program_release()
         for worker, worker_release in self._client.run(_program_release).items():
             if worker_release != release:
@@ -100,7 +139,6 @@ class DaskPool(Pool):
                     expected=release,
                     actual=worker_release or "none",
                 )
-        return threads
 
     def start(self, count: int, updates: list[ChainUpdate]) -> None:  # noqa: ARG002 - the cluster has as many as it has
         """Remember ``updates``, a list to which the caller adds new keys, voting sets and rules of the chain.
@@ -144,22 +182,26 @@ class DaskPool(Pool):
             try:
                 done = self._finished.get(timeout=CONNECTION_CHECK_S)
             except Empty:
-                self._check_connected()
+                self._report_workers(are_missing=not self._count_threads())
                 continue
             wait = False
             del self._futures[id(done.batch)]
-            # A result that was lost with its worker is computed again, and ``result`` waits for that.
-            if done.future.status in {"error", "cancelled"}:
-                raise self._lost_error(done.future)
-            done.batch.result = decode_noncanonical(done.future.result(), PrecheckResult)
+            done.batch.result = decode_noncanonical(self._fetch_result(done.future), PrecheckResult)
+            self._report_workers(are_missing=False)
 
-    def _check_connected(self) -> None:
-        if self._client.status != "running":
-            raise WorkInterrupted(
-                "lost the connection to the Dask scheduler",
-                where=self._address,
-                hint="If the audit was started with --resume, run the same command again to continue",
-            )
+    def _fetch_result(self, future: Any) -> bytes:
+        """Return the result of a finished task. If it was lost with its worker, wait until it is computed again."""
+        timeout_s = CONNECTION_CHECK_S
+        while future.status not in {"error", "cancelled"}:
+            try:
+                result: bytes = future.result(timeout=timeout_s)
+            except TimeoutError:
+                self._report_workers(are_missing=not self._count_threads())
+                # A timeout also aborts the download, which must be able to finish on a slow link.
+                timeout_s += CONNECTION_CHECK_S
+            else:
+                return result
+        raise self._lost_error(future)
 
     def _lost_error(self, future: Any) -> WorkInterrupted:
         """Return the error for a task that the cluster did not complete."""

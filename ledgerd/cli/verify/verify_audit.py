@@ -94,7 +94,7 @@ def run_audit(
 def _dask_pool(address: str, genesis: Genesis) -> DaskPool:
     from ledgerd.audit.chain.dask_pool import DaskPool
 
-    return DaskPool(address, genesis)
+    return DaskPool(address, genesis, print_message)
 
 
 class AuditSpeed:

@@ -8,8 +8,10 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
+from distributed import Client
 from harness.warm_start import run_program
 
+from ledgerd.audit.chain import dask_pool
 from ledgerd.audit.chain.dask_pool import DaskPool
 from ledgerd.audit.chain.read_ahead import PrecheckBatch
 from tests.integration.audit.test_verify_jobs import command, genesis_file, verdict
@@ -73,8 +75,16 @@ def test_missing_scheduler_or_workers_gives_a_clear_error(parts: Parts, genesis_
     with ExitStack() as stack:
         address = start_scheduler(stack, tmp_path)
         line = command(export, genesis_file, "--dask", address)
-        done = run_program(*line)
+        module, *arguments = line
+        without_patience = f"""if True:
+            import runpy
+            from ledgerd.audit.chain import dask_pool
+            dask_pool.FIRST_WORKER_WAIT_S = 0
+            runpy.run_module({module!r}, run_name="__main__")
+        """
+        done = run_program("-c", without_patience, *arguments)
         assert done.returncode == 2
+        assert f"waiting for a Dask worker: the cluster has none. To start one: dask worker {address}" in done.stderr
         assert "the Dask cluster has no workers" in done.stderr
     done = run_program(*line)
     assert done.returncode == 2
@@ -103,7 +113,7 @@ def test_work_of_a_killed_worker_is_reassigned(parts: Parts, dask: DaskCluster) 
         for _ in range(20)
         for block in parts.blocks
     ]
-    with closing(DaskPool(dask.address, parts.genesis)) as pool:
+    with closing(DaskPool(dask.address, parts.genesis, print)) as pool:
         pool.start(2, [])
         for number, batch in enumerate(batches):
             if number == len(batches) // 2:
@@ -115,4 +125,46 @@ def test_work_of_a_killed_worker_is_reassigned(parts: Parts, dask: DaskCluster) 
             pool.collect(wait=True)
     assert [len(batch.result.transactions) for batch in batches if batch.result] == [
         len(batch.transactions) for batch in batches
+    ]
+
+
+def test_pool_says_when_it_waits_for_workers_and_continues_with_new_ones(
+    parts: Parts, shared_cluster: DaskCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The workers are missing at the start, with a task to run, and with a result to fetch."""
+    monkeypatch.setattr(dask_pool, "CONNECTION_CHECK_S", 0.1)
+    messages: list[str] = []
+
+    def scale_up_on_demand(message: str) -> None:
+        messages.append(message)
+        if message.startswith("waiting"):
+            wait_until("the cluster has work", lambda: client.run_on_scheduler(count_tasks))
+            shared_cluster.start_missing_workers(1)
+
+    def count_tasks(dask_scheduler) -> int:
+        return len(dask_scheduler.tasks)
+
+    def kill_workers() -> None:
+        for worker in shared_cluster.workers:
+            worker.kill()
+            worker.wait()
+        wait_until("the cluster has no workers", lambda: not client.nthreads())
+
+    unstarted, unfetched = (PrecheckBatch([block.sealed]) for block in parts.blocks[:2])
+    with Client(shared_cluster.address, set_as_default=False) as client:
+        kill_workers()
+        wait_until("earlier tasks are forgotten", lambda: not client.run_on_scheduler(count_tasks))
+        with closing(DaskPool(shared_cluster.address, parts.genesis, scale_up_on_demand)) as pool:
+            kill_workers()
+            pool.send(unstarted)
+            pool.collect(wait=True)
+            pool.send(unfetched)
+            wait_until("the task is finished", lambda: not pool._finished.empty())
+            kill_workers()
+            pool.collect(wait=True)
+    assert unstarted.result is not None
+    assert unfetched.result is not None
+    assert [message.split(":")[0] for message in messages] == 3 * [
+        "waiting for a Dask worker",
+        "a Dask worker has joined; continuing",
     ]
