@@ -146,5 +146,13 @@ def test_a_script_prints_its_help(environment, interpreter, name, first_words, o
     assert run(environment, program, SCRIPTS / name, option).startswith(first_words)
 
 
+@pytest.mark.parametrize("name", ["make-reference", "make-devnet"])
+def test_a_generator_starts_without_an_activated_venv(name):
+    """Both import the project before they read their options."""
+    plain = {key: value for key, value in os.environ.items() if key not in {"VIRTUAL_ENV", "PYTHONPATH"}}
+    python_outside_venv = Path(sys.executable).resolve()
+    assert run(plain, python_outside_venv, SCRIPTS / name, "--help").startswith(f"usage: {name}")
+
+
 def test_release_library_check_script_runs(environment):
     run_warm(environment, SCRIPTS / "packaging" / "try_libraries.py")
