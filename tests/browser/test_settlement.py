@@ -286,9 +286,8 @@ async def test_a_comparison_of_two_files_prints_legibly(page: Page, tmp_path: Pa
 
 async def test_a_node_without_settlement_says_so(page: Page, node: DevNode, faults: list[str]) -> None:
     await show(page, node)
-    tabs = page.get_by_role("navigation", name="Views").get_by_role("link")
-    await expect(tabs.filter(has_text="Governance")).to_be_visible()
-    await expect(tabs.filter(has_text="Settlement")).to_have_count(0)
+    await expect(page.get_by_role("navigation", name="Views").get_by_role("link", name="Governance")).to_be_visible()
+    await expect(page.get_by_role("link", name="Settlement")).to_have_count(0)
     for bookmark in ("settlement", "settlement?period=latest", "settlement/disputes"):
         await page.goto("about:blank")
         await show(page, node, bookmark)

@@ -6,6 +6,7 @@ Source: docs/start/explorer.md, "Security and privacy".
 from __future__ import annotations
 
 import importlib.resources
+import re
 from functools import cache
 from hashlib import sha256
 from typing import Final, NamedTuple
@@ -19,6 +20,8 @@ from ledgerd.node.api.context import CONTEXT
 PAGE: Final = "index.html"
 CUSTOMERS_PAGE: Final = "customers.html"
 SERVICE_PAGE: Final = "service.html"
+_SETTLEMENT_LINK: Final = re.compile(rb'<a href="#/settlement"[^>]*>Settlement</a>(?: \xc2\xb7 )?')
+"""Matches the tab, and the link in the footer with the dot after it."""
 
 
 class PageFile(NamedTuple):
@@ -45,10 +48,9 @@ def page_files() -> dict[str, PageFile]:
 
 @cache
 def _page_without_settlement() -> PageFile:
-    """Return the start page without that tab. A script could only remove it later, which would move the other tabs."""
+    """Return the start page without its links to settlement. Removing them by script would make the tabs jump."""
     page = page_files()[PAGE]
-    body = b"".join(line for line in page.body.splitlines(keepends=True) if b'data-tab="settlement"' not in line)
-    return PageFile(body, page.content_type, f"{page.etag}-no-settlement")
+    return PageFile(_SETTLEMENT_LINK.sub(b"", page.body), page.content_type, f"{page.etag}-no-settlement")
 
 
 async def get_page(request: web.Request) -> web.Response:

@@ -281,7 +281,8 @@ async def test_page_files_are_served_with_security_headers_and_etags(api):
         expected = page_files()[address.partition("/explorer/")[2] or "index.html"].body
         if address == "/":
             # This node has no settlement service.
-            expected = expected.replace(b'        <a href="#/settlement" data-tab="settlement">Settlement</a>\n', b"")
+            expected = expected.replace(b'<a href="#/settlement" data-tab="settlement">Settlement</a>', b"")
+            expected = expected.replace('<a href="#/settlement">Settlement</a> · '.encode(), b"")
         assert body == expected
         async with api.client.get(address, headers={"If-None-Match": f'"x", W/{etag}'}) as response:
             assert (response.status, await response.read()) == (304, b"")
