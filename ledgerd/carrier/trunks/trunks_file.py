@@ -43,16 +43,7 @@ from ledgerd.node.backup.books_gap import BooksGap
 PARTNERS: Final = "partners"
 TRUNKS: Final = "trunks"
 ONE_SIDED_CALLS: Final = "one_sided_calls"
-_RECORDED_KEYS: Final = (
-    "direction",
-    "product",
-    "port",
-    "tech_prefix",
-    "number_format",
-    "since",
-    "until",
-    "billed_elsewhere",
-)
+_RECORDED_KEYS: Final = ("direction", "product", "port", "tech_prefix", "number_format", "since", "until")
 _FIELD_AND_PATTERN: Final = re.compile(r"(?:(incoming|outgoing):)?([^=]+)=(.+)", re.DOTALL)
 
 
@@ -127,7 +118,9 @@ def _record_changes(carrier: Carrier, section: str, earlier: Mapping[str, Any], 
         verb, table = ("Saved", tables[name]) if name in tables else ("Removed", earlier[name])
         if section == TRUNKS:
             # Addresses and patterns may be a person's, and the activity is never erased.
-            settings = (f"{key.replace('_', ' ')} {table[key]}" for key in _RECORDED_KEYS if table.get(key))
+            settings = [f"{key.replace('_', ' ')} {table[key]}" for key in _RECORDED_KEYS if table.get(key)]
+            if table.get("billed_elsewhere"):
+                settings.append("billed elsewhere")
             record_activity(carrier, "trunks", ", ".join([f"{verb} the trunk {name}", *settings]), table["partner"])
         else:
             record_activity(carrier, "trunks", f"{verb} the assigned addresses and fields", name)
