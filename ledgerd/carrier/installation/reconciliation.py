@@ -192,7 +192,7 @@ class TopicProgress(msgspec.Struct, frozen=True):
     group: str = ""
     """The consumer group."""
     other_chains: list[str] = []
-    """For each other service that reads the topic in this group, the first digits of its own chain's ID."""
+    """For each other service that has read the topic in this group, the first digits of its own chain's ID."""
 
 
 class Reconciliation(msgspec.Struct, frozen=True):

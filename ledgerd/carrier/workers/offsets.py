@@ -25,6 +25,14 @@ from ledgerd.intake.kafka.clients import Consumer, Partition, wait_for_answer
 from ledgerd.intake.kafka.partition_states import TopicState, has_same_offsets, was_replaced
 
 
+def _in_group(saved: OffsetsFile, group: str) -> OffsetsFile:
+    """Return the offsets for the configured group. Once a shared group is left, the whole topic is unread."""
+    if saved.other_chains and saved.group != group:
+        starts = {number: state.start for number, state in saved.partitions.items()}
+        return replace(saved, group=group, offsets=starts, other_chains=[])
+    return replace(saved, group=group)
+
+
 class SpoolOffsets:
     """The service's side: how far its spool has each partition, and who reads it. Methods raise StoreError.
 
@@ -40,7 +48,7 @@ class SpoolOffsets:
         with disk_errors(self._file.path):
             saved = self._file.read()
         if saved is not None and saved.topic == self._saved.topic:
-            self._saved = replace(saved, group=settings.group)
+            self._saved = _in_group(saved, settings.group)
         self._was_read_before = bool(self._saved.offsets)
         self._reread_from_ms = 0 if self._file.is_damaged else reread_from_ms(spool)
         self._reports: dict[int, tuple[str, int]] = {}
@@ -62,6 +70,18 @@ class SpoolOffsets:
     def known(self) -> TopicState:
         """The brokers' latest answer."""
         return self._saved.partitions
+
+    @property
+    def other_chains(self) -> list[str]:
+        """The chains of the other services that have been seen in the present consumer group."""
+        return self._saved.other_chains
+
+    async def note_other_chains(self, chains: set[str]) -> None:
+        """Store that other services are in the group. That they leave it does not bring back what they have read."""
+        async with self._saving:
+            if not chains.issubset(self.other_chains):
+                saved = replace(self._saved, other_chains=sorted(chains.union(self.other_chains)))
+                await asyncio.to_thread(self._save, saved)
 
     def _count_passed(self, offsets: Mapping[int, int]) -> int:
         """Return the unread messages before some offsets. What a topic lacks when it is first seen does not count."""

@@ -33,8 +33,6 @@ BROKER_TIMEOUT_S: Final = 5.0
 CATCH_UP_S: Final = 3.0
 """How long a check waits for the readers, which report their offsets every second."""
 POLL_S: Final = 0.05
-OTHER_SERVICE_MS: Final = 60_000
-"""How long another service counts as a member of the group after it was seen, which spans a rebalance."""
 
 
 class SharedTopic:
@@ -71,8 +69,6 @@ class SharedTopic:
         self._kafka_config = kafka_config
         self._has_workers = has_workers
         self._read_chain = read_chain
-        self._other_chains: dict[str, int] = {}
-        """When each was last seen in the consumer group."""
         self._latest: TopicState = {}
         self._previous: TopicState = {}
         self._error = ""
@@ -153,7 +149,9 @@ class SharedTopic:
         with suppress(Exception):
             group = self.settings.group
             chains = await read_chains_in_group(self.settings.address, self._kafka_config, group, BROKER_TIMEOUT_S)
-            self._other_chains |= dict.fromkeys(chains - {self._read_chain()}, steady_ms())
+            # Its own reader or workers may already name a chain whose file could not be read just now.
+            if own_chain := self._read_chain():
+                await self.offsets.note_other_chains(chains - {own_chain})
 
     def _partitions(self, sample: TopicState) -> list[PartitionProgress]:
         readers = self.offsets.readers
@@ -165,7 +163,6 @@ class SharedTopic:
         return partitions
 
     def _progress(self, sample: TopicState) -> TopicProgress:
-        since_ms = steady_ms() - OTHER_SERVICE_MS
         return TopicProgress(
             topic=self.settings.address.topic,
             partitions=self._partitions(sample),
@@ -173,5 +170,5 @@ class SharedTopic:
             error=self._error,
             was_replaced=self.offsets.gaps.was_replaced,
             group=self.settings.group,
-            other_chains=sorted(chain for chain, seen_ms in self._other_chains.items() if seen_ms > since_ms),
+            other_chains=self.offsets.other_chains,
         )

@@ -60,6 +60,12 @@ def declare_trunks(request: Request, partner: Partner) -> None:
         request("POST", f"/v1/declared-trunks/{trunk.name}", declaration)
 
 
+def declare_billed_elsewhere(request: Request, partner: Partner, carrier: str) -> None:
+    """Declare the trunks of a partner that another of the carrier's services bills."""
+    as_own = {"partner": carrier, "product": "", "billed_elsewhere": True}
+    declare_trunks(lambda method, path, trunk: request(method, path, trunk | as_own), partner)
+
+
 def chain_path(partner: Partner) -> str:
     """Return the path of the API that has a partner's account."""
     return f"/chains/{partner.name}{'' if partner.runs_ledgerd else '-own'}/v1"

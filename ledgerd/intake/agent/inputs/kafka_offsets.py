@@ -30,6 +30,8 @@ class OffsetsFile(msgspec.Struct, frozen=True, omit_defaults=True):
     offsets: dict[int, int]
     partitions: dict[int, PartitionState] = {}
     """As a carrier's service last saw them."""
+    other_chains: list[str] = []
+    """Of the other services that have read the topic in this group. The offsets may pass messages that they got."""
 
 
 class OffsetsReset(Exception):

@@ -7,7 +7,7 @@ from decimal import Decimal
 from functools import partial
 
 import pytest
-from harness.reference_carrier.installation import add_partner, chain_path, declare_trunks, read_balances
+from harness.reference_carrier.installation import add_partner, chain_path, declare_billed_elsewhere, read_balances
 from harness.reference_carrier.model import Model
 from harness.reference_carrier.partners import REGION, Shape, make_partners
 from harness.reference_carrier.traffic import Traffic
@@ -38,14 +38,11 @@ def make_service(folder, kafka, topic, group):
 
 
 def set_up(service, own_partners, partners):
-    def request_as_elsewhere(method, path, trunk):
-        request(service, method, path, trunk | {"partner": "alpha", "product": "", "billed_elsewhere": True})
-
     for partner in partners:
         if partner in own_partners:
             add_partner(partial(request, service), SHAPE, partner)
         else:
-            declare_trunks(request_as_elsewhere, partner)
+            declare_billed_elsewhere(partial(request, service), partner, "alpha")
 
 
 def count_calls_with_energy(service):
@@ -123,3 +120,30 @@ def test_another_service_in_the_group_stops_the_closing_only_on_the_same_topic(t
         status, refusal = east.request("POST", f"{chain_path(partners[0])}/settlement/balances", closing)
         assert (status >= 400, "same consumer group" in str(refusal)) == (True, True)
         assert "shared_group" not in kinds_of(north)
+
+
+@pytest.mark.timeout(600)
+def test_a_service_that_shared_its_group_bills_everything_only_after_it_gets_a_new_one(tmp_path, broker):  # noqa: F811
+    partners = make_partners(SHAPE)
+    traffic = Traffic(SHAPE, partners)
+    calls = traffic.history(200)
+    asyncio.run(broker.make_topic("mended", 2))
+    east, west = (make_service(tmp_path / name, broker, "mended", "forgotten") for name in ("east", "west"))
+
+    def kinds_of(service):
+        return {item["kind"] for item in service.get("/v1/reconciliation")["items"]}
+
+    with serving(west) as first:
+        set_up(first, partners[3:], partners)
+        asyncio.run(broker.put("mended", [json.dumps(cdr).encode() for cdr in traffic.arrivals(calls)]))
+        until(lambda: first.get("/v1/reconciliation")["days"])
+        with serving(east) as second:
+            set_up(second, partners[:3], partners)
+            until(lambda: "shared_group" in kinds_of(second))
+    with serving(east) as alone:
+        assert "shared_group" in until(lambda: kinds_of(alone))
+    east.agent_config.write_text(east.agent_config.read_text().replace("forgotten", "east"))
+    with serving(east) as mended:
+        for partner in partners[:3]:
+            until_equal(partial(read_balances, partial(request, mended), partner), Model(calls).balances(partner))
+        until_equal(partial(kinds_of, mended), set())

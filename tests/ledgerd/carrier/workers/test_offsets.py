@@ -1,5 +1,6 @@
 """A topic that was replaced is read again and reported, and one that only grows and expires is not."""
 
+import dataclasses
 from dataclasses import replace
 from functools import partial
 from random import Random
@@ -8,6 +9,7 @@ import pytest
 
 from ledgerd.carrier.installation.reconciliation import TopicProgress
 from ledgerd.carrier.workers.former_watches import follow_rename, read_former_gaps
+from ledgerd.carrier.workers.messages import OffsetReport
 from ledgerd.carrier.workers.offsets import ReportedOffsets, SpoolOffsets
 from ledgerd.intake.agent.inputs import kafka_topic
 from ledgerd.intake.agent.inputs.kafka_topic import KafkaTopicReader, TopicSettings
@@ -163,3 +165,16 @@ async def test_skipped_messages_stay_skipped_if_the_first_reader_loses_its_parti
         reader = ReportedOffsets(SETTINGS.name, partial(offsets.report, name))
         assert await reader.resume_at(cluster.open(), partition, 10) == 10
     assert (offsets.stored, offsets.gaps.count_expired()) == ({0: 10}, 0)
+
+
+async def test_another_service_is_remembered_until_a_new_group_makes_the_topic_unread(tmp_path):
+    offsets = SpoolOffsets(tmp_path, SETTINGS)
+    await offsets.compare(offsets.known, {0: PartitionState(3, 9, 9)})
+    await offsets.report("alpha", OffsetReport(SETTINGS.name, {0: 9}))
+    new_group = dataclasses.replace(SETTINGS, group="new")
+    assert SpoolOffsets(tmp_path, new_group).stored == {0: 9}
+    await offsets.note_other_chains({"ab"})
+    await offsets.note_other_chains(set())
+    restarted, moved = SpoolOffsets(tmp_path, SETTINGS), SpoolOffsets(tmp_path, new_group)
+    assert (restarted.other_chains, restarted.stored) == (["ab"], {0: 9})
+    assert (moved.other_chains, moved.stored) == ([], {0: 3})

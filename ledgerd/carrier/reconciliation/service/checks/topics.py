@@ -30,10 +30,9 @@ def find_missing_messages(progress: TopicProgress) -> Iterator[Finding]:
         others = (
             f"{format_count(len(progress.other_chains), 'other service')} (chain {', '.join(progress.other_chains)})"
         )
-        text = (
-            f"an unknown number of messages in {topic} that go to {others} in the same consumer group, {progress.group}"
-        )
-        remedy = "Give each service a group of its own in agent.toml, and bill each partner in only one of them"
+        group = f"the same consumer group, {progress.group}"
+        text = f"an unknown number of messages in {topic} that went to {others} in {group}"
+        remedy = "Give every service a new group of its own in agent.toml, this one too, and restart them"
         yield _item("shared_group", 1, text, remedy, "")
     if progress.error:
         text = f"an unknown number of unread messages in {topic} ({progress.error})"
