@@ -23,15 +23,15 @@ ROOT = Path(__file__).parent.parent
 
 sys.path.insert(0, str(ROOT / "scripts"))
 
+from benchmarks import against, finality, frames, rules, traffic, way_documents  # noqa: E402
 from benchmarks import calls as call_rates  # noqa: E402
-from benchmarks import finality, frames, rules, traffic, turns, way_documents  # noqa: E402
 from benchmarks.__main__ import PARTS, PUBLISHED  # noqa: E402
 from benchmarks.figures_file import add_run  # noqa: E402
 from benchmarks.load import percentile  # noqa: E402
 from benchmarks.processes import run_python  # noqa: E402
 from benchmarks.report import Figure, print_comparison, print_table  # noqa: E402
 from benchmarks.scale import SIZE_VARIABLE, SMOKE_VARIABLE  # noqa: E402
-from benchmarks.side_by_side import Group, Measured, figures_of, print_groups  # noqa: E402
+from benchmarks.side_by_side import Group, Measured, figures_of, median_of, print_groups  # noqa: E402
 from harness.synthetic_records import Traffic, generate_records  # noqa: E402
 from manual import figures as published  # noqa: E402
 from manual import month_tables  # noqa: E402
@@ -87,7 +87,7 @@ def test_tables_show_the_latest_run_of_each_module(tmp_path: Path, monkeypatch: 
     assert published.part_table("wholesale", page).splitlines()[2:] == ["| CPU time for a call in a burst | 0.413 ms |"]
     assert published.part_table("wan", page) == published.NOT_MEASURED
     (row,) = published.peers_table(page).splitlines()[2:]
-    assert row.startswith("| Tessera | 98,800 | - | - | - |")
+    assert row.startswith("| Tessera | 98,800 | - | - | - | - |")
     origin, *caveats = published.conditions_list(page).splitlines()
     assert origin.endswith(": all figures.")
     assert caveats == [
@@ -130,18 +130,17 @@ def test_the_table_shows_ratios_to_the_ceilings_of_the_run() -> None:
     assert "a battery 14.80 Wh" in lines
 
 
-def test_runs_in_turns_give_ratios_within_each_round(tmp_path: Path) -> None:
+def test_runs_against_a_release_give_ratios_within_each_round(tmp_path: Path) -> None:
     """The machine becomes ten times as slow, and the current code always costs about twice as much."""
-    earlier, order = turns.Checkout("1.0.0", "python", tmp_path), []
-    costs = iter([10, 20, 63, 30, 100, 190])
+    earlier = against.Checkout("1.0.0", "python", tmp_path)
+    costs = iter([(20, 10), (63, 30), (190, 100)])
 
-    def run(checkout: turns.Checkout) -> list[Figure]:
-        order.append(checkout.name)
-        new = [] if checkout.name else [Figure("new_ms", "new", 1, "ms")]
-        return [Figure("cost_us", "cost", next(costs), "us"), Figure("lost", "lost", 0, ""), *new]
+    def run(checkouts):
+        assert checkouts == [against.CURRENT, earlier]
+        ours, theirs = ([Figure("cost_us", "cost", cost, "us"), Figure("lost", "lost", 0, "")] for cost in next(costs))
+        return [[*ours, Figure("new_ms", "new", 1, "ms")], theirs]
 
-    figures, output = turns.run_in_turns("way", earlier, 3, run), StringIO()
-    assert order == ["1.0.0", "", "", "1.0.0", "1.0.0", ""]
+    figures, output = against.run_against("way", earlier, 3, run), StringIO()
     print_comparison(figures, "1.0.0", Console(file=output, width=120))
     assert "cost 63.00 us 30.00 us 2.00 1.90 to 2.10" in " ".join(output.getvalue().split())
     document = add_run({}, "way", figures)
@@ -161,17 +160,17 @@ def test_runs_in_turns_give_ratios_within_each_round(tmp_path: Path) -> None:
 def test_release_runs_its_own_benchmark_only_if_the_current_one_fails_on_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def run(checkout: turns.Checkout) -> list[Figure] | None:
-        return [Figure("a", "a", 1, "")] if checkout.scripts.parent == checkout.programs else None
+    def run(checkouts):
+        return [[Figure("a", "a", 1, "")] if each.scripts.parent == each.programs else None for each in checkouts]
 
-    earlier = turns.Checkout("1.0.0", "python", tmp_path)
-    assert turns.run_in_turns("way", earlier, 2, run) is None
+    earlier = against.Checkout("1.0.0", "python", tmp_path)
+    assert against.run_against("way", earlier, 2, run) is None
     (tmp_path / "scripts" / "benchmarks").mkdir(parents=True)
     (tmp_path / "scripts" / "benchmarks" / "way.py").touch()
-    assert [figure.note for figure in turns.run_in_turns("way", earlier, 2, run)] == ["1.0.0 ran its own benchmark"]
+    assert [figure.note for figure in against.run_against("way", earlier, 2, run)] == ["1.0.0 ran its own benchmark"]
     # It would ignore the size, and the ratios would compare different loads.
     monkeypatch.setenv(SIZE_VARIABLE, "0.1")
-    assert turns.run_in_turns("way", earlier, 2, run) is None
+    assert against.run_against("way", earlier, 2, run) is None
 
 
 @pytest.mark.parametrize("limit", [0, 130, 999, 1_000, 2_700])
@@ -223,6 +222,12 @@ def test_comparison_marks_metrics_where_another_system_is_better(capsys: pytest.
     }
 
 
+def test_each_figure_of_a_system_is_the_median_of_its_own_turns() -> None:
+    system = Measured(key="us", system="ours", promise="", setting="", records_per_s=0, cpu_us=0)
+    turns = [msgspec.structs.replace(system, records_per_s=rate, cpu_us=us) for rate, us in [(9, 5), (2, 70), (1, 3)]]
+    assert median_of(turns) == msgspec.structs.replace(system, records_per_s=2, cpu_us=5)
+
+
 def test_every_part_can_be_run_and_is_explained() -> None:
     document = (ROOT / "docs" / "develop" / "benchmarks.md").read_text()
     usage = (ROOT / "scripts" / "bench").read_text()
@@ -240,7 +245,8 @@ def test_published_modules_are_those_that_the_tables_need() -> None:
             (module,) = (module for module in PARTS[part] if f'"{row.key}"' in sources[module])
             needed.add(module)
     assert needed == set(PUBLISHED)
-    assert [system for system in published.SYSTEMS if f'key="{system}"' not in "".join(sources.values())] == []
+    all_sources = "".join(sources.values())
+    assert [system for system in published.SYSTEMS if not re.search(f'key=.*"{system}"', all_sources)] == []
 
 
 def test_records_are_distinct_ordered_by_their_ends_and_signed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -10,19 +10,21 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from importlib import import_module
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 import msgspec
 from harness.earlier_releases import RELEASES, UnknownCommitError, build_release, commit_of, python_of
 from rich.console import Console
 
+from benchmarks.against import CURRENT, Checkout, Round, run_against
 from benchmarks.figures_file import add_run, read_document, write_document
 from benchmarks.report import WIDTH_PIPED, Figure, print_comparison, print_table
 from benchmarks.scale import SIZE_VARIABLE, SMOKE_VARIABLE
-from benchmarks.turns import CURRENT, Checkout, run_in_turns
 from ledgerd.base.runtime.logs import set_up_logs
 
 PARTS = {
@@ -40,6 +42,7 @@ PARTS = {
     "wholesale_file": {"wholesale_file": 7_200},
     "wholesale_cgrates": {"wholesale_cgrates": 1_800},
     "large_month": {"large_month": 14_400},
+    "several_services": {"several_services": 2_400},
     "growth": {"growth": 3_600},
     "workers": {"workers": 2_400},
     "partners": {"partners": 1_200, "start_page": 1_800},
@@ -76,7 +79,7 @@ PARTS = {
 PUBLISHED = (
     *("ceilings", "four_nodes", "single_records", "finality", "audit_chain", "reference", "receipts"),
     *("wan_good", "wan_outages", "wan_loss", "wan_ten_nodes", "way", "steady_posts"),
-    *("wholesale", "large_month", "wholesale_cgrates", "peers", "years", "live_chain"),
+    *("wholesale", "large_month", "several_services", "wholesale_cgrates", "peers", "years", "live_chain"),
 )
 """The modules whose figures are in the manual. The others are probes for developers."""
 OTHERS_SHARE_MAX = 0.1
@@ -94,7 +97,7 @@ def _make_parser() -> argparse.ArgumentParser:
     parser.add_argument("--merge", action="store_true", help="keep the figures of other parts in the --json file")
     parser.add_argument("--smoke", action="store_true", help="use tiny sizes, only to check that the parts run")
     parser.add_argument("--size", type=float, metavar="FACTOR", help="multiply the length of the loads, e.g. by 0.1")
-    parser.add_argument("--against", metavar="RELEASE", help="run in turns with a version or commit, and report ratios")
+    parser.add_argument("--against", metavar="RELEASE", help="run beside a version or commit, and report ratios")
     parser.add_argument("--rounds", type=int, metavar="N", help=f"rounds with --against (default: {DEFAULT_ROUNDS})")
     parser.add_argument("--child", metavar="MODULE", help=argparse.SUPPRESS)
     return parser
@@ -123,8 +126,8 @@ def main() -> int:
     limits = modules if earlier else PARTS["ceilings"] | modules
     results = []
     for module, limit_s in limits.items():
-        run = partial(_run_child, module, limit_s)
-        result = run_in_turns(module, earlier, arguments.rounds or DEFAULT_ROUNDS, run) if earlier else run(CURRENT)
+        run = partial(_run_together, module, limit_s)
+        result = run_against(module, earlier, arguments.rounds or DEFAULT_ROUNDS, run) if earlier else run([CURRENT])[0]
         results.append(result)
         # After each module, so that an interrupted run keeps what it has measured.
         if arguments.json and result:
@@ -179,37 +182,62 @@ def _install(parser: argparse.ArgumentParser, release: str) -> Checkout:
     return Checkout(release, python_of(folder), folder)
 
 
-def _run_child(module: str, limit_s: int, checkout: Checkout) -> list[Figure] | None:
-    """Return what a module measured, in a process of its own; None where it failed or hung."""
+def _run_together(module: str, limit_s: int, checkouts: Sequence[Checkout]) -> list[Round | None]:
+    """Return what a module measured for each checkout, in processes of their own; None where it failed or hung."""
+    print(f"{module} ...", file=sys.stderr)
+    started, before = time.monotonic(), _busy_elsewhere_s()
+    # They share the cores.
+    deadline = started + limit_s * len(checkouts)
+    with ExitStack() as stack:
+        children = [stack.enter_context(_running_child(module, checkout)) for checkout in checkouts]
+        rounds = [
+            _read_round(f"{module} ({checkout.name})" if checkout.name else module, child, output, deadline)
+            for checkout, (child, output) in zip(checkouts, children, strict=True)
+        ]
+    took_s = time.monotonic() - started
+    print(f"{module}: {took_s:.0f} s", file=sys.stderr)
+    share = (_busy_elsewhere_s() - before) / took_s / (os.cpu_count() or 1)
+    if share < OTHERS_SHARE_MAX:
+        return rounds
+    doubt = f"not reliable: other programs used {share:.0%} of the cores"
+    return [
+        figures and [msgspec.structs.replace(figure.with_note(doubt), is_disturbed=True) for figure in figures]
+        for figures in rounds
+    ]
+
+
+@contextmanager
+def _running_child(module: str, checkout: Checkout) -> Iterator[tuple[subprocess.Popen[bytes], IO[bytes]]]:
+    """Start a module; yield its process, and the file that gets its figures."""
     command = [checkout.python, "-m", "benchmarks", "--child", module]
     env = {**os.environ, "PYTHONPATH": os.pathsep.join([str(checkout.scripts), str(checkout.programs)])}
     if checkout.name:
-        module = f"{module} ({checkout.name})"
         # Releases must not share cached test data, whose format may differ.
         cache = Path(tempfile.gettempdir()) / f"ledgerd-{checkout.programs.name[:8]}"
         cache.mkdir(mode=0o700, exist_ok=True)
         env["TMPDIR"] = str(cache)
-    print(f"{module} ...", file=sys.stderr)
-    started, before = time.monotonic(), _busy_elsewhere_s()
-    with subprocess.Popen(command, stdout=subprocess.PIPE, env=env, cwd=checkout.programs) as child:
+    with (
+        tempfile.TemporaryFile() as output,
+        subprocess.Popen(command, stdout=output, env=env, cwd=checkout.programs) as child,
+    ):
         try:
-            output, _ = child.communicate(timeout=limit_s)
-        except subprocess.TimeoutExpired:
-            print(f"{module}: ended after {limit_s} s", file=sys.stderr)
-            output = b""
+            yield child, output
         finally:
             _end(child)
-    if child.returncode or not output:
-        print(f"{module}: failed with status {child.returncode}", file=sys.stderr)
+
+
+def _read_round(name: str, child: subprocess.Popen[bytes], output: IO[bytes], deadline: float) -> Round | None:
+    try:
+        child.wait(max(deadline - time.monotonic(), 0))
+    except subprocess.TimeoutExpired:
+        print(f"{name}: ended at its time limit", file=sys.stderr)
         return None
-    took_s = time.monotonic() - started
-    print(f"{module}: {took_s:.0f} s", file=sys.stderr)
-    figures = msgspec.json.decode(output, type=list[Figure])
-    share = (_busy_elsewhere_s() - before) / took_s / (os.cpu_count() or 1)
-    if share < OTHERS_SHARE_MAX:
-        return figures
-    doubt = f"not reliable: other programs used {share:.0%} of the cores"
-    return [msgspec.structs.replace(figure.with_note(doubt), is_disturbed=True) for figure in figures]
+    output.seek(0)
+    figures = output.read()
+    if child.returncode or not figures:
+        print(f"{name}: failed with status {child.returncode}", file=sys.stderr)
+        return None
+    return msgspec.json.decode(figures, type=list[Figure])
 
 
 def _busy_elsewhere_s() -> float:

@@ -1,10 +1,13 @@
-"""Runs a module in turns with an earlier release, so that both are measured under the same conditions."""
+"""Runs a module at the same time as an earlier release, because a machine's speed changes from minute to minute.
+
+The two share the cores, so their CPU times can be compared, and their rates only roughly.
+"""
 
 from __future__ import annotations
 
 import statistics
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -29,34 +32,36 @@ class Checkout(NamedTuple):
 
 
 CURRENT = Checkout("", sys.executable, ROOT)
+RunTogether = Callable[[Sequence[Checkout]], list[Round | None]]
+"""Runs a module of several checkouts at the same time; a run that failed gives None."""
 
 
-def run_in_turns(module: str, earlier: Checkout, rounds: int, run: Callable[[Checkout], Round | None]) -> Round | None:
+def run_against(module: str, earlier: Checkout, rounds: int, run: RunTogether) -> Round | None:
     """Return a module's median figures, each with its ratio to the earlier release; None if a run failed.
 
     The current benchmark measures both, unless it cannot run on the earlier release and that has its own version.
     That version may ignore ``--size`` and ``--smoke``, so it is used only at full size.
     """
-    earlier_round = run(earlier)
     own_scripts = earlier.programs / "scripts"
-    if earlier_round is None and (own_scripts / "benchmarks" / f"{module}.py").exists():
+    ours: list[Round] = []
+    theirs: list[Round] = []
+    while len(ours) < rounds:
+        current_round, earlier_round = run([CURRENT, earlier])
+        if current_round is None:
+            return None
+        if earlier_round is not None:
+            ours.append(current_round)
+            theirs.append(earlier_round)
+            continue
+        has_own_benchmark = earlier.scripts != own_scripts and (own_scripts / "benchmarks" / f"{module}.py").exists()
+        if ours or not has_own_benchmark:
+            return None
         if not is_full_size():
             print(f"{module}: does not run on {earlier.name}; compare it without --size and --smoke", file=sys.stderr)
             return None
         print(f"{module}: does not run on {earlier.name}; using that release's own benchmark", file=sys.stderr)
         earlier = earlier._replace(scripts=own_scripts)
-        earlier_round = run(earlier)
-    if earlier_round is None:
-        return None
-    results: dict[Checkout, list[Round]] = {CURRENT: [], earlier: [earlier_round]}
-    # The order alternates, so that a machine that gradually slows down favours neither.
-    order = [checkout for number in range(rounds) for checkout in (earlier, CURRENT)[:: -1 if number % 2 else 1]]
-    for checkout in order[1:]:
-        if (figures := run(checkout)) is None:
-            return None
-        results[checkout].append(figures)
-    note = f"{earlier.name} ran its own benchmark" if earlier.scripts == own_scripts else ""
-    return compare(results[CURRENT], results[earlier], note)
+    return compare(ours, theirs, f"{earlier.name} ran its own benchmark" if earlier.scripts == own_scripts else "")
 
 
 def compare(current: list[Round], earlier: list[Round], note: str = "") -> Round:

@@ -73,7 +73,9 @@ async def _measure(cluster: Cluster, nodes: list[LocalNode], paths: list[Path]) 
             "/s",
             note=f"{load.final_records:,} records in {took_s:.1f} s",
         ),
-        Figure("", "CPU time of a record on each node", 1e6 * used_s / NODES / load.final_records, "us"),
+        Figure(
+            "four_node_record_us", "CPU time of a record on each node", 1e6 * used_s / NODES / load.final_records, "us"
+        ),
         Figure("finality_slots_median", "finality, half of the blocks", percentile(finality, 50), "slots"),
         Figure(
             "finality_slots_p99",

@@ -10,6 +10,7 @@ from collections import deque
 from pathlib import Path
 from typing import Final
 
+import msgspec
 from harness.local_processes import LocalNode
 
 from benchmarks import single_posts, single_records
@@ -18,7 +19,7 @@ from benchmarks.load import Load
 from benchmarks.one_node import SLOT_MS
 from benchmarks.processes import cpu_s, pid_of, running_cluster
 from benchmarks.scale import scaled, sized_s
-from benchmarks.side_by_side import Measured, rest_s
+from benchmarks.side_by_side import AGREEMENT_ALONE, AGREEMENT_LOAD_S, Measured, rest_s
 from benchmarks.solo import fill_chain, make_chain
 from benchmarks.way import PLATFORMS, beside_a_node, make_bodies
 from benchmarks.way import measure as measure_way
@@ -34,20 +35,23 @@ SINGLES_S: Final = sized_s(10.0, 0.3)
 
 def measure_four(batches: list[list[bytes]]) -> Measured:
     """Four nodes, as ``./scripts/bench four_nodes`` has them."""
-    (singles,) = (figure for figure in single_records.run() if figure.key == "four_node_single_records_per_s")
+    singles = {figure.key: figure.value for figure in single_records.run()}
     with (
         tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory,
         running_cluster(Path(directory), NODES) as (cluster, nodes),
     ):
-        return asyncio.run(_play(cluster, nodes, batches, singles.value))
+        batched = asyncio.run(_play(cluster, nodes, batches))
+    return msgspec.structs.replace(
+        batched,
+        single_records_per_s=singles["four_node_single_records_per_s"],
+        single_cpu_us=NODES * singles["four_node_single_us"],
+    )
 
 
-async def _play(
-    cluster: Cluster, nodes: list[LocalNode], batches: list[list[bytes]], single_records_per_s: float
-) -> Measured:
+async def _play(cluster: Cluster, nodes: list[LocalNode], batches: list[list[bytes]]) -> Measured:
     alone_ms = []
-    for number, record in enumerate(batches[0][:ALONE]):
-        await asyncio.sleep(rest_s(number, ALONE))
+    for number, record in enumerate(batches[0][:AGREEMENT_ALONE]):
+        await asyncio.sleep(rest_s(number, AGREEMENT_ALONE))
         alone_ms.append(1000 * (await _load(cluster, [[record]]))[0])
     before_s = _cpu_s(nodes)
     many_s, records = await _load(cluster, batches[1:])
@@ -58,7 +62,6 @@ async def _play(
         setting="as it comes",
         records_per_s=records / many_s,
         cpu_us=(_cpu_s(nodes) - before_s) / records * 1e6,
-        single_records_per_s=single_records_per_s,
         latency_ms=statistics.median(alone_ms),
     )
 
@@ -66,7 +69,7 @@ async def _play(
 async def _load(cluster: Cluster, batches: list[list[bytes]]) -> tuple[float, int]:
     """Hand over a transaction for each batch; return how long it took until all are final, and how many records."""
     load = Load(cluster, unfinal_records_max=WINDOW_RECORDS)
-    took_s = await load.run(sign(cluster, batches), seconds=LOAD_S)
+    took_s = await load.run(sign(cluster, batches), seconds=AGREEMENT_LOAD_S)
     return took_s, load.final_records
 
 

@@ -132,8 +132,7 @@ def write_configuration(home: Path, sections: Mapping[str, object]) -> int:
     json_port = ports[names.index("rpc_json")]
     internal = {"db_type": "*internal"}
     configuration = {
-        "general": {"node_id": "bench"},
-        "logger": {"level": 3},
+        "general": {"node_id": "bench", "log_level": 3},
         "listen": {name: f"127.0.0.1:{port}" for name, port in zip(names, ports, strict=True)},
         "data_db": internal,
         "stor_db": internal,

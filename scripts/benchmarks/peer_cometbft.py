@@ -1,98 +1,160 @@
-"""CometBFT: four validators that agree on blocks of transactions, with its own key-value application behind them."""
+"""CometBFT: four validators with the application in ``feeders/cometbft``, under the loads that our four nodes get."""
 
 from __future__ import annotations
 
 import asyncio
 import base64
-import contextlib
 import json
 import re
 import statistics
 import subprocess
 import tempfile
-import time
-from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from hashlib import sha256
+from itertools import chain, islice
 from pathlib import Path
-from typing import Any, Final
+from typing import Final, NamedTuple
 
-import aiohttp
-import msgspec
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from benchmarks.peer_programs import built, running
-from benchmarks.processes import cpu_s
-from benchmarks.scale import scaled, sized_s
-from benchmarks.side_by_side import Measured, rest_s
+from benchmarks import four_nodes, single_records
+from benchmarks.cometbft_load import Transaction, Validators, connected
+from benchmarks.load import GROUP_BATCHES
+from benchmarks.peer_programs import built_feeder, running
+from benchmarks.side_by_side import AGREEMENT_ALONE, AGREEMENT_LOAD_S, Measured, rest_s
+from ledger.crypto import PrivateKey
 from ledgerd.setup.free_ports import free_ports
 
 VERSION: Final = "v0.38.17"
-NODES: Final = 4
-LOAD_S: Final = sized_s(20.0, 2.0)
-BATCH_RECORDS: Final = 1_000
-REQUESTS: Final = 8
-"""Under way at a time."""
-CALLS_MAX: Final = 10
-"""JSON-RPC calls of one request, at most by its default."""
+NODES: Final = four_nodes.NODES
 BLOCK_BYTES: Final = 21 * 2**20
 """Its default is 4 MiB, which a second's records would fill."""
-ALONE: Final = scaled(10, 1)
-FINISH_S: Final = 60.0
-SEPARATORS: Final = bytes(range(256)).translate(bytes.maketrans(b"=:", b"<;"))
-"""Its application takes one ``=`` in a transaction, between key and value: in records another byte stands for it."""
+SETTINGS: Final = {
+    ("", "log_level"): '"error"',
+    ("rpc", "pprof_laddr"): '""',
+    ("rpc", "max_request_batch_size"): str(single_records.GROUP),
+    ("rpc", "max_body_bytes"): str(BLOCK_BYTES),
+    ("p2p", "pex"): "false",
+    ("p2p", "addr_book_strict"): "false",
+    ("p2p", "allow_duplicate_ip"): "true",
+    # What its manual advises for a private network, in "Running in production".
+    ("p2p", "send_rate"): "512000000",
+    ("p2p", "recv_rate"): "512000000",
+    ("p2p", "flush_throttle_timeout"): '"10ms"',
+    ("p2p", "max_packet_msg_payload_size"): "10240",
+    ("mempool", "recheck"): "false",
+    ("consensus", "peer_gossip_sleep_duration"): '"10ms"',
+    ("mempool", "size"): "200000",
+    ("mempool", "cache_size"): "400000",
+    ("storage", "discard_abci_responses"): "true",
+    ("tx_index", "indexer"): '"null"',
+}
+"""By table and key. As with our nodes, transactions are gossiped, and blocks are about a second apart."""
+MEMBER_KEYS: Final = [PrivateKey.from_seed(b"member %d" % number) for number in range(NODES)]
 
 
-def measure(batches: list[list[bytes]]) -> Measured:
-    """Hand over the records, first by the thousand and then each on its own."""
-    program = built("github.com/cometbft/cometbft", "cmd/cometbft", VERSION)
-    with tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory:
-        home = Path(directory)
-        urls, processes = [], []
-        with contextlib.ExitStack() as stack:
-            for command, url, log in _network(program, home):
-                processes.append(stack.enter_context(running(command, log)))
-                urls.append(url)
-            load = _Load(urls, processes)
-            return asyncio.run(load.measure(batches))
+class Loads(NamedTuple):
+    """The transactions that a network gets."""
+
+    alone: list[Transaction]
+    batched: list[Transaction]
+    singles: list[Transaction]
 
 
-def _network(program: Path, home: Path) -> Iterator[tuple[list[str | Path], str, Path]]:
-    """Set up the validators; yield for each how it is started, where it answers, and where its log goes."""
-    command = [program, "testnet", "--v", str(NODES), "--o", home]
-    subprocess.run(command, check=True, capture_output=True, cwd=home)
-    genesis = json.loads((home / "node0/config/genesis.json").read_text())
+def sign_loads(batches: list[list[bytes]]) -> Loads:
+    """Sign the records in advance, as for our nodes."""
+    singles = _sign([record] for record in islice(chain.from_iterable(batches), single_records.RECORDS))
+    return Loads(singles[:AGREEMENT_ALONE], _sign(batches), singles[AGREEMENT_ALONE:])
+
+
+def _sign(batches: Iterable[list[bytes]]) -> list[Transaction]:
+    transactions = []
+    for number, batch in enumerate(batches):
+        member, records = number % NODES, b"".join(batch)
+        signature = MEMBER_KEYS[member].sign(sha256(records).digest())
+        transactions.append(Transaction.encode(bytes([member]) + signature + records, len(batch)))
+    return transactions
+
+
+def measure(loads: Loads, *, is_verifying: bool) -> Measured:
+    """Play the loads. Like our nodes, each of the two large ones has a new network."""
+    program = built_feeder("cometbft")
+
+    async def play_batched(validators: Validators) -> tuple[float, float, float]:
+        forged = loads.alone[0].forged()
+        if await validators.accepts(forged) == is_verifying:
+            raise RuntimeError("CometBFT's application does not verify signatures as it was told")
+        alone_s = []
+        for number, transaction in enumerate(loads.alone):
+            await asyncio.sleep(rest_s(number, len(loads.alone)))
+            alone_s.append((await validators.play([transaction], 1, 1, AGREEMENT_LOAD_S)).took_s)
+        played = await validators.play(loads.batched, GROUP_BATCHES, four_nodes.WINDOW_RECORDS, AGREEMENT_LOAD_S)
+        return played.records_per_s, played.cpu_us, 1000 * statistics.median(alone_s)
+
+    async def play_singles(validators: Validators) -> tuple[float, float]:
+        played = await validators.play(
+            loads.singles, single_records.GROUP, single_records.UNFINAL_RECORDS_MAX, single_records.LOAD_S
+        )
+        return played.records_per_s, played.cpu_us
+
+    with _running_network(program, is_verifying=is_verifying) as (urls, pids):
+        records_per_s, cpu_us, latency_ms = asyncio.run(connected(urls, pids, play_batched))
+    with _running_network(program, is_verifying=is_verifying) as (urls, pids):
+        single_records_per_s, single_cpu_us = asyncio.run(connected(urls, pids, play_singles))
+    return Measured(
+        key="cometbft_verifying" if is_verifying else "cometbft",
+        system=f"CometBFT {VERSION[1:]}, {'verifying P-256' if is_verifying else 'verifying nothing'}",
+        promise=f"in a block on all four; {'only its signature' if is_verifying else 'nothing'} checked",
+        setting="no recheck, no index, no application state",
+        records_per_s=records_per_s,
+        cpu_us=cpu_us,
+        single_records_per_s=single_records_per_s,
+        single_cpu_us=single_cpu_us,
+        latency_ms=latency_ms,
+    )
+
+
+@contextmanager
+def _running_network(program: Path, *, is_verifying: bool) -> Iterator[tuple[list[str], list[int]]]:
+    """Run the validators; yield their URLs and process IDs."""
+    with tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory, ExitStack() as stack:
+        testnet: list[str | Path] = [program, "testnet", "--v", str(NODES), "--o", directory]
+        subprocess.run(testnet, check=True, capture_output=True, cwd=directory)
+        homes = [Path(directory) / f"node{number}" for number in range(NODES)]
+        urls = _configure_network(program, homes)
+        if is_verifying:
+            for home in homes:
+                (home / "config/members.json").write_text(json.dumps(list(map(_encode_public_key, MEMBER_KEYS))))
+        processes = [stack.enter_context(running([program, "node", "--home", home], home / "log")) for home in homes]
+        yield urls, [process.pid for process in processes]
+
+
+def _encode_public_key(key: PrivateKey) -> str:
+    public_key = ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), key.public_key)
+    return base64.b64encode(public_key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)).decode()
+
+
+def _configure_network(program: Path, homes: Sequence[Path]) -> list[str]:
+    """Connect every validator with every other; return the URLs of their APIs."""
+    genesis = json.loads((homes[0] / "config/genesis.json").read_text())
     genesis["consensus_params"]["block"]["max_bytes"] = str(BLOCK_BYTES)
-    ports = free_ports(2 * NODES)
-    peers = []
-    for node, port in enumerate(ports[:NODES]):
-        shown = subprocess.run(
-            [program, "show-node-id", "--home", home / f"node{node}"], check=True, capture_output=True, text=True
-        )
-        peers.append(f"{shown.stdout.strip()}@127.0.0.1:{port}")
-    for node in range(NODES):
-        place = home / f"node{node}"
-        (place / "config/genesis.json").write_text(json.dumps(genesis))
-        others = ",".join(peer for number, peer in enumerate(peers) if number != node)
-        _configure(
-            place / "config/config.toml",
-            {
-                ("", "proxy_app"): '"kvstore"',
-                ("", "log_level"): '"error"',
-                ("rpc", "laddr"): f'"tcp://127.0.0.1:{ports[NODES + node]}"',
-                ("rpc", "pprof_laddr"): '""',
-                ("p2p", "laddr"): f'"tcp://127.0.0.1:{ports[node]}"',
-                ("p2p", "persistent_peers"): f'"{others}"',
-                ("p2p", "pex"): "false",
-                ("p2p", "addr_book_strict"): "false",
-                ("p2p", "allow_duplicate_ip"): "true",
-                ("p2p", "send_rate"): "512000000",
-                ("p2p", "recv_rate"): "512000000",
-                ("mempool", "size"): "200000",
-                ("mempool", "cache_size"): "400000",
-                ("tx_index", "indexer"): '"null"',
-            },
-        )
-        url = f"http://127.0.0.1:{ports[NODES + node]}"
-        yield [program, "node", "--home", place], url, home / f"node{node}.log"
+    peer_ports, api_ports = free_ports(NODES), free_ports(NODES)
+    peers = {}
+    for home, port in zip(homes, peer_ports, strict=True):
+        shown = subprocess.run([program, "show-node-id", "--home", home], check=True, capture_output=True, text=True)
+        peers[home] = f"{shown.stdout.strip()}@127.0.0.1:{port}"
+    for home, peer_port, api_port in zip(homes, peer_ports, api_ports, strict=True):
+        (home / "config/genesis.json").write_text(json.dumps(genesis))
+        others = ",".join(peer for other, peer in peers.items() if other != home)
+        addresses = {
+            ("rpc", "laddr"): f'"tcp://127.0.0.1:{api_port}"',
+            ("p2p", "laddr"): f'"tcp://127.0.0.1:{peer_port}"',
+            ("p2p", "persistent_peers"): f'"{others}"',
+        }
+        _configure(home / "config/config.toml", SETTINGS | addresses)
+    return [f"http://127.0.0.1:{port}" for port in api_ports]
 
 
 def _configure(path: Path, values: dict[tuple[str, str], str]) -> None:
@@ -107,115 +169,3 @@ def _configure(path: Path, values: dict[tuple[str, str], str]) -> None:
     if left:
         raise RuntimeError(f"CometBFT's configuration has no {left}")
     path.write_text("\n".join(lines))
-
-
-class _Load:
-    """One client of the first validator, who reads the blocks of the last."""
-
-    def __init__(self, urls: list[str], processes: list[subprocess.Popen[bytes]]) -> None:
-        self.urls = urls
-        self.pids = [process.pid for process in processes]
-        self._number = 0
-
-    async def measure(self, batches: list[list[bytes]]) -> Measured:
-        """Play all loads, one after the other."""
-        connector = aiohttp.TCPConnector(limit=REQUESTS)
-        async with aiohttp.ClientSession(connector=connector, json_serialize=_encode) as session:
-            await self._until_running(session)
-            alone_ms = []
-            for number in range(ALONE):
-                await asyncio.sleep(rest_s(number, ALONE))
-                alone_ms.append(await self._one_alone(session, batches[0][number]))
-            many = deque(b"".join(batch) for batch in batches)
-            records_per_s, cpu_us = await self._play(session, many, BATCH_RECORDS, calls=1)
-            singles = deque(record for batch in batches for record in batch)
-            single_records_per_s, _ = await self._play(session, singles, 1, calls=CALLS_MAX)
-        return Measured(
-            key="cometbft",
-            system=f"CometBFT {VERSION[1:]}, four validators",
-            promise="in a block on all four; nothing checked",
-            setting=f"key-value application, no index, {BLOCK_BYTES >> 20} MiB a block",
-            records_per_s=records_per_s,
-            cpu_us=cpu_us,
-            single_records_per_s=single_records_per_s,
-            latency_ms=statistics.median(alone_ms),
-        )
-
-    async def _play(
-        self, session: aiohttp.ClientSession, values: deque[bytes], records: int, *, calls: int
-    ) -> tuple[float, float]:
-        """Hand over ``values``, of so many records each; return the rate until all are in blocks, and the CPU time."""
-        height = await self._height(session, self.urls[0])
-        began_s, used_s, taken = time.monotonic(), self._cpu_s(), 0
-
-        async def post() -> None:
-            nonlocal taken
-            while values and time.monotonic() < began_s + LOAD_S:
-                some = [values.popleft() for _ in range(min(calls, len(values)))]
-                answers = await self._call(session, [("broadcast_tx_sync", {"tx": self._transaction(v)}) for v in some])
-                refused = [v for v, answer in zip(some, answers, strict=True) if answer.get("result", {}).get("code")]
-                full = [v for v, answer in zip(some, answers, strict=True) if "error" in answer]
-                if refused:
-                    raise RuntimeError(f"CometBFT refuses a transaction: {answers[0]}")
-                taken += len(some) - len(full)
-                if full:
-                    # Its pool is: the same again later.
-                    values.extend(full)
-                    await asyncio.sleep(0.1)
-
-        await asyncio.gather(*(post() for _ in range(REQUESTS)))
-        last_s = await self._until_in_blocks(session, height, taken)
-        return taken * records / (last_s - began_s), (self._cpu_s() - used_s) / (taken * records) * 1e6
-
-    async def _until_in_blocks(self, session: aiohttp.ClientSession, height: int, count: int) -> float:
-        """Wait until the blocks after ``height`` hold ``count`` transactions on all validators; return when."""
-        give_up = time.monotonic() + FINISH_S
-        while count > 0:
-            if time.monotonic() > give_up:
-                raise RuntimeError(f"CometBFT has taken {count} transactions that are in no block")
-            if min([await self._height(session, url) for url in self.urls]) <= height:
-                await asyncio.sleep(0.02)
-                continue
-            height += 1
-            answer = await self._call(session, [("blockchain", {"minHeight": str(height), "maxHeight": str(height)})])
-            count -= int(answer[0]["result"]["block_metas"][0]["num_txs"])
-        return time.monotonic()
-
-    async def _one_alone(self, session: aiohttp.ClientSession, record: bytes) -> float:
-        """Return the milliseconds until a record that comes alone is in a block."""
-        began_s = time.monotonic()
-        answers = await self._call(session, [("broadcast_tx_commit", {"tx": self._transaction(record)})])
-        if "error" in answers[0]:
-            raise RuntimeError(f"CometBFT: {answers[0]}")
-        return (time.monotonic() - began_s) * 1000
-
-    def _transaction(self, value: bytes) -> str:
-        self._number += 1
-        return base64.b64encode(b"%012d=%s" % (self._number, value.translate(SEPARATORS))).decode()
-
-    async def _call(self, session: aiohttp.ClientSession, calls: list[tuple[str, dict[str, Any]]]) -> list[Any]:
-        body = [{"jsonrpc": "2.0", "id": i, "method": name, "params": values} for i, (name, values) in enumerate(calls)]
-        async with session.post(self.urls[0], json=body if len(body) > 1 else body[0]) as response:
-            answer = msgspec.json.decode(await response.read())
-        return answer if isinstance(answer, list) else [answer]
-
-    async def _height(self, session: aiohttp.ClientSession, url: str) -> int:
-        async with session.get(f"{url}/status") as response:
-            answer = await response.json()
-        return int(answer["result"]["sync_info"]["latest_block_height"])
-
-    async def _until_running(self, session: aiohttp.ClientSession) -> None:
-        give_up = time.monotonic() + FINISH_S
-        while time.monotonic() < give_up:
-            with contextlib.suppress(aiohttp.ClientError):
-                if min([await self._height(session, url) for url in self.urls]) > 1:
-                    return
-            await asyncio.sleep(0.2)
-        raise RuntimeError("CometBFT makes no blocks")
-
-    def _cpu_s(self) -> float:
-        return sum(cpu_s(pid) for pid in self.pids)
-
-
-def _encode(value: object) -> str:
-    return msgspec.json.encode(value).decode()

@@ -23,7 +23,8 @@ TESSERA_BATCH: Final = 2_048
 """Of 256, 2,048 and 8,192 the fastest here."""
 IMMUDB_BATCH: Final = 1_000
 WRITERS: Final = 4
-SINGLE_WRITERS: Final = 16
+SINGLE_WRITERS: Final = 512
+"""As many records as our node has under way. They share the syncs to disk."""
 
 
 class _Fed(msgspec.Struct, frozen=True):
@@ -57,7 +58,7 @@ def measure_tessera(batches: list[list[bytes]]) -> Measured:
         key="tessera",
         system=f"Tessera {TESSERA[1:]}",
         promise="on disk, in a signed Merkle tree; nothing checked",
-        setting=f"POSIX files, batches of {TESSERA_BATCH:,}, a signed tree every second",
+        setting=f"POSIX files, batches of {TESSERA_BATCH:,}, a signed tree every 100 ms",
         records_per_s=fed.records_per_s,
         cpu_us=fed.cpu_s / fed.records * 1e6,
         latency_ms=statistics.median(fed.alone_ms),

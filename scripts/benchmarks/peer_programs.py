@@ -20,7 +20,7 @@ from benchmarks.processes import end
 from benchmarks.traffic import cache_directory
 
 FEEDERS = Path(__file__).parent / "feeders"
-"""Small Go programs that hand records to a peer, for those that have no other way in that is as fast."""
+"""Small Go programs: CometBFT's application, and clients for the peers that have no other way in that is as fast."""
 BUILD_S = 1_200
 START_S = 60.0
 

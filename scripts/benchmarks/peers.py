@@ -7,7 +7,7 @@ from collections.abc import Callable
 from benchmarks import own_systems, peer_cgrates, peer_cometbft, peer_logs
 from benchmarks.peer_programs import MissingPeerError
 from benchmarks.report import Figure
-from benchmarks.side_by_side import Group, Measured, figures_of, print_groups
+from benchmarks.side_by_side import AGREEMENT_TURNS, Group, Measured, figures_of, median_of, print_groups
 from benchmarks.traffic import TRAFFIC_RECORDS, prepare_records, read_batches
 
 
@@ -26,12 +26,18 @@ def run() -> list[Figure]:
                 missing[name] = str(error)
         return found
 
-    groups = [
-        Group(
-            "Several parties agree on records",
+    loads = peer_cometbft.sign_loads(batches)
+    turns = [
+        [
             own_systems.measure_four(batches),
-            peers(CometBFT=lambda: peer_cometbft.measure(batches)),
-        ),
+            *peers(CometBFT=lambda: peer_cometbft.measure(loads, is_verifying=True)),
+            *peers(CometBFT=lambda: peer_cometbft.measure(loads, is_verifying=False)),
+        ]
+        for _ in range(AGREEMENT_TURNS)
+    ]
+    four_nodes, *cometbft = map(median_of, zip(*turns, strict=True))
+    groups = [
+        Group("Several parties agree on records", four_nodes, cometbft),
         Group(
             "One machine keeps records that nobody can change unseen",
             own_systems.measure_one(paths, TRAFFIC_RECORDS),

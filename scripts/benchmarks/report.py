@@ -21,7 +21,7 @@ WIDTH_PIPED = 150
 
 
 class Comparison(msgspec.Struct, frozen=True):
-    """A figure of an earlier release that ran in turns with the current code.
+    """A figure of an earlier release that ran at the same time as the current code.
 
     Attributes:
         value: the median of its rounds.

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import statistics
 import sys
+from collections.abc import Sequence
 from typing import Final
 
 import msgspec
@@ -11,10 +13,16 @@ from rich.console import Console
 from rich.table import Table
 
 from benchmarks.report import WIDTH_PIPED, Figure
+from benchmarks.scale import scaled, sized_s
 
+AGREEMENT_TURNS: Final = scaled(3, 1)
+"""How often the systems of four nodes are measured, one after the other."""
+AGREEMENT_LOAD_S: Final = sized_s(20.0, 0.5)
+AGREEMENT_ALONE: Final = scaled(3, 1)
+"""Records that come alone, in each turn."""
 LEGEND: Final = """\
 Records a second: handed over many at a time, and one at a time. One alone: milliseconds until a record that comes alone
-is taken. CPU time: for each record, when many come at a time. x 0.50: half of ours; "better" where ours is beaten.
+is taken. CPU time: of all processes, for each record. x 0.50: half of ours; "better" where ours is beaten.
 """
 
 
@@ -37,6 +45,7 @@ class Measured(msgspec.Struct, frozen=True, kw_only=True):
         records_per_s: records handed over many at a time, as it likes them best.
         cpu_us: CPU time of all its processes for each of them, in microseconds.
         single_records_per_s: records handed over each on its own.
+        single_cpu_us: CPU time for each of those.
         latency_ms: median time until the promise holds for a record that comes alone, with nothing else to do.
     """
 
@@ -47,7 +56,15 @@ class Measured(msgspec.Struct, frozen=True, kw_only=True):
     records_per_s: float
     cpu_us: float
     single_records_per_s: float | None = None
+    single_cpu_us: float | None = None
     latency_ms: float | None = None
+
+
+def median_of(turns: Sequence[Measured]) -> Measured:
+    """Return the median of each figure over a system's turns."""
+    names = [name for name, _, _ in _COLUMNS if getattr(turns[0], name) is not None]
+    medians = {name: statistics.median(getattr(turn, name) for turn in turns) for name in names}
+    return msgspec.structs.replace(turns[0], **medians)
 
 
 class Group(msgspec.Struct, frozen=True):
@@ -95,6 +112,7 @@ _COLUMNS = (
     ("single_records_per_s", "/s", "one at a time"),
     ("latency_ms", "ms", "one alone"),
     ("cpu_us", "us", "CPU time"),
+    ("single_cpu_us", "us", "CPU time, one at a time"),
 )
 
 

@@ -84,5 +84,10 @@ async def _measure(cluster: Cluster, nodes: list[LocalNode], paths: list[Path], 
             note=f"{load.final_records:,} in {took_s:.1f} s; "
             f"half of the blocks final after {percentile(load.finality_slots(), 50):.2f} slots",
         ),
-        Figure("", "CPU time of such a transaction on each node", 1e6 * used_s / NODES / load.final_records, "us"),
+        Figure(
+            "four_node_single_us",
+            "CPU time of such a transaction on each node",
+            1e6 * used_s / NODES / load.final_records,
+            "us",
+        ),
     ]

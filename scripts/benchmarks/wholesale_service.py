@@ -63,6 +63,9 @@ class WholesaleService:
         start_s: the CPU time from its latest start until it had read all accounts.
     """
 
+    ROUTED_FATES: tuple[str, ...] = ("delivered", "repeated")
+    """What may become of a CDR."""
+
     def __init__(self, folder: Path, shape: Shape, partners: Sequence[Partner]) -> None:
         """Open the carrier in a directory. If there is none, set it up with all its partners and decks."""
         is_new = not (folder / HUB).exists()
@@ -79,11 +82,17 @@ class WholesaleService:
         # A worker process for each of hundreds of decks would take longer than the measurements.
         with patch(f"{_deck_reader_module()}.SMALL_TEXT_BYTES", 1 << 20), serving_here([self.carrier]):
             until(lambda: self.api.get("/v1/chains"))
-            for partner in self._partners:
-                add_partner(self.request, shape, partner)
+            self._add_partners(shape)
             until(self.has_started)
-            self.post(self.recent_calls(WARM_UP_CALLS))
-            self.wait_until_priced()
+            self._warm_up()
+
+    def _add_partners(self, shape: Shape) -> None:
+        for partner in self._partners:
+            add_partner(self.request, shape, partner)
+
+    def _warm_up(self) -> None:
+        self.post(self.recent_calls(WARM_UP_CALLS))
+        self.wait_until_priced()
 
     @contextmanager
     def running(self) -> Iterator[None]:
@@ -189,7 +198,7 @@ class WholesaleService:
 
     def _is_recorded(self) -> bool:
         status = self.api.get("/v1/chains")
-        is_routed = status["calls"]["delivered"] + status["calls"]["repeated"] == self._cdrs
+        is_routed = sum(status["calls"][fate] for fate in self.ROUTED_FATES) == self._cdrs
         return is_routed and not any(chain["backlog"] for chain in status["chains"])
 
     def has_started(self) -> bool:

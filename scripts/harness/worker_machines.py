@@ -24,15 +24,17 @@ def ledgerctl(home: Path, *words: str) -> str:
     return done.stdout
 
 
-def watch_topic(carrier: Carrier, broker: str) -> None:
-    """Have a carrier read Kamailio's CDRs from the topic."""
+def watch_topic(carrier: Carrier, broker: str, *, group: str = "") -> None:
+    """Have a carrier read Kamailio's CDRs from the topic, by default in the consumer group that its name gives."""
     with carrier.agent_config.open("a") as file:
         file.write(f'[watch.cdrs]\ntopic = "kafka://{broker}/{TOPIC}"\nsource = "kamailio"\n')
+        if group:
+            file.write(f'group = "{group}"\n')
 
 
 def enrol_worker(carrier: Carrier, home: Path, *, with_rates: bool = True) -> None:
     """Make a directory that of a worker with its name. The service must be running."""
-    # Release 1.3, with which benchmarks take turns, lacks the option.
+    # Release 1.3, which benchmarks can be compared with, lacks the option.
     options = ["--with-rates"] if with_rates and "with_rates" in Enrolment.__struct_fields__ else []
     code = ledgerctl(carrier.path, "worker", "invite", home.name, *options).split()[-1]
     ledgerctl(home, "worker", "join", code)

@@ -32,6 +32,7 @@ class Row(NamedTuple):
 ROWS: Final = {
     "ceilings": [
         Row("ceiling_p256_verify_per_s", "P-256 signatures verified", "a second"),
+        Row("ceiling_p256_often_per_s", "the same, with the precomputed table of a key that signs often", "a second"),
         Row("ceiling_sha256_per_s", "SHA-256 hashes of 200 bytes", "a second"),
         Row("ceiling_msgspec_decode_per_s", "records decoded", "a second"),
         Row("ceiling_leveldb_batch_per_s", "synced writes of 20 kB", "a second"),
@@ -100,6 +101,12 @@ ROWS: Final = {
         Row("month_statement_calls", "answered calls of the largest statement"),
         Row("month_call_bytes", "disk space for an attempt", "bytes"),
     ],
+    "several_services": [
+        Row("split_traffic_ratio", "its share of the calls' sides", "times"),
+        Row("split_intake_ratio", "CPU time for the intake", "times"),
+        Row("split_closing_ratio", "CPU time for the closing", "times"),
+        Row("split_disk_ratio", "disk space", "times"),
+    ],
     "wholesale_cgrates": [
         Row("wholesale_simple_us", "CPU time for a call: `ledgerd serve`", "ms", 1e-3),
         Row("wholesale_cgrates_postgresql_us", "CGRateS with PostgreSQL", "ms", 1e-3),
@@ -108,7 +115,8 @@ ROWS: Final = {
 }
 SYSTEMS: Final = {
     "four_nodes": ("**four nodes**", "signed, validated, final on all four"),
-    "cometbft": ("CometBFT, four validators", "in a block on all four, not validated"),
+    "cometbft_verifying": ("CometBFT, verifying P-256", "signed, in a block on all four, not validated"),
+    "cometbft": ("CometBFT, verifying nothing", "in a block on all four, not validated"),
     "one_node": ("**one node**", "on disk, signed, validated, final"),
     "tessera": ("Tessera", "on disk, in a signed tree, not validated"),
     "immudb": ("immudb", "on disk, provable, not validated"),
@@ -121,7 +129,8 @@ COLUMNS: Final = {
     "records_per_s": "records a second, batched",
     "single_records_per_s": "records a second, single",
     "latency_ms": "latency, ms",
-    "cpu_us": "CPU time for a record, µs",
+    "cpu_us": "CPU µs, batched",
+    "single_cpu_us": "CPU µs, single",
 }
 HEADLINES: Final = {
     "four_node_records_per_s": "records that four nodes make final, in batches",

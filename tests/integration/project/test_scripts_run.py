@@ -74,7 +74,7 @@ def test_the_command_prints_and_saves_its_figures(environment, tmp_path):
 def test_a_benchmark_runs(environment, module):
     if module == "wholesale_cgrates" and shutil.which("cgr-engine") is None:
         pytest.skip("cgr-engine is not installed")
-    if module == "workers" and (reason := why_no_broker()):
+    if module in {"workers", "several_services"} and (reason := why_no_broker()):
         pytest.skip(reason)
     if module in PARTS["wan"] and (reason := unavailable_reason()):
         pytest.skip(reason)

@@ -34,12 +34,29 @@ func main() {
 	options := immudb.DefaultOptions().WithAddress("127.0.0.1").WithPort(port).WithDir(directory)
 	client := immudb.NewClient().WithOptions(options)
 	check(client.OpenSession(ctx, []byte("immudb"), []byte("immudb"), "defaultdb"))
+	database := "batches" + strconv.Itoa(batch)
+	// The index's MaxBulkSize stays at 1: with 100, version 1.10.0 did not find the first key afterwards.
+	_, err = client.CreateDatabaseV2(ctx, database, &schema.DatabaseNullableSettings{
+		// The default refuses more than 30 writers.
+		MaxConcurrency: &schema.NullableUint32{Value: uint32(writers + 1)},
+	})
+	check(err)
+	check(client.CloseSession(ctx))
+	check(client.OpenSession(ctx, []byte("immudb"), []byte("immudb"), database))
+	// It returns once the records are on disk, without waiting for the index.
+	write := func(run int64, first, count int) {
+		pairs := make([]*schema.KeyValue, count)
+		for i := range pairs {
+			pairs[i] = &schema.KeyValue{Key: key(run, first+i), Value: records[first+i]}
+		}
+		_, err := client.SetAll(ctx, &schema.SetRequest{KVs: pairs, NoWait: true})
+		check(err)
+	}
 
 	found := result{}
 	for i := 0; i < aloneCount; i++ {
 		began := time.Now()
-		_, err := client.Set(ctx, key(0, i), records[i])
-		check(err)
+		write(0, i, 1)
 		found.AloneMS = append(found.AloneMS, float64(time.Since(began).Microseconds())/1000)
 	}
 
@@ -56,22 +73,15 @@ func main() {
 				if first+batch > len(records) {
 					return
 				}
-				if batch == 1 {
-					_, err := client.Set(ctx, key(run, first), records[first])
-					check(err)
-				} else {
-					pairs := make([]*schema.KeyValue, batch)
-					for i := range pairs {
-						pairs[i] = &schema.KeyValue{Key: key(run, first+i), Value: records[first+i]}
-					}
-					_, err := client.SetAll(ctx, &schema.SetRequest{KVs: pairs})
-					check(err)
-				}
+				write(run, first, batch)
 				taken.Add(int64(batch))
 			}
 		}()
 	}
 	all.Wait()
+	// This read waits for the index, which is part of the job.
+	_, err = client.Get(ctx, key(run, 0))
+	check(err)
 	found.Records, found.Seconds = int(taken.Load()), time.Since(began).Seconds()
 	check(json.NewEncoder(os.Stdout).Encode(found))
 }

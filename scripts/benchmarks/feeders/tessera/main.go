@@ -19,8 +19,10 @@ import (
 
 const (
 	aloneCount = 10
-	// How often the log signs what it has: as often as a ledger has a block.
-	checkpoints = time.Second
+	// How often the log signs what it has: as often as it allows.
+	checkpoints = 100 * time.Millisecond
+	// How long an entry waits for others. Under load, a batch is full sooner.
+	batchAge = 50 * time.Millisecond
 	// Entries that are on their way to disk.
 	waitingMax = 16384
 )
@@ -44,7 +46,7 @@ func main() {
 	options := tessera.NewAppendOptions().
 		WithCheckpointSigner(signer()).
 		WithCheckpointInterval(checkpoints).
-		WithBatching(uint(batch), 100*time.Millisecond).
+		WithBatching(uint(batch), batchAge).
 		WithPushback(1 << 20)
 	appender, shutdown, reader, err := tessera.NewAppender(ctx, driver, options)
 	check(err)
@@ -56,6 +58,8 @@ func main() {
 
 	found := result{}
 	for i := 0; i < aloneCount; i++ {
+		// Each comes at another moment between two checkpoints.
+		time.Sleep(checkpoints + checkpoints*time.Duration(i)/aloneCount)
 		began := time.Now()
 		await(appender.Add(ctx, tessera.NewEntry(records[i])))
 		found.AloneMS = append(found.AloneMS, float64(time.Since(began).Microseconds())/1000)
