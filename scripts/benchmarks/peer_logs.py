@@ -22,7 +22,7 @@ LOAD_S: Final = sized(15, 1)
 TESSERA_BATCH: Final = 2_048
 """Of 256, 2,048 and 8,192 the fastest here."""
 IMMUDB_BATCH: Final = 1_000
-WRITERS: Final = 4
+WRITERS: Final = 16
 SINGLE_WRITERS: Final = 512
 """As many records as our node has under way. They share the syncs to disk."""
 
