@@ -28,12 +28,13 @@ VERSION: Final = "v0.10.0"
 PACKAGED_DATA: Final = Path("/usr/share/cgrates")
 SET_VERSIONS: Final = "INSERT INTO versions (item, version) VALUES ('CostDetails', 2), ('SessionSCosts', 3)"
 """The rows that the engine checks when it starts. ``cgr-migrator`` would write them, but would have to be built too."""
-DATABASE_CONNECTIONS: Final = 16
+DATABASE_CONNECTIONS: Final = 64
 """All stay open. By default, it opens up to 100 and keeps 10, so PostgreSQL would keep starting processes."""
 LOAD_S: Final = sized_s(10.0, 0.3)
 CONNECTIONS: Final = 16
-UNDER_WAY: Final = 500
-"""CDRs sent over a connection before their answers are read: it takes no lists, but answers as it gets done."""
+"""In memory, more are slower. With PostgreSQL, it gets one for each to the database, which share the syncs to disk."""
+UNDER_WAY: Final = 8_000
+"""CDRs sent over all connections before their answers are read: it takes no lists, but answers as it gets done."""
 ALONE: Final = 50
 FLAGS: Final = [f"*{name}:false" for name in ("rals", "chargers", "attributes", "export", "stats", "thresholds")]
 PLACE: Final = "CALL-ID"
@@ -71,14 +72,14 @@ def built_engine() -> Path:
 def measure_in_memory() -> Measured:
     """Send CDRs over its JSON-RPC, first many at a time and then each on its own."""
     with _running_engine({}) as (port, pid):
-        measured, _ = asyncio.run(_play(port, lambda: cpu_s(pid)))
+        measured, _ = asyncio.run(_play(port, CONNECTIONS, lambda: cpu_s(pid)))
     return measured
 
 
 def measure_with_postgresql() -> Measured:
     """Do the same with PostgreSQL, whose CPU time counts too. Raises RuntimeError unless it has every CDR."""
     with cdr_database() as database, _running_engine({"stor_db": stor_db_of(database)}) as (port, pid):
-        measured, accepted = asyncio.run(_play(port, lambda: cpu_s(pid) + database.cpu_s()))
+        measured, accepted = asyncio.run(_play(port, DATABASE_CONNECTIONS, lambda: cpu_s(pid) + database.cpu_s()))
         ((stored,),) = database.execute("SELECT count(DISTINCT origin_id) FROM cdrs")
     if stored != accepted:
         raise RuntimeError(f"PostgreSQL has {stored:,} of the {accepted:,} CDRs that CGRateS accepted")
@@ -148,19 +149,19 @@ def write_configuration(home: Path, sections: Mapping[str, object]) -> int:
     return json_port
 
 
-async def _play(port: int, read_cpu_s: Callable[[], float]) -> tuple[Measured, int]:
+async def _play(port: int, connection_count: int, read_cpu_s: Callable[[], float]) -> tuple[Measured, int]:
     """Return the figures, and how many CDRs were accepted."""
-    async with _connected(port) as connections:
+    async with _connected(port, connection_count) as connections:
         first, *_ = connections
         await _until_serving(first)
         alone_ms = [1000 * await first.send([f"alone-{number}"]) for number in range(ALONE)]
-        records_per_s, cpu_us = await _load(connections, read_cpu_s, UNDER_WAY)
+        records_per_s, cpu_us = await _load(connections, read_cpu_s, UNDER_WAY // connection_count)
         single_records_per_s, _ = await _load(connections, read_cpu_s, 1)
     measured = Measured(
         key="cgrates",
         system=f"CGRateS {VERSION[1:]}",
         promise="in memory, lost when it stops",
-        setting=f"nothing rated; {CONNECTIONS} TCP connections, {UNDER_WAY} CDRs under way on each",
+        setting=f"nothing rated; {connection_count} TCP connections, {UNDER_WAY:,} CDRs under way",
         records_per_s=records_per_s,
         cpu_us=cpu_us,
         single_records_per_s=single_records_per_s,
@@ -193,8 +194,8 @@ class _Connection:
 
 
 @asynccontextmanager
-async def _connected(port: int) -> AsyncIterator[list[_Connection]]:
-    connections = [_Connection(*await asyncio.open_connection("127.0.0.1", port)) for _ in range(CONNECTIONS)]
+async def _connected(port: int, count: int) -> AsyncIterator[list[_Connection]]:
+    connections = [_Connection(*await asyncio.open_connection("127.0.0.1", port)) for _ in range(count)]
     try:
         yield connections
     finally:

@@ -43,7 +43,7 @@ SETTINGS: Final = {
     ("p2p", "send_rate"): "512000000",
     ("p2p", "recv_rate"): "512000000",
     ("p2p", "flush_throttle_timeout"): '"10ms"',
-    ("p2p", "max_packet_msg_payload_size"): "10240",
+    ("p2p", "max_packet_msg_payload_size"): "65536",
     ("mempool", "recheck"): "false",
     ("consensus", "peer_gossip_sleep_duration"): '"10ms"',
     ("mempool", "size"): "200000",
