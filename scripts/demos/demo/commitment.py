@@ -53,7 +53,7 @@ def check_shares(node: LocalNode, genesis_file: Path, page: dict[str, Any], scre
     for share in audited:
         counts = f"{share['matched']:,} of {share['answered']:,} answered calls"
         screen.say(f"{share['member_id']:<6} {share['month']}: {counts}")
-    screen.say(f"verdict on the commitment: {done.stdout.splitlines()[-1]}")
+    screen.say(f"verdict on the commitment, which these calls are meant to miss: {done.stdout.splitlines()[-1]}")
     counts_only = [{name: share[name] for name in page["shares"][0]} for share in audited]
     held("the audit and the Governance page give the same shares", counts_only == page["shares"])
     screen.say("the Governance page of another node gives the same shares")
