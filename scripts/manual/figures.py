@@ -102,7 +102,7 @@ ROWS: Final = {
         Row("month_call_bytes", "disk space for an attempt", "bytes"),
     ],
     "several_services": [
-        Row("split_traffic_ratio", "its share of the calls' sides", "times"),
+        Row("split_traffic_ratio", "sides of calls", "times"),
         Row("split_intake_ratio", "CPU time for the intake", "times"),
         Row("split_closing_ratio", "CPU time for the closing", "times"),
         Row("split_disk_ratio", "disk space", "times"),
