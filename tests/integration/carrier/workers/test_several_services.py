@@ -45,16 +45,9 @@ def set_up(service, own_partners, partners):
             declare_billed_elsewhere(partial(request, service), partner, "alpha")
 
 
-def count_calls_with_energy(service):
-    pages = (
-        request(
-            service,
-            "GET",
-            f"/v1/traffic/calls?answered=true&first_day={SHAPE.first_day}&last_day={TODAY}&offset={offset}",
-        )
-        for offset in range(0, 600, 100)
-    )
-    return sum(bool(call["co2e_g"]) for page in pages for call in page["calls"])
+def read_server_millijoules(service):
+    report = request(service, "GET", f"/v1/traffic?first_day={SHAPE.first_day}&last_day={TODAY}")
+    return 3_600_000 * sum(method["server_wh"] for method in report["energy"])
 
 
 @pytest.mark.timeout(900)
@@ -95,8 +88,9 @@ def test_three_services_together_equal_the_model_despite_a_kill(tmp_path, broker
                 billed = sum(Decimal(payment["amount"]) for payment in payments)
                 assert billed == abs(model.balance(partner, SHAPE.first_day, LAST_DAY))
             # A call's energy is with its customer, and nowhere else.
-            from_customers = [call for call in calls if call.talk_ms and call.customer.partner in share]
-            until_equal(partial(count_calls_with_energy, service), len(from_customers))
+            talk_ms = sum(call.talk_ms for call in calls if call.customer.partner in share)
+            # At one watt, a millisecond takes a millijoule. The report rounds to 3.6 mJ.
+            until_equal(partial(read_server_millijoules, service), pytest.approx(talk_ms, abs=4))
 
 
 @pytest.mark.timeout(600)
