@@ -35,9 +35,9 @@ async def api(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
     """Serve a node whose blocks come by themselves, at its own time."""
     node = ApiNode(version=2, genesis=BOTH)
     await node.tick()
+    monkeypatch.setattr(governance, "clock", SimpleNamespace(now_ms=lambda: node.now_ms))
     clock = SimpleNamespace(time_ns=lambda: node.now_ms * 1_000_000, monotonic=time.monotonic, sleep=time.sleep)
-    for module in (governance, numbers):
-        monkeypatch.setattr(module, "time", clock)
+    monkeypatch.setattr(numbers, "time", clock)
 
     async def run() -> None:
         while True:
