@@ -281,7 +281,9 @@ def test_one_scrape_has_every_part_of_every_chain(carriers):
 def test_the_commands_in_the_manual_work(carriers):
     alpha = carriers.alpha
     before = alpha.carrier.trunks.read_text()
-    blocks = [block for block in blocks_of("docs/operate/service.md") if block.section != "Start it"]
+    # These need the Debian package, and scripts/packaging/trial-service types them.
+    with_package = {"Start it", "Work as root"}
+    blocks = [block for block in blocks_of("docs/operate/service.md") if block.section not in with_package]
     said = ""
     for line in (line for block in blocks for line in logical_lines(block.commands)):
         # On a busy machine the doctor may need longer, and report missed slots.
