@@ -31,7 +31,7 @@ STOCK_PATH = Path(os.environ.get("OPENSIPS_STOCK", "/etc/opensips/opensips.cfg")
 STOCK = STOCK_PATH.read_text() if os.access(STOCK_PATH, os.R_OK) else ""
 OWN = Path(__file__).with_name("existing_opensips.cfg").read_text()
 GUIDE = (CONFIG.parents[1] / "connect" / "opensips.md").read_text()
-(INCLUDE,) = re.findall(r"(?ms)^```opensips\n(.*?)^```", GUIDE)
+(INCLUDE,) = (block for block in re.findall(r"(?ms)^```opensips\n(.*?)^```", GUIDE) if "include_file" in block)
 (ON_REFUSAL,) = re.findall(r"`(route\(LEDGER_REFUSED.*?)`", GUIDE)
 
 
