@@ -59,6 +59,13 @@ OPTIONAL = {
         "carrier */chain.toml *",
         "carrier *.pem *",
     ],
+    # The doctor judges the service once it runs. The checks of a backup, which it does not start, must notice these.
+    "is rebuilt from the chain as the service starts": ["doctor */settlement/calls.duckdb *"],
+    "has no calls here; the reconciliation reports those that a spool loses": ["doctor alpha/chains/*/agent *"],
+    "is a valid file with the default settings": ["doctor */chain.toml empty"],
+    "is behind like that of any stopped node, and the doctor already fails for the absent partner that has the rest": [
+        *("doctor */beta/data/db age", "doctor */beta/data/db/*.log *")
+    ],
 }
 """By the reason why a verdict may stay as it is, patterns for "CHECK PATH MISHAP"."""
 CHECKS = {
@@ -130,7 +137,8 @@ def verdict_of(world, check):
             world.alpha.stop()
     assert "internal error" not in outcome.err, outcome.err
     if words[1] == "doctor":
-        # Its partner is off, so the intact service has findings too.
+        # Its partner is off, so even the intact service fails.
+        assert outcome.status == 1
         return sorted({re.sub(r"[\d,.]+ ?(ms|s|min)?", "", line) for line in outcome.out.splitlines()})
     if outcome.status:
         return None

@@ -297,7 +297,7 @@ class OwnJournal:
         self._check_digests()
         # ``find_incomplete_statements`` authenticates the other files of statements.
         for name in self._digests:
-            if name.startswith(TOTALS):
+            if name.startswith(TOTALS) or _CALL_FILES.fullmatch(name):
                 self.read_file(name)
 
     def _check_digests(self) -> None:
