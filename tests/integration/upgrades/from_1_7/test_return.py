@@ -5,6 +5,7 @@ import math
 import shutil
 import time
 from contextlib import ExitStack
+from decimal import Decimal
 
 import pytest
 from chaoslab.machines import Machine
@@ -65,6 +66,12 @@ class ReturningCarrier(UpgradedCarrier, Buyer):
 
     def dispute_rental(self):
         """Dispute an invoice's rental of 250.00, for which the books have a fee of 25.00."""
+        # The supplier's account may get these calls after the later ones, and the invoice would be refused.
+        review = f"/chains/gamma-own/v1/settlement/statements/gamma/{EVE}"
+        until_equal(
+            lambda: sum(Decimal(payment["amount"]) for payment in self.request("GET", review)["payments"]),
+            amounts_of(EVE_CALLS)["gamma"],
+        )
         self.enter("fee", "gamma", 25, "Trunk", EVE, creditor="partner")
         text = f"Invoice no. G-77\nBilling period: {EVE} to {EVE}\n"
         text += "Prefix,Description,Calls,Minutes,Rate,Amount EUR\n"
