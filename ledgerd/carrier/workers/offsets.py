@@ -49,6 +49,7 @@ class SpoolOffsets:
             saved = self._file.read()
         if saved is not None and saved.topic == self._saved.topic:
             self._saved = _in_group(saved, settings.group)
+        self._other_chains = set(self._saved.other_chains)
         self._was_read_before = bool(self._saved.offsets)
         self._reread_from_ms = 0 if self._file.is_damaged else reread_from_ms(spool)
         self._reports: dict[int, tuple[str, int]] = {}
@@ -74,14 +75,15 @@ class SpoolOffsets:
     @property
     def other_chains(self) -> list[str]:
         """The chains of the other services that have been seen in the present consumer group."""
-        return self._saved.other_chains
+        return sorted(self._other_chains)
 
     async def note_other_chains(self, chains: set[str]) -> None:
         """Store that other services are in the group. That they leave it does not bring back what they have read."""
+        # They count even if the write fails. The next call repeats it, although they may have left by then.
+        self._other_chains |= chains
         async with self._saving:
-            if not chains.issubset(self.other_chains):
-                saved = replace(self._saved, other_chains=sorted(chains.union(self.other_chains)))
-                await asyncio.to_thread(self._save, saved)
+            if self.other_chains != self._saved.other_chains:
+                await asyncio.to_thread(self._save, replace(self._saved, other_chains=self.other_chains))
 
     def _count_passed(self, offsets: Mapping[int, int]) -> int:
         """Return the unread messages before some offsets. What a topic lacks when it is first seen does not count."""

@@ -1,12 +1,15 @@
 """A topic that was replaced is read again and reported, and one that only grows and expires is not."""
 
 import dataclasses
+import errno
 from dataclasses import replace
 from functools import partial
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 
+from ledger.errors import StoreError
 from ledgerd.carrier.installation.reconciliation import TopicProgress
 from ledgerd.carrier.workers.former_watches import follow_rename, read_former_gaps
 from ledgerd.carrier.workers.messages import OffsetReport
@@ -178,3 +181,14 @@ async def test_another_service_is_remembered_until_a_new_group_makes_the_topic_u
     restarted, moved = SpoolOffsets(tmp_path, SETTINGS), SpoolOffsets(tmp_path, new_group)
     assert (restarted.other_chains, restarted.stored) == (["ab"], {0: 9})
     assert (moved.other_chains, moved.stored) == ([], {0: 3})
+
+
+async def test_another_service_is_remembered_although_the_disk_fails_until_it_has_left(tmp_path, monkeypatch):
+    offsets = SpoolOffsets(tmp_path, SETTINGS)
+    with monkeypatch.context() as full_disk:
+        full_disk.setattr("os.fsync", Mock(side_effect=OSError(errno.ENOSPC, "No space left on device")))
+        with pytest.raises(StoreError):
+            await offsets.note_other_chains({"ab"})
+    assert (offsets.other_chains, SpoolOffsets(tmp_path, SETTINGS).other_chains) == (["ab"], [])
+    await offsets.note_other_chains(set())
+    assert SpoolOffsets(tmp_path, SETTINGS).other_chains == ["ab"]
