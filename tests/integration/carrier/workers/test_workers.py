@@ -110,7 +110,16 @@ def test_held_calls_and_a_private_chain_equal_the_model(tmp_path, monkeypatch, b
     shape = Shape(today=TODAY, partners=5, with_ledgerd=1, days=4, prefixes=400, us_rows=60)
     *without_ledgerd, joined = partners = make_partners(shape)
     traffic, two = Traffic(shape, partners), TwoServices(tmp_path, monkeypatch, partner=joined.name)
-    calls, alpha = traffic.history(600), two.alpha
+    calls, alpha = traffic.history(400), two.alpha
+
+    def send_further_calls(count):
+        """Return how many legs have a worker's price, once the accounts have these calls too."""
+        calls.extend(further := traffic.history(count))
+        workers.produce(traffic.arrivals(further))
+        two.beta.post_cdrs(filter(None, (call.partners_cdr(joined) for call in further)))
+        check_accounts(alpha, partners, Model(calls))
+        return alpha.request("GET", "/v1/chains")["prepared_legs"]
+
     with Workers(alpha, broker, "private") as workers, two:
         workers.add("one")
         workers.add("two", "--with-rates")
@@ -121,17 +130,15 @@ def test_held_calls_and_a_private_chain_equal_the_model(tmp_path, monkeypatch, b
         two.agree_on(first_terms(shape, joined))
         declare_trunks(alpha.request, joined)
         two.beta.set_trunks([{"field": "address", "value": CARRIER_ADDRESS}])
-        workers.produce(traffic.arrivals(calls[100:400]))
-        two.beta.post_cdrs(filter(None, (call.partners_cdr(joined) for call in calls[:400])))
-        check_accounts(alpha, partners, Model(calls[:400]))
-        workers.produce(traffic.arrivals(calls[400:]))
-        two.beta.post_cdrs(filter(None, (call.partners_cdr(joined) for call in calls[400:])))
-        check_accounts(alpha, partners, model := Model(calls))
-        owed = model.balance(joined, shape.first_day, LAST_DAY)
+        workers.produce(traffic.arrivals(calls[100:]))
+        two.beta.post_cdrs(filter(None, (call.partners_cdr(joined) for call in calls)))
+        check_accounts(alpha, partners, Model(calls))
+        # The service prices a worker's calls until its next heartbeat has brought it the new terms.
+        until(partial(send_further_calls, 200))
+        owed = Model(calls).balance(joined, shape.first_day, LAST_DAY)
         assert two.settle(alpha, f"{shape.first_day}..{LAST_DAY}") == -100 * owed
         status = alpha.request("GET", "/v1/chains")
         assert status["prepared_calls"]
-        assert status["prepared_legs"]
         assert [each["with_rates"] for each in status["workers"]] == [False, True]
         assert [(each["state"], each["cdrs"] > 0) for each in status["workers"]] == [("up", True)] * 2
         check_access(alpha, workers, monkeypatch)
