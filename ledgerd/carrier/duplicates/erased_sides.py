@@ -5,7 +5,7 @@ This is for those that ``ErasedCdrs`` lacks: on a private chain, or erased by re
 Only the partner and the times of such a side are known, and these are public in its record. That does not prove that a
 CDR describes it, so a person decides. A CDR that begins with such sides is held as a possible duplicate.
 
-Source: docs/operate/troubleshooting.md, "A file is damaged".
+Source: docs/operate/runbook.md, "A file is damaged".
 """
 
 from __future__ import annotations

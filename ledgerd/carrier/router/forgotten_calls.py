@@ -4,7 +4,7 @@ The chains' vaults still have the CDR and the route of every record, so the fing
 newest first. A record whose CDR was erased has the fingerprint that the erasure set aside, or else only its times.
 Until a chain has been read, the calls that it may have are held.
 
-Source: docs/operate/troubleshooting.md, "A file is damaged".
+Source: docs/operate/runbook.md, "A file is damaged".
 """
 
 from __future__ import annotations

@@ -365,10 +365,7 @@ class Metrics:
             ),
             (
                 "vault_damaged",
-                (
-                    "Unreadable entries in the agent's vault. See docs/operate/troubleshooting.md, \"The "
-                    'store is damaged".'
-                ),
+                'Unreadable entries in the agent\'s vault. See docs/operate/runbook.md, "The store is damaged".',
                 agent.vault_damaged(),
             ),
         )

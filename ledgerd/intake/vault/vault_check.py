@@ -3,7 +3,7 @@
 SQLite has no checksums, but the encryption authenticates each piece of a segment, and each field of a row. So a piece
 is decrypted once for all its records, and only old rows and the records that it does not vouch for are read one by one.
 
-Source: docs/operate/troubleshooting.md, "The store is damaged".
+Source: docs/operate/runbook.md, "The store is damaged".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 An erasure leaves the router's fingerprints as they are, so this keeps nothing that would otherwise be gone.
 
-Source: docs/operate/troubleshooting.md, "A file is damaged".
+Source: docs/operate/runbook.md, "A file is damaged".
 """
 
 from __future__ import annotations

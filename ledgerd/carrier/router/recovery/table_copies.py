@@ -8,7 +8,7 @@ That count is the *version* of a table, or of one part of a busy table. The vaul
 file has the version that it was copied at. A file with a lower version is out of date, and ``save`` writes it again. A
 file with a higher one shows that the vault has lost changes, and is put back at the start.
 
-Source: docs/operate/troubleshooting.md, "A file is damaged".
+Source: docs/operate/runbook.md, "A file is damaged".
 """
 
 from __future__ import annotations
