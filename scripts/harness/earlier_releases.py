@@ -26,6 +26,7 @@ RELEASES: Final = {
     "1.5.0": "03a2f134",
     "1.6.0": "4dc33968",
     "1.7.0": "f3007e969",
+    "1.8.0": "07b90bf36",
 }
 """The commits of the earlier releases, oldest first."""
 LATEST_RELEASE: Final = next(reversed(RELEASES))

@@ -37,7 +37,7 @@ from tests.unpacking import install_release, unpack_commit
 from tests.waiting import WAIT_S, wait_until
 
 AGREED, SENT_BY_NEW, SENT_BY_OLD, DISPUTED, HELD, BUSY = range(TODAY - 7, TODAY - 1)
-CURRENCIES = {"1.7.0": "EUR", "1.6.0": "EUR", "1.5.0": "EUR", "1.4.0": "EUR", "1.2.0": "KWD", "1.1.0": "EUR"}
+CURRENCIES = dict.fromkeys(("1.8.0", "1.7.0", "1.6.0", "1.5.0", "1.4.0"), "EUR") | {"1.2.0": "KWD", "1.1.0": "EUR"}
 """By the release to upgrade from. Only later releases can read a statement with the dinar's three decimals."""
 SPARE_TRUNK = "198.51.100.7"
 EARLIER_MODULES = "ledgerd.cli.ledgerd", "ledgerd.cli.settle.settle", "duckdb"

@@ -91,8 +91,9 @@ def test_a_benchmark_runs(environment, module):
         ("1.5.0", ALL_BENCHMARKS),
         ("1.6.0", ALL_BENCHMARKS),
         ("1.7.0", ALL_BENCHMARKS),
+        ("1.8.0", ALL_BENCHMARKS),
     ],
-    ids=["first", "68334170", "1.4.0", "1.5.0", "1.6.0", "1.7.0"],
+    ids=["first", "68334170", "1.4.0", "1.5.0", "1.6.0", "1.7.0", "1.8.0"],
 )
 def test_benchmarks_can_be_imported_on_an_earlier_release(environment, tmp_path, version, modules):
     """If one cannot, add the module that has moved to benchmarks/moved_modules.py."""

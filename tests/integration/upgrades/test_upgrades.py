@@ -32,6 +32,7 @@ ROUTES = {
 }
 """The fields of each that an upgrade must not change."""
 KILLS = {
+    "1.8.0": ("agent/vault/vault.sqlite*", "chains/alpha-own/data/vault/vault.sqlite*"),
     "1.7.0": ("agent/vault/vault.sqlite*", "chains/alpha-own/data/vault/vault.sqlite*"),
     "1.6.0": ("agent/vault/vault.sqlite*", "chains/alpha-own/data/vault/vault.sqlite*"),
     "1.5.0": ("agent/vault/vault.sqlite*", "chains/alpha-own/data/vault/vault.sqlite*"),
