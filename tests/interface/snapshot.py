@@ -1,7 +1,7 @@
 """Lists the interface that programs may rely on: commands, configuration keys, routes, metrics, errors, signatures.
 
-Each entry maps a name, such as ``command ledgerctl keygen``, to the set of its parts. A later release may add entries
-and parts, but keeps those that are listed. To add a release, run this in its working copy:
+Each entry maps a name, such as ``command ledgerctl keygen``, to the set of its parts. Only what the help or the manual
+shows is listed. To record a release, run this in its working copy:
 
     PYTHONPATH=scripts python -m tests.interface.snapshot tests/interface/released.json
 """
@@ -25,7 +25,9 @@ from manual.metrics import collect_families, kind_of, labels_of, name_of
 from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
 from ledgerd.carrier.app import gateway
 from ledgerd.carrier.app.gateway import PAGE_ROUTES
+from ledgerd.cli.common.option_spelling import current_flags
 from ledgerd.node.api.openapi import openapi_document
+from tests.interface.helps import visible_commands
 from tests.interface.http_interface import http_interface
 
 PROGRAMS = {
@@ -36,16 +38,9 @@ PROGRAMS = {
     "ledger-verify": "verify.verify",
     "ledger-verify TARGET": "verify.earlier_command_line",
 }
-EARLIER_NAMES = {"ledger-settle traffic": "ledger-settle statement"}
-"""Commands that also answer to the name of a group, if no subcommand follows it."""
-PUBLIC_MODULES = (
-    "ledgerd",
-    "ledgerd.own_number",
-    "ledgerd.remote",
-    "ledgerd.audit.light",
-    "node.client",
-    "audit.light",
-)
+IN_MANUAL_ONLY = {"ledger-settle transit"}
+"""Commands that the manual teaches, although the help omits them."""
+PUBLIC_MODULES = ("ledgerd", "ledgerd.own_number", "ledgerd.remote", "ledgerd.audit.light", "node.client")
 REQUIRED = "required by "
 """Prefix of the entries that may shrink, but not grow: the arguments that a command or function cannot do without."""
 
@@ -98,33 +93,30 @@ def all_commands():
 
 
 def commands():
-    for words, command in all_commands():
+    everything = dict(all_commands())
+    for words in visible_commands(everything).keys() | IN_MANUAL_ONLY:
+        command = everything[words]
         arguments = [each for each in command.params if each.param_type_name == "argument"]
-        options = [each for each in command.params if each.param_type_name == "option"]
+        options = [each for each in command.params if each.param_type_name == "option" and not each.hidden]
         parts = [f"argument {place}" for place in range(len(arguments))]
         for option in options:
-            names = [*option.opts, *option.secondary_opts]
+            names = [*current_flags(option), *option.secondary_opts]
             parts += names if option.is_flag else [f"{name}=" for name in names]
             parts += [f"{name}=..." for name in names if option.multiple]
             variables = [option.envvar] if isinstance(option.envvar, str) else option.envvar or []
             parts += [f"${name}" for name in variables]
         required = [f"argument {place}" for place, each in enumerate(arguments) if each.required]
-        # The last flag of an option is its oldest.
-        required += [option.opts[-1] for option in options if option.required]
-        for name in {words, EARLIER_NAMES.get(words, words)}:
-            yield f"command {name}", parts
-            yield f"{REQUIRED}{name}", required
+        required += [option.opts[0] for option in options if option.required]
+        yield f"command {words}", parts
+        yield f"{REQUIRED}{words}", required
 
 
 def configuration():
-    from ledgerd.intake.config import energy_options, renamed_options
+    from ledgerd.intake.config import energy_options
     from ledgerd.intake.config import options as config
 
-    for name, kind, renamed in (
-        ("node", config.NodeConfig, renamed_options.RENAMED_NODE_OPTIONS),
-        ("agent", config.AgentConfig, renamed_options.RENAMED_AGENT_OPTIONS),
-    ):
-        yield f"configuration {name}", [*(field.name for field in dataclasses.fields(kind)), *renamed]
+    for name, kind in (("node", config.NodeConfig), ("agent", config.AgentConfig)):
+        yield f"configuration {name}", [field.name for field in dataclasses.fields(kind)]
     yield "configuration energy", energy_options.EnergyTable.__struct_fields__
 
 
@@ -225,15 +217,12 @@ def parameters_of(name, function):
     yield f"{REQUIRED}{name}", [each.name for each in named if each.default is each.empty]
 
 
-def add_release(file):
-    """Add the interface of the working copy in the current directory to ``file``, one entry to a line."""
-    released = json.loads(file.read_text()) if file.exists() else {}
-    for name, parts in take_snapshot(Path.cwd(), follow_references=False).items():
-        known = set(released.get(name, parts))
-        released[name] = sorted(known & parts if name.startswith(REQUIRED) else known | parts)
-    lines = (f"{json.dumps(name)}: {json.dumps(parts)}" for name, parts in sorted(released.items()))
+def record_release(file):
+    """Write the interface of the working copy in the current directory to ``file``, one entry to a line."""
+    released = take_snapshot(Path.cwd(), follow_references=False)
+    lines = (f"{json.dumps(name)}: {json.dumps(sorted(parts))}" for name, parts in sorted(released.items()))
     file.write_text("{\n" + ",\n".join(lines) + "\n}\n")
 
 
 if __name__ == "__main__":
-    add_release(Path(sys.argv[1]))
+    record_release(Path(sys.argv[1]))

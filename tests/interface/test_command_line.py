@@ -112,7 +112,7 @@ def test_every_released_command_accepts_its_options_and_arguments(parse):
             continue
         options = [part + "1" * part.endswith("=") for part in parts if re.fullmatch(r"-[\w-]+=?", part)]
         arguments = ["1" for part in parts if part.startswith("argument")]
-        line = " ".join([name.removeprefix("command ").removesuffix(" TARGET"), *arguments, *options])
+        line = " ".join([name.removeprefix("command "), *arguments, *options])
         try:
             parse(line)
         except typer.BadParameter:

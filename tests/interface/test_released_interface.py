@@ -1,4 +1,4 @@
-"""Programs written against a release keep working: nothing that it had disappears, and nothing new is required."""
+"""Programs that follow the last release's manual keep working: nothing it shows disappears, nothing new is required."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ def test_the_released_interface_is_complete(current):
 @pytest.mark.parametrize(
     ("name", "part"),
     [
-        ("command ledger-settle files", "--differences="),
+        ("command ledgerctl compare", "--differences="),
         ("configuration node", "peers"),
         ("route GET /v1/records", "query limit"),
         ("route GET /v1/records", "503"),
-        ("schema Status", 'sync.state.="stalled"'),
+        ("schema SyncState", 'state.="stalled"'),
         ("schema Point", "height.:integer"),
         ("metric ledgerd_pool_records", "gauge"),
         ("service route GET /v1/reconciliation", "query partner"),
