@@ -27,6 +27,7 @@ from ledgerd.cli.verify.subcommands import (
     Since,
 )
 from ledgerd.cli.verify.target_detection import is_archive, is_note, is_receipt, is_url
+from ledgerd.cli.verify.trust_anchor import add_chain_id_option
 from ledgerd.cli.verify.verdict import MaxAge
 
 app = typer.Typer(add_completion=False, rich_markup_mode=None, pretty_exceptions_enable=False)
@@ -100,5 +101,6 @@ def verify(
     )
 
 
+add_chain_id_option(app)
 add_ca_file_option(app)
 protect_input_files(app)

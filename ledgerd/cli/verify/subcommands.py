@@ -23,6 +23,7 @@ from ledgerd.cli.verify.target_detection import (
     open_archive_file,
     open_source,
 )
+from ledgerd.cli.verify.trust_anchor import is_anchor_missing
 from ledgerd.cli.verify.verdict import AgeLimit, CheckResult, MaxAge, print_verdict
 from ledgerd.cli.verify.verify_audit import PROGRESS_INTERVAL_S, head_time_ms, print_message, run_audit
 
@@ -34,7 +35,7 @@ GenesisFile = Annotated[
         "--genesis",
         metavar="FILE",
         readable=False,
-        help="The chain's genesis file, from a source you trust. [default: the one in or next to the target]",
+        help="The chain's genesis file, from a source you trust. [default: that of your own node or carrier]",
     ),
 ]
 JsonFile = Annotated[Path | None, typer.Option("--json", metavar="FILE", help="Write a JSON report.")]
@@ -128,7 +129,7 @@ def chain(
         report = run_audit(source, trusted, known, jobs=jobs, dask=dask, resume=resume)
     result = OK if report.ok else NOT_OK, report.sentence(), report.to_json()
     status = print_verdict(*age_limit.apply(result, head_time_ms(report, trusted)), json_file, since)
-    if report.ok and report.final is not None:
+    if report.ok and report.final is not None and not is_anchor_missing():
         write_checkpoint(save_checkpoint, LightCheckpoint(1, report.chain_id, report.final))
     raise typer.Exit(status)
 

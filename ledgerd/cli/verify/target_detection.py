@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from ledger.errors import ConfigError, LedgerError, StoreDamaged, config_errors
 from ledgerd.cli.common.output import read_file
 from ledgerd.cli.verify.auditor_files import genesis_summary, read_genesis
+from ledgerd.cli.verify.trust_anchor import check_chain_id, expected_chain_id, find_own_genesis, note_genesis
 from ledgerd.cli.verify.verify_audit import print_message
 
 if TYPE_CHECKING:
@@ -26,7 +27,6 @@ UNREADABLE = 2
 _CHAIN_ID_PATTERN = re.compile(rb'(?:^ledgerd/|"chain_id"\s*:\s*")([0-9a-f]{64})')
 """Matches the chain id in a note or a receipt."""
 _CLOSING_MAGIC = b"ledgerd closing\n"
-COMPARE_CHAIN_HINT = "  compare the chain id with one that you trust, or specify --genesis FILE"
 
 
 def is_url(target: str) -> bool:
@@ -165,11 +165,19 @@ def _archive_opener(archive: str) -> AddArchivedBlocks:
 
 
 def load_genesis(source: ChainSource | None, target: str, genesis_file: Path | None) -> Genesis:
-    """Return the genesis for a target: from ``genesis_file`` if given, else from the target or a file next to it."""
+    """Return the genesis for a target: from ``genesis_file`` if given, else from the target or a file next to it.
+
+    Unless the auditor's anchor confirms the latter, the command gives no verdict. Raises OtherChain.
+    """
+    genesis = _find_genesis(source, target, genesis_file)
+    note_genesis(genesis, is_named=genesis_file is not None)
+    return genesis
+
+
+def _find_genesis(source: ChainSource | None, target: str, genesis_file: Path | None) -> Genesis:
     from ledger.codec import decode
     from ledger.genesis import Genesis, chain_id_of, check_genesis
 
-    path = genesis_file or next((p for p in genesis_candidates(target) if p.is_file()), None)
     carried = source.genesis() if source is not None else None
     if genesis_file is None and carried is not None:
         try:
@@ -178,8 +186,8 @@ def load_genesis(source: ChainSource | None, target: str, genesis_file: Path | N
         except LedgerError as error:
             raise StoreDamaged(f"the embedded genesis is invalid: {error}", where=target) from None
         print_message(f"genesis: embedded in {target}; chain {chain_id_of(genesis).hex()}")
-        print_message(COMPARE_CHAIN_HINT)
         return genesis
+    path = genesis_file or _own_genesis_of(target) or next((p for p in genesis_candidates(target) if p.is_file()), None)
     if path is None:
         raise ConfigError(
             "a genesis file is required", where="--genesis", hint="Specify the chain's genesis.json with --genesis FILE"
@@ -188,10 +196,14 @@ def load_genesis(source: ChainSource | None, target: str, genesis_file: Path | N
     chain_id = chain_id_of(genesis).hex()
     print_message(f"genesis: {genesis_summary(path, genesis) if genesis_file is None else f'{path}; chain {chain_id}'}")
     if genesis_file is None:
-        # The file next to the target may come from the same, untrusted sender.
-        print_message(COMPARE_CHAIN_HINT)
         _check_genesis_matches(target, path, chain_id)
     return genesis
+
+
+def _own_genesis_of(target: str) -> Path | None:
+    """Return the auditor's own genesis file for the chain that ``--chain-id`` or else the target names, if any."""
+    chain_id = expected_chain_id() or _read_chain_id(target)
+    return find_own_genesis(chain_id) if chain_id else None
 
 
 def _check_genesis_matches(target: str, path: Path, chain_id: str) -> None:
@@ -200,6 +212,10 @@ def _check_genesis_matches(target: str, path: Path, chain_id: str) -> None:
     Checked with another chain's genesis, a valid target would seem invalid.
     """
     stated = _read_chain_id(target)
+    if stated:
+        check_chain_id(stated)
+    elif expected_chain_id():
+        stated = expected_chain_id()
     if stated and stated != chain_id:
         raise ConfigError(
             f"no genesis file was specified, and {path} belongs to a different chain",

@@ -18,11 +18,13 @@ import typer
 
 from ledger.errors import ConfigError, LedgerError, StoreDamaged
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
+from ledgerd.audit.unchecked import Unchecked
 from ledgerd.base.runtime.clock import format_time, now_ms
 from ledgerd.cli.common.input_protection import OutputRefused, is_same_file
 from ledgerd.cli.common.report_files import describe_failure, is_stream, with_result, write_report
 from ledgerd.cli.verify.auditor_files import SEEN_BYTES_MAX
 from ledgerd.cli.verify.target_detection import NOT_OK, OK, UNREADABLE
+from ledgerd.cli.verify.trust_anchor import REMEDY, OtherChain, is_anchor_missing
 from ledgerd.cli.verify.verify_audit import print_message
 
 CheckResult = tuple[int, str, dict[str, Any]]
@@ -33,6 +35,7 @@ MaxAge = Annotated[
         "--max-age", metavar="DURATION", help="Fail if the last final block is older than this, e.g. 30m, 36h or 7d."
     ),
 ]
+_CHAIN_IDENTITY: Final = Unchecked("Which chain this is, because its genesis came with the target")
 _UNITS_MS: Final = {"s": 1_000, "m": MINUTE_MS, "h": HOUR_MS, "d": DAY_MS}
 
 
@@ -75,9 +78,25 @@ NO_AGE_LIMIT: Final = AgeLimit("")
 
 
 def print_verdict(
-    status: int, line: str, report: dict[str, Any], json_file: Path | None, since: Sequence[str] | None = None
+    status: int,
+    line: str,
+    report: dict[str, Any],
+    json_file: Path | None,
+    since: Sequence[str] | None = None,
+    *,
+    judges_members: bool = False,
 ) -> int:
-    """Print the verdict, then write the report; return the exit status. since: the files of ``--since``."""
+    """Print the verdict, then write the report; return the exit status.
+
+    since: the files of ``--since``. judges_members: a failure is about the members' calls, and not about damage, so it
+    needs an anchor as much as a success does.
+    """
+    if is_anchor_missing() and (status == OK or (status == NOT_OK and judges_members)):
+        status = UNREADABLE
+        line = f"No verdict: no damage was found, but anyone can make a chain that matches its own genesis. {REMEDY}"
+        report = report | {"ok": False, "not_checked": [_CHAIN_IDENTITY, *report.get("not_checked", ())]}
+        if "chain" in report:
+            report["chain"] = report["chain"] | {"ok": False}
     if status == UNREADABLE:
         print_message(line)
     else:
@@ -126,7 +145,7 @@ def reporting_errors(arguments: Sequence[str]) -> Iterator[None]:
             message = error.format_message() if hasattr(error, "format_message") else describe_failure(error)
             # The first error is the one to report.
             with suppress(LedgerError):
-                _write(path, NOT_OK if isinstance(error, StoreDamaged) else UNREADABLE, message, {}, since)
+                _write(path, NOT_OK if isinstance(error, StoreDamaged | OtherChain) else UNREADABLE, message, {}, since)
         raise
 
 

@@ -17,6 +17,7 @@ from ledgerd.cli.common.command_groups import CommandGroup, Version, complete_co
 from ledgerd.cli.verify import earlier_command_line
 from ledgerd.cli.verify.subcommands import archive, chain, compare, consistency, export, note, receipt, reference
 from ledgerd.cli.verify.target_detection import NOT_OK, UNREADABLE
+from ledgerd.cli.verify.trust_anchor import OtherChain, add_chain_id_option
 from ledgerd.cli.verify.verdict import reporting_errors
 from ledgerd.cli.verify.verify_audit import print_message
 from ledgerd.cli.verify.verify_carrier import carrier
@@ -83,6 +84,7 @@ for _subcommand in (
     reference,
 ):
     app.command()(_subcommand)
+add_chain_id_option(app)
 add_ca_file_option(app)
 complete_commands(app)
 
@@ -98,6 +100,9 @@ def main() -> None:
         app(prog_name="ledger-verify")
     except StoreDamaged as error:
         typer.echo(f"NOT OK: damaged: {error}")
+        sys.exit(NOT_OK)
+    except OtherChain as error:
+        typer.echo(f"NOT OK: {error.sentence()}")
         sys.exit(NOT_OK)
     except LedgerError as error:
         from ledgerd.remote.certificate_errors import explain_certificate_error

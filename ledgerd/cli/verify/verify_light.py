@@ -6,12 +6,15 @@ Source: docs/audit/light-client.md, "Check consistency", "Comparing nodes"; docs
 from __future__ import annotations
 
 import itertools
+from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from ledger.errors import ConfigError, InvalidProof
 from ledgerd.audit.unchecked import Unchecked, name_unchecked
 from ledgerd.cli.verify.auditor_files import read_earlier_states, trusted_genesis, write_checkpoint
+from ledgerd.cli.verify.target_detection import load_genesis, open_source
+from ledgerd.cli.verify.trust_anchor import expected_chain_id, note_genesis
 from ledgerd.cli.verify.verdict import NO_AGE_LIMIT, AgeLimit, CheckResult
 
 if TYPE_CHECKING:
@@ -30,6 +33,16 @@ _OTHER_NODES: Final = Unchecked("Any other node, as the same one was named each 
 _BLOCKS: Final = Unchecked("The contents of blocks; only proofs were requested")
 
 
+def _genesis_for(urls: Sequence[str], genesis_file: Path | None) -> Genesis:
+    """Return the auditor's genesis file, or the first node's genesis if ``--chain-id`` confirms it."""
+    if genesis_file is None and expected_chain_id():
+        with closing(open_source(urls[0], may_skip_blocks=True)) as source:
+            return load_genesis(source, urls[0], None)
+    genesis = trusted_genesis(genesis_file, urls)
+    note_genesis(genesis, is_named=True)
+    return genesis
+
+
 # -- since the last time -----------------------------------------------------------------------------------------------
 
 
@@ -39,7 +52,7 @@ def verify_consistency(
     """Check by proofs that a node's chain extends the state seen earlier; return the verdict."""
     from ledgerd.remote.light_source import ApiSource
 
-    genesis = trusted_genesis(genesis_file, [url])
+    genesis = _genesis_for([url], genesis_file)
     return check_consistency(ApiSource(url), genesis, read_earlier_states(since, genesis), save, age_limit)
 
 
@@ -102,7 +115,7 @@ def compare_urls(urls: Sequence[str], genesis_file: Path | None, age_limit: AgeL
 
     if len(urls) < 2:
         raise ConfigError("nothing to compare", where="--compare", expected="the addresses of two or more nodes")
-    return compare([ApiSource(url) for url in urls], trusted_genesis(genesis_file, urls), age_limit)
+    return compare([ApiSource(url) for url in urls], _genesis_for(urls, genesis_file), age_limit)
 
 
 def compare(sources: Sequence[LightSource], genesis: Genesis, age_limit: AgeLimit = NO_AGE_LIMIT) -> CheckResult:

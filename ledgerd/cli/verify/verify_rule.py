@@ -155,7 +155,8 @@ def rule(
         "shares": [_share_to_json(one, limit) for one in shares],
         "chain": chain.report,
     }
-    raise typer.Exit(print_verdict(*age_limit.apply((status, line, document), chain.time_ms), json_file, since))
+    result = age_limit.apply((status, line, document), chain.time_ms)
+    raise typer.Exit(print_verdict(*result, json_file, since, judges_members=True))
 
 
 def _audit_chain(source: ChainSource, genesis: Genesis, since: list[str], counter: _BlockCounter) -> _CheckedChain:

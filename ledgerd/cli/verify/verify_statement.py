@@ -15,6 +15,7 @@ from ledger.errors import ConfigError, InvalidProof, LedgerError, StoreError
 from ledgerd.audit.unchecked import name_unchecked
 from ledgerd.cli.verify.subcommands import GenesisFile, JsonFile
 from ledgerd.cli.verify.target_detection import NOT_OK, OK, load_genesis
+from ledgerd.cli.verify.trust_anchor import check_chain_id, expected_chain_id
 from ledgerd.cli.verify.verdict import print_verdict
 
 if TYPE_CHECKING:
@@ -42,7 +43,7 @@ def statement(
 ) -> None:
     """Check the signature, calls, prices and totals of a statement.
 
-    To confirm the issuer, pass an earlier statement, or the genesis file from the first one.
+    To confirm the issuer, pass an earlier statement, or the chain ID or genesis file from the first one.
 
     Example: ledger-verify statement february.zip --earlier january.zip
     """
@@ -63,6 +64,7 @@ def statement(
                 verified.append(verify_statement(archives[current], trusted))  # noqa: PERF401 - errors name the file
             current = file
             latest = verify_statement(archives[file], trusted, authorities)
+            check_chain_id(latest.facts.chain_id)
             series = check_series(latest, verified)
             is_signed = latest.facts.statement is not None
             if signed_only and not is_signed:
@@ -74,8 +76,9 @@ def statement(
             report = {"ok": False, "file": current, "field": error.where, "what": error.what}
             line = f"NOT OK: {current}: {error.sentence()}"
             raise typer.Exit(print_verdict(NOT_OK, line, report, json_file)) from None
-    verdict, *details = describe_statement(latest.facts, series, is_pinned=trusted is not None)
-    unchecked = list_unchecked(latest.facts, series, is_pinned=trusted is not None, has_authorities=bool(authorities))
+    is_pinned = trusted is not None or bool(expected_chain_id())
+    verdict, *details = describe_statement(latest.facts, series, is_pinned=is_pinned)
+    unchecked = list_unchecked(latest.facts, series, is_pinned=is_pinned, has_authorities=bool(authorities))
     lines = [verdict + name_unchecked(unchecked), *details]
     report = {"ok": True, "is_signed": is_signed, **msgspec.to_builtins(latest.facts), **series._asdict()}
     raise typer.Exit(print_verdict(OK, "\n  ".join(lines), report | {"not_checked": unchecked}, json_file))

@@ -21,7 +21,7 @@ from harness.synthetic_records import Traffic, generate_records
 from consensus.rows import JOINED, JoinedSnapshotRow
 from ledger.codec import encode
 from ledger.errors import StoreError
-from ledger.genesis import Genesis, genesis_to_json
+from ledger.genesis import Genesis, chain_id_of, genesis_to_json
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import WriteBatch
 from ledgerd.audit.chain.deferred_node_source import DeferredNodeSource
@@ -202,12 +202,13 @@ def test_peer_port_is_refused_as_a_chain_source(node: Node) -> None:
         NodeSource(node.url)
 
 
-def test_a_bar_on_a_terminal(original: Parts, tmp_path: Path) -> None:
+def test_a_bar_on_a_terminal(original: Parts, genesis: Genesis, tmp_path: Path) -> None:
     """On a terminal the bar is drawn and taken away; the verdict is the last line."""
     (tmp_path / "chain.export").write_bytes(original.to_export())
+    anchor = "--chain-id", chain_id_of(genesis).hex()
     leader, follower = pty.openpty()
     process = subprocess.Popen(
-        [sys.executable, "-m", "ledgerd.cli.verify.verify", "chain", str(tmp_path / "chain.export")],
+        [sys.executable, "-m", "ledgerd.cli.verify.verify", "chain", str(tmp_path / "chain.export"), *anchor],
         stdout=subprocess.PIPE,
         stderr=follower,
         env={**os.environ, "TERM": "xterm"},

@@ -17,7 +17,7 @@ from unittest.mock import patch
 
 import pytest
 
-from ledger.genesis import genesis_from_json
+from ledger.genesis import chain_id_of, genesis_from_json
 from ledger.storage.leveldb import LevelStore
 from ledgerd.audit.chain.export import export_chain
 from ledgerd.audit.transparency_log.chain_notes import make_note
@@ -172,7 +172,8 @@ class World:
         succeed("ledgerctl", "audit-export", files / "for-auditor", "--home", self.root / "alpha")
         (files / "backups").mkdir(exist_ok=True)
         succeed("ledgerctl", "backup", self.root / "alpha", files / "backups/nightly.backup", "--force")
-        succeed("ledger-verify", "chain", files / "chain.export", "--save-checkpoint", seen := files / "seen.json")
+        options = "--chain-id", chain_id_of(genesis).hex(), "--save-checkpoint", (seen := files / "seen.json")
+        succeed("ledger-verify", "chain", files / "chain.export", *options)
         (files / "checkpoint.note").write_bytes(make_note(read_checkpoint(seen).final, LogKey.generate()).to_bytes())
         rows = [f"2026-12-0{n}T10:00:00Z,+33199001234,+4420794600{n:02},{60 * n}\n" for n in range(1, 3 + self._serial)]
         for name in ("ours.csv", "theirs.csv"):

@@ -9,9 +9,10 @@ import pytest
 
 from ledgerd.cli.verify import subcommands, verdict
 from tests.ledgerd.audit.conftest import data_dir, genesis, original
-from tests.ledgerd.cli.verify.test_verify import export, genesis_file, run
+from tests.ledgerd.cli.verify.test_verify import export, genesis_file, member, run
 
-__all__ = ["data_dir", "export", "genesis", "genesis_file", "original", "run"]
+__all__ = ["data_dir", "export", "genesis", "genesis_file", "member", "original", "run"]
+pytestmark = pytest.mark.usefixtures("member")
 
 HEAD_MS = 1_790_000_053_000
 """2026-09-21T14:14:13Z, the time of the chain's last block."""

@@ -59,6 +59,18 @@ def genesis_file(tmp_path: Path, genesis: Genesis) -> Path:
     return path
 
 
+def become_member(genesis_file: Path, home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Give the auditor a node of its own on a chain, so that audits of that chain need no option."""
+    home.mkdir()
+    (home / "node.toml").write_text(f'genesis = "{genesis_file}"\n')
+    monkeypatch.setenv("LEDGERD_HOME", str(home))
+
+
+@pytest.fixture
+def member(genesis_file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    become_member(genesis_file, tmp_path / "own-node", monkeypatch)
+
+
 @pytest.fixture
 def export(tmp_path: Path, original: Parts) -> Path:
     path = tmp_path / "chain.export"
@@ -91,7 +103,7 @@ def test_valid_export_passes_with_a_given_or_embedded_genesis(
     run: Run, export: Path, genesis_file: Path, genesis: Genesis, ok: str
 ) -> None:
     assert run("chain", export, "--genesis", genesis_file)[:2] == (0, ok)
-    status, out, err = run("chain", export)
+    status, out, err = run("chain", export, "--chain-id", chain_id_of(genesis).hex())
     assert (status, out) == (0, ok)
     assert f"embedded in {export}; chain {chain_id_of(genesis).hex()}" in err
 
@@ -192,6 +204,7 @@ def test_export_with_a_malformed_genesis_is_reported_as_damaged(run: Run, parts:
     assert (status, out.startswith("NOT OK: damaged: ")) == (1, True)
 
 
+@pytest.mark.usefixtures("member")
 def test_chain_must_contain_the_blocks_given_with_since(
     run: Run, export: Path, original: Parts, tmp_path: Path, ok: str
 ) -> None:
@@ -222,6 +235,7 @@ def test_report_of_a_failed_audit_is_refused_as_since(run: Run, parts: Parts, ex
     assert (status, out, "the report is from a failed audit" in err) == (2, "", True)
 
 
+@pytest.mark.usefixtures("member")
 def test_checkpoint_receipt_or_note_anchors_the_next_audit(
     run: Run, export: Path, receipt: Path, original: Parts, genesis_file: Path, tmp_path: Path, ok: str
 ) -> None:
@@ -255,10 +269,8 @@ def test_the_genesis_file_beside_the_target_is_found(
 ) -> None:
     copy = Path(shutil.copytree(data_dir, tmp_path / "node" / "data"))
     (tmp_path / "node" / "genesis.json").write_bytes(genesis_to_json(genesis))
-    status, out, err = run("chain", copy)
+    status, out, err = run("chain", copy, "--chain-id", chain_id_of(genesis).hex())
     assert (status, out, f"genesis: {tmp_path / 'node' / 'genesis.json'}" in err) == (0, ok, True)
-    # It may be of whoever sent the directory.
-    assert "compare the chain id with one that you trust, or specify --genesis FILE" in err
 
 
 @pytest.mark.parametrize(
@@ -370,6 +382,7 @@ def test_bug_is_reported_in_one_line(run: Run, export: Path, monkeypatch: pytest
     assert (status, "internal error" in err) == (2, True)
 
 
+@pytest.mark.usefixtures("member")
 def test_progress_in_plain_lines(run: Run, export: Path, monkeypatch: pytest.MonkeyPatch, ok: str) -> None:
     monkeypatch.setattr("ledgerd.cli.verify.verify_audit.PROGRESS_INTERVAL_S", 0)
     status, out, err = run("chain", export)

@@ -418,11 +418,14 @@ def test_a_note_by_its_certificate_and_by_keys(
     Path("note").write_bytes(note.to_bytes())
     origin = log_name_of(chain_id_of(genesis))
     keys = [log.note_key(origin).to_text(), witness.note_key("witness.example/w1", COSIGNATURE).to_text()]
+    anchor = "--chain-id", chain_id_of(genesis).hex()
     # Voting set 4: it is known by whoever kept a checkpoint of it.
     status, _, err = run("note", "note")
     assert (status, "the header's certificate is from unknown voting set 4" in err) == (2, True)
     assert run("consistency", A, "--since", block_at(sources[A], 5), "--save-checkpoint", "far")[0] == 0
-    status, out, _ = run("note", "note", "--since", "far", "--key", keys[0], "--key", keys[1], "--json", "report")
+    status, out, _ = run(
+        "note", "note", "--since", "far", "--key", keys[0], "--key", keys[1], "--json", "report", *anchor
+    )
     root = sources[A].peer.engine.final.block.sealed.header.history_root.hex()
     expected = (
         f"OK: block 59, history root {root}; final by voting set 4; signed by {origin}; "
@@ -430,14 +433,15 @@ def test_a_note_by_its_certificate_and_by_keys(
     )
     assert (status, out) == (0, expected)
     assert json.loads(Path("report").read_bytes())["signed_by"][1]["time_s"] == 1_795_250_000
-    assert run("note", "note", "--key", keys[1])[0] == 0
+    assert run("note", "note", "--key", keys[1], *anchor)[0] == 0
     status, out, _ = run("note", "note", "--key", LogKey.generate().note_key(origin).to_text())
     assert (status, out.startswith("NOT OK: note: a signature is missing")) == (1, True)
     Path("note").write_bytes(note.to_bytes().replace(b"\n59\n", b"\n58\n"))
     assert run("note", "note", "--key", keys[0])[0] == 1
     early = make_note(PeerSource(young.peers[0], genesis).set_changes(0)[0], log)
     Path("note").write_bytes(early.to_bytes())
-    status, out, _ = run("note", "note")
+    assert run("note", "note")[0] == 2
+    status, out, _ = run("note", "note", *anchor)
     assert (status, out.endswith("; final by voting set 0\n")) == (0, True)
 
 
@@ -459,7 +463,7 @@ def test_note_that_conflicts_with_the_checkpoint_fails(
 def test_note_cannot_be_checked_against_a_bare_block_id(run: Run, sources: dict[str, PeerSource]) -> None:
     """It cannot show that a block is below its own."""
     Path("note").write_bytes(make_note(sources[A].set_changes(0)[0], LogKey.generate()).to_bytes())
-    assert run("note", "note")[0] == 0
+    assert run("note", "note", "--genesis", "genesis.json")[0] == 0
     status, out, err = run("note", "note", "--since", f"5:{'00' * 32}")
     assert (status, out, "--since: a signed note can only be checked against" in err) == (2, "", True)
 

@@ -13,7 +13,7 @@ from subprocess import PIPE, Popen
 import pytest
 from msgspec.structs import replace
 
-from ledger.genesis import Genesis, genesis_to_json
+from ledger.genesis import Genesis, chain_id_of, genesis_to_json
 from ledgerd.audit.reference.__main__ import main as verify_by_reference
 from tests.ledgerd.audit.conftest import data_dir, genesis, original, parts
 from tests.ledgerd.audit.reference.agreement import signatures_remembered
@@ -34,10 +34,8 @@ def test_valid_directory_and_export_pass(run: Run, data_dir: Path, export: Path,
     assert run("reference", export, "--genesis", genesis_file)[:2] == (0, ok)
 
 
-def test_an_export_with_the_genesis_it_carries(run: Run, export: Path, ok: str) -> None:
-    status, out, err = run("reference", export)
-    assert (status, out) == (0, ok)
-    assert "compare the chain id with one that you trust" in err
+def test_an_export_with_the_genesis_it_carries(run: Run, export: Path, genesis: Genesis, ok: str) -> None:
+    assert run("reference", export, "--chain-id", chain_id_of(genesis).hex())[:2] == (0, ok)
 
 
 def test_export_and_genesis_can_be_read_from_pipes(run: Run, export: Path, genesis_file: Path, ok: str) -> None:

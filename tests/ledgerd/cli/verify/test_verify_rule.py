@@ -26,12 +26,17 @@ from tests.ledgerd.audit.chains import (
     make_payload,
     make_record,
 )
-from tests.ledgerd.cli.verify.test_verify import Run, run
+from tests.ledgerd.cli.verify.test_verify import Run, become_member, run
 
 __all__ = ["run"]
 
 RULE = "not has(mos)"
 SEPTEMBER_MS = int(datetime(2026, 9, 1, tzinfo=UTC).timestamp()) * 1_000
+
+
+@pytest.fixture(autouse=True)
+def _member(chain: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    become_member(chain.with_name("genesis.json"), tmp_path / "own-node", monkeypatch)
 
 
 @pytest.fixture(scope="module")
