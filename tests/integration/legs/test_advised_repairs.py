@@ -15,6 +15,7 @@ from ledgerd.cli.verify import verify
 from tests.integration.legs.kit import DAY
 from tests.integration.legs.repair_kit import CALLS, ERASED, EVE, OAK_ADDRESS, OAK_CALL, OWN, prepare_operator
 from tests.integration.service.whole_way_kit import RefusedError, until
+from tests.ledgerd.carrier.billing.legs.test_damaged_database import in_later_format
 
 BETA = f"{OWN}/settlement/accounts/beta"
 SIGNING_WAIT_S = 130
@@ -281,3 +282,18 @@ def test_the_carriers_chain_does_not_continue_from_fewer_blocks(alpha, is_from_b
     assert "-> No other node has this chain" in advice
     with pytest.raises(RefusedError, match="not running"):
         alpha.close(DAY, "beta")
+
+
+def test_database_of_a_later_duckdb_is_kept_and_no_call_is_lost(alpha):
+    path = alpha.carrier.path / OWN / "settlement/calls.duckdb"
+    intact = path.read_bytes()
+    path.write_bytes(later := in_later_format(intact))
+    alpha.restart()
+    until(lambda: "written by DuckDB 9.1.2" in str(alpha.request("GET", "/v1/chains")))
+    alpha.post_cdrs([call.cdr() for call in CALLS[20:25]])
+    alpha.stop()
+    assert (path.read_bytes(), list(path.parent.glob("*.damaged"))) == (later, [])
+    path.write_bytes(intact)
+    alpha.restart()
+    alpha.fill_gap()
+    alpha.check_amounts()

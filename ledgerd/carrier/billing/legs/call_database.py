@@ -55,7 +55,13 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.tables.sql import open_duckdb, quote_sql
 from ledgerd.carrier.billing.legs import leg_table
-from ledgerd.carrier.billing.legs.damaged_database import DAMAGED_SUFFIX, first_line, is_damage, is_locked
+from ledgerd.carrier.billing.legs.damaged_database import (
+    DAMAGED_SUFFIX,
+    first_line,
+    is_damage,
+    is_locked,
+    refuse_newer_format,
+)
 from ledgerd.carrier.billing.legs.database_schema import (
     ACCOUNTS_SINCE_FORMAT,
     COMPRESSION,
@@ -414,6 +420,7 @@ def open_read_only(path: Path) -> Iterator[LocalReader]:
         except duckdb.Error as error:
             if is_locked(error):
                 raise StoreLocked("another process has the database open", where=str(path)) from None
+            refuse_newer_format(error, path)
             raise StoreError(f"cannot open the settlement database: {first_line(error)}", where=str(path)) from None
         yield LocalReader(db)
 
@@ -510,6 +517,7 @@ class CallDatabase(LocalReader):
             if is_locked(error):
                 hint = "Stop the other settlement service, or close the program that has the file open"
                 raise StoreLocked("another process has the database open", where=where, hint=hint) from None
+            refuse_newer_format(error, Path(where))
             raise StoreError(f"cannot open the settlement database: {first_line(error)}", where=where) from None
         except duckdb.Error as error:
             self.db.close()

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from ledger.errors import LedgerError, StoreError
-from ledger.storage.durable_files import store_error_of, sync_directory
+from ledger.storage.durable_files import disk_errors, store_error_of, sync_directory
 from ledgerd.base.runtime.logs import get_log
 
 DAMAGED_SUFFIX: Final = ".damaged"
@@ -21,16 +21,36 @@ _DAMAGE: Final = re.compile(
     r"(?:cannot (?:open|read|write to) the settlement database: |cannot write the database copy: )?"
     r"(?:(?:IO|FATAL|Data Corruption) Error: .*)?"
     r"(?:Serialization Error|Corrupt database file|Could not read enough bytes|not a valid DuckDB|Corrupt WAL"
-    r"|Trying to read a database file with (?:storage )?version number|Failure while replaying WAL)",
+    r"|Failure while replaying WAL)",
     re.IGNORECASE,
 )
 """DuckDB has no error codes, and reports a damaged file with the same exception as a full disk. Other errors
 may quote a user's text, so the beginning of the message counts too."""
 
+_NEWER_FORMAT: Final = re.compile(r"IO Error: Trying to read a database file with (?:storage )?version number")
+_WRITER_VERSION: Final = slice(52, 84)
+"""Where the file's header has the version of the DuckDB that created it."""
+
 
 def is_damage(error: BaseException) -> bool:
-    """Return whether an error means that this version of DuckDB will never be able to read the database."""
+    """Return whether an error means that no version of DuckDB can read the database."""
     return _DAMAGE.match(error.what if isinstance(error, LedgerError) else str(error)) is not None
+
+
+def refuse_newer_format(error: BaseException, path: Path) -> None:
+    """Raise StoreError if a file needs a later DuckDB. It is intact, and a rebuild could lose its old calls."""
+    import duckdb
+
+    if not _NEWER_FORMAT.match(str(error)):
+        return
+    with disk_errors(path), path.open("rb") as file:
+        version = re.match(rb"v(\d+\.\d+\.\d+)", file.read(_WRITER_VERSION.stop)[_WRITER_VERSION])
+    writer = f"DuckDB {version[1].decode()}" if version else "a later DuckDB"
+    raise StoreError(
+        f"the settlement database was written by {writer}, and DuckDB {duckdb.__version__} cannot read it",
+        where=str(path),
+        hint="Keep the file, upgrade the duckdb package, and restart the service",
+    ) from None
 
 
 def is_locked(error: BaseException) -> bool:

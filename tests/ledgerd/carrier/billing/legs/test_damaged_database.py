@@ -9,7 +9,7 @@ import duckdb
 import pytest
 
 from ledger.errors import LedgerError
-from ledgerd.carrier.billing.legs.call_database import CallDatabase
+from ledgerd.carrier.billing.legs.call_database import CallDatabase, open_read_only
 from ledgerd.carrier.billing.legs.damaged_database import is_damage, is_locked
 
 HEADER_BYTES = 3 * 4096
@@ -18,7 +18,6 @@ DAMAGES = {
     "half": lambda data: data[: len(data) // 2],
     "zeros": lambda data: bytes(len(data)),
     "blocks": lambda data: data[:HEADER_BYTES] + b"x" * (len(data) - HEADER_BYTES),
-    "newer version": lambda data: with_checksum(data[8:12] + (998).to_bytes(8, "little") + data[20:4096]) + data[4096:],
 }
 
 
@@ -44,7 +43,23 @@ def test_damage_is_recognised(tmp_path):
         with pytest.raises((LedgerError, duckdb.Error)) as caught, open_database(path) as tables:
             tables.fetch_rows("FROM book.about")
         assert is_damage(caught.value), (name, caught.value)
-    assert "version number 998" in str(caught.value)
+
+
+def in_later_format(data):
+    """Return a database as if DuckDB 9.1.2 had written it."""
+    header = data[8:12] + (998).to_bytes(8, "little") + data[20:52] + b"v9.1.2".ljust(32, b"\0") + data[84:4096]
+    return with_checksum(header) + data[4096:]
+
+
+def test_database_of_a_later_duckdb_is_no_damage(tmp_path):
+    with open_database(path := tmp_path / "calls.duckdb"):
+        pass
+    assert path.read_bytes()[52:84].rstrip(b"\0") == f"v{duckdb.__version__}".encode()
+    path.write_bytes(in_later_format(path.read_bytes()))
+    for open_ in (open_database, open_read_only):
+        with pytest.raises(LedgerError, match=r"written by DuckDB 9\.1\.2, and DuckDB") as caught, open_(path):
+            pass
+        assert not is_damage(caught.value)
 
 
 def test_damaged_block_is_not_taken_for_a_lock(tmp_path):
