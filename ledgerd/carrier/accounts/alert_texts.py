@@ -9,11 +9,13 @@ import re
 import unicodedata
 from typing import Final, NamedTuple
 
-from ledgerd.carrier.accounts.webhook_formats import Fields
+from ledgerd.carrier.accounts.webhook_formats import Fields, shorten
 from ledgerd.carrier.installation.mail_outbox import MailOutbox
 
 LAST_DAY_PREFIX: Final = "Less than one day left: "
 NUMBER_DIGITS_MIN: Final = 5
+QUOTE_CHARACTERS_MAX: Final = 1_000
+"""Normalising can turn one character into 18, so a comment's own limit does not keep an alert short."""
 _DIGIT_RUN: Final = re.compile(r"[+(]*\d(?:[\W_]*\d)*")
 _DATE_OR_AMOUNT: Final = re.compile(r"20\d\d-[01]\d-[0-3]\d( \d\d:\d\d(:\d\d)?)?|[1-9]\d{2,3}\.\d\d")
 _SUBJECTS: Final = {
@@ -58,4 +60,4 @@ def without_numbers(text: str) -> str:
         return run[0] if is_short or _DATE_OR_AMOUNT.fullmatch(run[0]) else "[number]"
 
     line = " ".join(unicodedata.normalize("NFKC", text).split())
-    return _DIGIT_RUN.sub(mask, "".join(filter(str.isprintable, line)))
+    return shorten(_DIGIT_RUN.sub(mask, "".join(filter(str.isprintable, line))), QUOTE_CHARACTERS_MAX)

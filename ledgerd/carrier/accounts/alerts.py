@@ -14,8 +14,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from decimal import Decimal
 from pathlib import Path
-from queue import Empty, Full, Queue
-from typing import Final
+from typing import Any, Final
 from urllib.parse import urlsplit
 
 import msgspec
@@ -24,10 +23,12 @@ from ledger.errors import ConfigError
 from ledger.storage.durable_files import replace_file
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.runtime.failed_jobs import FailedJobs
 from ledgerd.base.runtime.keyfile import read_small_file
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.accounts.alert_texts import AlertDelivery
 from ledgerd.carrier.accounts.webhook_formats import FORMATS, detect_format
+from ledgerd.carrier.accounts.webhook_queue import OUTCOMES, WaitingAlert, WebhookQueue
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.sums.overview import DailyDifference, read_daily_differences
 from ledgerd.client.blocking_http import BlockingHttp
@@ -39,17 +40,10 @@ from ledgerd.client.tls import incomplete_certificate_hint
 FILE_NAME: Final = "alerts.json"
 ALERT_DAYS: Final = 7
 """Number of past days whose calls cause alerts."""
-QUEUE_MAX: Final = 100
-"""Number of alerts that can wait for the webhook; further ones are only logged until the next start."""
-RETRY_PAUSES_S: Final = (1.0, 5.0, 25.0, 125.0)
-"""Pauses between the attempts to send an alert. After the last one, it waits behind the other alerts."""
-INVALID_ALERT: Final = frozenset({"status 400", "status 413", "status 422"})
-"""The reasons that are about the alert itself, so that it is given up."""
 TIMEOUT_S: Final = 10.0
 RESPONSE_BYTES_MAX: Final = 4_096
 NOTES_MAX: Final = 1_000
 """Number of alerts in the history."""
-OUTCOMES: Final = ("sent", "failed", "dropped")
 
 
 class DifferenceAlert(msgspec.Struct, frozen=True):
@@ -75,17 +69,9 @@ class Webhook:
     format: str = "json"
     """One of ``FORMATS``."""
 
-    def encode(self, alert: msgspec.Struct, url: str = "") -> bytes:
-        """Return an alert as JSON in the format of this webhook. url: the page that it links to."""
-        fields = msgspec.to_builtins(alert)
-        if url:
-            fields["url"] = url
-            # Chat services show only the text.
-            fields["text"] += "" if self.format == "json" else f" {url}"
-        return msgspec.json.encode(FORMATS[self.format](fields))
-
-    def post(self, body: bytes) -> str:
-        """Post JSON to the webhook; return an empty text, or the reason why it failed."""
+    def post(self, fields: dict[str, Any], url: str) -> str:
+        """Post an alert; return an empty text, or the reason why it failed. url: the page that it links to, if any."""
+        body = msgspec.json.encode(FORMATS[self.format]((fields | {"url": url}) if url else fields))
         connection = BlockingHttp("", timeout_s=TIMEOUT_S)
         try:
             answer = connection.ask(self.server, Request(self.path, body, bytes_max=RESPONSE_BYTES_MAX))
@@ -161,21 +147,29 @@ class AlertSender:
 
     Attributes:
         sent: the alerts that were sent: a text for each, such as its amount, by a key that begins with a day.
-        counts: how often an alert was ``sent``, ``failed`` in all attempts, or was ``dropped`` from a full queue.
+        counts: how often an alert was ``sent``, ``failed`` after several attempts, or was ``dropped``.
     """
 
-    def __init__(self, folder: Path, webhook: Webhook | None, delivery: AlertDelivery | None = None) -> None:
+    def __init__(
+        self,
+        folder: Path,
+        webhook: Webhook | None,
+        delivery: AlertDelivery | None = None,
+        failed_jobs: FailedJobs | None = None,
+    ) -> None:
         """folder: where the alert history is stored. Raises ConfigError if it cannot be read."""
-        self._webhook = webhook
         self._log = get_log("ledger-settle")
         self._notes = AlertHistory(folder / FILE_NAME)
         self._delivery = delivery
         self.sent = self._notes.read()
-        self._waiting: Queue[tuple[str, str, bytes]] = Queue(QUEUE_MAX)
-        self._stopped = threading.Event()
         self.counts: Counter[str] = Counter(dict.fromkeys(OUTCOMES, 0))
+        self._queue: WebhookQueue | None = None
         if webhook is not None:
-            threading.Thread(target=self._post_all, name="alerts", daemon=True).start()
+            self._queue = WebhookQueue(
+                folder, webhook, counts=self.counts, failed_jobs=failed_jobs or FailedJobs(), on_done=self._notes.add
+            )
+            self.sent |= {alert.key: alert.note for alert in self._queue.waiting}
+            self._queue.start()
 
     def send(self, event: str, alert: msgspec.Struct, key: str, note: str) -> None:
         """Log an alert and deliver it. Raises StoreError if its e-mail cannot be stored, and then it is not sent.
@@ -189,51 +183,15 @@ class AlertSender:
             url = self._delivery.link(fields)
         self._log.warning(event, **{name: value for name, value in fields.items() if name != "event"})
         self.sent[key] = note
-        if self._webhook is None:
+        if self._queue is None:
             self._notes.add(key, note)
-            return
-        self._enqueue(key, note, self._webhook.encode(alert, url))
-
-    def _enqueue(self, key: str, note: str, body: bytes) -> None:
-        try:
-            self._waiting.put_nowait((key, note, body))
-        except Full:
-            self.counts["dropped"] += 1
-            self._log.warning("webhook: alert dropped", alert=key, reason="too many alerts are waiting")
+        else:
+            self._queue.add(WaitingAlert(key, note, fields, url))
 
     def close(self) -> None:
         """Stop posting. Alerts that were not sent are sent after a restart."""
-        self._stopped.set()
-
-    def _post_all(self) -> None:
-        while not self._stopped.is_set():
-            try:
-                name, note, body = self._waiting.get(timeout=1.0)
-            except Empty:
-                continue
-            reason = self._post(body)
-            if self._stopped.is_set() and reason:
-                return
-            self.counts["failed" if reason else "sent"] += 1
-            if reason in INVALID_ALERT:
-                self._log.warning("webhook: alert dropped", alert=name, reason=reason)
-            elif reason:
-                self._enqueue(name, note, body)
-                continue
-            self._notes.add(name, note)
-
-    def _post(self, body: bytes) -> str:
-        """Post an alert, with retries; return an empty text, or why the last attempt failed."""
-        assert self._webhook is not None
-        for pause_s in (*RETRY_PAUSES_S, None):
-            reason = self._webhook.post(body)
-            if not reason:
-                break
-            # Never with the address: its path is the secret.
-            self._log.warning("webhook: alert rejected", host=self._webhook.server, reason=reason, again_s=pause_s)
-            if pause_s is None or self._stopped.wait(pause_s):
-                break
-        return reason
+        if self._queue is not None:
+            self._queue.close()
 
 
 class AlertHistory:

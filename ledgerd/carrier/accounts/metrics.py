@@ -50,6 +50,22 @@ class ServiceStatus:
     failed_jobs: FailedJobs = field(default_factory=FailedJobs)
 
 
+def alert_metric(counts: Mapping[str, int]) -> CounterMetricFamily:
+    """Return the metric for an ``AlertSender``'s counts."""
+    alerts = CounterMetricFamily(
+        "ledger_settle_alerts",
+        (
+            "Webhook alerts, by `outcome`: `sent`, `failed` after several attempts, or `dropped` as invalid or from a "
+            "full queue. Alarms and notifications have no `chain`. "
+            'See docs/operate/settlement-service.md, "Alerts".'
+        ),
+        labels=["outcome"],
+    )
+    for outcome, count in counts.items():
+        alerts.add_metric([outcome], count)
+    return alerts
+
+
 class SettlementMetrics(Collector):
     """Collects the metrics from the database when Prometheus requests them."""
 
@@ -84,17 +100,7 @@ class SettlementMetrics(Collector):
             progress.caught_up_ms / 1000,
         )
         yield caught_up
-        alerts = CounterMetricFamily(
-            "ledger_settle_alerts",
-            (
-                "Webhook alerts, by `outcome`: `sent`, `failed`, or `dropped` because the queue was full. "
-                'See docs/operate/settlement-service.md, "Alerts".'
-            ),
-            labels=["outcome"],
-        )
-        for outcome, count in progress.alerts.items():
-            alerts.add_metric([outcome], count)
-        yield alerts
+        yield alert_metric(progress.alerts)
         waiting = progress.disputes_waiting
         yield GaugeMetricFamily(
             "ledger_settle_disputes_waiting",

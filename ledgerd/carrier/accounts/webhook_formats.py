@@ -11,9 +11,23 @@ import html
 import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final
+from urllib.parse import quote
 
 Fields = Mapping[str, Any]
-"""The fields of an alert. All alerts have ``text``."""
+"""The fields of an alert. All alerts have ``text``, and those of a carrier's service also ``url``."""
+TEXT_CHARACTERS_MAX: Final = 3_000
+"""Slack refuses a longer section."""
+LINK_TITLE: Final = "Open in ledgerd"
+
+
+def shorten(text: str, characters_max: int = TEXT_CHARACTERS_MAX) -> str:
+    """Return a text, cut to a length with an ellipsis."""
+    return text if len(text) <= characters_max else text[: characters_max - 1] + "…"
+
+
+def _link_of(alert: Fields) -> str:
+    """Return the alert's URL without any character that could end a link; empty if it has none."""
+    return quote(alert.get("url", ""), safe="%/:?#[]=&@,;+")
 
 
 def slack_message(alert: Fields) -> Fields:
@@ -21,8 +35,12 @@ def slack_message(alert: Fields) -> Fields:
 
     Source: docs.slack.dev, "Text object" and "Formatting message text".
     """
-    shown = {"type": "plain_text", "text": alert["text"], "emoji": False}
-    return {"text": html.escape(alert["text"], quote=False), "blocks": [{"type": "section", "text": shown}]}
+    text = shorten(alert["text"])
+    blocks = [{"type": "section", "text": {"type": "plain_text", "text": text, "emoji": False}}]
+    if url := _link_of(alert):
+        link = f"<{html.escape(url, quote=False)}|{LINK_TITLE}>"
+        blocks.append({"type": "section", "text": {"type": "mrkdwn", "text": link, "verbatim": True}})
+    return {"text": html.escape(text, quote=False), "blocks": blocks}
 
 
 def teams_message(alert: Fields) -> Fields:
@@ -30,13 +48,15 @@ def teams_message(alert: Fields) -> Fields:
 
     Source: learn.microsoft.com, "Create incoming webhooks with Workflows", and "TextRun", which has no Markdown.
     """
-    text = {"type": "RichTextBlock", "inlines": [{"type": "TextRun", "text": alert["text"]}]}
-    card = {
+    text = {"type": "RichTextBlock", "inlines": [{"type": "TextRun", "text": shorten(alert["text"])}]}
+    card: dict[str, Any] = {
         "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
         "type": "AdaptiveCard",
         "version": "1.2",
         "body": [text],
     }
+    if url := _link_of(alert):
+        card["actions"] = [{"type": "Action.OpenUrl", "title": LINK_TITLE, "url": url}]
     attachment = {"contentType": "application/vnd.microsoft.card.adaptive", "contentUrl": None, "content": card}
     return {**alert, "type": "message", "attachments": [attachment]}
 
@@ -46,8 +66,10 @@ def google_chat_message(alert: Fields) -> Fields:
 
     Source: developers.google.com/workspace/chat, "Format messages".
     """
-    paragraph = {"textParagraph": {"text": html.escape(alert["text"], quote=False)}}
-    return {"cardsV2": [{"cardId": "alert", "card": {"sections": [{"widgets": [paragraph]}]}}]}
+    widgets: list[Fields] = [{"textParagraph": {"text": html.escape(shorten(alert["text"]), quote=False)}}]
+    if url := _link_of(alert):
+        widgets.append({"buttonList": {"buttons": [{"text": LINK_TITLE, "onClick": {"openLink": {"url": url}}}]}})
+    return {"cardsV2": [{"cardId": "alert", "card": {"sections": [{"widgets": widgets}]}}]}
 
 
 def mattermost_message(alert: Fields) -> Fields:
@@ -57,7 +79,9 @@ def mattermost_message(alert: Fields) -> Fields:
 
     Source: developers.mattermost.com, "Incoming webhooks".
     """
-    return {"text": f"`{' '.join(alert['text'].split()).replace('`', chr(39))}`"}
+    code = shorten(" ".join(alert["text"].split()).replace("`", "'"))
+    url = _link_of(alert)
+    return {"text": f"`{code}`" + (f" [{LINK_TITLE}]({url})" if url else "")}
 
 
 FORMATS: Final[Mapping[str, Callable[[Fields], Fields]]] = {

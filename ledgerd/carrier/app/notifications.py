@@ -21,6 +21,7 @@ from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.tasks import cancel_tasks
 from ledgerd.carrier.accounts.alert_texts import AlertDelivery
 from ledgerd.carrier.accounts.alerts import AlertSender
+from ledgerd.carrier.accounts.webhook_queue import JOB as WEBHOOK_JOB
 from ledgerd.carrier.alarms.service.watch import AlarmWatch
 from ledgerd.carrier.app.status import service_status
 from ledgerd.carrier.app.votes import vote_reminders
@@ -162,7 +163,10 @@ async def sending_notifications(service: CarrierService, money: MoneyKeeper, ala
         # Each chain's settlement reports this too. It must not stop the intake.
         webhook = None
         _log_failure(error)
-    with closing(AlertSender(carrier.path, webhook, AlertDelivery(carrier.page_url, service.outbox))) as alerts:
+        service.failed_jobs.fail(WEBHOOK_JOB, error)
+    delivery = AlertDelivery(carrier.page_url, service.outbox)
+    with closing(AlertSender(carrier.path, webhook, delivery, service.failed_jobs)) as alerts:
+        service.alert_counts = alerts.counts
         tasks = [run_in_background(alarms.run(alerts))]
         if webhook is not None or service.outbox is not None:
             tasks.append(run_in_background(Notifier(service, money, alerts).run()))

@@ -19,6 +19,7 @@ from ledger.util.time_units import MINUTE_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.failed_jobs import FailedJob
 from ledgerd.base.runtime.program_version import program_version
+from ledgerd.carrier.accounts.metrics import alert_metric
 from ledgerd.carrier.app.votes import vote_tasks
 from ledgerd.carrier.billing.journal.own_journal import Listing
 from ledgerd.carrier.books.reminders import token_reminders
@@ -260,6 +261,7 @@ async def collect_metrics(service: CarrierService) -> list[Metric]:
     add(reconciliation_metrics(await reconcile(service)))
     add(service.intake.api.metrics.collect())
     add(service.tls.metrics.collect())
+    add([alert_metric(service.alert_counts)])
     for name, runner in list(service.chains.items()):
         if runner.api is not None and CONTEXT in runner.api.app:
             own = runner.api.app[CONTEXT].metrics.registry.collect()

@@ -21,6 +21,7 @@
     books.head            the hash of its last line
     alarms.json           the traffic alarms of the last 35 days
     alerts.json           which notifications were sent
+    alerts-waiting.json   those that the webhook has not accepted yet
     activity.jsonl        who changed access, and who saw numbers
     last-run              empty; its modification time is when the service last ran
     unfinished-closing    present from the start of a closing until its end; the last day that it closes

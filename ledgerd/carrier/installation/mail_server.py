@@ -27,6 +27,8 @@ from ledgerd.client.tls import make_tls_context
 from ledgerd.intake.config.option_values import convert_table
 
 TIMEOUT_S: Final = 30.0
+CONFIRMATION_TIMEOUT_S: Final = 600.0
+"""The server already has a message while it delays its reply, so a retry would be a copy. See RFC 5321, 4.5.3.2.6."""
 DEFAULT_PORTS: Final = {"starttls": 587, "tls": 465, "none": 25}
 _AUTHENTICATED: Final = 235
 _CHALLENGE: Final = 334
@@ -148,7 +150,8 @@ class MailServer:
                 message.set_raw(name, ",\n ".join(letter.own_addresses))
             message.add_attachment(letter.attachment.data, "application", "pdf", filename=letter.attachment.name)
         try:
-            refused = connection.sendmail(self.settings.sender, list(recipients), message.as_bytes())
+            with _awaiting_confirmation(connection):
+                refused = connection.sendmail(self.settings.sender, list(recipients), message.as_bytes())
         except smtplib.SMTPRecipientsRefused as error:
             # Nothing was sent, even if the server accepted some recipients before it closed the connection.
             refused = dict.fromkeys(recipients, next(iter(error.recipients.values()))) | error.recipients
@@ -189,6 +192,17 @@ def read_mail_server(carrier: Carrier) -> MailServer | None:
     if settings.username and settings.security == "none":
         raise ConfigError("a password requires TLS", where=f"{where}.security", expected="starttls or tls")
     return MailServer(carrier, settings)
+
+
+@contextmanager
+def _awaiting_confirmation(connection: smtplib.SMTP) -> Iterator[None]:
+    if connection.sock is not None:
+        connection.sock.settimeout(CONFIRMATION_TIMEOUT_S)
+    try:
+        yield
+    finally:
+        if connection.sock is not None:
+            connection.sock.settimeout(connection.timeout)
 
 
 def _log_in(connection: smtplib.SMTP, username: str, password: str) -> None:

@@ -99,6 +99,7 @@ class CarrierService:
         self.outbox: MailOutbox | None = None
         self._mail_server = read_mail_server(carrier)
         self.failed_jobs = FailedJobs()
+        self.alert_counts: dict[str, int] = {}
         self.anchor_task: ServiceTask | None = None
         self.account_lag = AccountLag(self.chains)
         self.dead_calls = DeadCallFinder()

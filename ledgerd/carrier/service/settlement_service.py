@@ -134,7 +134,7 @@ def _serve_database(settings: SettleSettings, control: SettlementControl) -> Non
             settings.govern_key,
             accounts=following.accounts,
         )
-        posts = AlertSender(settings.folder, settings.webhook, settings.delivery)
+        posts = AlertSender(settings.folder, settings.webhook, settings.delivery, following.progress.failed_jobs)
         following.progress.alerts = posts.counts
         start_tasks(_periodic_tasks(settings, following, posts), stopped, following.progress.failed_jobs)
         control.metrics = SettlementMetrics(following.tables, following.progress)

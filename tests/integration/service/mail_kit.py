@@ -30,6 +30,7 @@ class SmtpServer:
         self.pair = write_certificate(folder, hosts=["127.0.0.1"], file="smtp")
         self.received, self.logins, self.refused, self.filtered = [], [], set(), b"\0"
         self.deferred = set()
+        self.confirms_after_s = 0
         self._controller = None
         (folder / "password").write_text(f"{password}\n", "utf-8")
         self.settings = {
@@ -101,6 +102,7 @@ class SmtpServer:
         if self.filtered in envelope.content:
             return "554 filtered"
         self.received.append((envelope.rcpt_tos, email.message_from_bytes(envelope.content, policy=email.policy.SMTP)))
+        await asyncio.sleep(self.confirms_after_s)
         return "250 OK"
 
 

@@ -1,8 +1,11 @@
 """Notifications, from a partner's action to a real SMTP server and a webhook."""
 
 import base64
+import re
 from contextlib import closing
 from datetime import UTC, datetime, time, timedelta
+from functools import partial
+from urllib.request import Request, urlopen
 
 import pytest
 from msgspec.structs import replace
@@ -260,3 +263,40 @@ def test_vote_is_a_task_a_notification_and_a_warning_until_it_is_approved(tmp_pa
         alpha.command("approve", alpha.command("proposals").split()[1])
         assert (votes_awaiting(alpha), warnings()) == ([], [])
         assert smtp.subjects().count(task["text"]) == 1
+
+
+def test_server_that_confirms_slowly_gets_one_copy(tmp_path, monkeypatch):
+    """The reply to the final dot may take longer than any other."""
+    with SmtpServer(tmp_path) as smtp:
+        smtp.confirms_after_s = 3
+        carrier = make_carrier(tmp_path, "alpha", mail=smtp.settings)
+        server = read_mail_server(carrier)
+        monkeypatch.setattr(server, "connect", partial(server.connect, 2))
+        with closing(MailOutbox(carrier.outbox, server)) as outbox:
+            outbox.add("once", "once", "text")
+            until(lambda: not read_outbox(carrier.outbox).waiting)
+        assert smtp.subjects() == ["once"]
+
+
+def test_failing_webhook_shows_in_the_metrics_and_the_status(tmp_path, monkeypatch):
+    monkeypatch.setattr("ledgerd.carrier.app.notifications.POLL_S", 0.2)
+    monkeypatch.setattr("ledgerd.carrier.accounts.webhook_queue.RETRY_PAUSES_S", (0.05,))
+    monkeypatch.setattr("ledgerd.carrier.accounts.alerts.Webhook.post", lambda *_: "status 400")
+    alpha = Service(tmp_path, "alpha")
+    with webhook(tmp_path / "hook"):
+        settlement = {"webhook_file": str(tmp_path / "hook")}
+        alpha.carrier.settings = replace(alpha.carrier.settings, daily_summary="00:00", settlement=settlement)
+        alpha.start()
+        try:
+            (job,) = until(lambda: alpha.request("GET", "/v1/chains")["failed_jobs"])
+            assert (job["job"], job["error"]) == ("posting alerts to the webhook", "status 400")
+            request = Request(f"{alpha.carrier.api_url}/metrics")
+            request.add_header("Authorization", f"Bearer {alpha.carrier.read_admin_token()}")
+
+            def has_counted():
+                with urlopen(request) as response:
+                    return re.search(r'ledger_settle_alerts_total{outcome="failed"} [1-9]', response.read().decode())
+
+            until(has_counted)
+        finally:
+            alpha.stop()

@@ -41,7 +41,7 @@ MONEY_WAIT_S: Final = 5.0
 CATCH_UP_MS: Final = 5 * MINUTE_MS
 """How long checks wait for a missing chain, without which established customers would look new."""
 RESEND_MS: Final = DAY_MS
-"""After a restart, older alarms are no longer sent to a webhook that has not received them."""
+"""After a restart, older alarms are no longer sent for the first time."""
 
 
 class AlarmWatch:

@@ -19,6 +19,7 @@ from structlog.testing import capture_logs
 
 from ledger.errors import ConfigError
 from ledgerd.carrier.accounts import alerts as settle_alerts
+from ledgerd.carrier.accounts import webhook_queue
 from ledgerd.carrier.accounts.alerts import (
     AlertSender,
     Webhook,
@@ -97,7 +98,7 @@ def test_day_alerts_once_and_again_when_it_doubles() -> None:
 def test_an_alert_is_posted_until_it_is_taken_and_not_again_after_a_restart(
     ours: Carrier, chat: Chat, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(settle_alerts, "RETRY_PAUSES_S", (0.01, 0.01))
+    monkeypatch.setattr(webhook_queue, "RETRY_PAUSES_S", (0.01, 0.01))
     chat.refuses = 2
     file = tmp_path / "webhook"
     file.write_text(f"http://127.0.0.1:{chat.server_port}/{SECRET}\n")
@@ -116,27 +117,14 @@ def test_an_alert_is_posted_until_it_is_taken_and_not_again_after_a_restart(
     assert "T0KEN" not in repr(logs)
 
 
-def test_undelivered_alerts_are_counted(
-    ours: Carrier, chat: Chat, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(settle_alerts, "RETRY_PAUSES_S", (0.01,))
-    chat.refuses, chat.status = 100, 400
-    posts = AlertSender(tmp_path, Webhook(f"http://127.0.0.1:{chat.server_port}", "/"))
-    with capture_logs() as logs:
-        send_difference_alerts(ours.tables, "alfa", LIMIT, posts, NOON_MS)
-        wait_until("the last try", (tmp_path / settle_alerts.FILE_NAME).exists)
-    posts.close()
-    assert (chat.refuses, posts.counts["failed"]) == (98, 1)
-    assert (logs[-1]["event"], logs[-1]["alert"]) == ("webhook: alert dropped", "2026-12-10 bravo EUR")
-
-
+@pytest.mark.parametrize("status", [400, 503])
 @pytest.mark.parametrize("is_restarted", [False, True])
 def test_alert_outlasts_an_outage_of_the_webhook(
-    ours: Carrier, chat: Chat, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_restarted: bool
+    ours: Carrier, chat: Chat, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_restarted: bool, status: int
 ) -> None:
-    monkeypatch.setattr(settle_alerts, "RETRY_PAUSES_S", (0.01,))
+    monkeypatch.setattr(webhook_queue, "RETRY_PAUSES_S", (0.01,))
     webhook = Webhook(f"http://127.0.0.1:{chat.server_port}", "/")
-    chat.refuses, chat.status, threads = 10**9, 503, set(threading.enumerate())
+    chat.refuses, chat.status, threads = 10**9, status, set(threading.enumerate())
     posts = AlertSender(tmp_path, webhook)
     send_difference_alerts(ours.tables, "alfa", LIMIT, posts, NOON_MS)
     wait_until("three rounds of attempts", lambda: posts.counts["failed"] >= 3)

@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from ledgerd.carrier.accounts.alert_texts import without_numbers
 from ledgerd.carrier.accounts.alerts import AlertSender, read_webhook
 from ledgerd.carrier.accounts.webhook_formats import FORMATS, detect_format
 from ledgerd.carrier.settlement.jobs.dispute_alerts import DisputeAlert
@@ -156,3 +157,19 @@ def test_webhook_url_determines_the_format(tmp_path: Path, address: str, name: s
     file = tmp_path / "webhook"
     file.write_text(f"https://{address}?key=1")
     assert (read_webhook(file).format, read_webhook(file, "json").format) == (name, "json")
+
+
+def test_link_is_outside_the_literal_text_and_cannot_be_ended_early() -> None:
+    alert = {"text": "x", "url": "https://ledger.example/#/a?b=c&d=(e)|>"}
+    url = "https://ledger.example/#/a?b=c&d=%28e%29%7C%3E"
+    link = FORMATS["slack"](alert)["blocks"][1]["text"]
+    assert (link["type"], html.unescape(link["text"])) == ("mrkdwn", f"<{url}|Open in ledgerd>")
+    assert FORMATS["mattermost"](alert)["text"] == f"`x` [Open in ledgerd]({url})"
+    assert FORMATS["teams"](alert)["attachments"][0]["content"]["actions"][0]["url"] == url
+    assert json.dumps({"openLink": {"url": url}}) in json.dumps(FORMATS["google-chat"](alert))
+
+
+def test_text_that_normalising_expands_still_fits() -> None:
+    comment = without_numbers("\ufdfa" * 500)
+    assert (len(comment), comment[-1]) == (1_000, "…")
+    assert shown_by_slack(dict(FORMATS["slack"]({"text": "x" * 9_000}))).endswith("…")
