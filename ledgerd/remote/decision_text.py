@@ -7,17 +7,42 @@ from typing import Any, Final
 
 from ledger.crypto import key_id_of
 from ledger.genesis import Role
+from ledger.readable_json import from_readable
 from ledger.rules.written_rule_compiler import HAS_SINCE
+from ledger.state_entries import WrittenRule
 from ledgerd.base.runtime.count_format import format_count
-from ledgerd.remote.rule_words import VERDICT_WORDS
+from ledgerd.remote.rule_words import VERDICT_WORDS, rule_consequences, rule_in_words
+from ledgerd.remote.service_level import Level, explain_level, format_limit, level_of
 
 ROLE_WORDS: Final = {Role.NODE: "node", Role.SUBMIT: "submit", Role.GOVERN: "governance"}
 EARLIER_RELEASES_STOP: Final = "nodes, agents and verifiers of release 1.4 or earlier will stop"
 """The consequence of moving a chain to protocol version HAS_SINCE."""
 
 
+def level_in_json(rule: dict[str, Any]) -> Level | None:
+    """Return the level that a rule in a node's answer stores; None for any other rule."""
+    return level_of(from_readable(rule, WrittenRule))
+
+
+def describe_rule_consequences(decision: dict[str, Any], in_force: dict[str, Any]) -> list[str]:
+    """Return the rules and levels that a decision adds or changes, in words."""
+    sentences = []
+    for rule in decision["written"] or ():
+        if rule in in_force["written"]:
+            continue
+        if level := level_in_json(rule):
+            limit, *details = explain_level(level)
+            sentences += [f"{level.name}: {limit}", *details]
+        else:
+            sentences.append(f"{rule_in_words(rule['text'], rule['verdict'])}.")
+            sentences += rule_consequences(rule["text"], rule["verdict"])
+    return sentences
+
+
 def rule_sentence(rule: dict[str, Any]) -> str:
-    """Return a written rule as a sentence."""
+    """Return a written rule, or the level that it stores, as a sentence."""
+    if level := level_in_json(rule):
+        return f"level {level.name}: at most {format_limit(level.max_ppm)} of covered calls may be bad"
     return f"rule {rule['name']}: a call is {VERDICT_WORDS[rule['verdict']]} if {rule['text']}"
 
 
@@ -68,9 +93,21 @@ def _changes(decision: dict[str, Any], in_force: dict[str, Any]) -> Iterator[str
         for name, before, after in _differences(_by_name("table_id", in_force["rules"]), _by_name("table_id", rules)):
             yield f"table {name}: {'removed' if after is None else 'added' if before is None else 'changed'}"
     if decision["written"] is not None:
-        written = ({rule["name"]: rule for rule in rules} for rules in (in_force["written"], decision["written"]))
-        for name, _, after in _differences(*written):
-            yield f"rule {name}: removed" if after is None else rule_sentence(after)
+        yield from _written_changes(in_force["written"], decision["written"])
+
+
+def _written_changes(before: list[dict[str, Any]], after: list[dict[str, Any]]) -> Iterator[str]:
+    added_levels = {level.name for rule in after if rule not in before and (level := level_in_json(rule))}
+    for name, old, new in _differences(*({rule["name"]: rule for rule in rules} for rules in (before, after))):
+        old_level = old and level_in_json(old)
+        if new is not None:
+            yield rule_sentence(new)
+        elif not old_level:
+            yield f"rule {name}: removed"
+        elif old_level.name in added_levels:
+            yield f"level {old_level.name}: the limit of {format_limit(old_level.max_ppm)} ends"
+        else:
+            yield f"level {old_level.name}: removed"
 
 
 def _by_name(key: str, rules: dict[str, Any]) -> dict[str, Any]:

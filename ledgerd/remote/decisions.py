@@ -6,20 +6,23 @@ Source: docs/operate/members.md, "Change the rules".
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from typing import Any, Final, NamedTuple, get_type_hints
 
 from msgspec import Meta
 
 from ledger.codec import decode, encode
 from ledger.errors import ConfigError, LedgerError
-from ledger.genesis import VERSION_NEWEST, VERSION_SHARED, Parameters, RuleSetPin
+from ledger.genesis import VERSION_NEWEST, VERSION_SHARED, Parameters
 from ledger.readable_json import from_readable
 from ledger.rules.ruleset import default_rule_set_pin
 from ledger.rules.written_rule_compiler import HAS_SINCE, uses_has
 from ledger.state.decision import Decision, KeySignature, check_decision, decision_id_of, withdrawal_digest
 from ledger.state_entries import WrittenRule
 from ledger.util.time_units import DAY_MS
+from ledgerd.remote.decision_changes import ChainRules, decision_of
 from ledgerd.remote.governance import TransactionSubmitter, send_to_any
+from ledgerd.remote.service_level import level_of, levels_in
 from p2p.messages import DecisionConsents, Decisions
 
 RULES: Final = ("keep", "newest")
@@ -52,12 +55,15 @@ class RuleChangeRequest(NamedTuple):
     """Rules to add or replace."""
     dropped: tuple[str, ...] = ()
     """Names of written rules to end."""
+    dropped_levels: tuple[str, ...] = ()
+    """Names of service levels to end."""
 
 
-def make_decision(state: dict[str, Any], request: RuleChangeRequest) -> Decision:
+def make_decision(state: dict[str, Any], request: RuleChangeRequest, merged: Sequence[Decision] = ()) -> Decision:
     """Return the decision that makes the requested changes. Raises ConfigError.
 
-    state: the node's answer to ``/v1/decisions``.
+    state: the node's answer to ``/v1/decisions``. merged: open decisions whose changes it makes too, unless the request
+    overrides them. It takes effect no earlier than any of them could.
     """
     if request.version > VERSION_NEWEST:
         expected = f"at most {VERSION_NEWEST}"
@@ -67,32 +73,30 @@ def make_decision(state: dict[str, Any], request: RuleChangeRequest) -> Decision
         )
     if request.rules not in RULES:
         raise ConfigError("invalid choice", where="--rules", expected=" | ".join(RULES), actual=request.rules)
-    protocol = state["protocol"]
-    parameters = from_readable(state["parameters"], Parameters)
-    changed = _change_parameters(parameters, request.parameters)
-    if changed.carbon_basis != parameters.carbon_basis and request.rules != "newest":
+    present = ChainRules.in_force(state)
+    base = _merge(present, merged)
+    parameters = _change_parameters(base.parameters, request.parameters)
+    if parameters.carbon_basis != base.parameters.carbon_basis and request.rules != "newest":
         what = "changing the carbon basis requires rules with matching emission factors"
         raise ConfigError(what, where="--set carbon_basis", hint="Add --rules newest")
-    version = request.version or max(HAS_SINCE if uses_has(request.written) else VERSION_SHARED, protocol["version"])
-    pin = default_rule_set_pin(changed.carbon_basis, version) if request.rules == "newest" else None
-    if pin == from_readable(state["rules"], RuleSetPin):
-        pin = None
-    epoch_ms = parameters.epoch_slots * parameters.slot_ms
-    first_epoch = state["epoch"] + -(-request.after_ms // epoch_ms)
-    decision = Decision(
-        number=protocol["decisions"] + 1,
-        version=version,
-        parameters=changed if changed != parameters else None,
-        rules=pin,
-        first_epoch=first_epoch,
-        last_epoch=first_epoch + max(1, request.open_ms // epoch_ms),
-        written=_change_written_rules(written_rules_of(state), request),
-    )
-    changes = decision.parameters, pin, decision.written
-    if changes == (None, None, None) and decision.version == protocol["version"]:
+    version = request.version or max(HAS_SINCE if uses_has(request.written) else VERSION_SHARED, base.version)
+    pin = default_rule_set_pin(parameters.carbon_basis, version) if request.rules == "newest" else base.pin
+    written = _change_written_rules(base.written, request)
+    if (version, parameters, pin, written) == present:
         raise ConfigError(
             "the decision contains no changes", where="--version, --rules, --set", hint="Specify at least one change"
         )
+    epoch_ms = parameters.epoch_slots * parameters.slot_ms
+    first_epoch = max([state["epoch"] + -(-request.after_ms // epoch_ms), *(other.first_epoch for other in merged)])
+    decision = Decision(
+        number=state["protocol"]["decisions"] + 1,
+        version=version,
+        parameters=None if parameters == present.parameters else parameters,
+        rules=None if pin == present.pin else pin,
+        first_epoch=first_epoch,
+        last_epoch=first_epoch + max(1, request.open_ms // epoch_ms),
+        written=None if written == present.written else written,
+    )
     check_decision(decision)
     return decode(encode(decision), Decision)
 
@@ -102,17 +106,39 @@ def written_rules_of(state: dict[str, Any]) -> list[WrittenRule]:
     return [from_readable(rule, WrittenRule) for rule in state["written"]]
 
 
-def _change_written_rules(present: list[WrittenRule], request: RuleChangeRequest) -> list[WrittenRule] | None:
-    """Return all written rules after the requested change, None if nothing changes. Raises ConfigError."""
+def _merge(present: ChainRules, decisions: Sequence[Decision]) -> ChainRules:
+    """Return the rules after the changes of all these decisions. Raises ConfigError if they contradict each other."""
+    rules = present
+    for decision in decisions:
+        rules = rules.changed(present.changes_of(decision))
+    is_overridden = any(rules.changed(present.changes_of(decision)) != rules for decision in decisions)
+    level_names = [level.name for level in map(level_of, rules.written) if level is not None]
+    if is_overridden or (len(decisions) > 1 and len(level_names) > len(set(level_names))):
+        what = "these decisions change the same rule, level or parameter in different ways"
+        raise ConfigError(what, where="--with", hint="Include only one of them, and add --anyway")
+    return rules
+
+
+def _change_written_rules(present: list[WrittenRule], request: RuleChangeRequest) -> list[WrittenRule]:
+    """Return all written rules after the requested change. Raises ConfigError."""
     rules = {rule.name: rule for rule in present}
+    level_names = {rule.name: level.name for rule in present if (level := level_of(rule))}
     for name in request.dropped:
         if rules.pop(name, None) is None:
-            known = ", ".join(rule.name for rule in present)
+            known = ", ".join(rule.name for rule in present if rule.name not in level_names)
             hint = "" if known else "The chain has no written rules"
+            hint = "This is a service level: use ledgerctl level drop" if name in level_names.values() else hint
             raise ConfigError("unknown rule", where="NAME", expected=known, actual=name, hint=hint)
+    for name in request.dropped_levels:
+        if name not in level_names.values():
+            known = ", ".join(level_names.values())
+            hint = "" if known else "The chain has no service levels"
+            raise ConfigError("unknown level", where="NAME", expected=known, actual=name, hint=hint)
+    # A level's limit is part of its rule's name, so a new limit would not replace the old one by itself.
+    ended = {*request.dropped_levels, *(level.name for level in levels_in(request.written))}
+    rules = {name: rule for name, rule in rules.items() if level_names.get(name) not in ended}
     rules |= {rule.name: rule for rule in request.written}
-    wanted = [rule for _, rule in sorted(rules.items())]
-    return None if wanted == present else wanted
+    return [rule for _, rule in sorted(rules.items())]
 
 
 def _change_parameters(parameters: Parameters, changes: tuple[str, ...]) -> Parameters:
@@ -161,7 +187,7 @@ def find_decision(state: dict[str, Any], id_prefix: str) -> Decision:
         what = "no open decision has this id" if not found else "the id prefix matches several open decisions"
         hint = "" if ids else "There are no open decisions"
         raise ConfigError(what, where="ID", expected=", ".join(ids), actual=id_prefix, hint=hint)
-    return decode(bytes.fromhex(found[0]["encoded"]), Decision)
+    return decision_of(found[0])
 
 
 def submit_signature(signer: TransactionSubmitter, decision: Decision, *, is_withdrawal: bool = False) -> str:

@@ -63,6 +63,18 @@ QUANTITIES: Final[Mapping[str, Quantity]] = {
     "carbon": Quantity("carbon footprint", "energy.co2_ug", UNITS["_ug"]),
     "pue": Quantity("PUE", "energy.pue_milli", THOUSANDTHS, (0, PUE_MILLI_MAX)),
 }
+PER_MINUTE: Final[Mapping[str, Quantity]] = {f"{name}_per_minute": QUANTITIES[name] for name in ("energy", "carbon")}
+"""The quantities that can be compared with a limit for each minute from answer to end."""
+ATTEMPTS: Final = "setup_ms >= 0"
+FAILED: Final = (
+    "(answer_ms == 0 and (q850_cause < 16 or q850_cause > 21)"
+    " and not ((q850_cause == 0 or q850_cause == 31 or q850_cause == 127)"
+    " and (sip_code == 480 or sip_code == 486 or sip_code == 487 or sip_code == 600 or sip_code == 603)))"
+)
+"""An attempt that was neither answered nor ended by a user, as NER counts."""
+CONDITIONS: Final = {"answered": ANSWERED, "attempts": ATTEMPTS, "failed": FAILED}
+"""The names that are conditions by themselves."""
+_NAMED: Final = {**QUANTITIES, **PER_MINUTE}
 
 # A % before a number or a parenthesis is the remainder.
 _TOKEN: Final = re.compile(
@@ -108,14 +120,14 @@ def _check_words(text: str) -> None:
         raise FieldError("invalid number", where="text", actual=number[0], hint="Use a decimal point, and no comma")
     if bare.count("(") != bare.count(")"):
         raise FieldError("the parentheses are not balanced", where="text", hint="Add the missing parenthesis")
-    known = (*_KEYWORDS, "has", "answered", *QUANTITIES, *FIELDS)
+    known = (*_KEYWORDS, "has", *CONDITIONS, *_NAMED, *FIELDS)
     for word in (token[0] for token in _TOKEN.finditer(bare)):
-        if word[0].isalpha() and word not in known and word.lower() not in QUANTITIES:
+        if word[0].isalpha() and word not in known and word.lower() not in _NAMED:
             close = get_close_matches(word.lower(), known, n=1, cutoff=0.75)
             hint = (
                 f"Write {close[0]} instead of {word}"
                 if close
-                else f"Use one of {', '.join(QUANTITIES)}. {_SYNTAX_HINT}"
+                else f"Use one of {', '.join([*_NAMED, *CONDITIONS])}. {_SYNTAX_HINT}"
             )
             raise FieldError("unknown name", where="text", actual=word, hint=hint)
 
@@ -142,7 +154,7 @@ class _Translator:
         return self._tokens[index][0] if 0 <= index < len(self._tokens) else ""
 
     def _quantity(self, index: int) -> Quantity | None:
-        return QUANTITIES.get(self._word(index).lower())
+        return _NAMED.get(self._word(index).lower())
 
     def _is_number(self, index: int) -> bool:
         return index < len(self._tokens) and self._tokens[index]["number"] is not None
@@ -164,24 +176,29 @@ class _Translator:
         if word == "has" and sign == "(" and last and self._word(index + 3) == ")":
             return 4, ANSWERED if last is DURATION else last.presence
         is_comparison = sign in _MIRRORED and self._stands_alone(index, 3)
-        if quantity := self._quantity(index):
+        if self._quantity(index):
             if not is_comparison or not self._is_number(index + 2):
                 hint = 'For arithmetic, use the fields in docs/spec/rules.md, "Names and units"'
                 raise self._error(index, f"{word} must be compared with a single number", hint)
-            return 3, self._compare(index, quantity, sign, index + 2)
+            return 3, self._compare(index, word, sign, index + 2)
         if last and is_comparison and self._is_number(index):
-            return 3, self._compare(index, last, _MIRRORED[sign], index)
-        if word == "answered":
+            return 3, self._compare(index, self._word(index + 2), _MIRRORED[sign], index)
+        if word in CONDITIONS:
             if not self._stands_alone(index, 1):
-                raise self._error(index, "answered is a condition by itself", "Write answered, or not answered")
-            return 1, ANSWERED
+                raise self._error(index, f"{word} is a condition by itself", f"Write {word}, or not {word}")
+            return 1, CONDITIONS[word]
         if self._tokens[index]["unit"]:
             return 1, f"{self._value(index, self._units_around(index)):_}"
         return 1, word
 
-    def _compare(self, index: int, quantity: Quantity, sign: str, number_index: int) -> str:
+    def _compare(self, index: int, name: str, sign: str, number_index: int) -> str:
         """Return the comparison of a quantity with a number, which begins at the token ``index``."""
+        quantity = _NAMED[name.lower()]
         value = self._value(number_index, quantity.units)
+        if name.lower() in PER_MINUTE:
+            if sign in {"==", "!="}:
+                raise self._error(index, f"{name} must be compared using <, <=, > or >=")
+            return per_minute_comparison(quantity, sign, value)
         if quantity.limits and not quantity.limits[0] <= value <= quantity.limits[1]:
             low, high = (format_value(limit, quantity.units) for limit in quantity.limits)
             raise self._error(number_index, f"{quantity.title} must be between {low} and {high}")
@@ -203,8 +220,8 @@ class _Translator:
                 words.append(self._word(place))
                 place += step
         for word in words:
-            if word.lower() in QUANTITIES:
-                return QUANTITIES[word.lower()].units
+            if word.lower() in _NAMED:
+                return _NAMED[word.lower()].units
         endings = {word[word.rfind("_") :] for word in words if word in FIELDS}
         if len(endings) != 1 or not endings <= UNITS.keys():
             raise self._error(index, "a number with a unit must be compared with fields that all have one unit")
@@ -224,6 +241,14 @@ class _Translator:
         if value.denominator != 1:
             raise self._error(index, f"records are precise only to {format_value(1, units)}")
         return value.numerator
+
+
+def per_minute_comparison(quantity: Quantity, sign: str, limit: int) -> str:
+    """Return the comparison of a quantity with a limit for each minute, which is false for an unanswered call."""
+    # Multiplying the quantity instead could overflow. With this rounding, the integer comparison is exact.
+    product = f"{limit:_} * ({DURATION.expression})"
+    dividend = product if sign in {">", "<="} else f"({product} + {MINUTE_MS - 1:_})"
+    return f"({ANSWERED} and {quantity.expression} {sign} {dividend} // {MINUTE_MS:_})"
 
 
 def _is_true_of_zero(sign: str, value: int) -> bool:

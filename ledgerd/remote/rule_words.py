@@ -2,12 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from collections.abc import Set as AbstractSet
 from typing import Final
 
 from ledger.rules.written_rule_compiler import FIELDS, RuleNode, field_names, parse_rule, tested_fields
-from ledgerd.remote.rule_translation import ANSWERED, QUANTITIES, UNITS, format_value
+from ledgerd.remote.rule_translation import (
+    ANSWERED,
+    ATTEMPTS,
+    FAILED,
+    PER_MINUTE,
+    QUANTITIES,
+    UNITS,
+    format_value,
+    per_minute_comparison,
+)
 
 VERDICT_WORDS: Final = {"refuse": "refused", "flag": "flagged"}
 """The word for what happens to calls that match a written rule, by the rule's verdict."""
@@ -30,7 +39,12 @@ _SIGNS: Final = {
 }
 _PRECEDENCE: Final = {"or": 1, "and": 2, "not": 3, "*": 6, "//": 6, "%": 6, "+": 5, "-": 5}
 """The precedence of each operator: the highest is evaluated first. Comparisons are not listed; theirs is 4."""
-_ANSWERED: Final = parse_rule(ANSWERED)
+_CONDITION_WORDS: Final = {
+    parse_rule(ANSWERED): ("it was answered", "it was not answered"),
+    parse_rule(ATTEMPTS): ("it was attempted", "it was not attempted"),
+    parse_rule(FAILED): ("it failed in the network, as NER counts", "it was answered or ended by a user"),
+}
+"""The words for each named condition, and for its opposite."""
 _BY_EXPRESSION: Final = {parse_rule(f"{each.expression} > 0").parts[0]: each for each in QUANTITIES.values()}
 _BY_PRESENCE: Final = {parse_rule(each.presence): each for each in QUANTITIES.values()}
 _NAMES: Final = {"energy.device_mj": "energy"} | {each.expression: name for name, each in QUANTITIES.items()}
@@ -66,16 +80,34 @@ def rule_text(node: RuleNode) -> str:
 
 
 def _phrase(node: RuleNode) -> str:
-    """Return the words for being answered, for having a field, or for the opposite; empty for other conditions."""
+    """Return the words for a named condition, for having a field, or for the opposite; empty for other conditions."""
+    if words := _per_minute_phrase(node):
+        return words
     is_negated = node.sign == "not"
     condition = node.parts[0] if is_negated else node
-    if condition == _ANSWERED:
-        return "it was not answered" if is_negated else "it was answered"
+    if condition in _CONDITION_WORDS:
+        return _CONDITION_WORDS[condition][is_negated]
     if quantity := _BY_PRESENCE.get(condition):
         return f"its {quantity.title} is {'missing' if is_negated else 'reported'}"
     if condition.sign == "has":
         return f"{condition.parts[0].value} is {'missing' if is_negated else 'reported'}"
     return ""
+
+
+def _per_minute_phrase(node: RuleNode) -> str:
+    """Return the words for a comparison with a limit for each minute; empty for other conditions."""
+    comparison = node.parts[-1] if node.sign == "and" else node
+    if comparison.sign not in {"<", "<=", ">", ">="}:
+        return ""
+    quantity = _BY_EXPRESSION.get(comparison.parts[0])
+    limit = comparison.parts[1]
+    while limit.parts:
+        limit = limit.parts[0]
+    if quantity is None or quantity not in PER_MINUTE.values() or limit.sign != "number":
+        return ""
+    if node != parse_rule(per_minute_comparison(quantity, comparison.sign, int(limit.value))):
+        return ""
+    return f"its {quantity.title} {_SIGNS[comparison.sign]} {format_value(int(limit.value), quantity.units)} per minute"
 
 
 def _operand_text(whole: RuleNode, part: RuleNode) -> str:
@@ -97,8 +129,7 @@ def rule_consequences(text: str, verdict: str) -> list[str]:
     root = parse_rule(text)
     fields = field_names(root)
     sentences = [*missing_part_sentences(root, VERDICT_WORDS[verdict])]
-    figures = {path.rpartition(".")[2] for path in fields if path.startswith("quality.")}
-    sentences += [f"{name} that was not measured is recorded as 0." for key, name in _ZEROED.items() if key in figures]
+    sentences += zeroed_figure_sentences(fields)
     if tested := [path for path in fields if path in tested_fields(root) and path.rpartition(".")[2] in _ZEROED]:
         sentences.append(f"So has({_NAMES.get(tested[0], tested[0])}) does not show that it was measured.")
     if any(path.startswith("energy.") for path in fields):
@@ -106,6 +137,12 @@ def rule_consequences(text: str, verdict: str) -> list[str]:
     if verdict == "refuse":
         sentences.append("A refused call is not recorded, so it cannot be billed: it becomes a dead letter.")
     return sentences
+
+
+def zeroed_figure_sentences(fields: Iterable[str]) -> list[str]:
+    """Return a sentence for each of some fields that is 0 if it was not measured."""
+    figures = {path.rpartition(".")[2] for path in fields if path.startswith("quality.")}
+    return [f"{name} that was not measured is recorded as 0." for key, name in _ZEROED.items() if key in figures]
 
 
 def missing_part_sentences(root: RuleNode, effect: str) -> Iterator[str]:

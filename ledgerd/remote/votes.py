@@ -9,9 +9,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from ledgerd.base.schemas.governance import OpenVote
-from ledgerd.remote.decision_text import describe_changes, describe_keys, describe_proposal
+from ledgerd.remote.decision_text import describe_changes, describe_keys, describe_proposal, describe_rule_consequences
 from ledgerd.remote.quorum import describe_missing_approvals
-from ledgerd.remote.rule_words import rule_consequences, rule_in_words
 
 LATEST_MS: Final = 253_402_300_799_000
 """The last second of the year 9999. It is shown instead of any later time, for which Python has no date."""
@@ -77,11 +76,6 @@ def _decision_vote(
 ) -> OpenVote:
     decision = entry["decision"]
     earliest_ms, lapses_ms = decision_period_ms(decision, state)
-    explanation = []
-    for rule in decision["written"] or ():
-        if rule not in state["written"]:
-            explanation.append(f"{rule_in_words(rule['text'], rule['verdict'])}.")
-            explanation += rule_consequences(rule["text"], rule["verdict"])
     missing = describe_missing_approvals(weights, entry["wanted_by"])
     waiting_for = missing or _AFTER_APPROVAL.get(entry["waits_for"], entry["waits_for"])
     if entry["not_able"]:
@@ -91,7 +85,7 @@ def _decision_vote(
         vote_id=entry["decision_id"],
         kind="decision",
         changes=describe_changes(decision, state),
-        explanation=explanation,
+        explanation=describe_rule_consequences(decision, state),
         proposer=None,
         approved_by=entry["wanted_by"],
         weight=entry["weight"],

@@ -114,8 +114,8 @@ async def test_plain_node_shows_the_votes_that_await_its_member(page: Page, tmp_
         weight = node.client.get("/v1/members")["weight"]
         admission = ["propose", "admit", "other", "--weight", weight, "--new-node-key", key.public_key.hex()]
         sign(node, node.home / "govern.pem", *admission)
-        sign(node, tmp_path / "other.pem", "rule", "propose", "zone", 'energy.grid_zone == "<b>GB</b>"')
-        sign(node, tmp_path / "other.pem", "upgrade", "propose", "--set", "heartbeat_slots=77")
+        sign(node, tmp_path / "other.pem", "rule", "propose", "zone", 'energy.grid_zone == "<b>GB</b>"', "--refuse")
+        sign(node, tmp_path / "other.pem", "upgrade", "propose", "--set", "heartbeat_slots=77", "--anyway")
         sign(node, tmp_path / "other.pem", "propose", "weight", "other", "7")
         await show(page, node)
         await expect(page.get_by_text("3 votes await the approval of dev")).to_be_visible()

@@ -155,12 +155,24 @@ class OpenDecision(Struct):
     """Members that have declined the decision, or withdrawn their approval."""
 
 
+class LapsedVote(Struct):
+    """A proposal or decision that can no longer be adopted."""
+
+    vote_id: Id
+    kind: Literal["proposal", "decision"]
+    changes: list[str]
+    lapsed_ms: Count
+    cause: str
+
+
 class Proposals(AtHead):
     """The open proposals and decisions."""
 
     proposals: list[OpenProposal]
     decisions: list[OpenDecision]
     """Proposed changes of the protocol version, parameters or rules."""
+    lapsed: list[LapsedVote] = field(default_factory=list)
+    """The votes that this node has seen lapse in the last 30 days, the latest first."""
 
 
 class Producer(Struct):
@@ -319,6 +331,8 @@ class Governance(AtHead):
     built_in: list[BuiltInModule]
     written: list[ExplainedRule]
     votes: list[OpenVote]
+    lapsed: list[LapsedVote]
+    """The votes that this node has seen lapse in the last 30 days, the latest first."""
 
 
 class MonthlyShare(Struct):

@@ -18,6 +18,7 @@ from ledger.codec import Wire, decode, encode
 from ledger.crypto import hash_of, key_id_of
 from ledger.errors import ConfigError, EncodingError, LedgerError
 from ledger.genesis import VERSION_NEWEST, Candidate, MemberKey
+from ledger.readable_json import from_readable
 from ledger.state.governance_payloads import Approval, CandidateChange, DelegationPart, Delegations
 from ledger.state.protocol_versions import read_payload
 from ledger.state_entries import Proposal, ProposalAction
@@ -52,7 +53,7 @@ from ledgerd.remote.decision_text import describe_keys, describe_proposal
 from ledgerd.remote.governance import TransactionSubmitter, get_from_any, not_final_error, submit_to_any
 from ledgerd.remote.quorum import member_weights, missing_approval_lines
 from ledgerd.setup.founding import member_keys, parse_public_key
-from ledgerd.setup.member_file import SUFFIX, names_member_file, read_member_file
+from ledgerd.setup.member_file import SUFFIX, MemberFile, names_member_file, read_member_file
 
 candidate_app = command_group("Stand for election as a block producer, or withdraw.")
 propose_app = command_group("Propose a new member, a weight, or another change.")
@@ -151,7 +152,7 @@ def admit(
         key_options = {"--new-node-key": node_key, "--new-submit-key": submit_key, "--new-governance-key": govern_key}
         refuse_unused_options("the member file has the keys", key_options)
         file = read_member_file(member)
-        typer.echo(f"Fingerprint of {file.member}, to compare with it by phone: {file.fingerprint}", err=True)
+        _print_fingerprint(file)
         return _propose(ProposalAction.ADMIT, days, member=file.member, weight=weight, keys=member_keys(*file.keys))
     if not node_key:
         raise typer.BadParameter(f"specify a member file, e.g. {member}{SUFFIX}, or add --new-node-key")
@@ -215,10 +216,14 @@ def allowance(
 @expand_option_classes
 def approve(
     proposal: Annotated[str, typer.Argument(help="ID from ledgerctl proposals, or a unique prefix of it.")],
+    member_file: Annotated[
+        str,
+        typer.Option(metavar="FILE", help="Approve an admission only if it has the name and keys in this member file."),
+    ] = "",
     *,
     signing: SigningOptions,
 ) -> None:
-    """Approve a proposal, a rule or an upgrade. It is adopted once members with two thirds of the weight approve.
+    """Approve a proposal, rule, level or upgrade. It is adopted once members with two thirds of the weight approve.
 
     Example: ledgerctl approve 3f21c0 --governance-key govern.pem
     """
@@ -226,6 +231,8 @@ def approve(
     is_offline = signing.genesis is not None and bool(signing.out or signing.is_dry_run) and len(proposal) == 64
     decision_ids = [] if is_offline else [one["decision_id"] for one in signer.get("/v1/decisions")["decisions"]]
     vote_id = find_proposal(signer, proposal.lower(), decision_ids)
+    if member_file:
+        _check_admission(signer, vote_id.hex(), member_file)
     if vote_id.hex() not in decision_ids:
         if not is_offline and not signing.as_json:
             _show_proposal(signer, vote_id.hex())
@@ -236,6 +243,26 @@ def approve(
     approve_open_decision(
         signer, vote_id.hex(), as_json=signing.as_json, is_dry_run=signing.is_dry_run, is_forced=signing.is_forced
     )
+
+
+def _check_admission(signer: TransactionSubmitter, vote_id: str, path: str) -> None:
+    """Print the fingerprint of a member file. Raises ConfigError unless the vote admits exactly its name and keys."""
+    file = read_member_file(path)
+    proposals = {entry["proposal_id"]: entry["proposal"] for entry in signer.get("/v1/proposals")["proposals"]}
+    proposal = from_readable(proposals[vote_id], Proposal) if vote_id in proposals else None
+    if proposal is None or proposal.action is not ProposalAction.ADMIT:
+        raise ConfigError("this vote is not an open proposal to admit a member", where="--member-file", actual=vote_id)
+    hint = f"Do not approve it. Ask the proposer and {file.member} which file is the right one"
+    if proposal.member_id != file.member:
+        raise ConfigError("the proposal admits another member", path, file.member, proposal.member_id, hint)
+    if set(proposal.keys) != set(member_keys(*file.keys)):
+        raise ConfigError("the proposal has other keys or roles than the member file", where=path, hint=hint)
+    typer.echo("The proposal has the name and the keys in the member file", err=True)
+    _print_fingerprint(file)
+
+
+def _print_fingerprint(file: MemberFile) -> None:
+    typer.echo(f"Fingerprint of {file.member}, to compare with it by phone: {file.fingerprint}", err=True)
 
 
 def _approval(proposal_id: bytes) -> Change:

@@ -61,7 +61,7 @@ def candidates(node: NodeQueryOptions) -> None:
 
 @expand_option_classes
 def proposals(node: NodeQueryOptions) -> None:
-    """Show every open vote: what it changes, whose approval is missing, and when it lapses.
+    """Show every open vote: what it changes, whose approval is missing, and when it lapses; then lapsed votes.
 
     Example: ledgerctl proposals --node http://127.0.0.1:7501
     """
@@ -71,10 +71,18 @@ def proposals(node: NodeQueryOptions) -> None:
     answer = node.get("/v1/proposals")
     client = node.client()
     votes = open_votes(answer, client.get("/v1/decisions"), member_weights(client.get("/v1/members")))
-    if not votes:
-        print_line("no open proposals")
-        return
-    print_line("\n\n".join("\n".join(_vote_lines(vote)) for vote in votes))
+    sections = [_vote_lines(vote) for vote in votes] or [["no open proposals"]]
+    # Nodes of earlier releases keep no such list.
+    sections += [_lapsed_lines(vote) for vote in answer.get("lapsed", ())]
+    print_line("\n\n".join("\n".join(lines) for lines in sections))
+
+
+def _lapsed_lines(vote: dict[str, Any]) -> list[str]:
+    return [
+        f"lapsed {vote['kind']} {vote['vote_id'][:16]}",
+        *(f"  changes      {change}" for change in vote["changes"]),
+        f"  lapsed       {format_time(vote['lapsed_ms'])}: {vote['cause']}",
+    ]
 
 
 def _vote_lines(vote: OpenVote) -> list[str]:

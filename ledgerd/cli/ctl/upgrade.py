@@ -10,20 +10,27 @@ from typing import Annotated, Any
 
 import typer
 
-from ledger.errors import ConfigError
 from ledger.readable_json import to_readable
-from ledger.state.decision import Decision, decision_id_of
+from ledger.state.decision import decision_id_of
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.common.options import expand_option_classes
 from ledgerd.cli.common.output import print_json, print_line
-from ledgerd.cli.ctl.halt_check import Force, check_seats
+from ledgerd.cli.ctl.decision_votes import (
+    AfterDays,
+    ProposalOptions,
+    announce_effect_on_others,
+    approve_decision,
+    propose_decision,
+    read_open_decision,
+)
+from ledgerd.cli.ctl.halt_check import Force
 from ledgerd.cli.ctl.signing import GovernanceOptions, KeyFile
-from ledgerd.remote.decision_text import describe_changes, rule_sentence
-from ledgerd.remote.decisions import RuleChangeRequest, find_decision, make_decision, submit_signature
+from ledgerd.remote.decision_text import describe_changes, describe_rule_consequences, rule_sentence
+from ledgerd.remote.decisions import RuleChangeRequest, find_decision, submit_signature
 from ledgerd.remote.governance import TransactionSubmitter
-from ledgerd.remote.quorum import describe_missing_approvals, member_weights, missing_approval_lines
+from ledgerd.remote.quorum import describe_missing_approvals, member_weights
 from ledgerd.remote.rule_trial import RuleTrial, rules_after, try_rules
 from ledgerd.remote.votes import decision_period_ms
 
@@ -49,13 +56,13 @@ def propose(
             "--set", metavar="NAME=VALUE", help="Parameter to change, e.g. record_window_days=60; may be repeated."
         ),
     ] = None,
-    after_days: Annotated[int, typer.Option(min=0, max=365, help="Days before the change can take effect.")] = 7,
+    after_days: AfterDays = 7,
     open_days: Annotated[
         int, typer.Option(min=1, max=365, help="Number of days during which the change can take effect.")
     ] = 30,
     is_forced: Force = False,
     *,
-    at: GovernanceOptions,
+    at: ProposalOptions,
 ) -> None:
     """Propose and approve a new version, rules or parameters.
 
@@ -63,7 +70,7 @@ def propose(
     """
     signer = at.signer(key)
     wish = RuleChangeRequest(version, rules, tuple(change or ()), after_days * DAY_MS, open_days * DAY_MS)
-    approve_decision(signer, make_decision(signer.get("/v1/decisions"), wish), as_json=at.as_json, is_forced=is_forced)
+    propose_decision(signer, wish, at, is_forced=is_forced)
 
 
 @upgrade_app.command("approve", hidden=True)
@@ -78,19 +85,18 @@ def approve_open_decision(
 ) -> None:
     """Show what an open decision changes, and approve it. Raises ConfigError."""
     state = signer.get("/v1/decisions")
-    wanted = find_decision(state, id_prefix)
+    wanted = read_open_decision(signer, state, id_prefix)
     decision_id = decision_id_of(signer.chain_id, wanted).hex()
-    # Otherwise a dishonest node could have any decision signed.
-    if not decision_id.startswith(id_prefix.lower()):
-        what = "the node returned a decision that does not have this ID"
-        raise ConfigError(what, where="ID", expected=id_prefix, actual=decision_id, hint="Use another node")
     changes = describe_changes(to_readable(wanted), state)
     if not as_json:
         for change in changes:
             print_line(f"changes  {change}")
+        for sentence in describe_rule_consequences(to_readable(wanted), state):
+            print_line(f"in words {sentence}")
     elif is_dry_run:
         print_json({"decision_id": decision_id, "member_id": signer.member_id, "changes": changes})
     if is_dry_run:
+        announce_effect_on_others(state, wanted, signer.member_id)
         return
     (left_behind,) = (one["not_able"] for one in state["decisions"] if one["decision_id"].startswith(id_prefix.lower()))
     if left_behind:
@@ -104,7 +110,7 @@ def approve_open_decision(
         )
         if sys.stdin.isatty() and not is_forced:
             typer.confirm("Approve anyway?", abort=True, err=True)
-    approve_decision(signer, wanted, as_json=as_json, is_forced=is_forced)
+    approve_decision(signer, state, wanted, as_json=as_json, is_forced=is_forced)
 
 
 @upgrade_app.command("withdraw")
@@ -112,35 +118,12 @@ def approve_open_decision(
 def withdraw(decision: DecisionId, key: KeyFile, *, at: GovernanceOptions) -> None:
     """Withdraw an approval, or decline a decision, permanently: the same key cannot approve this decision again."""
     signer = at.signer(key)
-    approve_decision(
-        signer, find_decision(signer.get("/v1/decisions"), decision), is_withdrawal=True, as_json=at.as_json
-    )
-
-
-def approve_decision(
-    signer: TransactionSubmitter,
-    decision: Decision,
-    *,
-    as_json: bool,
-    is_withdrawal: bool = False,
-    is_forced: bool = False,
-) -> None:
-    """Approve a decision, or withdraw an approval, and print the result."""
-    member_id = signer.member_id
-    if decision.parameters is not None and not is_withdrawal:
-        check_seats(signer.get, decision.parameters.producer_count, is_forced=is_forced)
-    decision_id = submit_signature(signer, decision, is_withdrawal=is_withdrawal)
-    if as_json:
-        print_json({"decision_id": decision_id, "member_id": member_id, "is_withdrawal": is_withdrawal})
-        return
-    typer.echo(f"{member_id} {'no longer approves' if is_withdrawal else 'approves'} decision {decision_id}")
-    for entry in signer.get("/v1/decisions")["decisions"]:
-        if entry["decision_id"] == decision_id and not is_withdrawal:
-            for line in missing_approval_lines(member_weights(signer.get("/v1/members")), entry["wanted_by"]):
-                typer.echo(line)
-    typer.echo(
-        f"Members can review it with ledgerctl proposals, and approve it with ledgerctl approve {decision_id[:16]}"
-    )
+    declined = read_open_decision(signer, signer.get("/v1/decisions"), decision)
+    decision_id = submit_signature(signer, declined, is_withdrawal=True)
+    if at.as_json:
+        print_json({"decision_id": decision_id, "member_id": signer.member_id, "is_withdrawal": True})
+    else:
+        typer.echo(f"{signer.member_id} no longer approves decision {decision_id}")
 
 
 @upgrade_app.command("status")

@@ -15,7 +15,7 @@ const paragraphs = (lines) => lines.map((line) => h("p", null, line));
 /** Show the page. A `rule_set` in the query is that of a block which the user came from. */
 export async function showGovernance(main, { query }, signal) {
   const [governance, members] = await Promise.all([fetchJson("v1/governance", { signal }), memberPanels(signal)]);
-  const { protocol, votes, written } = governance;
+  const { protocol, votes, lapsed, written } = governance;
   const counter = shareCounter(signal);
   const isOtherRuleSet = query.rule_set && query.rule_set !== governance.rule_set;
   setContent(
@@ -42,6 +42,7 @@ export async function showGovernance(main, { query }, signal) {
             "To approve a vote, a member signs its ID with the governance key, on the command line.",
           ),
       ),
+      lapsed.length > 0 && panel("Lapsed votes", lapsed.map(lapsedView)),
       panel(
         "Written rules",
         written.length
@@ -97,6 +98,15 @@ function voteView(vote, ownMember) {
       ["Lapses", localAndUtcTime(vote.lapses_ms)],
       ["Would cancel", vote.cancels.length ? h("code", null, vote.cancels.map(shortId).join(", ")) : "no other vote"],
     ),
+  );
+}
+
+function lapsedView({ kind, vote_id: id, changes, lapsed_ms: lapsedMs, cause }) {
+  return h(
+    "article",
+    null,
+    h("h3", null, `${kind === "decision" ? "Decision" : "Proposal"} `, h("code", null, shortId(id))),
+    factList(["Changes", paragraphs(changes)], ["Lapsed", localAndUtcTime(lapsedMs)], ["Cause", cause]),
   );
 }
 

@@ -27,6 +27,7 @@ from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.schemas import governance as schemas
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.context import CONTEXT
+from ledgerd.node.api.governance.lapsed_votes import LAPSED_VOTES
 from ledgerd.node.api.views import block_position_view, head_time_ms
 from ledgerd.node.core.decisions import OpenDecision
 from ledgerd.remote.state_proofs import parse_state_key
@@ -93,7 +94,9 @@ async def get_candidates(request: web.Request) -> schemas.Candidates:
 
 async def get_proposals(request: web.Request) -> schemas.Proposals:
     """Return the open proposals on members, weights, seats and allowances, and the open decisions on rules."""
-    return proposals_view(request.app[CONTEXT].node)
+    view = proposals_view(request.app[CONTEXT].node)
+    view.lapsed = request.app[LAPSED_VOTES].recent()
+    return view
 
 
 def proposals_view(node: Backend) -> schemas.Proposals:

@@ -16,6 +16,7 @@ from ledgerd.base.schemas import governance as schemas
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.context import CONTEXT
 from ledgerd.node.api.governance.endpoints import decisions_view, proposals_view
+from ledgerd.node.api.governance.lapsed_votes import LAPSED_VOTES
 from ledgerd.node.api.views import block_position_view
 from ledgerd.remote.rule_words import rule_consequences, rule_in_words
 from ledgerd.remote.votes import open_votes
@@ -33,6 +34,7 @@ async def get_governance(request: web.Request) -> schemas.Governance:
         built_in=[_module_view(pin) for pin in state.rules.modules],
         written=[_rule_view(rule) for rule in state.written],
         votes=votes_of(node),
+        lapsed=request.app[LAPSED_VOTES].recent(),
     )
 
 

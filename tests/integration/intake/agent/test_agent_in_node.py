@@ -107,7 +107,7 @@ def test_agent_applies_a_newly_adopted_rule(tmp_path: Path) -> None:
         wait_until("it is final", lambda: ledgerd.backlog == 0)
         options = ["--key", str(tmp_path / "data" / "dev" / "govern.pem"), "--after-days", "0"]
         options += ["--node", ledgerd.api, "--token", ledgerd.token]
-        done = CliRunner().invoke(ledgerctl, ["rule", "propose", "no-busy", "sip_code == 486", *options])
+        done = CliRunner().invoke(ledgerctl, ["rule", "propose", "no-busy", "sip_code == 486", "--refuse", *options])
         assert done.exit_code == 0, done.output
         wait_until("the rule is in force", lambda: ledgerd.get(f"{ledgerd.api}/v1/decisions")["written"])
         assert ledgerd.post([{**cdr(2), "sip_code": "486"}, cdr(3)]) == 202

@@ -104,4 +104,4 @@ def test_check_warns_if_a_rule_overlooks_unanswered_calls(ctl: Any, rule: str, i
     ],
 )
 def test_check_states_the_consequences_of_a_rule(ctl: Any, rule: str, sentence: str) -> None:
-    assert sentence in ctl("rule", "check", rule).out
+    assert sentence in ctl("rule", "check", rule, "--refuse").out

@@ -115,7 +115,7 @@ async def test_a_written_rule_tried_and_proposed(api: Api, tmp_path: Path) -> No
     for rule, refused in ((f"end_ms > {api.node.now_ms}", 0), ("end_ms > setup_ms", 2)):
         status, said = await member.run("rule", "try", rule, "--flag", "--json")
         assert (status, json.loads(said)["refused"]) == (int(refused > 0), refused), said
-    said = (await member.run("rule", "try", 'service == "voice" and end_ms > setup_ms'))[1]
+    said = (await member.run("rule", "try", 'service == "voice" and end_ms > setup_ms', "--refuse"))[1]
     assert "2 would have been refused" in said
     assert f"2  of 2 from {MEMBER}" in said
     assert f"/0 {MEMBER}: service voice, end_ms " in said
