@@ -35,6 +35,7 @@ from ledgerd.carrier.routed_calls.held_calls import HeldCalls, RoutedCall
 from ledgerd.carrier.routed_calls.shared_vaults import shared_vault
 from ledgerd.carrier.standby.link import ERASURE_ADVICE, note_erasure, read_standby_link
 from ledgerd.intake.agent.dead_letters.erasure import ErasedDataTarget, PartyTarget
+from ledgerd.intake.agent.inputs.erasure.file_erasure import FileErasure
 from ledgerd.intake.cdr.call_routes import CallRoute, decode_routes
 from ledgerd.intake.cdr.mentions import MentionFinder
 from ledgerd.intake.cdr.numbers import normalize_party
@@ -46,7 +47,7 @@ from ledgerd.intake.vault.vault import Vault
 from ledgerd.intake.vault.vault_files import ALL_MONTHS
 
 NOT_COVERED: Final = (
-    "Earlier backups and your platform's own CDRs, including watched files, still contain the data",
+    "Earlier backups and your platform's own CDRs still contain the data",
     "You and a partner can test a number against your shared calls until you both delete those days' link keys",
 )
 
@@ -91,7 +92,7 @@ class ErasedData(msgspec.Struct, frozen=True):
     """What was erased from the intake or from one chain."""
 
     place: str
-    """``intake``, or ``chain NAME``."""
+    """``intake``, ``chain NAME`` or ``watch NAME``."""
     records: int = 0
     held_calls: int = 0
     """Calls that were held in case one of their trunks is assigned."""
@@ -104,6 +105,8 @@ class ErasedData(msgspec.Struct, frozen=True):
     """Records, calls and dead letters that remain because of a dispute hold."""
     invoice_checks: int = 0
     """Checks of a supplier's file whose findings and dispute package mention the subject."""
+    files: int = 0
+    """Files that a watch has read and kept."""
 
 
 class ErasureReport(msgspec.Struct):
@@ -234,6 +237,17 @@ class CarrierErasure:
         report.notes += _search_books(carrier, finder)
         own_chains = [carrier.own_chain.name, *(chain.path.name for chain in carrier.former_chains())]
         return cls(carrier.path, request, platform, report, own_chains, keep_prices)
+
+    def visit_watches(self) -> None:
+        """Erase from the watched files. Call it before the first place, to which their CDRs may move meanwhile."""
+        files = FileErasure(self.finder, is_dry_run=self.request.dry_run)
+        try:
+            files.visit(self.platform.watch)
+        except ConfigError as error:
+            files.left.append(f"watched files: could not be searched: {error.sentence()}")
+        self.report.erased += [ErasedData(f"watch {name}", files=count) for name, count in files.erased.items()]
+        self.report.left += files.left
+        self.report.notes += files.notes
 
     def visit_files(self, place: Place) -> None:
         """Erase from a place that nothing else has open."""

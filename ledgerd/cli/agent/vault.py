@@ -21,6 +21,7 @@ from ledger.errors import ConfigError
 from ledgerd.audit.receipts.receipt_file import read_member_and_record
 from ledgerd.audit.receipts.revealed_fields import RevealedField, add_revealed_fields, parse_private_fields
 from ledgerd.base.runtime.clock import format_time, now_ms
+from ledgerd.base.runtime.count_format import format_count
 from ledgerd.carrier.erasures.stored_cdrs import StoredCdrs, UnfinishedCalls
 from ledgerd.carrier.erasures.subject_records import SubjectRecords
 from ledgerd.carrier.installation.last_run import PAUSE_MAX_MS, check_date
@@ -46,6 +47,8 @@ from ledgerd.cli.common.output import (
 )
 from ledgerd.client.receipt_file import RECEIPT_BYTES_MAX
 from ledgerd.intake.agent.dead_letters.erasure import ErasureTarget, MonthTarget, PartyTarget, RetentionTarget
+from ledgerd.intake.agent.inputs.erasure.file_erasure import FileErasure
+from ledgerd.intake.cdr.mentions import MentionFinder
 from ledgerd.intake.vault.dispute_holds import DisputeHold
 from ledgerd.intake.vault.key_files import end_of_month_ms, month_of
 from ledgerd.intake.vault.private_parts import LoggedErasure, PrivateView
@@ -226,9 +229,12 @@ def shred(
             mirrored_calls=letters.count_mirrored_calls(target),
             undelivered_calls=len(routed) - len(held),
         )
+        files = FileErasure(MentionFinder(party, config.region), is_dry_run=is_dry)
+        files.visit(config.watch)
+        has_other_data = held or any(dataclasses.astuple(left)) or files.erased or files.left
         if held and not is_dry:
             HeldCalls(opened).erase(held)
-        if found and not (found.exist or held or any(dataclasses.astuple(left)) or _has_letters(letters, target)):
+        if found and not (found.exist or has_other_data or _has_letters(letters, target)):
             if not is_dry:
                 # The number may be in a dropped dead letter, for example.
                 letters.purge(now_ms())
@@ -253,6 +259,20 @@ def shred(
             "the link keys shared with your partners can still reveal whether a call involved this number; "
             "to delete them, run ledgerctl agreement forget (see docs/operate/privacy.md)"
         )
+    _report_files(files, as_json=as_json)
+
+
+def _report_files(files: FileErasure, *, as_json: bool) -> None:
+    """Print what became of the watched files, and end with status 1 if any still has the data."""
+    verb = "would be" if files.is_dry_run else "were"
+    lines = [
+        f"watch {name}: the person's rows {verb} erased from {format_count(count, 'file')}"
+        for name, count in files.erased.items()
+    ]
+    for line in (*lines, *files.notes, *(f"LEFT {line}" for line in files.left)):
+        typer.echo(escape_unprintable(line), err=as_json)
+    if files.left and not files.is_dry_run:
+        raise typer.Exit(1)
 
 
 def _has_letters(letters: StoredCdrs, target: ErasureTarget) -> bool:

@@ -26,6 +26,8 @@ from ledgerd.cli.agent.vault_options import AgentOptions, VaultOptions, read_par
 from ledgerd.cli.common.options import Json, expand_option_classes
 from ledgerd.cli.common.output import print_json, print_line
 from ledgerd.intake.agent.dead_letters.erasure import ErasedDataTarget
+from ledgerd.intake.agent.inputs.erasure.file_erasure import FileErasure
+from ledgerd.intake.cdr.mentions import MentionFinder
 from ledgerd.intake.vault.erasure_reports import ErasureTransaction
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.remote import ApiFault, Client
@@ -60,11 +62,17 @@ def verify_forgotten(
 
     This command changes nothing. The exit status is 1 if any deleted data remains, or a backup cannot be searched.
     """
-    region = agent.load().region
-    party = read_party(subject, region) if subject else ""
+    config = agent.load()
+    party = read_party(subject, config.region) if subject else ""
     with vault.open() as opened:
         letters = open_dead_letters(opened, vault.vault, agent)
         found = _verify(opened, letters, backups or [], url, party)
+    files = FileErasure(MentionFinder(party, config.region), is_dry_run=True)
+    files.visit(config.watch)
+    found.wrong += [
+        f"watch {name}: the data is in {format_count(count, 'file')}" for name, count in files.erased.items()
+    ]
+    found.wrong += files.left
     is_good = not (found.wrong or found.not_checked)
     if as_json:
         print_json({"is_good": is_good, **to_builtins(found)})

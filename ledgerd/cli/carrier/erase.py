@@ -36,16 +36,18 @@ _COLUMNS = {
     "invoice_checks": "invoice checks",
     "dead_letters": "dead letters",
     "trunks": "trunks",
+    "files": "files",
     "on_hold": "kept by a hold",
 }
 
 
 def erase(
     subject: Annotated[str, typer.Argument(help="Phone number or SIP address; - to read it from standard input.")],
-    reason: Annotated[
-        str, typer.Option(help="Required, except with --dry-run. It is stored, so do not include the number.")
-    ] = "",
+    reason: Annotated[str, typer.Option(help="Required to erase. It is stored, so do not include the number.")] = "",
     is_dry: Annotated[bool, typer.Option("--dry-run", help="Only show what would be erased.")] = False,
+    is_check: Annotated[
+        bool, typer.Option("--verify", help="Change nothing, and exit with status 0 only if no data is left.")
+    ] = False,
     home: Home = None,
     as_json: Json = False,
 ) -> None:
@@ -53,16 +55,17 @@ def erase(
 
     Example: ledgerctl erase +442071838750 --reason "letter of 21 November" --dry-run
 
-    The exit status is 1 if any data remains, also on a standby, or if none was found.
+    The exit status is 1 if any data remains, also on a standby, or if there was nothing to erase.
     """
     carrier = Carrier.open(home)
-    request = ErasureRequest(sys.stdin.readline().strip() if subject == "-" else subject, reason, is_dry)
+    request = ErasureRequest(sys.stdin.readline().strip() if subject == "-" else subject, reason, is_dry or is_check)
     erasure = CarrierErasure.begin(carrier, read_platform(carrier), request, partial(keep_prices, carrier, None))
     with keep_owner(carrier.path):
         if _is_served(carrier):
             report = _erase_through_service(carrier, request)
         else:
             erase = partial(erase_trunks, delete_copies=partial(delete_database, carrier.traffic))
+            erasure.visit_watches()
             for place in places_of(carrier):
                 erasure.visit_files(place)
                 if place.chain:
@@ -73,16 +76,30 @@ def erase(
         print_json(msgspec.to_builtins(report))
     else:
         _print_report(report)
+    if is_check:
+        raise typer.Exit(_conclude_check(report, is_quiet=as_json))
     if not report.erased and not report.left:
         # A typing error must not look like an erasure.
         raise ConfigError(
             f"no data found in {format_count(report.searched, 'vault')}",
             where="SUBJECT",
             actual=report.subject,
-            hint="Check the number. This person's data may have been erased already",
+            hint="Check the number. To confirm an earlier erasure, use --verify",
         )
     if report.left and not is_dry:
         raise typer.Exit(1)
+
+
+def _conclude_check(report: ErasureReport, *, is_quiet: bool) -> int:
+    """Print the verdict of ``--verify``; return its exit status."""
+    is_standby_behind = any(line.startswith("standby: ") for line in report.uncertain)
+    is_gone = not (report.erased or report.left or is_standby_behind)
+    if not is_quiet:
+        vaults = format_count(report.searched, "vault")
+        exception = ", except for the above" if report.uncertain else ""
+        gone = f"ok   searched {vaults}, their spools and the watched files: nothing is left{exception}"
+        print_line(gone if is_gone else "LEFT the erasure is not complete")
+    return 0 if is_gone else 1
 
 
 def _is_served(carrier: Carrier) -> bool:

@@ -12,11 +12,10 @@ import msgspec
 import typer
 
 from ledger.errors import ConfigError
-from ledger.storage.durable_files import disk_errors
 from ledgerd.base.runtime.process.user_name import user_name
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.cli.common.day_names import resolve_days
-from ledgerd.cli.common.output import escape_unprintable, print_line
+from ledgerd.cli.common.output import escape_unprintable, print_line, write_new_file
 from ledgerd.rating.periods import parse_period
 from ledgerd.remote import Client
 
@@ -57,8 +56,7 @@ def save_export(home: Path | None, path: str, query: dict[str, Any], out: Path, 
         raise ConfigError("the file already exists", where=str(out), hint="Choose another name")
     address = f"{path}?{urlencode(query | {'format': out.suffix[1:].lower()})}"
     body = connect(home).get_bytes(address, bytes_max=FILE_BYTES_MAX)
-    with disk_errors(out):
-        out.write_bytes(body)
+    write_new_file(str(out), body, force=False, is_private=True)
     print_line(f"Wrote {out}.")
 
 

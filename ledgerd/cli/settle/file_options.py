@@ -313,6 +313,10 @@ def _path_for_replacement(path: Path) -> Iterator[Path]:
     is_replaced = not is_stream(path)
     beside = path.with_name(f".{path.name}.part")
     try:
+        if is_replaced:
+            # The findings have telephone numbers.
+            beside.unlink(missing_ok=True)
+            beside.touch(0o600, exist_ok=False)
         yield beside if is_replaced else path
         if is_replaced:
             beside.replace(path)

@@ -14,6 +14,7 @@ const COUNTS = [
   ["dead_letters", "Dead letters"],
   ["trunks", "Trunks"],
   ["invoice_checks", "Invoice checks"],
+  ["files", "Files"],
   ["on_hold", "Kept by a hold"],
 ];
 

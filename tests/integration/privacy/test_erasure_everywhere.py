@@ -189,10 +189,11 @@ async def test_no_file_has_an_erased_number(tmp_path, database, monkeypatch):
         meanwhile = carrier.backup(spool, services / "meanwhile")
         assert files_with(ANNA, services) == []
         status, said = carrier.vault(spool, "verify")
-        assert (status, said.count("LEFT")) == (1, 1)
+        assert (status, said.count("LEFT"), f"{tmp_path}/followed.json has the data" in said) == (1, 2, True)
 
         async with running_agent(config) as (agent, _):
             await until(lambda: send(carrier.hep_port, bye("open")) or agent.delivery_counters.final == 1)
+    (tmp_path / "followed.json").unlink()
     for service in (spool, data):
         assert carrier.vault(service, "shred", "--reason", "request 1")[1].startswith("1 record of this subject")
         later = carrier.backup(service, services / f"later-{service.name}")

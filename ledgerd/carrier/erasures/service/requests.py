@@ -74,6 +74,7 @@ class _Erasures:
         try:
             if not erasure.request.dry_run:
                 await app[UPLOADS].delete_all()
+            await asyncio.to_thread(erasure.visit_watches)
             # Former chains neither run nor have their data moved meanwhile, so that no copy escapes the search.
             async with service.former.paused():
                 for place in await asyncio.to_thread(places_of, service.carrier):

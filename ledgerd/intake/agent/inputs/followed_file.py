@@ -25,10 +25,12 @@ import structlog
 
 from ledger.errors import EncodingError
 from ledgerd.intake.agent.inputs.document_reader import TextFormat, check_supports_growing_files, detect_growing_format
+from ledgerd.intake.agent.inputs.erasure.stored_rows import blank_rows
 from ledgerd.intake.agent.inputs.file_summary import FileObserver, FileSummary
 from ledgerd.intake.agent.inputs.mount_point import MountPoint
 from ledgerd.intake.agent.inputs.position_file import PositionFile
 from ledgerd.intake.agent.inputs.rotated_files import (
+    HEAD_BYTES,
     OpenFile,
     Rotation,
     RotationMoved,
@@ -114,6 +116,8 @@ class FileFollower:
         """The beginning of the open file, as last seen."""
         self._directory_status: os.stat_result | None = None
         self._mount_point = MountPoint(settings.file.parent, positions=directory, name=settings.name)
+        self._has_deleted_earlier = False
+        """The rows before the offset at which the file was opened have been deleted."""
         self._still: tuple[int, int] = (-1, 0)
         """The unread bytes of a rotated file, and since when their number has not changed."""
         self._log = structlog.get_logger().bind(part="watch", watch=settings.name)
@@ -206,9 +210,33 @@ class FileFollower:
         if looked.skipped and self._observer is not None:
             summary = FileSummary(skipped=looked.skipped, is_continued=True)
             await asyncio.to_thread(self._observer.note_read, self._adapter, self._settings.file.name, summary)
+        if self._settings.is_deleted:
+            await asyncio.to_thread(self._delete_stored, looked)
         if looked.used or (looked.left and not self._known_progress.begin_bytes):
             # After a crash before this line, the rows are read again.
             await asyncio.to_thread(self._save_offset, self._known_progress.offset + looked.used)
+
+    def _delete_stored(self, looked: _NextRows) -> None:
+        """Delete the rows that were just stored, and the first time also those before them."""
+        file = self._open_file
+        offset = self._known_progress.offset
+        end = offset + looked.used
+        start = offset if self._has_deleted_earlier or self._settings.is_from_end else 0
+        # If the file was truncated since its rows were read, these offsets are those of new rows.
+        if start < end and not self._is_truncated() and file.reaches(end):
+            blank_rows(file, start, end, self._is_skipped if looked.skipped or start < offset else None)
+            if start < HEAD_BYTES and (begin := file.read_head()) != self._begin:
+                # After a crash before this, the file counts as replaced, and is read again from its beginning.
+                self._begin = begin
+                self._save_offset(offset, is_first=True)
+        self._has_deleted_earlier = True
+
+    def _is_skipped(self, row: bytes) -> bool:
+        """Return whether a row is not stored when it is read."""
+        if self._opened is None:
+            return True
+        part = self._opened.reader.read_part(row + b"\n", 0, is_end=False)
+        return not without_old_calls(self._adapter, part.found, self._settings.since_ms)
 
     # -- which file --------------------------------------------------------------------------------------------------
 
@@ -454,6 +482,7 @@ class FileFollower:
         self._file = file
         self._begin = b"" if file is None else file.read_head()
         self._still = (-1, 0)
+        self._has_deleted_earlier = False
 
     def _is_truncated(self) -> bool:
         """Return whether the file was truncated and written again under the same inode."""

@@ -91,6 +91,10 @@ class OpenFile:
         """Return ``count`` bytes, or fewer at the end."""
         return os.pread(self._fd, count, offset)
 
+    def reopen_for_writing(self) -> int:
+        """Return a new descriptor of this very file, even if it has been renamed."""
+        return os.open(f"/proc/self/fd/{self._fd}", os.O_WRONLY | os.O_CLOEXEC)
+
     def read_head(self) -> bytes:
         """Return the beginning by which the file is recognised."""
         return self.read(0, HEAD_BYTES)

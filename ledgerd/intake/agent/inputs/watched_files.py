@@ -59,7 +59,11 @@ SOME_INVALID: Final = "records are invalid and became dead letters"
 
 _NUMBER_SUFFIX: Final = re.compile(r"\.[0-9]+\Z")
 _FOLDER_OPTIONS: Final = frozenset({"source", "directory", "pattern", "settle_s", "then", "since", "profile"})
-_FOLLOW_OPTIONS: Final = frozenset({"source", "follow", "settle_s", "begin", "since", "profile"})
+_FOLLOW_OPTIONS: Final = frozenset({"source", "follow", "settle_s", "begin", "then", "since", "profile"})
+_PROXY_SPOOLS: Final = frozenset(
+    {("kamailio-unsent", "kamailio"), ("kamailio-unsent", "kamailio-acc"), ("opensips", "opensips")}
+)
+"""The names and sources of the watches whose files a proxy writes only for the agent."""
 
 ReadFile = Callable[[Read], Iterator[DocumentChunk]]
 """Yields the documents of a file. Raises EncodingError."""
@@ -100,6 +104,8 @@ class FollowedFileSettings:
     """Calls that ended earlier are skipped."""
     profile: Path | None = None
     """How to read an export, which has no adapter of its own."""
+    is_deleted: bool = False
+    """Rows are blanked out once they are stored, if the agent may write to the file."""
 
 
 def parse_file_watch_settings(name: str, table: Mapping[str, Any]) -> FolderSettings | FollowedFileSettings:
@@ -131,6 +137,10 @@ def parse_file_watch_settings(name: str, table: Mapping[str, Any]) -> FolderSett
         raise ConfigError(f'only allowed with source = "{EXPORT}", and without begin', where=f"{where}.profile")
     if is_follow:
         is_from_end = _option_choice(table, where, "begin", "start", "end") == "end"
+        choices = ("delete", "keep") if (name, table["source"]) in _PROXY_SPOOLS else ("keep", "delete")
+        is_deleted = _option_choice(table, where, "then", *choices) == "delete"
+        if is_deleted and table["source"] not in {source for _, source in _PROXY_SPOOLS}:
+            raise ConfigError("only the file of Kamailio or OpenSIPS can be emptied", where=f"{where}.then")
         return FollowedFileSettings(
             name,
             table["source"],
@@ -139,6 +149,7 @@ def parse_file_watch_settings(name: str, table: Mapping[str, Any]) -> FolderSett
             is_from_end=is_from_end,
             since_ms=since_ms,
             profile=profile,
+            is_deleted=is_deleted,
         )
     is_deleted = _option_choice(table, where, "then", "move", "delete") == "delete"
     directory = Path(table["directory"])
