@@ -103,6 +103,7 @@ class StatusAnswer(msgspec.Struct, frozen=True):
     unsettled_records: int = 0
     oldest_call_age_ms: int | None = None
     """None from releases up to 1.4."""
+    agent: HealthAnswer | None = None
     unrecordable_records: int = 0
     election_waits_for: tuple[str, ...] = ()
     is_key_refused: bool = False
@@ -292,6 +293,7 @@ class AgentAnswers:
         failing_watches: sources of CDRs that the agent cannot read.
         vault_damaged: number of damaged places in its vault.
         metrics_fault: why the agent's metrics could not be read; may be empty.
+        is_in_node: it is the agent of the node at ``url``, whose own findings cover its vault and late calls.
     """
 
     url: str
@@ -299,6 +301,7 @@ class AgentAnswers:
     failing_watches: tuple[str, ...] = ()
     vault_damaged: int = 0
     metrics_fault: str = ""
+    is_in_node: bool = False
 
 
 @dataclass(frozen=True, slots=True)

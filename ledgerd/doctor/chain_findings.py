@@ -17,7 +17,7 @@ from ledgerd.base.schemas.governance import (
     Producers,
     SeenVoter,
 )
-from ledgerd.doctor.answers import Answers, NodeAnswers
+from ledgerd.doctor.answers import Answers, NodeAnswers, StatusAnswer
 from ledgerd.doctor.findings import DoctorFinding, bad, duration_text, good, megabytes_text, warn
 from ledgerd.doctor.node_findings import HEAD_AHEAD_ADVICE
 
@@ -118,6 +118,8 @@ def _check_finality(answers: Answers, best: NodeAnswers) -> DoctorFinding:
     limit_ms = (
         STALL_SLOTS if is_overdue else IDLE_HEARTBEATS * answers.heartbeat_slots + STALL_SLOTS
     ) * answers.slot_ms
+    if status.final_age_ms > limit_ms and not pool and _has_just_resumed(status, answers.heartbeat_slots):
+        return good("finality", "chain", f"{what}; the idle chain has resumed after a stop")
     if status.final_age_ms > limit_ms:
         full = [node.name for node in answers.nodes if node.status.is_disk_full]
         voters = best.producers.voting.producers if best.producers is not None else []
@@ -127,6 +129,13 @@ def _check_finality(answers: Answers, best: NodeAnswers) -> DoctorFinding:
             todo = f"All producers are up. If no other check shows a cause, wait for {duration_text(limit_ms)}"
         return bad("finality", "chain", f"{what}: finality has stalled", todo)
     return good("finality", "chain", what)
+
+
+def _has_just_resumed(status: StatusAnswer, heartbeat_slots: int) -> bool:
+    """Return whether new blocks follow an old final one. On an idle chain, only later heartbeats make them final."""
+    is_head_recent = 0 <= status.slot - status.head.slot <= heartbeat_slots + STALL_SLOTS
+    is_usual_lead = 0 < status.head.height - status.final.height <= IDLE_HEARTBEATS
+    return status.sync.state == "in-step" and is_head_recent and is_usual_lead
 
 
 # -- producers -------------------------------------------------------------------------------------------------------

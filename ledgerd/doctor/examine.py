@@ -77,7 +77,8 @@ def findings_of_agent(agent: AgentAnswers) -> Iterator[DoctorFinding]:
     """Yield the findings about an agent."""
     health = agent.health
     about = f"agent {agent.url}"
-    yield good("answer", about, f"ledger-agent {health.version}")
+    if not agent.is_in_node:
+        yield good("answer", about, f"ledger-agent {health.version}")
     if health.status == "full":
         yield bad(
             "agent",
@@ -162,7 +163,7 @@ def _check_storage_and_delivery(agent: AgentAnswers) -> Iterator[DoctorFinding]:
         f"{format_count(health.backlog, 'document')} not final, the oldest waiting for "
         f"{duration_text(health.oldest_age_ms)}"
     )
-    if health.oldest_age_ms > CALL_LATE_MS:
+    if health.oldest_age_ms > CALL_LATE_MS and not agent.is_in_node:
         level = bad if health.oldest_age_ms > CALL_STUCK_MS else warn
         yield level(
             "agent",

@@ -77,6 +77,8 @@ class _AddressResult:
     answers: NodeAnswers | AgentAnswers | SettlementAnswers | NoAnswer
     genesis: Genesis | None = None
     follower: Follower | None = None
+    agent: AgentAnswers | None = None
+    """The node's own agent."""
 
 
 def gather(urls: Sequence[str], *, genesis: Genesis | None, timeout_s: float) -> Answers:
@@ -94,7 +96,7 @@ def gather(urls: Sequence[str], *, genesis: Genesis | None, timeout_s: float) ->
     parameters = rules.parameters if rules is not None else None
     return Answers(
         nodes=nodes,
-        agents=[each.answers for each in found if isinstance(each.answers, AgentAnswers)],
+        agents=[agent for each in found for agent in (each.answers, each.agent) if isinstance(agent, AgentAnswers)],
         settlements=[each.answers for each in found if isinstance(each.answers, SettlementAnswers)],
         silent=[each.answers for each in found if isinstance(each.answers, NoAnswer)],
         conflicts=_compare_histories([each.follower for each in found if each.follower is not None]),
@@ -162,12 +164,13 @@ def _examine_address(client: Client, genesis: Genesis | None, timeout_s: float) 
     clock = ClockOffset(status.now_ms - middle_ms, (ended_ms - began_ms + 1) // 2)
     node = _complete_node_answers(client, NodeAnswers(client.url, middle_ms, clock, status), timeout_s)
     own = _genesis_of(client)
+    agent = None if status.agent is None else AgentAnswers(client.url, status.agent, is_in_node=True)
     if genesis is None or chain_id_of(genesis).hex() != status.chain_id:
-        return _AddressResult(node, own)
+        return _AddressResult(node, own, agent=agent)
     follower = Follower(LightClient(genesis), ApiSource(client.url, timeout_s=timeout_s))
     proof = _follow_with_proofs(follower)
     return _AddressResult(
-        replace(node, proof=proof), own, None if proof.false_answer or proof.missing_answer else follower
+        replace(node, proof=proof), own, None if proof.false_answer or proof.missing_answer else follower, agent
     )
 
 

@@ -162,7 +162,9 @@ def _check_calls(node: NodeAnswers) -> Iterator[DoctorFinding]:
             yield warn("calls", node.name, f"forged calls may pass; {effect}", todo)
     if count := node.status.unsettled_records:
         what = f"{format_count(count, 'call')} submitted to this node will not be settled: the records name no partner"
-        todo = "Send CDRs to an agent instead, and add these calls with ledgerctl correction reassign"
+        todo = (
+            "Set links and a [partners] table, or use ledgerd serve. Add these calls with ledgerctl correction reassign"
+        )
         yield warn("calls", node.name, what, todo)
     if node.status.unread_numbers:
         what = f"{format_count(node.status.unread_numbers, 'national number')} in calls could not be parsed"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ast
 import inspect
 import re
-from dataclasses import Field, fields
+from dataclasses import Field
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
@@ -14,7 +14,9 @@ from ledgerd.intake.config.options import (
     AGENT_ENVIRONMENT_PREFIX,
     ENVIRONMENT_PREFIX,
     AgentConfig,
+    IntakeOptions,
     NodeConfig,
+    option_fields,
     option_name,
 )
 from manual.markup import table, to_markdown
@@ -32,8 +34,8 @@ def agent_options(page: Path) -> str:
 
 def _options(kind: type, prefix: str, page: Path) -> str:
     """An option is described by its help, followed by the docstring below its field, if it has one."""
-    details, rows = _field_docstrings(kind), []
-    for field in fields(kind):
+    details, rows = _field_docstrings(IntakeOptions) | _field_docstrings(kind), []
+    for field in option_fields(kind):
         name, help_text = option_name(field.name), field.metadata["help"]
         text = f"{CHOICES.sub(_spell_choices, help_text).removesuffix('.')}." if help_text else "Only in the TOML file."
         names = [name, f"--{name.replace('_', '-')}", prefix + name.upper()] if help_text else [name]

@@ -24,7 +24,7 @@ from ledgerd.intake.agent.building.pending_documents import PendingDocuments
 from ledgerd.intake.agent.delivery import routed_batches
 from ledgerd.intake.agent.delivery.outbox import Outbox
 from ledgerd.intake.agent.inputs.table_progress import TableProgress
-from ledgerd.intake.vault import packed_transactions
+from ledgerd.intake.vault import expired_records
 from ledgerd.intake.vault.schema import PENDING_LEGS_SCHEMA
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.api.records.table.catalogue import CATALOGUE_NAME, Catalogue
@@ -81,7 +81,7 @@ def _vault(directory: Path) -> Sections:
         sections[heading] = [sql for sql in read_statements(directory / "vault.sqlite") if sql not in listed]
         listed.update(sections[heading])
     return sections | {
-        "Added on first use. See ledgerd/intake/vault/packed_transactions.py.": _declared_in(packed_transactions),
+        "Added on first use. See ledgerd/intake/vault/expired_records.py.": _declared_in(expired_records),
         "Added when calls are first counted.": _declared_in(call_counts),
         "Added with the first batch from the router.": _declared_in(routed_batches),
         "Added when a trunk is first assigned through an agent.": _declared_in(agent_trunks),

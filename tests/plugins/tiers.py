@@ -54,6 +54,8 @@ CI_TESTS = (
     "tests/integration/node/test_without_billing.py",
     "tests/integration/node/api/test_api.py",
     "tests/integration/node/api/test_expired_records.py",
+    "tests/integration/node/api/test_connection_limits.py",
+    "tests/integration/node/test_one_writer.py",
     "tests/integration/node/api/test_supervision.py",
     "tests/integration/cluster/test_cluster.py::test_finality_stops_without_a_quorum_and_resumes_with_one",
     "tests/integration/cluster/test_transport.py",

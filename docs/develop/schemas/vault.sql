@@ -871,14 +871,7 @@ CREATE TRIGGER withdrawn_side_insert AFTER insert ON withdrawn_side BEGIN INSERT
 CREATE TRIGGER withdrawn_side_update AFTER update ON withdrawn_side BEGIN INSERT INTO table_version VALUES
     ('withdrawn_side', 1) ON CONFLICT DO UPDATE SET version = version + 1; END;
 
--- Added on first use. See ledgerd/intake/vault/packed_transactions.py.
-
-CREATE TABLE packed_transaction (
-    tx_id BLOB PRIMARY KEY,
-    taken_ms INTEGER NOT NULL,
-    expires_ms INTEGER NOT NULL,
-    raw BLOB NOT NULL
-);
+-- Added on first use. See ledgerd/intake/vault/expired_records.py.
 
 CREATE TABLE expired_record (
     tx_id BLOB,

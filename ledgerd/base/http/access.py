@@ -247,6 +247,11 @@ async def read_body(request: web.Request, *, content_type: str, bytes_max: int) 
         raise UnsupportedMediaType(
             "encoded request bodies are not supported", where="Content-Encoding", actual=encoding
         )
+    return await read_any_body(request, bytes_max=bytes_max)
+
+
+async def read_any_body(request: web.Request, *, bytes_max: int) -> bytes:
+    """Return the body of a request, whatever its type. Raises TooLarge, TooSlow or Overloaded, like ``read_body``."""
     too_large = TooLarge("the body is too large", where="body", expected=f"at most {bytes_max} bytes")
     if (request.content_length or 0) > bytes_max:
         raise too_large

@@ -12,6 +12,7 @@ import asyncio
 import ssl
 from dataclasses import dataclass
 from functools import partial
+from itertools import chain
 from typing import Final, cast
 
 from aiohttp import web
@@ -29,6 +30,8 @@ TLS_S: Final = 5.0
 BACKLOG: Final = 128
 LINGER_S: Final = 10.0
 """How long the rest of a request is still read, if the response was sent before the whole request had arrived."""
+STALLED_S: Final = 1.0
+"""On a full port, a new connection that has not completed the head of a request after this long makes room."""
 LOG_S: Final = 60.0
 """Interval at which a full port is logged."""
 
@@ -65,9 +68,13 @@ class PortListener:
         self._limits = limits
         self._make = HttpConnection if clients is None else partial(LimitedConnection, clients)
         self._silent: dict[HttpConnection, asyncio.TimerHandle] = {}
+        self._accepted_s: dict[HttpConnection, float] = {}
+        """When each open connection was accepted, by the event loop's clock."""
+        self._idle: dict[HttpConnection, None] = {}
+        """The connections that are between two requests, the longest idle one first."""
         self._log_due_s = 0.0
         self._room = connections_allowed(CONNECTIONS_MAX)
-        app.middlewares.insert(0, self._stop_request_timer)
+        app.middlewares.insert(0, self._note_request)
 
     async def open(self, server: web.Server, host: str, port: int, tls: ssl.SSLContext | None) -> asyncio.Server:
         """Listen on a port for ``server``, which runs the application. Raises OSError."""
@@ -81,16 +88,18 @@ class PortListener:
         )
 
     def _accept(self, server: web.Server) -> asyncio.BaseProtocol:
-        """Return the protocol object for a new connection. If there are too many, this object closes the connection."""
+        """Return the protocol object for a new connection. It closes the connection if all others are busy."""
         loop = asyncio.get_running_loop()
-        for gone in [one for one in self._silent if one.is_lost]:
-            # Port scans and health checks connect and leave.
-            self._silent.pop(gone).cancel()
-        if len(self._silent.keys() | set(server.connections)) >= self._room:
+        for gone in [one for one in self._accepted_s if one.is_lost]:
+            self._forget(gone)
+        if len(self._accepted_s) >= self._room:
             if loop.time() >= self._log_due_s:
                 self._log_due_s = loop.time() + LOG_S
                 get_log("ledgerd").warning("too many connections", port=self._option, most=self._room)
-            return _RefusedConnection()
+            unused = self._least_used(loop.time())
+            if unused is None:
+                return _RefusedConnection()
+            self._close(unused)
         limits = self._limits
         handler = self._make(
             server,
@@ -106,30 +115,52 @@ class PortListener:
         # A connection cannot be closed during its TLS handshake, which has a time limit of its own.
         silent = [one for one in self._silent if one.transport is not None]
         if len(silent) >= limits.silent_max:
-            self._silent.pop(silent[0]).cancel()
-            silent[0].force_close()
+            self._close(silent[0])
+        self._accepted_s[handler] = loop.time()
         self._silent[handler] = loop.call_later(TLS_S, self._start_request_timer, handler)
         return handler
+
+    def _least_used(self, now_s: float) -> HttpConnection | None:
+        """Return the connection to close for a new one: a stalled request head, or else the longest idle one."""
+        stalled = (one for one in self._silent if now_s - self._accepted_s[one] >= STALLED_S)
+        # A connection has no transport during its TLS handshake, and one that is still sending a response is not idle.
+        candidates = chain(stalled, self._idle)
+        return next((one for one in candidates if one.transport and not one.transport.get_write_buffer_size()), None)
+
+    def _close(self, handler: HttpConnection) -> None:
+        self._forget(handler)
+        handler.force_close()
+
+    def _forget(self, handler: HttpConnection) -> None:
+        self._accepted_s.pop(handler, None)
+        self._idle.pop(handler, None)
+        if (timer := self._silent.pop(handler, None)) is not None:
+            timer.cancel()
 
     def _start_request_timer(self, handler: HttpConnection) -> None:
         """Start the time limit for a request after the TLS handshake; remove the connection if the handshake failed."""
         if handler.transport is None:
-            del self._silent[handler]
+            self._forget(handler)
             return
         loop = asyncio.get_running_loop()
-        self._silent[handler] = loop.call_later(self._limits.request_s - TLS_S, self._close_silent, handler)
-
-    def _close_silent(self, handler: HttpConnection) -> None:
-        """Close a connection that has not sent a request in time."""
-        del self._silent[handler]
-        handler.force_close()
+        self._silent[handler] = loop.call_later(self._limits.request_s - TLS_S, self._close, handler)
 
     @web.middleware
-    async def _stop_request_timer(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        timer = self._silent.pop(cast("HttpConnection", request.protocol), None)
-        if timer is not None:
+    async def _note_request(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        connection = cast("HttpConnection", request.protocol)
+        if (timer := self._silent.pop(connection, None)) is not None:
             timer.cancel()
+        task = asyncio.current_task()
+        # A call from this process has no connection.
+        if connection in self._accepted_s and task is not None:
+            self._idle.pop(connection, None)
+            # The request's task also sends the response.
+            task.add_done_callback(lambda _: self._note_idle(connection))
         return await handler(request)
+
+    def _note_idle(self, connection: HttpConnection) -> None:
+        if connection in self._accepted_s:
+            self._idle[connection] = None
 
 
 class _RefusedConnection(asyncio.Protocol):

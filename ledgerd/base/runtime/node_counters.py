@@ -13,8 +13,7 @@ from typing import Final
 from consensus.engine import Engine
 from consensus.engine_output import BlockFinal, Event, FaultProven, HeadChanged, TransactionDropped
 from ledger.block import VOTING_SET_MAX, Vote
-from ledger.cdr import CallRecord
-from ledger.rules.record_flags import FLAGS, flags_of
+from ledger.rules.record_flags import FLAGS
 from ledger.state.governance_payloads import FAULTS
 from ledger.state.transition import block_time_ms
 from ledger.util.caches import drop_oldest
@@ -59,9 +58,6 @@ class NodeCounters:
     records_stored: int = 0
     records_final: int = 0
     records_void: int = 0
-    oldest_unfinal_ms: int | None = None
-    """When the node acknowledged the oldest of the records that it has signed, and that are not final."""
-    unrecordable_records: int = 0
     unsettled_records: int = 0
     """Answered calls that were submitted here without a partner reference, while the member had an agreement."""
     blocks_sealed: int = 0
@@ -99,11 +95,6 @@ class NodeCounters:
         """Return the median duration of the latest durable writes, rounded up; 0 if there were none."""
         durations_s = [seconds for at_ms, seconds in self._recent_syncs if now_ms - at_ms < RECENT_SYNCS_MS]
         return math.ceil(1000 * median_low(durations_s)) if durations_s else 0
-
-    def count_flags(self, record: CallRecord) -> None:
-        """Count a new record that was submitted here under each of its flags, which mark suspicious calls."""
-        for flag in flags_of(record):
-            self.flagged[flag.name] += 1
 
     def count_request(self, route: str, status: int, seconds: float) -> None:
         """Count a submission by route and status; its duration only if it succeeded."""

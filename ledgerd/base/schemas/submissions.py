@@ -175,6 +175,22 @@ class RecordCounts(Struct):
     refused: list[Refusal]
 
 
+class SpooledCdrs(Struct):
+    """CDRs that are in the spool. One CDR has `status` and `outcome`, an array `results`, and a long one `kept`."""
+
+    status: Literal[202] | UnsetType = UNSET
+    outcome: Literal["spooled"] | UnsetType = UNSET
+    results: list[JsonObject] | UnsetType = UNSET
+    kept: Count | UnsetType = UNSET
+    """Number of CDRs stored."""
+    refused_count: Count | UnsetType = UNSET
+    refused: list[JsonObject] | UnsetType = UNSET
+    left_out: Count | UnsetType = UNSET
+    """Number of rows that are not calls, such as totals."""
+    warnings: list[JsonObject] | UnsetType = UNSET
+    """What is probably wrong with stored CDRs, each with its `entry` and `detail`."""
+
+
 class TransactionResult(Struct):
     """A transaction that is stored on disk."""
 

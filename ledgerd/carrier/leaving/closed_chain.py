@@ -39,7 +39,7 @@ from ledgerd.intake.agent.spool_processor import align_spool_with_outbox
 from ledgerd.intake.cdr.partner_references import PartnerReferences
 from ledgerd.intake.config.options import Address, NodeConfig
 from ledgerd.intake.vault.call_destinations import find_destinations, parse_query
-from ledgerd.intake.vault.packed_transactions import list_packed, read_packed
+from ledgerd.intake.vault.packed_transactions import read_packed
 from ledgerd.intake.vault.private_parts import PrivateView
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.api.app import make_app
@@ -115,8 +115,8 @@ class ClosedChain:
         return next(filter(None, (vault.private_view(record_key) for vault in self.vaults)), None)
 
 
-def _packed_transactions(vault: Vault) -> Iterator[bytes | None]:
-    return (read_packed(vault, packed.tx_id) for packed in list_packed(vault))
+def _packed_transactions(vault: Vault) -> Iterator[bytes]:
+    return (packed.raw for packed in read_packed(vault) or ())
 
 
 def _outbox_transactions(vault: Vault) -> Iterator[bytes]:

@@ -532,8 +532,8 @@ class ChainRunner:
             return await serve_app(
                 stack=stack, app=app, address=address, option=option, tls=tls, limits=limits, clients=clients
             )
-        if CONTEXT in app and (writer := app[CONTEXT].writer) is not None:
-            app[CDR_INTAKE] = lambda partner: RoutedIntake(self.chain.name, writer, lambda: self._host.router, partner)
+        if CONTEXT in app and (reader := app[CONTEXT].vault_reader) is not None:
+            app[CDR_INTAKE] = lambda partner: RoutedIntake(self.chain.name, reader, lambda: self._host.router, partner)
         drain_on_shutdown(app, STOP_SECONDS)
         runner = web.AppRunner(app, shutdown_timeout=STOP_SECONDS)
         await runner.setup()

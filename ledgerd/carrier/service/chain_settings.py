@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping
-from dataclasses import replace
+from dataclasses import fields, replace
 from decimal import Decimal
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal
@@ -44,9 +44,11 @@ from ledgerd.intake.config.options import (
     NO_ENDPOINT,
     OPTIONS,
     AgentConfig,
+    IntakeOptions,
     NodeConfig,
     load_agent_config,
     load_config,
+    option_name,
     read_toml,
 )
 from ledgerd.intake.vault.reference_secrets import read_reference_secrets
@@ -59,9 +61,9 @@ SETTLEMENT_POLL_S: Final = 10.0
 """How often settlement asks the node without cause. A final block wakes it at once."""
 OWN_NODE_OPTIONS: Final = frozenset({
     "genesis", "data", "key", "submit_key", "member_secret", "listen", "api", "endpoint", "peers", "await_admission",
-    "tokens", "tls_certificate", "tls_key", "agent_spool", "agent_listen", "settle_folder", "dev", "region", "energy",
-    "site_country", "api_tls_certificate", "api_tls_key", "passphrase_file", "records_table",
-    "sensitive", "sources", "watch",
+    "tokens", "tls_certificate", "tls_key", "agent_spool", "agent_listen", "settle_folder", "dev",
+    "api_tls_certificate", "api_tls_key", "passphrase_file", "records_table",
+    *(option_name(each.name) for each in fields(IntakeOptions) if each.name != "kafka_config"),
 })  # fmt: skip
 OWN_AGENT_OPTIONS: Final = frozenset({
     "listen", "spool", "nodes", "genesis", "member", "submit_key", "member_secret", "vault", "token_file", "ca_file",

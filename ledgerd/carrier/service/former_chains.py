@@ -10,7 +10,6 @@ import time
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
-from dataclasses import replace
 from functools import partial
 from typing import Final, Protocol
 
@@ -61,12 +60,11 @@ class _FormerRunner(ChainRunner):
     """Runs only the node of a chain."""
 
     async def _run_node(self, config: NodeConfig) -> None:
-        without_agent = replace(config, agent_spool=None)
         with open_vault(self.chain, wait_s=0) as vault:
             pages = page_requester(self.chain.settlement)
             extensions = Extensions(load_settlement_api=lambda: SETTLEMENT_API, ask_settlement=pages)
             async with running_node(
-                without_agent, self.stop, serve=self._serve, vault=vault, extensions=extensions
+                config, self.stop, serve=self._serve, vault=vault, extensions=extensions
             ) as running:
                 self.running = running
                 self.error = ""

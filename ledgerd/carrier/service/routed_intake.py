@@ -27,6 +27,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Final
 
+from msgspec import structs
+
 from ledger.cdr import record_keys_of_calls
 from ledger.errors import LedgerError
 from ledgerd.base.runtime.clock import now_ms, steady_ms
@@ -39,7 +41,8 @@ from ledgerd.intake.cdr.account_tags import commitment_in_account
 from ledgerd.intake.cdr.platforms.base import DocumentKind, FoundDocument
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.intake.cdr.trunks.assigned import trunks_of_call
-from ledgerd.node.api.record_intake import IncomingRecord, Outcome, StoredRecordResult, VaultWriter, outcome_of_repeat
+from ledgerd.node.api.record_intake import IncomingRecord, Outcome, StoredRecordResult, outcome_of_repeat
+from ledgerd.node.api.vault_reader import VaultReader
 
 WAIT_MS: Final = 12_000
 """How long a request waits for its records to be signed."""
@@ -49,19 +52,19 @@ POLL_S: Final = 0.1
 class RoutedIntake:
     """Stores the CDRs of a request in the router's spool, and returns the records that they get on one chain."""
 
-    def __init__(self, chain: str, writer: VaultWriter, router: Callable[[], Router], partner: str) -> None:
-        """writer: for the chain's vault. router: returns the present router. partner: that of the view, if any."""
+    def __init__(self, chain: str, reader: VaultReader, router: Callable[[], Router], partner: str) -> None:
+        """reader: for the chain's vault. router: returns the present router. partner: that of the view, if any."""
         self._chain = chain
-        self._writer = writer
+        self._reader = reader
         self._router = router
         self._partner = partner
 
     async def store(self, incoming: Sequence[IncomingRecord]) -> list[Outcome]:
         """Store CDRs durably; return the result of each, in order. Raises StoreError."""
         keys = [self._possible_keys(record) for record in incoming]
-        known = await self._writer.find([key for possible_keys in keys for key in possible_keys])
+        known = await self._reader.find([key for possible_keys in keys for key in possible_keys])
         incoming = [
-            replace(record, record_key=next(filter(known.__contains__, possible_keys), possible_keys[0]))
+            structs.replace(record, record_key=next(filter(known.__contains__, possible_keys), possible_keys[0]))
             for record, possible_keys in zip(incoming, keys, strict=True)
         ]
         outcomes = dict[int, Outcome]()
@@ -94,13 +97,12 @@ class RoutedIntake:
 
     async def _after_failed_attempt(self, record: IncomingRecord) -> IncomingRecord | None:
         """Return the record that an answered call gets if its key belongs to a failed attempt; else None."""
-        view = await self._writer.private_view(record.record_key)
+        view = await self._reader.private_view(record.record_key)
         raw = view.fields.get("raw") if view is not None else None
         other = record.after_conflict(raw.value) if raw is not None and record.after_conflict is not None else None
         if other is None:
             return None
-        other = replace(other, cdr=record.cdr)
-        return replace(other, record_key=self._possible_keys(other)[0])
+        return structs.replace(other, record_key=self._possible_keys(other)[0])
 
     def _possible_keys(self, incoming: IncomingRecord) -> list[bytes]:
         """Return the key that a new record gets on this chain, then the one that it has if its leg was the default."""
@@ -139,7 +141,7 @@ class RoutedIntake:
         while len(outcomes) < len(expected) and steady_ms() < until_ms:
             await asyncio.sleep(POLL_S)
             left = {index: record for index, record in expected.items() if index not in outcomes}
-            rows = await self._writer.find([record.record_key for record in left.values()])
+            rows = await self._reader.find([record.record_key for record in left.values()])
             for index, record in left.items():
                 if (row := rows.get(record.record_key)) is not None and row.tx_id is not None:
                     outcomes[index] = outcome_of_repeat(record, row.content, row.tx_id, row.index)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Mapping
-from dataclasses import Field, fields
+from dataclasses import Field
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -15,7 +15,7 @@ import typer
 
 from ledgerd.cli.common.options import set_parameters
 from ledgerd.intake.config.option_values import parse_bool
-from ledgerd.intake.config.options import option_name
+from ledgerd.intake.config.options import option_fields, option_name
 
 ConfigFile = Annotated[
     Path | None, typer.Option("--config", help="Configuration file (TOML); it can set any of these options.")
@@ -27,7 +27,7 @@ def add_config_options(kind: type[Any]) -> Callable[[Callable[..., None]], Calla
 
     The command receives their values as the argument ``flags``.
     """
-    flags = [_make_parameter(each) for each in fields(kind) if each.metadata["help"]]
+    flags = [_make_parameter(each) for each in option_fields(kind) if each.metadata["help"]]
 
     def decorate(command: Callable[..., None]) -> Callable[..., None]:
         own = [each for each in inspect.signature(command, eval_str=True).parameters.values() if each.name != "flags"]

@@ -98,10 +98,12 @@ class ChainOptions:
             AgentFiles(one.spool, one.vault or one.spool / "vault", PartnerReferences(parse_partners(one.partners), ()))
             for one in agents
         ]
-        if node.agent_spool is not None:
-            files.append(AgentFiles(node.agent_spool, node.data / "vault", PartnerReferences((), ())))
-        if not files and (folder / "links").exists():
+        has_separate_agents = node.agent_spool is None and node.links is None and (folder / "links").exists()
+        if not files and has_separate_agents:
             raise ConfigError("--agent-config is required, because the agents may hold records that are not final yet")
+        if node.agent_spool is not None or node.spool.is_dir():
+            partners = PartnerReferences(parse_partners(node.partners), ())
+            files.append(AgentFiles(node.spool, node.data / "vault", partners))
         return ChainFiles(replace(node, submit_key=key, member_secret=secret), folder, files)
 
 

@@ -16,13 +16,15 @@ from ledgerd.base.http.access import Tokens
 from ledgerd.base.runtime import clock
 from ledgerd.base.runtime.keyfile import Token
 from ledgerd.intake.cdr.builder import CarrierProfile
+from ledgerd.intake.cdr.platforms.kamailio.adapter import KamailioAdapter
 from ledgerd.intake.vault.vault import Vault
+from ledgerd.node.api.agent_link import AgentLink
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.metrics import Metrics
-from ledgerd.node.api.ordinary_cdrs import OrdinaryCdrBuilder
 from ledgerd.node.api.phone_proxy import PhoneProxy
-from ledgerd.node.api.record_intake import RecordIntake, RecordStore, VaultWriter
+from ledgerd.node.api.record_intake import RecordIntake, RecordStore
 from ledgerd.node.api.settlement_api import AskSettlement, SettlementApi
+from ledgerd.node.api.vault_reader import VaultReader
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +36,9 @@ class ApiParts:
         hosts: host names that requests to the API may use, besides those of this machine itself.
         vault: stores private fields. Without it, only signed transactions are accepted. Its owner closes it.
         profile: settings for building call records from CDRs; without it, no CDRs are accepted.
+        kamailio: reads Kamailio's CDRs, with the options in ``sources``.
+        has_agent: an agent is going to be connected, to write the records.
+        has_partners: the agent adds partner references to records.
         now_ms: returns the present time in milliseconds since 1970.
         log_key: signs checkpoints of final blocks; None: none are published.
         witnesses: keys of the witnesses whose cosignatures are accepted.
@@ -52,6 +57,9 @@ class ApiParts:
     hosts: Collection[str] = ()
     vault: Vault | None = None
     profile: CarrierProfile | None = None
+    kamailio: KamailioAdapter = field(default_factory=KamailioAdapter)
+    has_agent: bool = False
+    has_partners: bool = False
     now_ms: Callable[[], int] = clock.now_ms
     log_key: LogKey | None = None
     witnesses: Sequence[NoteKey] = ()
@@ -72,19 +80,19 @@ class Context:
 
     Attributes:
         reader: makes the proofs that the API returns, such as that a block is final.
-        writer: writes to the vault; None without a vault.
+        agent_link: leads to the agent, which writes all records.
+        vault_reader: None without a vault.
         ingest: stores submitted records; None without a vault.
-        cdr_builder: builds the records of posted CDRs; None without a profile.
     """
 
     node: Backend
     reader: ProofReader
     parts: ApiParts
     tokens: Tokens
-    writer: VaultWriter | None
+    agent_link: AgentLink
+    vault_reader: VaultReader | None
     ingest: RecordIntake | None
     metrics: Metrics
-    cdr_builder: OrdinaryCdrBuilder | None
 
 
 CONTEXT: web.AppKey[Context] = web.AppKey("context", Context)

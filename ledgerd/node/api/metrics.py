@@ -183,7 +183,7 @@ class _NodeCollector(Collector):
         yield _gauge("ledgerd_pool_records", "Number of records that are not yet final.", status.pool_records)
         yield _gauge(
             "ledgerd_oldest_call_age_seconds",
-            "Age of the oldest call that this node or its embedded agent has acknowledged, and that is not final.",
+            "Age of the oldest call that this node has acknowledged, and that is not final.",
             status.oldest_call_age_ms / 1000,
         )
         yield _gauge(

@@ -22,6 +22,7 @@ from ledger.storage.leveldb import LevelStore
 from ledgerd.base.runtime.control_socket import SOCKET_NAME
 from ledgerd.base.runtime.copies.scratch_files import OWN_COPIES
 from ledgerd.base.runtime.file_owner import SNAPSHOTS_DIRECTORY
+from ledgerd.intake.config.options import SPOOL_NAME
 from ledgerd.intake.vault.vault import Vault
 
 SPOOL_PATH_FILE: Final = "agent-spool"
@@ -162,8 +163,11 @@ def save_spool_path(directory: Path, spool: Path | None) -> None:
     with disk_errors(note):
         if spool is None:
             note.unlink(missing_ok=True)
-        elif read_if_present(note) != os.fsencode(spool.absolute()):
-            replace_file(note, os.fsencode(spool.absolute()))
+            return
+        # The default spool is named without its directory, which may be copied or mounted elsewhere.
+        path = os.fsencode(SPOOL_NAME if spool == directory / SPOOL_NAME else spool.absolute())
+        if read_if_present(note) != path:
+            replace_file(note, path)
 
 
 def read_spool_path(directory: Path) -> Path | None:
@@ -173,6 +177,8 @@ def read_spool_path(directory: Path) -> Path | None:
         path = note.read_bytes()
     except FileNotFoundError:
         return None
+    if path == os.fsencode(SPOOL_NAME):
+        return directory / SPOOL_NAME
     # An empty path would stand for the working directory.
     if not path.startswith(b"/") or b"\0" in path:
         raise StoreDamaged("invalid path", where=str(note), hint="Start the node, which writes this file again")

@@ -34,7 +34,7 @@ from ledger.transaction import Kind, read_envelope, tx_id_of
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import format_time, now_ms, steady_ms
 from ledgerd.base.runtime.logs import log_refusal
-from ledgerd.node.core.record_packer import Overloaded, Submission
+from ledgerd.node.core.submissions import Overloaded, Submission
 from ledgerd.node.core.transaction_checks import BYTES_MIN
 from p2p import limits
 from p2p.gossip import Gossip

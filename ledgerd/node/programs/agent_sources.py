@@ -48,7 +48,7 @@ from ledgerd.intake.cdr.platforms.base import Adapter
 from ledgerd.intake.cdr.platforms.mapping.adapter import export_adapter
 from ledgerd.intake.cdr.platforms.radius import NAME as RADIUS
 from ledgerd.intake.cdr.platforms.registry import Adapters
-from ledgerd.intake.config.options import AgentConfig
+from ledgerd.intake.config.options import IntakeOptions
 from ledgerd.intake.kafka.clients import consumer_group, import_aiokafka, make_consumer
 
 FROM: Final = "from"
@@ -60,7 +60,7 @@ ReadExport = Callable[[Path, str, Read], Iterator[DocumentChunk]]
 """Yields the documents of a call file, given its profile, the name of its watch, and its contents."""
 
 
-def cdr_source_settings(config: AgentConfig) -> Mapping[str, Mapping[str, Any]]:
+def cdr_source_settings(config: IntakeOptions) -> Mapping[str, Mapping[str, Any]]:
     """Return the settings of all CDR sources by name: the sections ``watch.NAME``, and --from, --hep and --radius.
 
     Raises ConfigError.
@@ -73,7 +73,7 @@ def default_consumer_group(genesis: Genesis, member_id: str) -> str:
     return f"ledger-agent.{genesis.name}.{member_id}"
 
 
-def _hep_table(config: AgentConfig) -> Mapping[str, Mapping[str, Any]]:
+def _hep_table(config: IntakeOptions) -> Mapping[str, Mapping[str, Any]]:
     if config.hep is None:
         if config.hep_senders or config.hep_key_file:
             raise ConfigError("only allowed with --hep HOST:PORT", where="--hep-senders, --hep-key-file")
@@ -84,7 +84,7 @@ def _hep_table(config: AgentConfig) -> Mapping[str, Mapping[str, Any]]:
     return {HEP_OPTION: table | ({"key_file": str(config.hep_key_file)} if config.hep_key_file else {})}
 
 
-def _radius_table(config: AgentConfig) -> Mapping[str, Mapping[str, Any]]:
+def _radius_table(config: IntakeOptions) -> Mapping[str, Mapping[str, Any]]:
     if config.radius is None:
         return {}
     if RADIUS in config.watch:
@@ -93,7 +93,7 @@ def _radius_table(config: AgentConfig) -> Mapping[str, Mapping[str, Any]]:
     return {RADIUS: {"radius": str(config.radius), **clients}}
 
 
-def _settings_of_watch_and_from(config: AgentConfig) -> Mapping[str, Mapping[str, Any]]:
+def _settings_of_watch_and_from(config: IntakeOptions) -> Mapping[str, Mapping[str, Any]]:
     """Return the settings in the sections ``watch.NAME``, and those of the topic or database that ``--from`` names."""
     if config.from_ is None:
         if config.source:

@@ -19,7 +19,7 @@ class Extensions:
     Attributes:
         load_settlement_api: imports the routes under ``/v1/settlement``.
         ask_settlement: reaches the settlement service; None if there is none.
-        read_export: reads the files of the embedded agent's watches that have a profile.
+        read_export: reads the files of the node's watches that have a profile.
     """
 
     load_settlement_api: Callable[[], SettlementApi] = SettlementApi

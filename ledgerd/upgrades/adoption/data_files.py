@@ -26,7 +26,7 @@ from ledgerd.carrier.installation.directory import Chain
 from ledgerd.intake.agent.building.pending_documents import PendingDocuments, read_waiting_rows
 from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue
 from ledgerd.intake.agent.delivery.outbox import Outbox
-from ledgerd.intake.agent.spool.spool import RESERVE_BYTES
+from ledgerd.intake.agent.spool.spool import RESERVE_BYTES, Spool
 from ledgerd.intake.cdr.trunks.assigned import Trunk
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.backup.files_to_copy import SCRUB_PROGRESS_FILE, SPOOL_PATH_FILE
@@ -35,6 +35,7 @@ from ledgerd.upgrades.adoption.old_installation import OldInstallation
 from ledgerd.upgrades.adoption.vault_merging import merge_vaults
 
 _NOT_COPIED: Final = ("LOCK", *VOLUME_NAMES, SPOOL_PATH_FILE, SCRUB_PROGRESS_FILE, "watch.copy", "*.spill")
+_DRAIN_HINT: Final = "Run the node until ledgerctl doctor shows neither a backlog nor dead letters"
 _NODE_VAULT: Final = "node-vault"
 """Where the node's own vault is until it has been merged."""
 
@@ -50,6 +51,9 @@ def copy_data(old: OldInstallation, chain: Chain) -> None:
         (old.settlement, chain.settlement),
     ]
     roots = {source.resolve() for source, _ in places if source is not None}
+    if old.node.spool.is_dir() and old.node.spool.resolve() not in roots:
+        _check_drained(old.node.spool)
+        roots.add(old.node.spool.resolve())
     files = [pair for source, to in places if source and source.is_dir() for pair in _list_files(source, to, roots)]
     check_free_space(chain.path, sum(source.stat().st_size for source, _ in files) + RESERVE_BYTES)
     for source, target in files:
@@ -60,6 +64,13 @@ def copy_data(old: OldInstallation, chain: Chain) -> None:
         target.chmod(0o600)
         with target.open("rb") as stream:
             os.fsync(stream.fileno())
+
+
+def _check_drained(directory: Path) -> None:
+    """Raise ConfigError if the node's own spool, which a separate agent's replaces, still has calls."""
+    with closing(Spool(directory)) as spool, closing(DeadLetterQueue(directory)) as letters:
+        if spool.cursor.sequence < spool.end.sequence or len(letters):
+            raise ConfigError("the node's spool has unrecorded calls", where=str(directory), hint=_DRAIN_HINT)
 
 
 def _list_files(source: Path, target: Path, roots: Collection[Path]) -> Iterator[tuple[Path, Path]]:
@@ -114,8 +125,7 @@ def _merge_node_vault(old: OldInstallation, copy: Path, vault: Vault) -> None:
             with source.read_connection() as db:
                 has_parts = bool(read_waiting_rows(db))
             if has_parts or Outbox(source).records:
-                hint = "Run the node with agent_spool until its embedded agent has no backlog"
-                raise ConfigError("the node's vault has undelivered calls", where=str(original), hint=hint)
+                raise ConfigError("the node's vault has undelivered calls", where=str(original), hint=_DRAIN_HINT)
             try:
                 merge_vaults(vault, source)
             except ConfigError as error:

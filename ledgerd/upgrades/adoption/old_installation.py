@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, fields, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -16,7 +16,9 @@ from ledger.genesis import Genesis, chain_id_of
 from ledgerd.base.runtime.keyfile import read_key, read_secret, read_small_file
 from ledgerd.carrier.installation.directory import ChainKeys
 from ledgerd.intake.config.options import (
+    AGENT_ADDRESS,
     AgentConfig,
+    IntakeOptions,
     NodeConfig,
     given_node_options,
     load_agent_config,
@@ -24,6 +26,7 @@ from ledgerd.intake.config.options import (
 )
 from ledgerd.node.backup.files_to_copy import ADOPTED_FILE, read_spool_path
 from ledgerd.node.backup.installation import kind_of
+from ledgerd.node.programs.agent_sources import cdr_source_settings
 from ledgerd.node.programs.ledgerd import read_genesis
 
 SETTLE_PREFIX: Final = "LEDGER_SETTLE_"
@@ -47,7 +50,7 @@ class OldInstallation:
 
     Attributes:
         node_options: the node's options as they were written.
-        agent: the options of the separate or embedded agent; without one, those that the node applies to CDRs.
+        agent: the options of the separate agent, or else those of the node's own.
         spool, agent_vault: None without an agent; the vault also if the agent is embedded.
         settle_options: the variables of ``ledger-settle run``, in lower case and without their prefix.
     """
@@ -87,9 +90,13 @@ def read_installation(
         settle_env = settle_env or (PACKAGE_SETTLE_ENV if PACKAGE_SETTLE_ENV.exists() else None)
     genesis = read_genesis(node)
     agent = _read_agent(node, agent_file, environment)
-    spool = agent.spool if agent_file is not None or node.agent_spool is not None else None
+    # A node that has not run since release 1.8 has no spool by default.
+    has_spool = agent_file is not None or node.agent_spool is not None or agent.spool.is_dir()
+    spool = agent.spool if has_spool else None
     vault = (agent.vault or agent.spool / "vault") if agent_file is not None else None
-    if agent.genesis is not None and chain_id_of(read_genesis(NodeConfig(agent.genesis))) != chain_id_of(genesis):
+    if agent.genesis is not None and chain_id_of(read_genesis(NodeConfig(genesis=agent.genesis))) != chain_id_of(
+        genesis
+    ):
         raise ConfigError("the agent and the node are on different chains", where=f"{agent_file}: genesis")
     options = _read_settle_options(settle_env, environment)
     folder = folder or (Path(options["folder"]) if "folder" in options else node.settle_folder)
@@ -97,11 +104,11 @@ def read_installation(
         folder = PACKAGE_SETTLEMENT
     if folder is None and agent.links is not None:
         raise ConfigError("the agent has link keys, so the directory of ledger-settle is required", where="--folder")
-    if folder is not None and spool is None:
+    if folder is not None and agent_file is None and node.agent_spool is None and node.links is None:
         raise ConfigError("the settlement service needs its agent, so this is required", where="--agent-config")
-    if node.agent_spool is None and (embedded := read_spool_path(node.data)) is not None:
+    if node.agent_spool is None and (embedded := read_spool_path(node.data)) not in {None, node.spool}:
         hint = f'Add agent_spool = "{embedded}" and its other command-line options to this file'
-        raise ConfigError("the node last ran with an embedded agent", where=str(node_file), hint=hint)
+        raise ConfigError("the node last ran with another spool", where=str(node_file), hint=hint)
     for what, path, name in (("node", node.data, "db"), ("agent", spool, "FORMAT"), ("vault", vault, "vault.sqlite")):
         if path is not None and not (path / name).exists():
             raise ConfigError(f"no {what} data found", where=str(path.absolute()), hint=_RELATIVE_PATHS)
@@ -125,13 +132,11 @@ def read_installation(
 def _read_agent(node: NodeConfig, file: Path | None, environment: Mapping[str, str]) -> AgentConfig:
     shared: dict[str, Any] = {name: getattr(node, name) for name in ("region", "energy", "sensitive")}
     if file is None:
-        if node.agent_spool is None and (node.watch or node.sources):
-            raise ConfigError("the node has [watch] or [sources] tables, but no agent", where="agent_spool")
-        embedded: dict[str, Any] = {"listen": node.agent_listen, "sources": node.sources, "watch": node.watch}
-        return AgentConfig(spool=node.agent_spool or Path(), kafka_config=node.kafka_config, **embedded | shared)
-    if node.agent_spool is not None:
+        intake = {option.name: getattr(node, option.name) for option in fields(IntakeOptions)}
+        return AgentConfig(spool=node.spool, listen=node.agent_address or AGENT_ADDRESS, **intake)
+    if node.agent_spool is not None or cdr_source_settings(node):
         raise ConfigError(
-            "only one agent can be adopted, and the node already has an embedded one", where="--agent-config"
+            "only one agent can be adopted, and the node has a spool or sources of its own", where="--agent-config"
         )
     agent = load_agent_config({}, {**(_AGENT_UNIT if file.absolute() == PACKAGE_AGENT else {}), **environment}, file)
     for name, value in shared.items():

@@ -92,7 +92,7 @@ def test_the_routes_of_settlement_are_checked_and_counted_like_others(node):
         ("GET", "/v1/settlement?periode=2027-01", 400, "periode"),
         ("DELETE", "/v1/settlement", 405, "GET, HEAD"),
         ("GET", "/v1/settlement/nothing", 404, "no such route"),
-        ("POST", "/v1/ingest/freeswitch", 404, "to an agent (ledger-agent)"),
+        ("POST", "/v1/ingest/freeswitch", 401, "a token is required"),
         ("GET", "/v1/ingest/kamailio", 405, "POST"),
         ("GET", "/metrics", 200, '"/v1/settlement/balances"'),
     ):

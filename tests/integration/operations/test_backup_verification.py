@@ -30,7 +30,7 @@ DAMAGES = {
 }
 REBUILT = ("*LOCK", "*/db/LOG", "*data/records/*", "*/vault/length-*", "*/vault/index-*")
 DISPENSABLE = {
-    "node": (*REBUILT, "*.pub"),
+    "node": (*REBUILT, "*.pub", "data/spool/cursor", "data/spool/id"),
     "carrier": (
         *REBUILT,
         *("agent-copies/*", "agent/cursor", "agent/id", "trunks.history", "traffic-sums.duckdb"),

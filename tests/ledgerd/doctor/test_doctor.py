@@ -470,6 +470,24 @@ def test_voters_are_judged_by_the_newest_block_while_finality_is_stalled() -> No
     )
 
 
+@pytest.mark.parametrize(
+    ("changes", "is_stalled"),
+    [
+        ({}, False),
+        ({"pool_records": 1}, True),
+        ({"slot": 12_500}, True),
+        ({"head": BlockPoint(HEIGHT + 4, "11" * 32, 12_200)}, True),
+        ({"sync": SyncState("alone", 0, HEIGHT + 1)}, True),
+    ],
+    ids=["resumed", "records wait", "no further block", "nothing becomes final", "no quorum"],
+)
+def test_an_idle_chain_that_resumes_after_a_stop_has_not_stalled(changes: dict[str, Any], is_stalled: bool) -> None:
+    resumed = {"head": BlockPoint(HEIGHT + 1, "11" * 32, 12_200), "slot": 12_210, "final_age_ms": 7_210_000}
+    status = resumed | {"pool_records": 0} | changes
+    findings = examine(Answers([node(name, status=status) for name in NAMES]))
+    assert [each.level is Level.BAD for each in findings if each.check == "finality"] == [is_stalled]
+
+
 def test_chain_without_fault_tolerance_is_reported_while_healthy() -> None:
     three = producers(
         faults_tolerated=0, voting=answer_of(CurrentVotingSet, set_id=2, producers=PRODUCERS.voting.producers[:3])

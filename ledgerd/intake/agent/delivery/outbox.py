@@ -49,7 +49,7 @@ from ledgerd.intake.cdr.platforms.mapping.adapter import MappedAdapter
 from ledgerd.intake.cdr.sensitive_calls import is_reduced
 from ledgerd.intake.vault import void_transactions
 from ledgerd.intake.vault.erasure_reports import ErasureTransaction, sign_erasures
-from ledgerd.intake.vault.vault import AnyEntry, Vault
+from ledgerd.intake.vault.vault import AnyEntry, RecordPosition, Vault
 
 ENVELOPE_BYTES: Final = 512
 """The space in a transaction for envelope, signature and array headers."""
@@ -57,6 +57,10 @@ ITEM_HEAD_BYTES: Final = 5
 LIFETIME_MS: Final = LIFETIME_MS_MAX // 2
 """How long a transaction is valid: longer than a usual outage of the producers, but short enough to notice problems."""
 KEY_BYTES: Final = 16
+NO_DOCUMENT: Final = 0
+"""The kind of a record that was submitted as such, and so cannot be built again."""
+ACKNOWLEDGED: Final = 0x80
+"""The bit in a stored kind that stands for ``SignableRecord.is_acknowledged``."""
 
 _SCHEMA: Final = (
     """CREATE TABLE IF NOT EXISTS outbox (
@@ -87,6 +91,8 @@ class SignableRecord(msgspec.Struct, frozen=True, gc=False):
     """The type of the record's document, see ``ledgerd.intake.cdr.platforms.base.DocumentKind``."""
     taken_ms: int
     """The time at which the record's document arrived."""
+    is_acknowledged: bool = False
+    """Whether its sender was told its position, which must lead to the record even after it is signed again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,7 +108,7 @@ class SignedTransaction:
     keys: tuple[bytes, ...]
     """The record keys, in order."""
     kinds: bytes
-    """For each record, the kind of its document, in a byte."""
+    """For each record, the kind of its document and the bit ``ACKNOWLEDGED``, in a byte."""
 
 
 class OutboxEntry(NamedTuple):
@@ -187,7 +193,7 @@ class Signer:
             expires_ms=expires_ms,
             taken_ms=min(item.taken_ms for item in items),
             keys=tuple(item.record_key for item in items),
-            kinds=bytes(item.kind for item in items),
+            kinds=bytes(item.kind | ACKNOWLEDGED if item.is_acknowledged else item.kind for item in items),
         )
 
 
@@ -197,12 +203,14 @@ class Outbox:
     Attributes:
         records: number of records in the outbox.
         vault: the vault in whose database the outbox is.
+        moving: is held from reading a record's position until it has another, because two threads sign records again.
     """
 
     def __init__(self, vault: Vault) -> None:
         """Create the tables if they are missing. Raises StoreError."""
         self.vault = vault
         self.records: int = 0
+        self.moving = threading.Lock()
         self._counting = threading.Lock()
         with vault.transaction() as db:
             for statement in _SCHEMA:
@@ -231,6 +239,21 @@ class Outbox:
             if also is not None:
                 also(db)
         self._add_to_count(_count_records(outgoing))
+
+    def take_over(
+        self,
+        signed: Sequence[SignedTransaction],
+        positions: Sequence[RecordPosition],
+        also: Callable[[sqlite3.Connection], object],
+    ) -> None:
+        """Add transactions whose records the vault has already, in one commit. Only ``positions`` are changed."""
+        by_id = {transaction.tx_id: transaction for transaction in signed}
+        kept = {entry.tx_id for entry in self.find(list(by_id))}
+        new = [transaction for tx_id, transaction in by_id.items() if tx_id not in kept]
+        with self.vault.transaction(positions=positions) as db:
+            _insert(db, new)
+            also(db)
+        self._add_to_count(_count_records(new))
 
     def position(self, spool: bytes) -> SpoolPosition | None:
         """Return the position up to which a spool was processed, None if it never was."""
@@ -272,17 +295,17 @@ class Outbox:
             query = "SELECT number, raw FROM outbox WHERE number > ? ORDER BY number LIMIT ?"
             return db.execute(query, (after, limit)).fetchall()
 
-    def records_of(self, number: int, datas: Sequence[bytes]) -> list[SignableRecord]:
-        """Return the records of a transaction, each with its key, kind of document and time of arrival.
-
-        number: the transaction's number in the outbox. datas: the encoded records, from the signed transaction.
-        """
+    def records_of(self, number: int) -> list[SignableRecord]:
+        """Return the records of a transaction, by its number, each with its key, kind and time of arrival."""
         with self.vault.read_connection() as db:
-            query = "SELECT keys, kinds, taken_ms FROM outbox WHERE number = ?"
-            keys, kinds, taken_ms = db.execute(query, (number,)).fetchone()
+            query = "SELECT raw, keys, kinds, taken_ms FROM outbox WHERE number = ?"
+            raw, keys, kinds, taken_ms = db.execute(query, (number,)).fetchone()
+        datas = decode(raw, Transaction).items
         starts = range(0, len(keys), KEY_BYTES)
         return [
-            SignableRecord(data, keys[start : start + KEY_BYTES], kind, taken_ms)
+            SignableRecord(
+                data, keys[start : start + KEY_BYTES], kind & ~ACKNOWLEDGED, taken_ms, bool(kind & ACKNOWLEDGED)
+            )
             for data, start, kind in zip(datas, starts, kinds, strict=True)
         ]
 
@@ -297,7 +320,7 @@ class Outbox:
         """
         raws = self.signed_bytes([row.number for row in void]) if void else []
         setups_ms = [[record.setup_ms for record in read_records(decode(raw, Transaction).items)] for raw in raws]
-        with self.vault.transaction() as db:
+        with self.moving, self.vault.transaction() as db:
             for row, times_ms in zip(void, setups_ms, strict=True):
                 void_transactions.save_setup_times(db, row.tx_id, times_ms)
             db.executemany("DELETE FROM outbox WHERE number = ?", [(row.number,) for row in sent])
@@ -386,7 +409,7 @@ class OriginalDocuments:
         """
         private = self._vault.private_part(item.record_key)
         raw = next((field.value for field in private.fields if field.name == "raw"), b"") if private else b""
-        if not raw or has_several_documents(raw):
+        if not raw or item.kind == NO_DOCUMENT or has_several_documents(raw):
             return raw, False
         if item.kind != DocumentKind.MAPPED or is_reduced(raw):
             return raw, True

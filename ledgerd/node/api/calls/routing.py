@@ -35,7 +35,7 @@ from ledgerd.node.calls.numbers import restore_plus
 from ledgerd.node.calls.registrations import Registration
 from ledgerd.node.calls.revoked_certificates import link_id
 from ledgerd.node.calls.service.user_registrations import UserRegistrations
-from ledgerd.node.core.record_packer import Overloaded
+from ledgerd.node.core.submissions import Overloaded
 
 QUALITY_AGE_S_MAX: Final = 60.0
 """Age at which the cached quality of points of interconnection is refreshed."""

@@ -25,9 +25,7 @@ from ledgerd.node.api.calls.call_endpoints import read_json_body
 from ledgerd.node.api.chain.streamed_responses import stream_events
 from ledgerd.node.api.context import CONTEXT
 from ledgerd.node.api.ingest.batch import BatchDocument, store_documents
-from ledgerd.node.api.ingest.endpoints import require_intake
-from ledgerd.node.api.ingest.record_parsing import parse_json_record
-from ledgerd.node.api.record_intake import IncomingRecord
+from ledgerd.node.api.ingest.endpoints import json_record_intake
 from ledgerd.node.calls.arrived_calls import FIRST_FAILURE
 from ledgerd.node.calls.messages import CallEnd
 from ledgerd.node.calls.registrations import number_hash
@@ -115,12 +113,7 @@ async def post_own_record(request: web.Request) -> web.Response:
     # Programs of earlier releases, which record calls to their users as voice, show no numbers.
     if message.revealed is not None or is_caller or record.service == Service.WEBRTC:
         _check_numbers(call, record, message.revealed)
-    ingest, writer = require_intake(context)
-
-    def parse(document: object) -> IncomingRecord:
-        return parse_json_record(
-            document, node=node, content_hash=writer.vault.content_hash, now_ms=context.parts.now_ms()
-        )
+    ingest, parse = await json_record_intake(context)
 
     # [order] First: of two requests at the same time, only one may succeed.
     if not await node.calls.request(

@@ -22,7 +22,8 @@ from ledgerd.base.http.probes import readiness_response
 from ledgerd.base.runtime.disk_usage import free_bytes
 from ledgerd.base.schemas import chain as schemas
 from ledgerd.base.schemas.types import JsonObject, Readable
-from ledgerd.intake.vault.packed_transactions import find_expired
+from ledgerd.intake.vault.expired_records import ExpiredRecord, find_expired
+from ledgerd.intake.vault.void_transactions import read_setup_time
 from ledgerd.node.api import views
 from ledgerd.node.api.context import CONTEXT, Context
 from ledgerd.node.api.ingest.record_parsing import private_part_view
@@ -57,7 +58,10 @@ async def get_transaction(request: web.Request) -> web.Response:
     raw, transaction = views.find_transaction(node, tx_id)
     if "application/msgpack" in request.headers.get("Accept", ""):
         return web.Response(body=raw, content_type="application/msgpack")
-    return json_response(views.transaction_view(node, tx_id, transaction))
+    view = views.transaction_view(node, tx_id, transaction)
+    if view.promise.state in {"expired", "unknown"} and await _was_void(request.app[CONTEXT], tx_id):
+        view.promise.state = "void"
+    return json_response(view)
 
 
 async def get_transaction_statuses(request: web.Request) -> schemas.Promises:
@@ -99,10 +103,12 @@ async def record_document(
     node = context.node
     promise = views.transaction_status_view(node, tx_id)
     expired = None
+    was_void = False
     is_pending = promise.state in {"stored", "accepted"}
     is_over = promise.state in {"expired", "unknown", "void"} or (is_pending and views.is_signer_revoked(node, tx_id))
-    if is_over and context.writer is not None:
-        expired = await context.writer.run(partial(find_expired, tx_id=tx_id, index=index))
+    if is_over and context.vault_reader is not None:
+        expired = await context.vault_reader.run(partial(find_expired, tx_id=tx_id, index=index))
+        was_void = await _was_void(context, tx_id)
     if expired is not None and node.member_id is not None:
         # The store may have deleted the transaction.
         record = read_record(expired.item)
@@ -124,14 +130,35 @@ async def record_document(
     )
     if expired is not None:
         document.promise.state = "expired"
-        if expired.new_tx_id is None:
-            document.refusal = expired.refusal
-        else:
-            document.replaced_by = f"/v1/records/{expired.new_tx_id.hex()}/{expired.new_index}"
-    if is_private and member_id == node.member_id and context.writer is not None:
-        private = await context.writer.private_view(record_key)
+        await _add_replacement(context, document, expired)
+    elif was_void:
+        document.promise.state = "void"
+    if is_private and member_id == node.member_id and context.vault_reader is not None:
+        private = await context.vault_reader.private_view(record_key)
         document.private = None if private is None else private_part_view(private)
     return document
+
+
+async def _was_void(context: Context, tx_id: bytes) -> bool:
+    """Return whether the agent saw a transaction dropped for having only duplicates. The node forgets that."""
+    reader = context.vault_reader
+    return reader is not None and await reader.run(partial(read_setup_time, tx_id=tx_id, index=0)) is not None
+
+
+async def _add_replacement(context: Context, document: schemas.Record, expired: ExpiredRecord) -> None:
+    """Say where the record of a replaced transaction is now, or why it is nowhere."""
+    assert context.vault_reader is not None
+    tx_id = expired.new_tx_id
+    index = expired.new_index
+    if tx_id is None:
+        # Its dead letter may have been retried since.
+        for row in (await context.vault_reader.find([bytes.fromhex(document.record_key)])).values():
+            tx_id = row.tx_id
+            index = row.index
+    if tx_id is not None and tx_id != expired.tx_id:
+        document.replaced_by = f"/v1/records/{tx_id.hex()}/{index}"
+    elif expired.refusal:
+        document.refusal = expired.refusal
 
 
 async def get_peers(request: web.Request) -> Peers:
@@ -141,7 +168,10 @@ async def get_peers(request: web.Request) -> Peers:
 
 async def get_status(request: web.Request) -> Annotated[JsonObject, Readable(NodeStatus)]:
     """Return the status of the node."""
-    status: JsonObject = views.to_json_value(request.app[CONTEXT].node.status())
+    context = request.app[CONTEXT]
+    status: JsonObject = views.to_json_value(context.node.status())
+    if (agent := context.agent_link.http_api) is not None:
+        status["agent"] = msgspec.json.decode(agent.health().body)
     return status
 
 
@@ -165,14 +195,18 @@ async def get_readiness(request: web.Request) -> web.Response:
 
 
 def _intake_problem(context: Context) -> str:
-    if context.writer is None or context.parts.profile is None:
+    if context.vault_reader is None or context.parts.profile is None:
         return "the node has no submit key or no member secret"
     status = context.node.status()
     reserve = RESERVE_BYTES + context.node.store.compaction_bytes
-    if status.is_disk_full or free_bytes(context.writer.vault.directory) < reserve:
+    if status.is_disk_full or free_bytes(context.vault_reader.vault.directory) < reserve:
         return "the disk is full"
     if status.member_id is None:
         return "the node is waiting to be admitted"
+    if (agent := context.agent_link.agent) is None or agent.ended.is_set():
+        return "the node's agent is not running"
+    if not agent.has_room:
+        return "the disk of the spool is full"
     if status.is_key_refused:
         return KEY_REFUSED
     if context.node.engine.pool.is_full:

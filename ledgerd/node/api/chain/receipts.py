@@ -77,8 +77,12 @@ async def _revealed_fields(
     """Return the requested private fields from the vault, with their proofs. Raises NotFound, FieldError."""
     context = request.app[CONTEXT]
     names = parse_private_fields(reveal)
-    is_own = member_id == context.node.member_id and context.writer is not None
-    view = await context.writer.private_view(record_key_of(member_id, record)) if is_own and context.writer else None
+    is_own = member_id == context.node.member_id and context.vault_reader is not None
+    view = (
+        await context.vault_reader.private_view(record_key_of(member_id, record))
+        if is_own and context.vault_reader
+        else None
+    )
     if view is None:
         hint = Text(
             "If they are in an agent's vault, run: ",

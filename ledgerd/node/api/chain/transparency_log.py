@@ -31,7 +31,7 @@ from ledgerd.base.runtime.tasks import cancel_tasks
 from ledgerd.base.schemas.chain import Cosigned
 from ledgerd.node.api.chain.checkpoints import NOTES_ROW, SignedCheckpoints
 from ledgerd.node.api.context import CONTEXT, Context
-from ledgerd.node.core.record_packer import Overloaded
+from ledgerd.node.core.submissions import Overloaded
 
 STEP_SUBTREES: Final = 4
 """Number of subtrees of the Merkle tree that are computed in one step, which takes 10 to 20 ms."""

@@ -10,6 +10,7 @@ import io
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import Final, NamedTuple
 
 import msgspec
@@ -22,6 +23,7 @@ from ledgerd.base.http.json_responses import json_response, problem_response
 from ledgerd.base.runtime.logs import log_refusal
 from ledgerd.base.schemas import submissions as schemas
 from ledgerd.base.tables.encodings import decode_file
+from ledgerd.intake.agent.inputs.document_reader import BEGIN_BYTES, read_documents
 from ledgerd.intake.cdr.invalid_record_limit import has_too_many_invalid, too_many_invalid_error
 from ledgerd.intake.cdr.platforms.base import decode_json
 from ledgerd.intake.cdr.platforms.json_text import has_object_per_line, split_json_objects
@@ -35,6 +37,8 @@ RESULTS_MAX: Final = ITEMS_MAX
 """Maximum number of documents for which the response has a result each. For more, it lists only refused ones."""
 STEP_S: Final = 0.003
 """Time after which parsing pauses, so that the node can process blocks and votes in between."""
+PARSED_TOGETHER: Final = 50
+"""The number of documents that are parsed without a pause, in a few milliseconds at most."""
 OVERLOAD_WAIT_S: Final = 60.0
 """How long a request waits until the node is no longer overloaded, if its first records are already on disk."""
 OVERLOAD_RETRY_S: Final = 0.5
@@ -49,8 +53,22 @@ class BatchDocument(NamedTuple):
     line: int = 0
 
 
-ParseRecord = Callable[[object], IncomingRecord | None]
-"""Converts a decoded document to a record; None if it needs none. Raises LedgerError."""
+Parsed = IncomingRecord | LedgerError | None
+"""The record of a document, or its error; None if it needs no record."""
+ParseRecords = Callable[[Sequence[object]], Sequence[Parsed]]
+"""Converts decoded documents to records."""
+
+
+def parse_each(parse: Callable[[object], IncomingRecord]) -> ParseRecords:
+    """Return the ``ParseRecords`` for a function that converts one document, and raises LedgerError."""
+
+    def parse_or_fail(document: object) -> Parsed:
+        try:
+            return parse(document)
+        except LedgerError as error:
+            return error
+
+    return lambda documents: list(map(parse_or_fail, documents))
 
 
 @dataclass(slots=True)
@@ -118,17 +136,12 @@ def _decode_short_body(body: bytes) -> tuple[Iterator[BatchDocument], bool] | No
 
 
 def _json_documents(body: bytes) -> Iterator[BatchDocument]:
-    from ledgerd.intake.agent.inputs.document_reader import BEGIN_BYTES
-
     text = decode_file(body)
     for element in split_json_objects(text, by_lines=has_object_per_line(text[:BEGIN_BYTES])):
         yield _decode_document(element.text, element.line)
 
 
 def _kamailio_documents(body: bytes) -> Iterator[BatchDocument]:
-    # Imported only when needed, because this module is a tenth of the program, and few nodes receive such documents.
-    from ledgerd.intake.agent.inputs.document_reader import read_documents
-
     for piece in read_documents(KamailioAdapter(), io.BytesIO(body).read):
         for document in piece.found:
             yield _decode_document(document.document, document.line)
@@ -142,7 +155,7 @@ def _decode_document(document: bytes, line: int) -> BatchDocument:
 
 
 async def store_documents(
-    ingest: RecordStore, entries: Iterator[BatchDocument], parse: ParseRecord, *, is_array: bool
+    ingest: RecordStore, entries: Iterator[BatchDocument], parse: ParseRecords, *, is_array: bool
 ) -> web.Response:
     """Check and store each document, and return the response. An invalid document does not affect the others."""
     results = _DocumentResults()
@@ -167,19 +180,13 @@ async def store_documents(
     return _batch_response(results, is_array=is_array or results.count > 1 or results.skipped_count > 0)
 
 
-async def _parse_next(
-    entries: Iterator[BatchDocument], parse: ParseRecord
-) -> list[tuple[IncomingRecord | LedgerError | None, int]]:
-    """Return the next documents, at most as many as fit into a transaction, each as a record or its error."""
-    records: list[tuple[IncomingRecord | LedgerError | None, int]] = []
+async def _parse_next(entries: Iterator[BatchDocument], parse: ParseRecords) -> list[tuple[Parsed, int]]:
+    """Return the next documents, at most as many as fit into a transaction, each parsed and with its line."""
+    records: list[tuple[Parsed, int]] = []
     until_s = time.monotonic() + STEP_S
-    for document, line in entries:
-        try:
-            records.append((document if isinstance(document, LedgerError) else parse(document), line))
-        except LedgerError as error:
-            records.append((error, line))
-        if len(records) == ITEMS_MAX:
-            break
+    while chunk := list(islice(entries, min(PARSED_TOGETHER, ITEMS_MAX - len(records)))):
+        parsed = iter(parse([document for document, _ in chunk if not isinstance(document, LedgerError)]))
+        records += [(document if isinstance(document, LedgerError) else next(parsed), line) for document, line in chunk]
         if time.monotonic() > until_s:
             await asyncio.sleep(0)
             until_s = time.monotonic() + STEP_S

@@ -1,8 +1,9 @@
-"""Endpoints that accept records as JSON, CDRs of Kamailio, and signed transactions; all of them need a token."""
+"""Endpoints that accept records as JSON, CDRs, and signed transactions; all of them need a token."""
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from typing import Final
 
 import msgspec
@@ -12,15 +13,26 @@ from ledger.emergency_priority import URGENT_BYTES_MAX
 from ledger.errors import AllowanceExceeded, EncodingError, LedgerError
 from ledger.transaction import TRANSACTION_BYTES_MAX
 from ledgerd.base.http.access import count_body_memory, read_body
-from ledgerd.base.http.errors import NotConfigured, Overloaded, SomeRecordsRefused, status_of
+from ledgerd.base.http.errors import NotConfigured, NotFound, Overloaded, SomeRecordsRefused, status_of
 from ledgerd.base.http.json_responses import json_response, problem_response
 from ledgerd.base.schemas.submissions import Refused, TransactionResult, TransactionResults
 from ledgerd.intake.cdr.platforms.base import BODY_BYTES_MAX as CDR_BODY_BYTES_MAX
 from ledgerd.node.api.context import CDR_INTAKE, CONTEXT, VIEWED_PARTNER, Context
-from ledgerd.node.api.ingest.batch import refused_view, split_kamailio_cdrs, split_records, store_documents
-from ledgerd.node.api.ingest.record_parsing import parse_json_record, parse_kamailio_record
-from ledgerd.node.api.record_intake import IncomingRecord, RecordIntake, VaultWriter
-from ledgerd.node.core.record_packer import SubmissionResult
+from ledgerd.node.api.ingest.batch import (
+    Parsed,
+    ParseRecords,
+    parse_each,
+    refused_view,
+    split_kamailio_cdrs,
+    split_records,
+    store_documents,
+)
+from ledgerd.node.api.ingest.kamailio_cdrs import CDR_PARSER
+from ledgerd.node.api.ingest.record_parsing import parse_json_record
+from ledgerd.node.api.ingest.spooled_posts import prefers_async, spool_post
+from ledgerd.node.api.record_intake import IncomingRecord, RecordIntake
+from ledgerd.node.api.vault_reader import VaultReader
+from ledgerd.node.core.submissions import SubmissionResult
 
 RECORDS_BODY_BYTES_MAX: Final = 64 * 1024 * 1024
 """Maximum size of a request with records: enough for 100,000 records, or for 10,000 with their private fields."""
@@ -53,44 +65,61 @@ async def post_records(request: web.Request) -> web.Response:
     context.tokens.require(request, "cdr")
     await wait_while_busy(request)
     body = await read_body(request, content_type="application/json", bytes_max=RECORDS_BODY_BYTES_MAX)
-    ingest, writer = require_intake(context)
-
-    def parse(document: object) -> IncomingRecord:
-        return parse_json_record(
-            document, node=context.node, content_hash=writer.vault.content_hash, now_ms=context.parts.now_ms()
-        )
-
+    ingest, parse = await json_record_intake(context)
     with count_body_memory(request, body):
         entries, is_array = split_records(body)
         return await store_documents(ingest, entries, parse, is_array=is_array)
 
 
+async def json_record_intake(context: Context) -> tuple[RecordIntake, ParseRecords]:
+    """Return what stores records that are submitted as JSON, and what parses them. Raises NotConfigured."""
+    ingest, reader = await require_intake(context)
+
+    def parse(document: object) -> IncomingRecord:
+        return parse_json_record(
+            document, node=context.node, content_hash=reader.vault.content_hash, now_ms=context.parts.now_ms()
+        )
+
+    return ingest, parse_each(parse)
+
+
 async def post_kamailio(request: web.Request) -> web.Response:
     """Accept one or more CDRs of Kamailio's acc_json."""
     context = request.app[CONTEXT]
+    intake_for = request.app.get(CDR_INTAKE)
+    # Only the records of spooled CDRs get partner references.
+    needs_spool = prefers_async(request) or context.parts.has_partners
+    if needs_spool and intake_for is None:
+        return await post_cdrs(request)
     context.tokens.require(request, "cdr")
     await wait_while_busy(request)
     body = await read_body(request, content_type="application/json", bytes_max=CDR_BODY_BYTES_MAX)
-    ingest, writer = require_intake(context)
-    builder = context.cdr_builder
-    if builder is None:
+    ingest, _ = await require_intake(context)
+    parser = request.app.get(CDR_PARSER)
+    if parser is None:
         raise NotConfigured("this node has no member secret for computing call commitments", where="member_secret")
 
-    def parse(document: object) -> IncomingRecord | None:
-        return parse_kamailio_record(
-            document,
-            node=context.node,
-            builder=builder,
-            content_hash=writer.vault.content_hash,
-            now_ms=context.parts.now_ms(),
-            is_routed=CDR_INTAKE in request.app,
-        )
+    def parse(documents: Sequence[object]) -> Sequence[Parsed]:
+        return parser.parse_all(documents, now_ms=context.parts.now_ms(), is_routed=intake_for is not None)
 
     with count_body_memory(request, body):
         entries, is_array = split_kamailio_cdrs(body)
-        intake_for = request.app.get(CDR_INTAKE)
         store = ingest if intake_for is None else intake_for(request.get(VIEWED_PARTNER, ""))
         return await store_documents(store, entries, parse, is_array=is_array)
+
+
+async def post_cdrs(request: web.Request) -> web.Response:
+    """Accept the CDRs of any platform into the agent's spool."""
+    context = request.app[CONTEXT]
+    if context.node.member_id is not None:
+        await context.agent_link.wait_for_start()
+    if context.agent_link.http_api is not None:
+        # It checks the token, which it also accepts as a password.
+        return await spool_post(request, context.agent_link.http_api)
+    context.tokens.require(request, "cdr")
+    await require_intake(context)
+    hint = "Send the CDRs of this platform to the service's agent_listen address, on port 8090 by default"
+    raise NotFound("no such route", where="path", hint=hint)
 
 
 async def post_transactions(request: web.Request) -> web.Response:
@@ -127,15 +156,16 @@ def split_transactions(body: bytes) -> tuple[list[bytes], bool]:
     return raws, True
 
 
-def require_intake(context: Context) -> tuple[RecordIntake, VaultWriter]:
-    """Return the objects that store records. Raises NotConfigured if the node has no vault or member."""
-    if context.ingest is None or context.writer is None or context.node.member_id is None:
+async def require_intake(context: Context) -> tuple[RecordIntake, VaultReader]:
+    """Return the objects that store records, once the agent runs. Raises NotConfigured without a vault or member."""
+    if context.ingest is None or context.vault_reader is None or context.node.member_id is None:
         raise NotConfigured(
             "this node is not configured to sign records",
             where="member_secret, submit_key",
             hint="Set both options, or submit signed transactions to /v1/transactions",
         )
-    return context.ingest, context.writer
+    await context.agent_link.wait_for_agent()
+    return context.ingest, context.vault_reader
 
 
 def _batch_response(

@@ -1,12 +1,10 @@
-"""Converts JSON records and Kamailio CDRs to checked records that can be stored.
+"""Converts JSON records to checked records that can be stored.
 
 Nothing is stored here. Errors name the field, what was expected and what was found.
 """
 
 from __future__ import annotations
 
-from contextlib import suppress
-from dataclasses import replace
 from typing import Final, Protocol, cast
 
 import msgspec
@@ -16,24 +14,21 @@ from ledger.codec import encode
 from ledger.commitment import PRIVATE_FIELDS, PrivatePart, make_private_part, party_commitment
 from ledger.errors import EncodingError, FieldError, LedgerError
 from ledger.readable_json import from_readable
+from ledger.rules.record_flags import flags_of
 from ledger.state.daily_record_digests import earliest_setup_minute
 from ledger.util.time_units import MINUTE_MS
 from ledgerd.base.http.errors import CallEndsInFuture
 from ledgerd.base.schemas.chain import PrivateShown, ShreddedField
 from ledgerd.base.schemas.submissions import PrivateField, RecordIn, RecordRoute
-from ledgerd.intake.cdr.builder import BuiltRecord, CarrierProfile, build_record, fresh_salts
+from ledgerd.intake.agent.delivery.outbox import NO_DOCUMENT
 from ledgerd.intake.cdr.call_routes import FROM_PARTNER, TO_PARTNER, CallRoute, encode_routes
-from ledgerd.intake.cdr.joining import with_second_identity
 from ledgerd.intake.cdr.platforms.base import can_encode_utf8
-from ledgerd.intake.cdr.platforms.kamailio import adapter as kamailio
 from ledgerd.intake.cdr.platforms.leg_direction import INCOMING
 from ledgerd.intake.cdr.platforms.masked_errors import mask_values
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.intake.cdr.record_checks import EndsInFuture, TooLate, check_valid
-from ledgerd.intake.cdr.sensitive_calls import parse_stored
 from ledgerd.intake.vault.private_parts import KEY_MISSING, PrivateView
+from ledgerd.intake.vault.vault import VaultEntry
 from ledgerd.node.api.backend import Backend
-from ledgerd.node.api.ordinary_cdrs import OrdinaryCdrBuilder
 from ledgerd.node.api.record_intake import IncomingRecord
 
 _PRIVATE_FIELD_KEYS: Final = frozenset(PrivateField.__struct_fields__)
@@ -62,18 +57,10 @@ def parse_json_record(document: object, *, node: Backend, content_hash: ContentH
             expected=commitment,
             actual=record.party_commitment,
         )
-    item = encode(record)
-    incoming = _check_record(
-        record=record,
-        item=item,
-        private=private,
-        content=content_hash(b"record/" + item),
-        warnings=(),
-        node=node,
-        now_ms=now_ms,
-    )
     route = cast("dict[str, object]", document).get("route")
-    return incoming if route is None else replace(incoming, routes=_parse_route(route))
+    content = content_hash(b"record/" + encode(record))
+    routes = "" if route is None else _parse_route(route)
+    return check_record(record, private, content, node=node, now_ms=now_ms, routes=routes)
 
 
 def _parse_route(document: object) -> str:
@@ -108,72 +95,6 @@ def _parts_of_json(document: object, version: int) -> tuple[CallRecord, PrivateP
     check_quality_method(record, version, where="record")
     private = document.get("private")
     return record, parse_private_part(private) if private is not None else None
-
-
-def parse_kamailio_record(
-    document: object,
-    *,
-    node: Backend,
-    builder: OrdinaryCdrBuilder,
-    content_hash: ContentHash,
-    now_ms: int,
-    is_routed: bool = False,
-) -> IncomingRecord | None:
-    """Convert a CDR of Kamailio's module acc_json to a checked record, with random salts for its private fields.
-
-    Returns None for a failed attempt, whose record would count as a further call, unless the CDR ``is_routed`` to its
-    partner. Raises FieldError, RuleViolation or UnusableTransaction.
-    """
-    profile = builder.profile
-    version = node.rules.version
-    built = builder.build(document, fresh_salts(), version)
-    if built is not None:
-        cdr = _raw_of(built)
-    else:
-        call = _parse_call(document)
-        if call.is_attempt and not is_routed:
-            return None
-        cdr = call.raw.encode()
-        built = build_record(_without_sensitive_parties(call, profile), profile, fresh_salts(), version=version)
-    content = content_hash(b"kamailio/" + _raw_of(built))
-
-    def check(built: BuiltRecord) -> IncomingRecord:
-        record, private, warnings = built
-        return _check_record(
-            record=record,
-            item=encode(record),
-            private=private,
-            content=content,
-            warnings=tuple(warnings),
-            node=node,
-            now_ms=now_ms,
-        )
-
-    def after_conflict(earlier: bytes) -> IncomingRecord | None:
-        with suppress(LedgerError):
-            recorded = parse_stored(kamailio.KamailioAdapter(), earlier)
-            if isinstance(recorded, SourceCall) and not recorded.answer_ms:
-                call = with_second_identity(_without_sensitive_parties(_parse_call(document), profile))
-                return check(build_record(call, profile, fresh_salts(), version=node.rules.version))
-        return None
-
-    return replace(check(built), after_conflict=after_conflict if built.record.answer_ms else None, cdr=cdr)
-
-
-def _parse_call(document: object) -> SourceCall:
-    try:
-        return kamailio.parse_cdr(document)
-    except EncodingError as error:
-        raise mask_values(error) from None
-
-
-def _without_sensitive_parties(call: SourceCall, profile: CarrierProfile) -> SourceCall:
-    return profile.sensitive.remove_parties(call) if profile.sensitive.is_sensitive(call) else call
-
-
-def _raw_of(built: BuiltRecord) -> bytes:
-    """Return the document that the vault keeps for a record."""
-    return built.private.fields[PRIVATE_FIELDS.index("raw")].value
 
 
 def parse_private_part(document: object) -> PrivatePart:
@@ -233,18 +154,13 @@ def _parse_salt(value: object, where: str) -> bytes:
     return salt
 
 
-def _check_record(
-    record: CallRecord,
-    item: bytes,
-    private: PrivatePart | None,
-    content: bytes,
-    warnings: tuple[str, ...],
-    node: Backend,
-    now_ms: int,
+def check_record(
+    record: CallRecord, private: PrivatePart | None, content: bytes, *, node: Backend, now_ms: int, routes: str = ""
 ) -> IncomingRecord:
     """Check a record against the rules of the chain and its time window, and return it for storing.
 
     A record that comes too late is returned with the error as its ``refusal``, because it may have been stored before.
+    content, routes: as in ``VaultEntry``.
     """
     refusal: LedgerError | None = None
     try:
@@ -257,12 +173,12 @@ def _check_record(
     except TooLate as error:
         refusal = error
     assert node.member_id is not None
+    record_key = record_key_of(node.member_id, record)
     return IncomingRecord(
-        record=record,
-        item=item,
-        record_key=record_key_of(node.member_id, record),
-        content=content,
-        private=private,
-        warnings=warnings,
+        item=encode(record),
+        record_key=record_key,
+        entry=VaultEntry(record_key, record.setup_ms, content, private, routes),
+        kind=NO_DOCUMENT,
+        flags=[flag.name for flag in flags_of(record)],
         refusal=refusal,
     )

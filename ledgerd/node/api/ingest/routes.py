@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from ledgerd.base.http.routes import Binary, Content, Route
+from ledgerd.base.http.routes import Binary, Content, Parameter, Route
 from ledgerd.base.schemas.submissions import (
     Cdr,
     RecordCounts,
     RecordIn,
     RecordResult,
     RecordResults,
+    SpooledCdrs,
     TransactionResult,
     TransactionResults,
 )
@@ -65,12 +66,34 @@ ROUTES: Final = (
         endpoints.post_kamailio,
         "postKamailio",
         "Submit Kamailio CDRs",
-        "Accepts one CDR, or an array of up to 64 MiB. A resubmitted CDR is reported as `already stored`.",
+        (
+            "Accepts one CDR, or an array of up to 64 MiB. A resubmitted CDR is reported as `already stored`. With the "
+            "header `Prefer: respond-async`, or on a node with `links`, it answers like `/v1/ingest/{source}`."
+        ),
         body=Content(Cdr | list[Cdr], example=_EXAMPLE_CDR),
         responses=stored_responses(RecordResult | RecordResults | RecordCounts)
-        | {202: Content(RecordResult, "Stored on disk by `ledgerd serve`, but not recorded on this chain yet.")},
+        | {202: Content(RecordResult | SpooledCdrs, "Stored on disk, but not recorded on this chain yet.")},
         roles=["cdr"],
         errors=[404, *_ERRORS],
+    ),
+    Route(
+        "POST",
+        "/v1/ingest/{source}",
+        endpoints.post_cdrs,
+        "postCdrs",
+        "Submit the CDRs of any platform",
+        (
+            "Accepts up to 64 MiB in the platform's own format, into the spool. A CDR that cannot be recorded becomes "
+            "a dead letter. The token may also be sent as the password of `Basic` authentication."
+        ),
+        parameters=[
+            Parameter("source", str, "A platform, or the name of a mapping.", example="freeswitch"),
+            Parameter("uuid", str, "Ignored. FreeSWITCH adds it."),
+        ],
+        body=Content(Binary, media_types=["*/*"]),
+        responses={202: Content(SpooledCdrs, "All CDRs are on disk.")},
+        roles=["cdr"],
+        errors=[404, 422, 503, 507],
     ),
     Route(
         "POST",

@@ -74,7 +74,7 @@ async def post_find(request: web.Request) -> OwnRecords:
     request[SEARCH_BODY] = body = request.get(SEARCH_BODY) or await read_body(
         request, content_type="application/json", bytes_max=BODY_BYTES_MAX
     )
-    if context.writer is None:
+    if context.vault_reader is None:
         raise NotConfigured(
             "this node does not store numbers or Call-IDs",
             where="member_secret",
@@ -83,7 +83,9 @@ async def post_find(request: web.Request) -> OwnRecords:
     region = context.parts.profile.region if context.parts.profile is not None else ""
     criteria = parse_search(parse_json(body), region)
     await request.app[QUERIES].catch_up()
-    search = _SearchRun(context.node, context.writer.vault, request.app[TABLE], region, request.get(VIEWED_PARTNER, ""))
+    search = _SearchRun(
+        context.node, context.vault_reader.vault, request.app[TABLE], region, request.get(VIEWED_PARTNER, "")
+    )
     positions = await asyncio.to_thread(lambda: list(islice(search.find(criteria), FOUND_MAX + 1)))
     records = [await record_document(context, *position, is_private=True) for position in positions[:FOUND_MAX]]
     looked_back_to_ms = search.looked_back_to_ms

@@ -10,7 +10,7 @@ from typing import Annotated, Final
 
 from ledgerd.base.runtime.disk_usage import DiskUsage
 from ledgerd.base.runtime.failed_jobs import FailedJob
-from ledgerd.base.schemas.types import choices
+from ledgerd.base.schemas.types import JsonObject, choices
 from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
 from p2p.links import LinkReport
 from p2p.peer_scores import Ban
@@ -165,8 +165,10 @@ class NodeStatus:
         unsettled_records: how many answered calls were submitted since the start that name no partner, although the
             member has an agreement.
         call_impairments: why protection against forged calls is off or reduced; empty if it is not.
-        oldest_call_age_ms: how long ago this node or its embedded agent acknowledged the oldest call that is not final;
+        oldest_call_age_ms: how long ago this node acknowledged the oldest call that is not final;
             0 if there is none.
+        agent: what the ``/healthz`` of a separate agent would say about the node's own: its backlog, dead letters and
+            sources. None if the node records no calls, or belongs to a carrier's service.
         unrecordable_records: how many acknowledged records the chain no longer accepted, in the last seven days.
         election_waits_for: the producers that are down, if the next election would halt the chain without them.
         is_key_refused: whether the node is cut off because its peers no longer accept its key.
@@ -215,6 +217,7 @@ class NodeStatus:
     unsettled_records: int = 0
     call_impairments: tuple[str, ...] = ()
     oldest_call_age_ms: int = 0
+    agent: JsonObject | None = None
     unrecordable_records: int = 0
     election_waits_for: tuple[str, ...] = ()
     is_key_refused: bool = False

@@ -34,6 +34,7 @@ from ledger.storage.leveldb import RESERVE_BYTES
 from ledger.transaction import tx_id_of
 from ledgerd.audit.chain.export import export_chain
 from ledgerd.audit.receipts.receipt import verify_receipt
+from ledgerd.intake.agent.delivery.outbox import LIFETIME_MS
 from ledgerd.intake.vault.encoding.record_blocks import rows_after, write_rows
 from ledgerd.intake.vault.key_files import month_of
 from ledgerd.intake.vault.vault import Vault, VaultEntry
@@ -42,7 +43,7 @@ from ledgerd.node.api.context import ApiParts
 from ledgerd.node.api.ingest.endpoints import RECORDS_BODY_BYTES_MAX
 from ledgerd.node.api.record_intake import RecordIntake
 from ledgerd.node.core.monitoring.node_status import SyncState
-from ledgerd.node.core.record_packer import LIFETIME_MS, Overloaded
+from ledgerd.node.core.submissions import Overloaded
 from tests.integration.api_node import KEY, MEMBER, NOW_MS, SECRET, STRANGER, ApiNode, sign
 from tests.integration.node.api.api_kit import (
     AUTH,
@@ -376,20 +377,22 @@ async def test_cdr_is_stored_on_retry_after_a_failed_ledger_write(api):
 
 
 async def test_record_with_a_lost_vault_position_is_not_stored_twice(tmp_path):
-    """The ledger had it and the note was lost: the next start finds it, and it is not stored twice."""
+    """If release 1.8 was killed before it stored a position, the next start finds the record in the pool."""
     node = ApiNode()
     async with serving(tmp_path, node) as api:
         _, first = await api.post("/v1/records", [document(1), document(2)])
     kept = first["results"][1]
     vault = Vault(tmp_path / "vault", SECRET)
     write_rows(vault._db, [row._replace(tx_id=None, tx_index=None) for row in rows_after(vault._db, 0, 1_000)])
-    vault.store([VaultEntry(b"k" * 16, NOW_MS, b"c" * 32, None)])
+    with vault.transaction([VaultEntry(b"k" * 16, NOW_MS, b"c" * 32, None)]) as db:
+        db.execute("DELETE FROM outbox")
     vault.close()
     async with serving(tmp_path, node) as api:
         status, again = await api.post("/v1/records", document(2))
         assert (status, again["url"]) == (200, kept["url"])
         assert api.vault.records_without_position(10) == [b"k" * 16]
-    assert node.submissions == 1
+        assert node.agent.backlog == 2
+    assert len(node.engine.pool) == 1
 
 
 # -- private fields --------------------------------------------------------------------------------------------------

@@ -28,9 +28,15 @@ async def connect(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureReques
     async def answer(_request: web.Request) -> web.Response:
         return web.Response(text="here")
 
+    async def answer_slowly(_request: web.Request) -> web.Response:
+        await release.wait()
+        return web.Response(text="here")
+
+    release = asyncio.Event()
     monkeypatch.setattr(resource, "getrlimit", lambda _kind: (9, 9))
     app = web.Application()
     app.router.add_get("/", answer)
+    app.router.add_get("/slow", answer_slowly)
     writers: list[asyncio.StreamWriter] = []
     async with AsyncExitStack() as stack:
         address = await serve_app(
@@ -43,6 +49,7 @@ async def connect(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureReques
             return reader, writer
 
         yield open_connection
+        release.set()
         for writer in writers:
             writer.close()
 
@@ -75,11 +82,21 @@ async def test_idle_connection_is_closed(connect: Connect, monkeypatch: pytest.M
     await ask(asks)
 
 
-async def test_connections_over_the_limit_are_closed_until_a_slot_is_free(connect: Connect) -> None:
+async def occupy(connection: Connection) -> None:
+    """Begin a request that is not answered, on a connection that the server has accepted."""
+    await ask(connection)
+    connection[1].write(b"GET /slow HTTP/1.1\r\nHost: localhost\r\n\r\n")
+    await asyncio.sleep(0.05)
+
+
+async def test_connections_over_the_limit_are_closed_while_all_others_are_busy(
+    connect: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Beyond them the store could open none, and the node would end."""
-    asks, silent, leaves = await connect(), await connect(), await connect()
-    await ask(asks)
-    await ask(leaves)
+    monkeypatch.setattr("ledgerd.base.http.connection_limits.STALLED_S", 1_000.0)
+    first, second, leaves = await connect(), await connect(), await connect()
+    for connection in (first, second):
+        await occupy(connection)
     assert await ends(await connect())
     leaves[1].close()
     await leaves[1].wait_closed()
@@ -87,8 +104,32 @@ async def test_connections_over_the_limit_are_closed_until_a_slot_is_free(connec
         # The one that left is known to be gone a moment later.
         while not await is_let_in(await connect()):
             pass
-    await ask(silent)
-    await ask(asks)
+    assert not first[0].at_eof()
+    assert not second[0].at_eof()
+
+
+async def test_the_longest_idle_connection_makes_room(connect: Connect) -> None:
+    busy, longest, recent = await connect(), await connect(), await connect()
+    await occupy(busy)
+    for connection in (recent, longest, recent):
+        await ask(connection)
+    await ask(await connect())
+    assert await ends(longest)
+    await ask(recent)
+    assert not busy[0].at_eof()
+
+
+async def test_a_stalled_request_head_makes_room_before_an_idle_connection(
+    connect: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ledgerd.base.http.connection_limits.STALLED_S", 0.0)
+    idle, stalled, other = await connect(), await connect(), await connect()
+    stalled[1].write(b"GET / HTTP/1.1\r\nHost: loc")
+    for connection in (idle, other):
+        await ask(connection)
+    await ask(await connect())
+    assert await ends(stalled)
+    await ask(idle)
 
 
 @pytest.mark.parametrize("connect", [PortLimits(silent_max=1)], indirect=True)

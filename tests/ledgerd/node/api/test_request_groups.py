@@ -6,7 +6,7 @@ import random
 import pytest
 
 from ledger.errors import StoreFull
-from ledgerd.node.api.request_groups import ENOUGH_ITEMS, PAUSE_S, WAIT_S_MAX, RequestGroups, start_time_s
+from ledgerd.node.api.request_groups import ENOUGH_ITEMS, ITEMS_MAX, PAUSE_S, WAIT_S_MAX, RequestGroups, start_time_s
 
 
 class Doubler:
@@ -50,12 +50,51 @@ async def test_each_request_gets_the_results_of_its_own_items():
     assert process.calls == [[1, 2, 3, 4], [5]]
 
 
-async def test_a_full_group_starts_at_once_and_takes_no_further_request(monkeypatch):
+@pytest.fixture
+def _endless_pause(monkeypatch):
     monkeypatch.setattr("ledgerd.node.api.request_groups.start_time_s", lambda first_s, _: first_s + 3600)
+
+
+@pytest.mark.usefixtures("_endless_pause")
+async def test_a_sender_that_waits_for_each_response_waits_for_nobody():
     process = Doubler()
     groups = RequestGroups(process)
-    await asyncio.gather(groups.submit([1]), groups.submit([2] * ENOUGH_ITEMS), groups.submit([3] * ENOUGH_ITEMS))
-    assert list(map(len, process.calls)) == [ENOUGH_ITEMS + 1, ENOUGH_ITEMS]
+    for item in range(3):
+        assert await groups.submit([item]) == [2 * item]
+    assert process.calls == [[0], [1], [2]]
+
+
+async def test_a_request_waits_for_others_only_while_requests_overlap(monkeypatch):
+    waits = []
+    monkeypatch.setattr("ledgerd.node.api.request_groups.start_time_s", lambda first_s, _: waits.append(1) or first_s)
+    groups = RequestGroups(Doubler())
+    await asyncio.gather(groups.submit([1]), groups.submit([2]))
+    counts = []
+    for item in range(3):
+        waits.clear()
+        await groups.submit([item])
+        counts.append(len(waits))
+    assert counts == [1, 0, 0]
+
+
+@pytest.mark.usefixtures("_endless_pause")
+async def test_a_large_group_is_due_at_once_and_grows_until_its_turn_or_its_limit():
+    process = Doubler()
+    gate = asyncio.Event()
+
+    async def slowly(items):
+        await gate.wait()
+        return await process(items)
+
+    groups = RequestGroups(slowly)
+    requests = []
+    for size in (1, ENOUGH_ITEMS, 1, ITEMS_MAX, ENOUGH_ITEMS):
+        requests.append(asyncio.create_task(groups.submit([0] * size)))
+        for _ in range(5):
+            await asyncio.sleep(0)
+    gate.set()
+    await asyncio.gather(*requests)
+    assert list(map(len, process.calls)) == [1, ENOUGH_ITEMS + 1 + ITEMS_MAX, ENOUGH_ITEMS]
 
 
 async def test_a_cancelled_request_does_not_affect_the_others():

@@ -11,7 +11,7 @@ from ledger.codec import decode, encode
 from ledger.errors import BadSignature
 from ledger.transaction import Transaction, tx_id_of
 from ledgerd.node.core import admission_queue
-from ledgerd.node.core.record_packer import Overloaded
+from ledgerd.node.core.submissions import Overloaded
 from ledgerd.node.service.node import Node
 from ledgerd.node.simulator.sim_chain import producer_key
 from p2p import limits

@@ -31,7 +31,7 @@ from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.node.core import admission_queue, inbox
 from ledgerd.node.core import driver as driver_module
 from ledgerd.node.core.monitoring.node_status import ArchiveStatus
-from ledgerd.node.core.record_packer import Overloaded
+from ledgerd.node.core.submissions import Overloaded
 from ledgerd.node.service.node import Node, TransactionStatus
 from ledgerd.node.simulator.sim_chain import producer_key, submit_key
 from p2p import limits

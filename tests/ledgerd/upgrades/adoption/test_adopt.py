@@ -128,7 +128,7 @@ def test_an_embedded_agent_is_moved_with_the_node(old):
         spool.append([(1, b"{}")], time_ms=1)
     with closing(Vault(old.node.data / "vault", read_secret(old.node.home / "secret"))) as vault:
         vault.store([entry(vault, 1)])
-    with pytest.raises(ConfigError, match="embedded agent"):
+    with pytest.raises(ConfigError, match="another spool"):
         read()
 
     chain = adoption.adopt(read(LEDGERD_AGENT_SPOOL=str(old.agent.spool)), old.home).chain

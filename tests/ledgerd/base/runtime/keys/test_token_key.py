@@ -3,6 +3,7 @@
 import asyncio
 import json
 import threading
+from contextlib import closing
 from hashlib import sha256
 from pathlib import Path
 
@@ -14,7 +15,10 @@ from ledgerd.base.runtime.keyfile import key_for_process, key_from_process, read
 from ledgerd.base.runtime.keys import token_key
 from ledgerd.base.runtime.keys.token_metrics import TokenMetrics
 from ledgerd.base.runtime.keys.token_uri import parse_token_uri
-from ledgerd.node.core.record_packer import RecordPacker
+from ledgerd.intake.agent.delivery.outbox import NO_DOCUMENT, Outbox, Signer
+from ledgerd.intake.agent.direct_records import DirectRecord, DirectRecorder
+from ledgerd.intake.vault.vault import Vault, VaultEntry
+from tests.integration.api_node import make_genesis
 from tests.token_kit import needs_softhsm
 from tests.waiting import until
 
@@ -117,17 +121,15 @@ async def test_token_that_hangs_is_waited_for_only_once(key, monkeypatch):
 
 
 @needs_softhsm
-async def test_records_are_refused_and_not_submitted_while_the_token_is_away(token, key):
-    submitted = []
-
-    def submit(raw):
-        submitted.append(raw)
-        return asyncio.ensure_future(asyncio.sleep(0, True))
-
-    packer = RecordPacker(key=key, member_id="alpha", chain_id=bytes(32), now_ms=lambda: 1, submit=submit)
-    with token.removed(), pytest.raises(SignerUnavailable):
-        await packer.add(b"\x90")
-    assert submitted == []
-    await until(lambda: not key.problem)
-    assert (await packer.add(b"\x90")).index == 0
-    assert len(submitted) == 1
+async def test_records_are_refused_and_not_stored_while_the_token_is_away(token, key, tmp_path):
+    with closing(Vault(tmp_path / "vault", bytes(32))) as vault:
+        outbox = Outbox(vault)
+        signer = Signer(key, member_id="alpha", chain_id=bytes(32), parameters=make_genesis().parameters)
+        recorder = DirectRecorder(outbox, signer, set(), lambda _count: None)
+        record = DirectRecord(b"\x90", VaultEntry(bytes(16), 1, bytes(32), None), NO_DOCUMENT, may_be_signed=True)
+        with token.removed(), pytest.raises(SignerUnavailable):
+            await asyncio.to_thread(recorder.commit, [record], 1)
+        assert (outbox.records, vault.find([bytes(16)])) == (0, {})
+        await until(lambda: not key.problem)
+        (placement,), raws = await asyncio.to_thread(recorder.commit, [record], 1)
+        assert (placement.is_new, list(raws), outbox.records) == (True, [placement.tx_id], 1)

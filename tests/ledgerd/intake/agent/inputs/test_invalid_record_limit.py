@@ -12,7 +12,7 @@ from ledger.errors import FieldError
 from ledgerd.intake.agent.inputs.file_feed import feed, feed_error
 from ledgerd.intake.agent.inputs.kafka_messages import MessageReader
 from ledgerd.intake.cdr import invalid_record_limit
-from ledgerd.node.api.ingest.batch import split_records, store_documents
+from ledgerd.node.api.ingest.batch import parse_each, split_records, store_documents
 from tests.ledgerd.intake.agent.http_kit import BAD, CDR, Desk
 from tests.ledgerd.intake.agent.inputs.kit import KAMAILIO, Disk
 from tests.ledgerd.intake.agent.inputs.watch_kit import Place
@@ -81,6 +81,6 @@ async def test_node_also_stops_reading_at_the_invalid_record_limit():
         raise FieldError("missing field", where="record")
 
     entries, _ = split_records(gzip.decompress(FLOOD))
-    response = await store_documents(None, entries, refuse, is_array=True)
+    response = await store_documents(None, entries, parse_each(refuse), is_array=True)
     assert response.status == 413
     assert json.loads(response.body)["refused_count"] <= READ_MAX

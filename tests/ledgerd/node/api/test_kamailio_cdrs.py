@@ -3,24 +3,28 @@
 import json
 from dataclasses import replace
 from random import Random
+from unittest.mock import patch
 
+import msgspec
 import pytest
 from benchmarks.way_documents import make_documents
 
-from ledger.codec import encode
 from ledger.genesis import VERSION_NEWEST
-from ledgerd.intake.cdr.builder import build_record, fresh_salts
+from ledgerd.base.runtime.clock import now_ms
 from ledgerd.intake.cdr.kamailio_records import IS_NATIVE
-from ledgerd.intake.cdr.platforms.kamailio.adapter import parse_cdr
+from ledgerd.intake.cdr.platforms.kamailio.adapter import KamailioAdapter
 from ledgerd.intake.cdr.platforms.outgoing_attempts import ATTEMPT_FIELD
 from ledgerd.intake.cdr.sensitive_calls import parse_sensitive
-from ledgerd.node.api.ordinary_cdrs import OrdinaryCdrBuilder
+from ledgerd.intake.vault.entries import EncodedEntry, encode_entry
+from ledgerd.node.api.ingest.kamailio_cdrs import KamailioCdrParser
+from ledgerd.node.api.record_intake import IncomingRecord
+from tests.integration.api_node import ApiNode
 from tests.ledgerd.intake.agent.building.builder_kit import PROFILES
 from tests.ledgerd.intake.agent.building.test_kamailio_record_builder import ODD
 
 pytestmark = pytest.mark.skipif(not IS_NATIVE, reason="no C compiler")
 
-SALTS = fresh_salts()
+NOW_MS = now_ms()
 
 
 @pytest.fixture(scope="module")
@@ -30,16 +34,26 @@ def cdrs():
 
 def count_built_in_c(profile, cdrs, version=VERSION_NEWEST):
     """Return how many CDRs C builds, after comparing each of these with the result of Python."""
-    builder = OrdinaryCdrBuilder(profile)
+    parser = KamailioCdrParser(ApiNode(version), profile, KamailioAdapter())
     count = 0
     for cdr in cdrs:
-        built = builder.build(cdr, SALTS, version)
-        if built is not None:
-            call = parse_cdr(cdr)
-            expected = build_record(call, profile, SALTS, version=version)
-            assert (built, encode(built.record), call.is_attempt) == (expected, encode(expected.record), False), cdr
+        with patch.object(parser, "_build_ordinary", return_value=[None]):
+            (expected,) = parser.parse_all([cdr], now_ms=NOW_MS)
+        (built,) = parser.parse_all([cdr], now_ms=NOW_MS)
+        if isinstance(built, IncomingRecord) and isinstance(built.entry, EncodedEntry):
+            assert comparable(built) == comparable(expected), cdr
             count += 1
+        else:
+            assert type(built) is type(expected)
     return count
+
+
+def comparable(incoming):
+    """Return all of a record but its salts, which are random."""
+    entry = incoming.entry if isinstance(incoming.entry, EncodedEntry) else encode_entry(incoming.entry)
+    record = msgspec.structs.replace(incoming.record, party_commitment=bytes(32))
+    vault_row = entry.record_key, entry.setup_ms, entry.content, entry.fields.values
+    return record, vault_row, incoming.record_key, incoming.warnings, list(incoming.flags), incoming.cdr
 
 
 @pytest.mark.parametrize("profile", PROFILES[:4])
