@@ -36,7 +36,7 @@ TAGS = (
     *("genesis", "tx", "header", "vote", "key", "hello", "record", "private", "state", "rules", "table", "schedule"),
     *("decision", "counted", "agreement", "award", "card", "notice"),
     *("number", "whereabouts", "usercard", "registration", "usual"),
-    *("userstream", "useranswer", "userrecord", "jointcall", "anchor"),
+    *("userstream", "useranswer", "userrecord", "jointcall", "anchor", "report"),
 )
 """The uses of hashes. Each has its own tag, so that a hash made for one use is never valid for another."""
 

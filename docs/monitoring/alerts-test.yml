@@ -1117,3 +1117,120 @@ tests:
         exp_samples:
           - labels: '{alertname="LedgerUnassignedCallsExpiring", instance="ill"}'
             value: 1
+
+  # LedgerLevelFastBurn: a bad hour or six, but not a quiet night with one bad call, or an incident that is over
+  - interval: 1m
+    input_series:
+      - series: 'ledgerd_level_limit_ratio{job="ledgerd",instance="well",level="good"}'
+        values: "0.02x20"
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="well",level="good",member="alpha",window="1h"}'
+        values: "2x20"
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="well",level="good",member="alpha",window="1h"}'
+        values: "1x20"
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="well",level="good",member="alpha",window="5m"}'
+        values: "1x20"
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="well",level="good",member="alpha",window="5m"}'
+        values: "1x20"
+      - series: 'ledgerd_level_limit_ratio{job="ledgerd",instance="over",level="good"}'
+        values: "0.02x20"
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="over",level="good",member="alpha",window="1h"}'
+        values: "100x20"
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="over",level="good",member="alpha",window="1h"}'
+        values: "40x20"
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="over",level="good",member="alpha",window="5m"}'
+        values: "10x20"
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="over",level="good",member="alpha",window="5m"}'
+        values: "0x20"
+      - series: 'ledgerd_level_limit_ratio{job="ledgerd",instance="ill",level="good"}'
+        values: "0.02x20"
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="ill",level="good",member="alpha",window="1h"}'
+        values: "100x20"
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="ill",level="good",member="alpha",window="1h"}'
+        values: "0x4 29x15"
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="ill",level="good",member="alpha",window="5m"}'
+        values: "10x20"
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="ill",level="good",member="alpha",window="5m"}'
+        values: "5x20"
+      - series: 'ledgerd_level_limit_ratio{job="ledgerd",instance="batches",level="good"}'
+        values: "0.02x20"
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="batches",level="good",member="alpha",window="6h"}'
+        values: "100x20"
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="batches",level="good",member="alpha",window="6h"}'
+        values: "0x4 13x15"
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="batches",level="good",member="alpha",window="30m"}'
+        values: "0x20"
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="batches",level="good",member="alpha",window="30m"}'
+        values: "0x20"
+      - series: 'ledgerd_level_limit_ratio{job="ledgerd",instance="generous",level="good"}'
+        values: "0.2x20"
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="generous",level="good",member="alpha",window="1h"}'
+        values: "100x20"
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="generous",level="good",member="alpha",window="1h"}'
+        values: "0x4 80x15"
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="generous",level="good",member="alpha",window="5m"}'
+        values: "10x20"
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="generous",level="good",member="alpha",window="5m"}'
+        values: "8x20"
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 3m
+        exp_samples: []
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 6m
+        exp_samples:
+          - labels: '{alertname="LedgerLevelFastBurn", instance="ill"}'
+            value: 1
+          - labels: '{alertname="LedgerLevelFastBurn", instance="batches"}'
+            value: 1
+          - labels: '{alertname="LedgerLevelFastBurn", instance="generous"}'
+            value: 1
+
+  # LedgerLevelSlowBurn: above the limit over three days and six hours, for fifteen minutes
+  - interval: 1m
+    input_series:
+      - series: 'ledgerd_level_limit_ratio{job="ledgerd",instance="well",level="good"}'
+        values: "0.02x20"
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="well",level="good",member="alpha",window="3d"}'
+        values: "1000x20"
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="well",level="good",member="alpha",window="3d"}'
+        values: "20x20"
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="well",level="good",member="alpha",window="6h"}'
+        values: "100x20"
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="well",level="good",member="alpha",window="6h"}'
+        values: "8x20"
+      - series: 'ledgerd_level_limit_ratio{job="ledgerd",instance="ill",level="good"}'
+        values: "0.02x20"
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="ill",level="good",member="alpha",window="3d"}'
+        values: "1000x20"
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="ill",level="good",member="alpha",window="3d"}'
+        values: "21x20"
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="ill",level="good",member="alpha",window="6h"}'
+        values: "100x20"
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="ill",level="good",member="alpha",window="6h"}'
+        values: "8x20"
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 14m
+        exp_samples: []
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 16m
+        exp_samples:
+          - labels: '{alertname="LedgerLevelSlowBurn", instance="ill"}'
+            value: 1
+
+  # LedgerLevelBreached: the month's share is above the limit, for fifteen minutes
+  - interval: 1m
+    input_series:
+      - series: 'ledgerd_level_breached{job="ledgerd",instance="well",level="good",member="alpha"}'
+        values: "0x20"
+      - series: 'ledgerd_level_breached{job="ledgerd",instance="ill",level="good",member="alpha"}'
+        values: "1x20"
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 14m
+        exp_samples: []
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 16m
+        exp_samples:
+          - labels: '{alertname="LedgerLevelBreached", instance="ill"}'
+            value: 1

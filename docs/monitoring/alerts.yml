@@ -335,6 +335,56 @@ groups:
           description: "Find the older nodes with ledgerctl doctor, and finish the upgrade. See docs/operate/runbook.md, Set-up that needs attention."
           runbook_url: "https://wiki.example/ledgerd/runbook#set-up-that-needs-attention"
 
+  # Multiwindow burn rates, after the SRE Workbook's chapter "Alerting on SLOs". A short window without calls does not end an
+  # alert, because some sources deliver in batches. A multiple of a generous limit could never be reached, so 75 % is enough.
+  - name: service-levels
+    rules:
+      - alert: LedgerLevelFastBurn
+        expr: >-
+          (ledgerd_level_recent_bad_calls{window="1h"} / ledgerd_level_recent_covered_calls{window="1h"}
+          > on (instance, job, chain, level) group_left () (14.4 * ledgerd_level_limit_ratio < 0.75 or clamp_min(ledgerd_level_limit_ratio, 0.75))
+          and ledgerd_level_recent_bad_calls{window="1h"} >= 10
+          unless ignoring (window) ledgerd_level_recent_bad_calls{window="5m"} / ledgerd_level_recent_covered_calls{window="5m"}
+          <= on (instance, job, chain, level) group_left () (14.4 * ledgerd_level_limit_ratio < 0.75 or clamp_min(ledgerd_level_limit_ratio, 0.75)))
+          or ignoring (window)
+          (ledgerd_level_recent_bad_calls{window="6h"} / ledgerd_level_recent_covered_calls{window="6h"}
+          > on (instance, job, chain, level) group_left () (6 * ledgerd_level_limit_ratio < 0.75 or clamp_min(ledgerd_level_limit_ratio, 0.75))
+          and ledgerd_level_recent_bad_calls{window="6h"} >= 10
+          unless ignoring (window) ledgerd_level_recent_bad_calls{window="30m"} / ledgerd_level_recent_covered_calls{window="30m"}
+          <= on (instance, job, chain, level) group_left () (6 * ledgerd_level_limit_ratio < 0.75 or clamp_min(ledgerd_level_limit_ratio, 0.75)))
+        labels:
+          severity: ticket
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the calls of {{ $labels.member }} in the last {{ $labels.window }} are bad for the level {{ $labels.level }}"
+          description: "At this rate, the month's allowance lasts less than five days. The Service levels page lists the bad calls by day. See docs/operate/runbook.md, A service level is at risk."
+          runbook_url: "https://wiki.example/ledgerd/runbook#a-service-level-is-at-risk"
+
+      - alert: LedgerLevelSlowBurn
+        expr: >-
+          (ledgerd_level_recent_bad_calls{window="3d"} / ledgerd_level_recent_covered_calls{window="3d"}
+          > on (instance, job, chain, level) group_left () ledgerd_level_limit_ratio
+          and ledgerd_level_recent_bad_calls{window="3d"} >= 10
+          unless ignoring (window) ledgerd_level_recent_bad_calls{window="6h"} / ledgerd_level_recent_covered_calls{window="6h"}
+          <= on (instance, job, chain, level) group_left () ledgerd_level_limit_ratio)
+        for: 15m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the calls of {{ $labels.member }} in the last three days are bad for the level {{ $labels.level }}"
+          description: "At this rate, the month will end in a breach. The Service levels page lists the bad calls by day. See docs/operate/runbook.md, A service level is at risk."
+          runbook_url: "https://wiki.example/ledgerd/runbook#a-service-level-is-at-risk"
+
+      - alert: LedgerLevelBreached
+        expr: >-
+          ledgerd_level_breached == 1
+        for: 15m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "{{ $labels.member }} is in breach of the level {{ $labels.level }} this month"
+          description: "The share of bad calls is above the limit. The Service levels page lists the bad calls by day. See docs/operate/runbook.md, A service level is at risk."
+          runbook_url: "https://wiki.example/ledgerd/runbook#a-service-level-is-at-risk"
+
   - name: ledger-agent
     rules:
       - alert: LedgerAgentDown

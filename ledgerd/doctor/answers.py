@@ -29,6 +29,7 @@ from ledgerd.base.schemas.governance import (
     Producers,
     RankedCandidate,
 )
+from ledgerd.base.schemas.levels import Breach
 from ledgerd.intake.agent.inputs.source_states import SourceState
 from ledgerd.node.core.monitoring.node_status import ArchiveStatus, BackfillStatus, ScrubStatus, SyncState
 from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
@@ -266,6 +267,7 @@ class NodeAnswers:
     proposals: list[ProposalAnswer] | None = None
     decisions: Decisions | None = None
     votes: list[OpenVote] | None = None
+    breaches: list[Breach] | None = None
     keys: list[Key] | None = None
     members: list[MemberAnswer] | None = None
     recent: RecentBlocks | None = None

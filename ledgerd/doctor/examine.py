@@ -16,6 +16,7 @@ from ledgerd.doctor.chain_findings import findings_of_chain
 from ledgerd.doctor.connection_causes import with_known_causes
 from ledgerd.doctor.findings import DoctorFinding, Level, bad, bytes_text, duration_text, good, sort_findings, warn
 from ledgerd.doctor.job_findings import findings_of_jobs
+from ledgerd.doctor.level_findings import findings_of_levels
 from ledgerd.doctor.node_findings import findings_of_nodes
 from ledgerd.doctor.time_left import (
     EXPIRY_ADVICE,
@@ -62,7 +63,9 @@ def examine(answers: Answers) -> list[DoctorFinding]:
     of_agents = [finding for agent in answers.agents for finding in findings_of_agent(agent)]
     of_settlement = [finding for each in answers.settlements for finding in _findings_of_settlement(each)]
     of_nodes = with_known_causes([*findings_of_nodes(answers), *findings_of_chain(answers)], answers)
-    return sort_findings([*silent, *of_nodes, *findings_of_votes(answers), *of_agents, *of_settlement])
+    return sort_findings(
+        [*silent, *of_nodes, *findings_of_votes(answers), *findings_of_levels(answers), *of_agents, *of_settlement]
+    )
 
 
 def _findings_of_settlement(settlement: SettlementAnswers) -> Iterator[DoctorFinding]:

@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final, TypeVar
 
+import msgspec
 from prometheus_client.parser import text_string_to_metric_families
 
 from ledger.errors import EncodingError, InvalidProof, LedgerError
@@ -29,6 +30,7 @@ from ledgerd.base.schemas.governance import (
     Producers,
     RankedCandidate,
 )
+from ledgerd.base.schemas.levels import Breach
 from ledgerd.doctor.answers import (
     AgentAnswers,
     Answers,
@@ -258,6 +260,12 @@ def _add_metrics(agent: AgentAnswers, client: Client) -> AgentAnswers:
     return replace(agent, failing_watches=tuple(sorted(failing)), vault_damaged=damaged)
 
 
+class _LevelsAnswer(msgspec.Struct):
+    """The part of ``/v1/governance`` about service levels, which earlier releases lack."""
+
+    breaches: list[Breach] = []
+
+
 def _complete_node_answers(client: Client, node: NodeAnswers, timeout_s: float) -> NodeAnswers:
     """Return a node's answers, completed with further requests; ``unanswered`` names those that failed."""
     unanswered: dict[str, str] = {}
@@ -281,6 +289,7 @@ def _complete_node_answers(client: Client, node: NodeAnswers, timeout_s: float) 
     keys = ask("/v1/keys", list[Key], "keys")
     members = ask("/v1/members", list[MemberAnswer], "members")
     pending = ask(f"/v1/blocks/{producers.pending.height}", BlockAnswer) if producers and producers.pending else None
+    levels = ask(GOVERNANCE, _LevelsAnswer) if decisions and decisions.written else None
     recent = None
     unvoted_slots: dict[str, int] = {}
     if producers is not None:
@@ -298,6 +307,7 @@ def _complete_node_answers(client: Client, node: NodeAnswers, timeout_s: float) 
         proposals=proposals,
         decisions=decisions,
         votes=ask(GOVERNANCE, list[OpenVote], "votes") if proposals or (decisions and decisions.decisions) else None,
+        breaches=None if levels is None else levels.breaches,
         keys=keys,
         members=members,
         recent=recent,

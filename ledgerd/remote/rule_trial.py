@@ -1,13 +1,11 @@
-"""Tests proposed rules on recent records, and counts a rule over final records by member and month."""
+"""Tests proposed rules on recent records."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
 from enum import IntEnum
-from functools import lru_cache
 from typing import Any, Final, NamedTuple, Protocol
 
 from ledger.block import BodyItem, is_void
@@ -17,9 +15,7 @@ from ledger.errors import StoreDamaged
 from ledger.genesis import Parameters, RuleSetPin
 from ledger.readable_json import from_readable
 from ledger.rules.base import Violation
-from ledger.rules.user_records import is_user_record
 from ledger.rules.written_rule_compiler import (
-    compile_condition,
     compile_written_rule,
     field_names,
     field_value,
@@ -29,18 +25,12 @@ from ledger.state.decision import Decision
 from ledger.state.rule_set_cache import RuleInputs, compile_rules
 from ledger.state_entries import WrittenRule
 from ledger.transaction import Kind, Transaction
-from ledger.util.time_units import DAY_MS
 from ledgerd.audit.chain.raw_blocks import RawBlock
-from ledgerd.base.schemas.governance import MonthlyShare
 from ledgerd.remote.api_client import Client
 from ledgerd.remote.decisions import written_rules_of
 from ledgerd.remote.exported_chain import height_since, open_export
 
 LISTED_MAX: Final = 1_000
-EXAMPLES_MAX: Final = 3
-"""Number of matching calls that are named for each member and month."""
-LAST_DAY: Final = 2_932_896
-"""The last day of the year 9999, after which Python has no date. Only an invalid block has a later call."""
 
 
 @dataclass
@@ -193,68 +183,3 @@ def _check_records_of(trial: RuleTrial, rules: RecordRules, transaction: _Counte
                     "message": violation.message,
                 }
             )
-
-
-class ShareCounter:
-    """Counts the answered calls that match a rule, by member and by the UTC month in which they were set up.
-
-    Users' own records are counted apart.
-
-    Attributes:
-        records: number of records counted so far.
-    """
-
-    def __init__(self, text: str) -> None:
-        """text: a valid rule in the chain's grammar."""
-        self.records = 0
-        self._find = compile_condition(parse_rule(text))
-        self._shares: dict[tuple[str, str], MonthlyShare] = {}
-
-    def add(self, block: RawBlock) -> None:
-        """Count the records of a final block, without duplicates. Raises LedgerError if it cannot be read."""
-        for tx_id, member_id, records in _counted_records(block):
-            self.records += len(records)
-            for index, record in records.items():
-                key = member_id, _month_of(record.setup_ms // DAY_MS)
-                if key not in self._shares:
-                    self._shares[key] = MonthlyShare(*key)
-                share = self._shares[key]
-                is_match = self._is_match(record)
-                if is_user_record(record):
-                    share.user_records += 1
-                    share.user_answered += bool(record.answer_ms)
-                    share.user_matched += bool(record.answer_ms) and is_match
-                    continue
-                if not record.answer_ms:
-                    share.matched_unanswered += is_match
-                    continue
-                share.answered += 1
-                share.matched += is_match
-                if is_match and len(share.examples) < EXAMPLES_MAX:
-                    share.examples.append(f"{tx_id}/{index}")
-
-    def matches(self, block: RawBlock, member_id: str, month: str) -> Iterator[tuple[str, int, CallRecord]]:
-        """Yield the transaction, index and record of each call that ``add`` counts as matched for a member.
-
-        month: empty for all. Raises LedgerError if the block cannot be read.
-        """
-        for transaction in _counted_records(block):
-            self.records += len(transaction.records)
-            if transaction.member_id != member_id:
-                continue
-            for index, record in transaction.records.items():
-                is_in_share = record.answer_ms and not is_user_record(record)
-                if is_in_share and month in {"", _month_of(record.setup_ms // DAY_MS)} and self._is_match(record):
-                    yield transaction.tx_id, index, record
-
-    def _is_match(self, record: CallRecord) -> bool:
-        return self._find((record,)) is not None
-
-    def shares(self) -> list[MonthlyShare]:
-        """Return the counts, ordered by member and month."""
-        return [self._shares[key] for key in sorted(self._shares)]
-
-
-@lru_cache(maxsize=1_024)
-def _month_of(day: int) -> str:
-    return datetime.fromtimestamp(min(day, LAST_DAY) * DAY_MS // 1_000, UTC).strftime("%Y-%m")

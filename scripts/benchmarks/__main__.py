@@ -35,6 +35,7 @@ PARTS = {
     "bad_peers": {"bad_peers": 600},
     "consensus": {"finality": 900},
     "audit": {"audit_chain": 900, "reference": 240, "receipts": 240, "audit_memory": 900, "explorer": 600},
+    "levels": {"levels": 600},
     "idle": {"idle": 240},
     "carrier": {"carrier": 1_200},
     "wholesale": {"wholesale": 1_800},

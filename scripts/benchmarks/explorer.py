@@ -103,27 +103,31 @@ def measure_first_paint_ms(records: int = RECORDS) -> FirstPaint:
     chromium = find_chromium()
     if chromium is None:
         raise RuntimeError("no Chromium on this machine")
-    paths = prepare_records(records)
     with tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory:
         data = Path(directory) / "data"
-        config = make_development_chain(NodeConfig(data=data, dev=True), now_ms()).config
-        if config.genesis is None or config.key is None or config.submit_key is None:
-            raise RuntimeError("the development chain is not complete")
-        chain = SoloChain(
-            genesis_from_json(config.genesis.read_bytes()),
-            read_key(config.key, is_dev=True),
-            read_key(config.submit_key, is_dev=True),
-        )
-        filled = fill_chain(data, paths, records_max=records, seconds=LOAD_S, chain=chain)
-        with _serving(data) as (process, url):
-            return asyncio.run(_look(chromium, url, process.pid, filled.records))
+        filled = fill_development_chain(data, records)
+        with serving(data) as (process, url):
+            return asyncio.run(_look(chromium, url, process.pid, filled))
+
+
+def fill_development_chain(data: Path, records: int) -> int:
+    """Make a development chain with up to ``records`` records; return their number."""
+    config = make_development_chain(NodeConfig(data=data, dev=True), now_ms()).config
+    if config.genesis is None or config.key is None or config.submit_key is None:
+        raise RuntimeError("the development chain is not complete")
+    chain = SoloChain(
+        genesis_from_json(config.genesis.read_bytes()),
+        read_key(config.key, is_dev=True),
+        read_key(config.submit_key, is_dev=True),
+    )
+    return fill_chain(data, prepare_records(records), records_max=records, seconds=LOAD_S, chain=chain).records
 
 
 @contextmanager
-def _serving(data: Path) -> Iterator[tuple[subprocess.Popen[bytes], str]]:
+def serving(data: Path, *options: str) -> Iterator[tuple[subprocess.Popen[bytes], str]]:
     api, listen = free_ports(2)
     command = [sys.executable, "-m", "ledgerd.cli.ledgerd", "--dev", "--data", str(data)]
-    command += ["--api", f"{HOST}:{api}", "--listen", f"{HOST}:{listen}", "--log-level", "error"]
+    command += ["--api", f"{HOST}:{api}", "--listen", f"{HOST}:{listen}", "--log-level", "error", *options]
     with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as process:
         try:
             # It prints its address and token once it serves; nothing at all where it ends.

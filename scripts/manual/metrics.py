@@ -22,6 +22,8 @@ from ledgerd.carrier.app import status
 from ledgerd.carrier.installation.reconciliation import Reconciliation
 from ledgerd.intake.agent import http_api as agent
 from ledgerd.node.api import metrics as node
+from ledgerd.node.api.levels.counting_job import CountingJob
+from ledgerd.node.api.levels.metrics import LevelMetrics
 from manual.markup import table, to_markdown
 
 SUFFIXES = {"counter": "_total", "info": "_info"}
@@ -40,6 +42,7 @@ def collect_families() -> dict[str, list[Metric]]:
     return {
         "node": [
             *_with_placeholders(node.Metrics).registry.collect(),
+            *LevelMetrics(Placeholder(), CountingJob(Placeholder()), int).collect(),
             *CertificateMetrics([]).collect(),
             *TokenMetrics().collect(),
         ],

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 from datetime import UTC, datetime
 from itertools import combinations
 from pathlib import Path
@@ -17,11 +18,14 @@ from ledgerd.base.runtime.keyfile import write_key
 from tests.browser.explorer_kit import CONTRAST, show
 from tests.browser.kit import BROWSER, DevNode, running_node
 from tests.integration.service.whole_way_kit import TwoServices, until
-from tests.waiting import wait_until
+from tests.ledgerd.levels.rated_calls import post_rated_calls
+from tests.waiting import wait_out_month_end, wait_until
 
 pytestmark = BROWSER
 
 RULE = "answered and duration > 10s and (not has(mos) or mos < 3.6)"
+TRANSITIONS_ENDED = """Promise.allSettled(
+    document.getAnimations().filter((each) => each instanceof CSSTransition).map((each) => each.finished))"""
 
 
 def sign(node: DevNode, key: Path, *arguments: object) -> None:
@@ -93,6 +97,33 @@ async def test_page_and_audit_give_the_shares_of_an_adopted_rule(page: Page, tmp
         assert run_program("ledgerd.cli.verify.verify", "rule", node.url, RULE, *options).returncode == 1
         names = ("member_id", "month", "answered", "matched")
         assert [[str(share[name]) for name in names] for share in json.loads(report.read_bytes())["shares"]] == expected
+
+
+async def test_breach_leads_from_the_overview_to_its_calls_and_the_report(page: Page, tmp_path: Path) -> None:
+    wait_out_month_end()
+    with running_node(tmp_path / "data") as node:
+        terms = "good-calls", "mos < 3.6", "--max", "2%", "--after-days", "0"
+        sign(node, node.home / "govern.pem", "level", "propose", *terms)
+        post_rated_calls(node.client, good=17, bad=8)
+        wait_until("the breach", lambda: node.client.get("/v1/governance")["breaches"])
+        await show(page, node)
+        await expect(page.get_by_text("dev is in breach of good-calls")).to_be_visible()
+        await page.get_by_role("link", name="Show service levels").click()
+        row = page.get_by_role("region", name="good-calls by member").locator("tbody tr")
+        await expect(row).to_have_text(re.compile(r"dev\s*25\s*8\s*32.00\s%\s*0\s*breached"))
+        await page.evaluate(TRANSITIONS_ENDED)
+        assert (await page.evaluate(CONTRAST))["faults"] == []
+        async with page.expect_download() as download:
+            await page.get_by_role("button", name="PDF of dev").click()
+        assert (await asyncio.to_thread((await (await download.value).path()).read_bytes)).startswith(b"%PDF")
+        await page.get_by_text("dev by day", exact=True).click()
+        await page.get_by_role("region", name="good-calls of dev by day").get_by_role("link", name="8").click()
+        listed = page.get_by_role("region", name="Matching calls").locator("tbody tr")
+        await expect(listed).to_have_count(8)
+        await listed.last.get_by_role("link").click()
+        await page.get_by_role("link", name="good-calls", exact=True).click()
+        await expect(page.get_by_text("A covered call is bad if its MOS is missing")).to_be_visible()
+        assert "max-2" not in await page.locator("main").inner_text()
 
 
 async def test_fields_and_button_of_the_counter_do_not_overlap(page: Page, node: DevNode) -> None:

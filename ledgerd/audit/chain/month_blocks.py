@@ -33,6 +33,13 @@ def is_month(text: str) -> bool:
     return re.fullmatch(MONTH_PATTERN, text) is not None
 
 
+def month_span_ms(text: str) -> tuple[int, int]:
+    """Return the start of a month and of the next one."""
+    year, month = map(int, text.split("-"))
+    begin_ms = timegm((year, month, 1, 0, 0, 0)) * 1_000
+    return begin_ms, begin_ms + monthrange(year, month)[1] * DAY_MS
+
+
 def has_call_shape(genesis: Genesis) -> bool:
     """Return whether a chain began with the rule that a call cannot end before its setup."""
     return any(pin.module == "call-shape" for pin in genesis.rules.modules)
@@ -56,14 +63,14 @@ class MonthBounds:
     def is_too_early(self, header: Header) -> bool:
         """Return whether neither this block nor an earlier one can contain a call of the month."""
         latest_ms = block_time_ms(self.genesis, header.slot) + AHEAD_SLOTS * self.genesis.parameters.slot_ms
-        return has_call_shape(self.genesis) and latest_ms < self._span_ms()[0]
+        return has_call_shape(self.genesis) and latest_ms < month_span_ms(self.month)[0]
 
     def is_closed_by(self, header: Header) -> bool:
         """Return whether no block after this one can contain a call of the month."""
         if header.version < SINCE_VERSION:
             return False
         cutoff_ms = block_time_ms(self.genesis, header.slot) - self._longest_window_ms(header.height) - CALL_MS_MAX
-        return cutoff_ms >= self._span_ms()[1]
+        return cutoff_ms >= month_span_ms(self.month)[1]
 
     def find_heights(self, header_at: Callable[[int], Header | None], final_height: int) -> range:
         """Return the heights to read, by binary search; they end at ``final_height`` if the month is still open.
@@ -83,12 +90,6 @@ class MonthBounds:
         first = bisect_left(heights, True, lo=1, key=has_begun)
         last = bisect_left(heights, True, lo=first, key=is_closed)
         return heights[first : last + 1]
-
-    def _span_ms(self) -> tuple[int, int]:
-        """Return the start of the month and of the next one."""
-        year, month = map(int, self.month.split("-"))
-        begin_ms = timegm((year, month, 1, 0, 0, 0)) * 1_000
-        return begin_ms, begin_ms + monthrange(year, month)[1] * DAY_MS
 
     def _longest_window_ms(self, height: int) -> int:
         """Return the longest record window that can have been in force at a block."""

@@ -165,7 +165,7 @@ class Record(Struct):
     flags: list[Flag]
     """Computed on each request and not stored on the chain. Empty if nothing is suspicious."""
     written_flags: list[str]
-    """Names of the member-defined rules that flag the record."""
+    """Names of the member-defined rules and service levels that flag the record."""
     private: PrivateShown | UnsetType | None = UNSET
     """Requires the `private` role on a node of the record's carrier. Null if the fields are not in the vault."""
     replaced_by: str | UnsetType = UNSET

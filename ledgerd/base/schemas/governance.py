@@ -10,6 +10,7 @@ from ledger import genesis, state_entries
 from ledger.state.erasures import ErasureNote
 from ledger.state.governance_payloads import Evidence
 from ledgerd.base.schemas.chain import Point, ReadableProof, ReadableRecord
+from ledgerd.base.schemas.levels import Breach, ExplainedLevel
 from ledgerd.base.schemas.types import (
     Count,
     Hex,
@@ -330,6 +331,12 @@ class Governance(AtHead):
     rule_set: Id
     built_in: list[BuiltInModule]
     written: list[ExplainedRule]
+    """The written rules that are not service levels."""
+    levels: list[ExplainedLevel]
+    breaches: list[Breach]
+    """In the first week of a month, only those that chance cannot explain."""
+    is_own_chain: bool
+    """Whether this is a carrier's own chain, on which a level on energy covers only records with energy."""
     votes: list[OpenVote]
     lapsed: list[LapsedVote]
     """The votes that this node has seen lapse in the last 30 days, the latest first."""

@@ -1,4 +1,4 @@
-"""Sends the service's own alerts: offers, statements, votes, payments, expiring calls and the daily summary.
+"""Sends the service's own alerts: offers, statements, votes, breaches, payments, expiring calls and the summary.
 
 A chain is read only after its messages have changed, and once a day. Disputes are reported by each chain's settlement.
 
@@ -23,6 +23,7 @@ from ledgerd.carrier.accounts.alert_texts import AlertDelivery
 from ledgerd.carrier.accounts.alerts import AlertSender
 from ledgerd.carrier.accounts.webhook_queue import JOB as WEBHOOK_JOB
 from ledgerd.carrier.alarms.service.watch import AlarmWatch
+from ledgerd.carrier.app.level_breaches import breach_reminders
 from ledgerd.carrier.app.status import service_status
 from ledgerd.carrier.app.votes import vote_reminders
 from ledgerd.carrier.books import reminders
@@ -64,7 +65,14 @@ class Notifier:
 
     async def run(self) -> None:
         """Check at intervals until cancelled."""
-        checks = (self._check_chains, self._check_votes, self._check_payments, self._check_expiry, self._check_summary)
+        checks = (
+            self._check_chains,
+            self._check_votes,
+            self._check_levels,
+            self._check_payments,
+            self._check_expiry,
+            self._check_summary,
+        )
         while True:
             await asyncio.sleep(POLL_S)
             for check in checks:
@@ -97,6 +105,9 @@ class Notifier:
 
     async def _check_votes(self, time_ms: int) -> None:
         await self._send(vote_reminders(self._service, time_ms))
+
+    async def _check_levels(self, _time_ms: int) -> None:
+        await self._send(breach_reminders(self._service))
 
     async def _check_payments(self, time_ms: int) -> None:
         file = self._service.carrier.books

@@ -38,6 +38,7 @@ from ledgerd.cli.common.options import (
 )
 from ledgerd.cli.common.output import print_json, print_line, read_file
 from ledgerd.cli.ctl.halt_check import Force, check_transaction
+from ledgerd.cli.ctl.rules.upgrade import approve_open_decision
 from ledgerd.cli.ctl.signing import (
     Change,
     SigningOptions,
@@ -48,7 +49,6 @@ from ledgerd.cli.ctl.signing import (
     signing_command,
     wait_and_explain,
 )
-from ledgerd.cli.ctl.upgrade import approve_open_decision
 from ledgerd.remote.decision_text import describe_keys, describe_proposal
 from ledgerd.remote.governance import TransactionSubmitter, get_from_any, not_final_error, submit_to_any
 from ledgerd.remote.quorum import member_weights, missing_approval_lines

@@ -21,6 +21,7 @@ from ledgerd.cli.verify.trust_anchor import OtherChain, add_chain_id_option
 from ledgerd.cli.verify.verdict import reporting_errors
 from ledgerd.cli.verify.verify_audit import print_message
 from ledgerd.cli.verify.verify_carrier import carrier
+from ledgerd.cli.verify.verify_report import report
 from ledgerd.cli.verify.verify_rule import rule
 from ledgerd.cli.verify.verify_statement import statement, statement_page
 
@@ -77,6 +78,7 @@ for _subcommand in (
     statement_page,
     export,
     rule,
+    report,
     consistency,
     compare,
     archive,

@@ -6,9 +6,8 @@ Source: docs/audit/audit.md, "Check a commitment".
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import closing
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from decimal import ROUND_HALF_UP, Decimal
 from fractions import Fraction
@@ -18,66 +17,46 @@ import msgspec
 import typer
 from msgspec.structs import replace
 
-from ledger.errors import ConfigError, FieldError, InvalidProof, LedgerError
-from ledgerd.audit.unchecked import Unchecked, name_unchecked
+from ledger.errors import ConfigError, FieldError, InvalidProof
+from ledgerd.audit.unchecked import name_unchecked
 from ledgerd.base.runtime.clock import format_time
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.cli.common.output import print_line, print_rows
 from ledgerd.cli.verify.subcommands import ArchivePlace, GenesisFile, JsonFile, Since
 from ledgerd.cli.verify.target_detection import NOT_OK, OK, UNREADABLE, is_url, load_genesis, open_source
 from ledgerd.cli.verify.verdict import AgeLimit, MaxAge, print_verdict
-from ledgerd.cli.verify.verify_audit import block_time_of, head_time_ms, run_audit
 
 if TYPE_CHECKING:
     from ledger.genesis import Genesis
-    from ledgerd.audit.chain.raw_blocks import RawBlock
-    from ledgerd.audit.chain.report import AuditReport
-    from ledgerd.audit.chain.source import ChainSource
+    from ledger.state_entries import WrittenRule
     from ledgerd.base.schemas.governance import MonthlyShare
-    from ledgerd.remote.rule_trial import ShareCounter
+    from ledgerd.levels.audit_counter import AuditCounter
+    from ledgerd.remote.decision_changes import ChainRules
 
 
-@dataclass
-class _BlockCounter:
-    """Counts the blocks up to a height while they are audited."""
-
-    totals: ShareCounter
-    to_height: int | None
-    last_block: RawBlock | None = None
-    read_error: LedgerError | None = None
-
-    def add(self, block: RawBlock) -> None:
-        # The block has not been checked yet, and the audit says best what is wrong with it.
-        try:
-            if self.to_height is None or block.height <= self.to_height:
-                self.totals.add(block)
-                self.last_block = block
-        except LedgerError as error:
-            self.read_error = self.read_error or error
-
-
-class _CheckedChain(NamedTuple):
-    """The result of checking the blocks that were counted.
+class _Subject(NamedTuple):
+    """What to count.
 
     Attributes:
-        report: for the JSON file.
-        failure: the first difference; empty if there is none.
-        note: which blocks were read, if not all.
-        time_ms: the time of the chain's last final block.
-        unchecked: what the check of the chain has left out.
+        text: the condition of a rule, in the chain's grammar; empty for a level.
+        name: that of an adopted rule or level; empty for a typed condition.
+        rules: all written rules that the chain seems to have had.
+        stated: the node's present rules, with ``--month-only``.
     """
 
-    report: dict[str, Any]
-    failure: str = ""
-    note: str = ""
-    time_ms: int = 0
-    unchecked: tuple[Unchecked, ...] = ()
+    text: str
+    name: str = ""
+    rules: Sequence[WrittenRule] = ()
+    stated: ChainRules | None = None
 
 
 def rule(
     path_or_url: Annotated[str, typer.Argument(metavar="CHAIN", help="Any target that the chain subcommand accepts.")],
     condition: Annotated[
-        str, typer.Argument(metavar="RULE", help="Condition that selects the calls to count, e.g. 'mos < 3.6'.")
+        str,
+        typer.Argument(
+            metavar="RULE", help="The name of an adopted level or rule, or a condition such as 'mos < 3.6'."
+        ),
     ],
     max_share: Annotated[
         str,
@@ -102,76 +81,115 @@ def rule(
     archive: ArchivePlace = "",
     max_age: MaxAge = "",
 ) -> None:
-    """Count the answered calls that match a rule, by member and month.
+    """Judge a service level, or count the answered calls that match a rule, by member and month.
 
-    Without --month-only, every block of the chain is checked too. The members need not have adopted the rule.
+    Without --month-only, every block of the chain is checked too. The members need not have adopted a condition.
 
     Example: ledger-verify rule http://127.0.0.1:8080 'not has(mos) or mos<3.6' --max-share 2% --genesis genesis.json
     """
     from ledgerd.audit.chain.month_blocks import is_month
-    from ledgerd.remote.rule_trial import ShareCounter
+    from ledgerd.cli.verify.counted_chain import audit_and_count, count_month_only
+    from ledgerd.cli.verify.verify_level import judge_level, level_conditions
+    from ledgerd.levels.audit_counter import AuditCounter
+    from ledgerd.levels.counting_loop import TRAFFIC, Conditions
 
     age_limit = AgeLimit(max_age)
-    text = _translate(condition)
+    is_name = re.fullmatch(r"[a-z0-9][a-z0-9._-]*", condition) is not None
+    subject = _Subject("" if is_name else _translate(condition))
     limit = _parse_share(max_share) if max_share else None
     if month and not is_month(month):
         raise ConfigError("invalid month", where="--month", expected="YYYY-MM", actual=month)
     if month_only:
         _check_month_only(path_or_url, month, since)
-    counter = _BlockCounter(ShareCounter(text), to_height)
     with closing(open_source(path_or_url, archive, may_skip_blocks=month_only)) as source:
         trusted = load_genesis(source, path_or_url, genesis)
+        if is_name:
+            subject = _look_up(condition, path_or_url, archive, trusted, to_height=to_height, month_only=month_only)
+        if not subject.text and limit is not None:
+            raise ConfigError("a level has its own limit", where="--max-share", hint="Omit this option")
+        counted = (
+            {Conditions.of_rule(subject.text)}
+            if subject.text
+            else {TRAFFIC, *level_conditions(subject.rules, condition)}
+        )
+        counter = AuditCounter(trusted, counted, to_height, subject.stated)
         if month_only:
-            chain = _read_month(path_or_url, trusted, month, counter)
+            chain = count_month_only(path_or_url, trusted, month, counter)
         else:
-            chain = _audit_chain(source, trusted, since or [], counter)
+            chain = audit_and_count(source, trusted, since or [], counter)
     if chain.failure:
         raise typer.Exit(print_verdict(NOT_OK, f"NOT OK: the chain, {chain.failure}", chain.report, json_file, since))
-    if counter.read_error is not None:
-        raise counter.read_error
-    shares = [one for one in counter.totals.shares() if member in {"", one.member_id} and month in {"", one.month}]
-    _print_shares(text, shares)
+    if subject.text:
+        status, line, details = _judge_rule(counter, subject, limit, member, month)
+    else:
+        status, line, details = judge_level(counter, condition, member, month)
     if chain.note:
         print_line(chain.note)
-    height = counter.last_block.height if counter.last_block else 0
-    time_ms = block_time_of(counter.last_block, trusted) if counter.last_block else trusted.genesis_time_ms
-    incomplete = _incomplete_months({month} if month else {one.month for one in shares}, time_ms)
-    selection = (f" of {member}" if member else "") + (f" in {month}" if month else "")
-    status, line = _verdict(shares, limit, selection, f"block {height:,}, dated {format_time(time_ms)}")
-    line += _name_user_records(shares, limit)
-    if incomplete:
-        line += f"; incomplete, because that block is not after the month's end: {', '.join(incomplete)}"
-    line += name_unchecked(chain.unchecked)
     document = {
         "ok": status == OK,
-        "rule": text,
-        "max_share_percent": None if limit is None else float(limit),
+        **details,
         "member": member or None,
         "month": month or None,
         "not_checked": chain.unchecked,
-        "to_height": height,
-        "to_time_ms": time_ms,
-        "incomplete_months": incomplete,
-        "shares": [_share_to_json(one, limit) for one in shares],
+        "to_height": counter.height,
+        "to_time_ms": counter.time_ms,
         "chain": chain.report,
     }
-    result = age_limit.apply((status, line, document), chain.time_ms)
+    result = age_limit.apply((status, line + name_unchecked(chain.unchecked), document), chain.time_ms)
     raise typer.Exit(print_verdict(*result, json_file, since, judges_members=True))
 
 
-def _audit_chain(source: ChainSource, genesis: Genesis, since: list[str], counter: _BlockCounter) -> _CheckedChain:
-    from ledgerd.audit.chain.verify import KnownBlock
-    from ledgerd.cli.verify.auditor_files import read_earlier_states
+def _look_up(
+    name: str, target: str, archive: str, genesis: Genesis, *, to_height: int | None, month_only: bool
+) -> _Subject:
+    """Return the level with a name, else the latest rule, else the condition that is this word. Raises ConfigError."""
+    from ledgerd.cli.verify.verify_level import find_written_rules, level_conditions, unknown_name
+    from ledgerd.remote.api_client import Client
+    from ledgerd.remote.decision_changes import ChainRules
+    from ledgerd.remote.rule_translation import CONDITIONS
 
-    known = [KnownBlock(one.height, one.block_id, one.history_root) for one in read_earlier_states(since, genesis)]
-    report = run_audit(source, genesis, known, on_block=counter.add)
-    if report.first_difference is not None:
-        return _CheckedChain(report.to_json(), failure=report.first_difference.sentence())
-    _check_complete(report, counter.to_height)
-    unchecked = report.not_checked()
-    if counter.to_height is not None and counter.to_height < report.height:
-        unchecked.append(Unchecked(f"The calls in blocks {counter.to_height + 1:,} to {report.height:,}"))
-    return _CheckedChain(report.to_json(), time_ms=head_time_ms(report, genesis), unchecked=tuple(unchecked))
+    stated = None
+    if month_only:
+        stated = ChainRules.in_force(Client(target).get("/v1/decisions"))
+        rules = stated.written
+    else:
+        with closing(open_source(target, archive)) as source:
+            rules = find_written_rules(source, genesis, to_height)
+    if level_conditions(rules, name):
+        return _Subject("", name, rules, stated)
+    if texts := [rule.text for rule in rules if rule.name == name]:
+        # The rule is not verified yet, so it is checked like one that was typed.
+        return _Subject(_translate(texts[-1]), name, rules, stated)
+    if name in CONDITIONS:
+        return _Subject(CONDITIONS[name])
+    raise unknown_name(name, rules)
+
+
+def _judge_rule(
+    counter: AuditCounter, subject: _Subject, limit: Fraction | None, member: str, month: str
+) -> tuple[int, str, dict[str, Any]]:
+    """Print a rule's shares; return the status, the verdict and their JSON."""
+    if subject.name:
+        voted = [rule for vote in counter.votes for rule in vote.decision.written or ()]
+        adopted = counter.written_at_end(month) if subject.stated else voted
+        if [rule.text for rule in adopted if rule.name == subject.name][-1:] != [subject.text]:
+            raise InvalidProof("the chain's decisions changed while it was read", hint="Run the command again")
+    (tally,) = counter.blocks.tallies().values()
+    shares = [share for share in tally.shares(month) if member in {"", share.member_id}]
+    _print_shares(subject.text, shares)
+    incomplete = _incomplete_months({month} if month else {one.month for one in shares}, counter.time_ms)
+    selection = (f" of {member}" if member else "") + (f" in {month}" if month else "")
+    status, line = _verdict(shares, limit, selection, f"block {counter.height:,}, dated {format_time(counter.time_ms)}")
+    line += _name_user_records(shares, limit)
+    if incomplete:
+        line += f"; incomplete, because that block is not after the month's end: {', '.join(incomplete)}"
+    details = {
+        "rule": subject.text,
+        "max_share_percent": None if limit is None else float(limit),
+        "incomplete_months": incomplete,
+        "shares": [_share_to_json(one, limit) for one in shares],
+    }
+    return status, line, details
 
 
 def _check_month_only(target: str, month: str, since: list[str] | None) -> None:
@@ -185,33 +203,13 @@ def _check_month_only(target: str, month: str, since: list[str] | None) -> None:
         raise ConfigError("--month-only requires a node URL", where="CHAIN", actual=target, hint=hint)
 
 
-def _read_month(url: str, genesis: Genesis, month: str, counter: _BlockCounter) -> _CheckedChain:
-    from ledger.state.transition import block_time_ms
-    from ledgerd.cli.verify.month_reader import MonthReader
-
-    try:
-        proven = MonthReader(url, genesis).read(month, counter.to_height, counter.add)
-    except InvalidProof as error:
-        return _CheckedChain({"ok": False, "error": error.sentence()}, failure=error.sentence())
-    later = "No later block can contain" if proven.is_closed else "Later blocks may still add"
-    note = (
-        f"Checked the hashes and signatures of blocks {proven.first_height:,} to {proven.last.height:,}. "
-        f"{later} calls of {month}.\nTaken from the quorum: {'; '.join(proven.assumptions())}."
-    )
-    unchecked = tuple(map(Unchecked, proven.assumptions()))
-    time_ms = block_time_ms(genesis, proven.final.slot)
-    return _CheckedChain(proven.to_json(), note=note, time_ms=time_ms, unchecked=unchecked)
-
-
 def _translate(condition: str) -> str:
     from ledgerd.remote.rule_translation import translate_rule
 
     try:
         return translate_rule(condition)
     except FieldError as error:
-        is_name = re.fullmatch(r"[\w.-]+", condition)
-        hint = "Give the condition, not the name of a rule. The Governance page shows both" if is_name else error.hint
-        raise ConfigError.from_error(error, where="RULE", hint=hint) from None
+        raise ConfigError.from_error(error, where="RULE") from None
 
 
 def _parse_share(text: str) -> Fraction:
@@ -220,17 +218,6 @@ def _parse_share(text: str) -> Fraction:
     if match is None or Fraction(match[1]) > 100:
         raise ConfigError("invalid share", where="--max-share", expected="0% to 100%, e.g. 2%", actual=text)
     return Fraction(match[1])
-
-
-def _check_complete(report: AuditReport, to_height: int | None) -> None:
-    """Raise ConfigError if the audit has not seen every block that is to be counted."""
-    if report.joined_height:
-        what = f"the node joined from a snapshot, and lacks the calls up to block {report.joined_height:,}"
-        raise ConfigError(what, where="CHAIN", hint="Audit a node that has all blocks")
-    if to_height is not None and to_height > report.height:
-        raise ConfigError(
-            "the chain does not have this block", where="--to-height", expected=f"<= {report.height}", actual=to_height
-        )
 
 
 def _incomplete_months(months: set[str], time_ms: int) -> list[str]:

@@ -6,6 +6,7 @@ import { factList, h, link, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { memberPanels } from "./chain_views.js";
 import { shareCounter } from "./rule_shares.js";
+import { showServiceLevels } from "./service_levels.js";
 
 /** @param {string} id */
 const shortId = (id) => id.slice(0, 16);
@@ -14,8 +15,9 @@ const paragraphs = (lines) => lines.map((line) => h("p", null, line));
 
 /** Show the page. A `rule_set` in the query is that of a block which the user came from. */
 export async function showGovernance(main, { query }, signal) {
+  if (query.view === "levels") return showServiceLevels(main, { query }, signal);
   const [governance, members] = await Promise.all([fetchJson("v1/governance", { signal }), memberPanels(signal)]);
-  const { protocol, votes, lapsed, written } = governance;
+  const { protocol, votes, lapsed, levels, written } = governance;
   const counter = shareCounter(signal);
   const isOtherRuleSet = query.rule_set && query.rule_set !== governance.rule_set;
   setContent(
@@ -43,6 +45,13 @@ export async function showGovernance(main, { query }, signal) {
           ),
       ),
       lapsed.length > 0 && panel("Lapsed votes", lapsed.map(lapsedView)),
+      panel(
+        "Service levels",
+        levels.length
+          ? levels.map(({ name, words }) => h("article", null, h("h3", null, name), paragraphs(words)))
+          : h("p", { class: "empty-note" }, "The members have not adopted any service levels."),
+        h("p", null, link("governance?view=levels", "Show results and monthly reports")),
+      ),
       panel(
         "Written rules",
         written.length

@@ -8,6 +8,7 @@ import { isoTime } from "../lib/dates.js";
 import { h, link, setContent, table, update as change } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { backfillNotice } from "./backfill_notice.js";
+import { showBreachNotice } from "./breach_notice.js";
 
 const MINUTE_MS = 60_000;
 /**
@@ -39,6 +40,7 @@ export function showOverview(main, { announce }) {
     return [h("section", { class: "panel", "aria-labelledby": id }, head, body), body];
   };
   const backfill = h("div");
+  const breaches = h("div");
   const now = h("section", { class: "now", "aria-label": "Now" });
   const [rate, rateBody] = part("rate", "Records per minute");
   const [turns, turnsBody] = part("turns", "Producers");
@@ -52,7 +54,7 @@ export function showOverview(main, { announce }) {
   const [latest, latestBody] = part("latest", "Latest blocks", link("blocks", "All blocks"));
   const whole = [
     h("h1", { class: "unseen", tabindex: "-1" }, "Overview"),
-    backfill, now,
+    backfill, breaches, now,
     h("div", { class: "grid two" }, rate, turns),
     h("div", { class: "period" }, h("h2", { class: "eyebrow" }, "Call statistics"), choice),
     sums, quality, energy, latest,
@@ -78,6 +80,7 @@ export function showOverview(main, { announce }) {
 
   async function requestTotals(signal) {
     if (Date.now() - callsMs < CALLS_INTERVAL_MS) return;
+    showBreachNotice(breaches, signal).catch(() => {});
     const mine = period;
     const [, minutes, by, step] = PERIODS[mine];
     const now = Date.now();

@@ -48,6 +48,7 @@ class ApiParts:
         records_retention_ms: age at which the table's partitions are dropped; None: never.
         records_archive: where closed partitions are copied to.
         shortens_links: as in ``RecordTable``.
+        has_own_accounts: the chain is a carrier's own.
         settlement: sends requests to the settlement service; None if there is no such service.
         load_settlement_api: imports the routes under ``/v1/settlement``, when they are first needed.
         phone: the SIP proxy for telephones in browsers; None if there is none.
@@ -69,6 +70,7 @@ class ApiParts:
     records_retention_ms: int | None = None
     records_archive: ArchiveStorage | None = None
     shortens_links: bool = False
+    has_own_accounts: bool = False
     settlement: AskSettlement | None = None
     load_settlement_api: Callable[[], SettlementApi] = SettlementApi
     phone: PhoneProxy | None = None

@@ -19,6 +19,7 @@ from ledgerd.node.api.context import CONTEXT
 from ledgerd.node.api.explorer.routes import ROUTES as EXPLORER_ROUTES
 from ledgerd.node.api.governance.routes import ROUTES as GOVERNANCE_ROUTES
 from ledgerd.node.api.ingest.routes import ROUTES as INGEST_ROUTES
+from ledgerd.node.api.levels.endpoints import ROUTES as LEVEL_ROUTES
 from ledgerd.node.api.messages.routes import ROUTES as MESSAGE_ROUTES
 from ledgerd.node.api.records.routes import ROUTES as RECORD_ROUTES
 from ledgerd.node.api.settlement_api import SettlementApi
@@ -68,6 +69,7 @@ _LEDGER_ROUTES: Final[tuple[Route, ...]] = (
     *RECORD_ROUTES,
     *CHAIN_ROUTES,
     *GOVERNANCE_ROUTES,
+    *LEVEL_ROUTES,
     *CALL_ROUTES,
     *MESSAGE_ROUTES,
 )

@@ -71,16 +71,16 @@ class NodeKeys:
             )
         if self.is_known or (is_joining and not owners):
             return
+        if owners and not owners <= self._state.members.keys():
+            what = f"the node key has been revoked, because the members have removed {owners.pop()} from the chain"
+            raise ConfigError(what, where="--key", hint="To return, create new keys and ask to be admitted")
         if owners:
             raise ConfigError(
                 "the node key has been revoked",
                 where="--key",
                 expected=f"an active node key of {owners.pop()}",
                 actual=self._keys[0].key_id,
-                hint=(
-                    "Start the node with the replacement key (see ledgerctl key list). A removed member "
-                    "has no active key"
-                ),
+                hint="Start the node with the replacement key (see ledgerctl key list)",
             )
         raise ConfigError(
             "the node key does not belong to a member of this chain",

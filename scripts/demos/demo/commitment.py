@@ -1,62 +1,82 @@
-"""A part of the demonstration: the members adopt a rule on quality, and an auditor counts the calls that it flags."""
+"""A part of the demonstration: the members adopt a service level, one breaches it, and an auditor checks its report."""
 
 from __future__ import annotations
 
 import json
 import subprocess
 import sys
+import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
-from urllib.parse import urlencode
 
 from harness.local_processes import LocalNode
 from harness.stage import STEP_SECONDS, Screen, held, until
 
-RULE: Final = "answered and duration > 10s and (not has(mos) or mos < 3.6)"
-MAX_SHARE: Final = "2%"
+LEVEL: Final = "good-calls"
+POOR_CALLS: Final = 40
 
 
-def adopt_rule(nodes: Sequence[LocalNode], screen: Screen) -> None:
-    """Have the first member propose the rule, and two others approve it."""
-    screen.title(f"Voting on a rule that flags calls: {RULE}")
+def adopt_level(nodes: Sequence[LocalNode], screen: Screen) -> None:
+    """Have the first member propose the level, and two others approve it."""
+    screen.title("Voting on a service level: at most 2 % of the calls over 10 s may have a MOS below 3.6")
     proposer, *voters = nodes[:3]
-    proposed = _sign(proposer, "rule", "propose", "poor-quality", RULE, "--flag", "--after-days", "0")
-    decision_id = proposed["decision_id"]
+    terms = "mos < 3.6", "--max", "2%", "--of", "duration > 10s", "--after-days", "0"
+    decision_id = _sign(proposer, "level", "propose", LEVEL, *terms)["decision_id"]
     screen.say(f"{proposer.name} proposes it as decision {decision_id[:16]}")
     for node in voters:
         until(lambda node=node: node.client.get("/v1/proposals")["decisions"], f"{node.name} to see the vote")
         _sign(node, "approve", decision_id[:16])
         screen.say(f"{node.name} approves")
     for node in nodes:
-        until(lambda node=node: node.client.get("/v1/governance")["written"], f"the rule to apply on {node.name}")
-    (rule,) = proposer.client.get("/v1/governance")["written"]
-    screen.say(f"in force on all four nodes: {rule['text']}")
+        until(lambda node=node: node.client.get("/v1/levels")["words"], f"the level to apply on {node.name}")
+    screen.say(f"{LEVEL} is in force on all four nodes")
 
 
-def page_shares(node: LocalNode) -> dict[str, Any]:
-    """Return the counts that the node's Governance page shows first."""
-    shares: dict[str, Any] = node.client.get(f"/v1/governance/shares?{urlencode({'rule': RULE})}")
-    return shares
+def breach_level(member: LocalNode, observer: LocalNode, screen: Screen) -> str:
+    """Have a member record poor calls, and show the breaches that another node reports; return their month."""
+    screen.title(f"{member.name} records {POOR_CALLS} poor calls, and {observer.name} counts every member's month")
+    now_s = int(time.time())
+    times = {"start_time": str(now_s - 15), "end_time": str(now_s)}
+    cdrs = [
+        {"call_id": f"poor-{call}@demo.example", "from_tag": "1", "sip_code": "200", "mos_avg": "3.1", **times}
+        for call in range(POOR_CALLS)
+    ]
+
+    def bad_calls() -> int:
+        (level,) = observer.client.get(f"/v1/levels?member={member.name}")["results"]["levels"]
+        return int(level["members"][0]["bad"])
+
+    def breaches() -> dict[str, Any]:
+        return {each["member_id"]: each for each in observer.client.get("/v1/governance")["breaches"]}
+
+    until(lambda: not observer.client.get("/v1/levels")["is_counting"], f"{observer.name} to count the month")
+    before = bad_calls()
+    list(member.client.submit_each(cdrs, path="/v1/ingest/kamailio"))
+    until(lambda: bad_calls() == before + POOR_CALLS and member.name in breaches(), f"the breach of {member.name}")
+    for breach in breaches().values():
+        screen.say(breach["text"])
+    return str(breaches()[member.name]["month"])
 
 
-def check_shares(node: LocalNode, genesis_file: Path, page: dict[str, Any], screen: Screen) -> None:
-    """Count the rule in a stopped node's data, and compare the result with the page's."""
-    screen.title(f"Checking the commitment that the rule flags at most {MAX_SHARE} of a member's answered calls")
-    report = genesis_file.with_name("shares.json")
-    options = ["--max-share", MAX_SHARE, "--to-height", str(page["to_height"]), "--json", str(report)]
-    done = _run(
-        "ledgerd.cli.verify.verify", "rule", str(node.place.data), RULE, "--genesis", str(genesis_file), *options
-    )
-    held(f"the audit reaches a verdict {done.stderr}".strip(), done.returncode in {0, 1})
-    audited = json.loads(report.read_bytes())["shares"]
-    for share in audited:
-        counts = f"{share['matched']:,} of {share['answered']:,} answered calls"
-        screen.say(f"{share['member_id']:<6} {share['month']}: {counts}")
-    screen.say(f"verdict on the commitment, which these calls are meant to miss: {done.stdout.splitlines()[-1]}")
-    counts_only = [{name: share[name] for name in page["shares"][0]} for share in audited]
-    held("the audit and the Governance page give the same shares", counts_only == page["shares"])
-    screen.say("the Governance page of another node gives the same shares")
+def write_report(node: LocalNode, month: str, directory: Path, screen: Screen) -> Path:
+    """Have a member write its monthly report; return the signed file."""
+    screen.title(f"{node.name} writes its signed report for {month}")
+    access = ["--url", node.place.url, "--token-file", str(node.place.home / "token")]
+    key = ["--submit-key", str(node.place.home / "submit.pem")]
+    done = _run("ledgerd.cli.ledgerctl", "report", month, *access, *key, "--out", str(directory))
+    held(f"{node.name} writes its report {done.stderr}".strip(), done.returncode == 0)
+    screen.say(", ".join(sorted(path.name for path in directory.glob(f"{node.name}-{month}.*"))))
+    return directory / f"{node.name}-{month}.json"
+
+
+def check_report(report: Path, node: LocalNode, genesis_file: Path, screen: Screen) -> None:
+    """Verify a report offline, and recount it from the data of another member's stopped node."""
+    screen.title(f"Verifying that report with the genesis file, and recounting it from the data of {node.name}")
+    for name, chain in (("offline", []), ("recount", [str(node.place.data)])):
+        done = _run("ledgerd.cli.verify.verify", "report", str(report), *chain, "--genesis", str(genesis_file))
+        held(f"the report is valid {done.stderr}".strip(), done.returncode == 0)
+        screen.say(f"{name} {done.stdout.splitlines()[-1].partition('; not checked')[0]}")
 
 
 def _sign(node: LocalNode, *arguments: str) -> Any:

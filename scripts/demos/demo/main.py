@@ -26,7 +26,7 @@ from harness.local_processes import LocalNode, stop_all  # noqa: E402
 from harness.stage import STEP_SECONDS, NotHeld, Screen, final_height, held, play, start, until  # noqa: E402
 from siplab.programs import NEEDED_MODULES, PHONE_MODULES, missing_packages  # noqa: E402
 
-from demos.demo.commitment import adopt_rule, check_shares, page_shares  # noqa: E402
+from demos.demo.commitment import adopt_level, breach_level, check_report, write_report  # noqa: E402
 from demos.demo.forgery import forge_receipt, forge_record  # noqa: E402
 from demos.demo.phone import Phones  # noqa: E402
 from demos.demo.settle import CALLS, CALLS_MAX, CALLS_MIN, Settlement  # noqa: E402
@@ -116,12 +116,13 @@ class Demo:
         self.refuse()
         if self.options.sip:
             self.call()
-        adopt_rule(self.nodes, self.screen)
-        shares = page_shares(self.nodes[-1])
+        adopt_level(self.nodes, self.screen)
+        month = breach_level(self.nodes[1], self.nodes[-1], self.screen)
+        report = write_report(self.nodes[1], month, self.folder, self.screen)
         receipt = self.prove()
         self.stop()
         self.audit()
-        check_shares(self.nodes[0], self.cluster.genesis_file, shares, self.screen)
+        check_report(report, self.nodes[0], self.cluster.genesis_file, self.screen)
         self.check_receipt(receipt)
         self.forge(receipt)
         if self.options.keep:
@@ -287,7 +288,8 @@ class Demo:
         receipt = self.folder / "receipt.json"
         receipt.write_bytes(body)
         self.screen.say(f"{place.tx_id[:16]}.../{place.index} from {self.nodes[-1].name}, {len(body):,} bytes")
-        head = self.nodes[0].client.get("/v1/head")["final"]
+        # The last block that any node has, so that each audit includes the one that the report counts to.
+        head = max((node.client.get("/v1/head")["final"] for node in self.nodes), key=lambda block: block["height"])
         self.head = f"{head['height']}:{head['block_id']}"
         return receipt
 

@@ -26,8 +26,8 @@ from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.audit.chain import export
 from ledgerd.audit.chain.month_blocks import MonthBounds
 from ledgerd.audit.chain.raw_blocks import RawBlock, read_raw_block
+from ledgerd.levels import level_history
 from ledgerd.node.api import query_parameters
-from ledgerd.node.api.governance import rule_shares
 from tests.integration.api_node import KEY, MEMBER, ApiNode, make_genesis
 from tests.integration.node.api.api_kit import Api, call_record, serving
 from tests.ledgerd.cli.verify.test_verify import Run, run
@@ -124,7 +124,7 @@ async def test_month_has_all_its_calls_without_reading_the_others(
     run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, windows: tuple[int, ...], is_closed: bool
 ) -> None:
     read: set[int] = set()
-    for module in (export, rule_shares):
+    for module in (export, level_history):
         monkeypatch.setattr(module, "read_raw_block", lambda store, at: read.add(at) or read_raw_block(store, at))
     monkeypatch.setattr("ledgerd.cli.verify.month_reader.BLOCKS_PER_REQUEST", 3)
     async with old_chain(tmp_path, windows) as chain:

@@ -13,9 +13,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
+from unittest.mock import MagicMock
 
 import pytest
 import typer.main
+from demos.demo.commitment import adopt_level
 from harness.cluster_agents import add_agent
 from harness.local_processes import LocalAgent
 
@@ -24,6 +26,7 @@ from ledgerd.setup.cluster import Cluster
 from ledgerd.setup.free_ports import free_ports
 from tests.integration.cluster_kit import Feeder, WarmAgent, running_cluster
 from tests.integration.operations.kit import FOLDER, ROOT, Rule, rules
+from tests.ledgerd.levels.rated_calls import post_rated_calls
 from tests.manual import commands_of, read_page
 from tests.metric_kit import LABELS_OF_EVERYTHING, PROMTOOL
 from tests.waiting import wait_until
@@ -77,7 +80,7 @@ def faults_of(expr: str) -> list[str]:
 
 def _without_lists(expr: str) -> str:
     """Return a query without lists of labels, numbers and durations."""
-    expr = re.sub(r"\b(by|on|group_right|group_left) \([^)]*\)", "", expr)
+    expr = re.sub(r"\b(by|on|ignoring|group_right|group_left) \([^)]*\)", "", expr)
     return re.sub(r"\[[^\]]*\]|\b\d[\w.]*\b", "", expr)
 
 
@@ -249,6 +252,29 @@ def prometheus(folder: Path, targets: dict[str, list[str]]) -> Iterator[str]:
 
 
 @pytest.mark.skipif(PROMETHEUS is None, reason="prometheus is not installed: Debian package prometheus")
+def test_burn_alert_fires_for_a_bad_hour_but_not_for_one_bad_call_or_an_import(tmp_path: Path) -> None:
+    with (
+        running_cluster(tmp_path / "net") as (_, nodes),
+        prometheus(tmp_path, {"ledgerd": [str(nodes[0].place.api)]}) as url,
+    ):
+        adopt_level(nodes, MagicMock())
+        quiet, importer, failing = nodes[:3]
+        post_rated_calls(quiet.client, good=1, bad=1)
+        post_rated_calls(importer.client, good=0, bad=50, age_s=4 * 86_400)
+        for node in (quiet, importer):
+            wait_until("final", lambda node=node: not node.client.get("/v1/status")["oldest_call_age_ms"])
+        post_rated_calls(failing.client, good=60, bad=40)
+
+        def burning() -> set[tuple[str, str]]:
+            alerts = [alert["labels"] for alert in (ask(url, "alerts") or {"alerts": []})["alerts"]]
+            return {(labels["alertname"], labels["member"]) for labels in alerts if "Burn" in labels["alertname"]}
+
+        query = 'ALERTS{alertname="LedgerLevelFastBurn", alertstate="firing"}'
+        wait_until("the alert", lambda: (ask(url, "query", query=query) or {}).get("result"), pause_max_s=0.5)
+        assert burning() == {("LedgerLevelFastBurn", failing.name), ("LedgerLevelSlowBurn", failing.name)}
+
+
+@pytest.mark.skipif(PROMETHEUS is None, reason="prometheus is not installed: Debian package prometheus")
 def test_panels_return_data_from_a_running_network(tmp_path: Path) -> None:
     agents: list[LocalAgent] = []
 
@@ -261,6 +287,8 @@ def test_panels_return_data_from_a_running_network(tmp_path: Path) -> None:
         try:
             agent.wait_ready()
             feeder = Feeder(cluster)
+            adopt_level(nodes, MagicMock())
+            post_rated_calls(nodes[1].client, good=1, bad=1)
             jobs = {"ledgerd": [str(node.place.api) for node in nodes], "ledger-agent": [str(agent.place.listen)]}
             with prometheus(tmp_path, jobs) as url:
 

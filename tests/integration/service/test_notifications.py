@@ -5,13 +5,17 @@ import re
 from contextlib import closing
 from datetime import UTC, datetime, time, timedelta
 from functools import partial
+from time import gmtime, strftime, time_ns
 from urllib.request import Request, urlopen
 
 import pytest
 from msgspec.structs import replace
 from typer.testing import CliRunner
 
+from ledger.codec import encode
 from ledger.errors import ConfigError
+from ledger.transaction import make_transaction
+from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.carrier.accounts.follower import AccountFollower
 from ledgerd.carrier.app.notifications import Notifier
 from ledgerd.carrier.installation.mail_outbox import MailOutbox, read_outbox
@@ -20,11 +24,13 @@ from ledgerd.cli import ledgerctl
 from ledgerd.doctor.findings import Level
 from ledgerd.doctor.mail_findings import examine_mail
 from ledgerd.doctor.service_findings import examine_service
+from ledgerd.remote import Client
 from tests.carrier_kit import make_carrier
 from tests.integration.service.billing_model import Call
 from tests.integration.service.mail_kit import BILLING, FINANCE, SmtpServer, webhook
 from tests.integration.service.whole_way_kit import INTERVALS, PARAMETERS, Service, TwoServices, until
-from tests.waiting import WAIT_S
+from tests.ledgerd.audit.chains import make_record
+from tests.waiting import WAIT_S, wait_out_month_end
 
 DECK = "prefix,destination,rate,increment,currency\n44,UK,0.60,1/1,EUR\n"
 TODAY = datetime.now(UTC).date()
@@ -263,6 +269,37 @@ def test_vote_is_a_task_a_notification_and_a_warning_until_it_is_approved(tmp_pa
         alpha.command("approve", alpha.command("proposals").split()[1])
         assert (votes_awaiting(alpha), warnings()) == ([], [])
         assert smtp.subjects().count(task["text"]) == 1
+
+
+def test_breach_is_one_notification_and_a_warning(tmp_path, monkeypatch):
+    monkeypatch.setattr("ledgerd.carrier.app.notifications.POLL_S", 0.2)
+    wait_out_month_end()
+    pair, smtp = TwoServices(tmp_path, monkeypatch), SmtpServer(tmp_path)
+    alpha, beta = pair.both
+    alpha.carrier.settings = replace(alpha.carrier.settings, mail=smtp.settings, page_url=PAGE)
+    subject = "beta is in breach of the service level answers"
+    with smtp, pair:
+        until(lambda: all(chain["peers"] for chain in beta.request("GET", "/v1/chains")["chains"]))
+        now_ms = time_ns() // 1_000_000
+        chain = beta.carrier.chain("alpha")
+        key = read_key(chain.submit_key, is_dev=False)
+        client = Client(chain.api_url, beta.carrier.read_admin_token())
+        items = [encode(make_record(3 * call, end_ms=now_ms)) for call in range(5)]
+        chain_id = bytes.fromhex(client.get("/v1/head")["chain_id"])
+        times = {"created_ms": now_ms, "expires_ms": now_ms + 600_000}
+        client.submit_transaction(
+            encode(make_transaction(items, key=key, member_id="beta", chain_id=chain_id, **times))
+        )
+        beta.command("level", "propose", "answers", "duration > 1s", "--max", "2%", "--after-days", "0")
+        (entry,) = until(lambda: client.get("/v1/decisions")["decisions"], lambda entries: not entries[0]["not_able"])
+        alpha.command("approve", entry["decision_id"])
+        until(lambda: "Level answers" in alpha.command("level", "list"))
+        assert not alpha.request("GET", "/chains/beta/v1/governance")["is_own_chain"]
+        until(lambda: subject in smtp.subjects())
+        assert "5 bad calls among 5 covered" in smtp.body(subject)
+        (warning,) = (each for each in examine_service(alpha.carrier, timeout_s=WAIT_S) if each.check == "levels")
+        assert (warning.level, smtp.subjects().count(subject)) == (Level.WARN, 1)
+        assert "answers: breached" in beta.command("report", strftime("%Y-%m", gmtime()), "--out", tmp_path)
 
 
 def test_server_that_confirms_slowly_gets_one_copy(tmp_path, monkeypatch):

@@ -33,6 +33,7 @@ from ledgerd.base.schemas.governance import (
     SeenVoter,
     Struck,
 )
+from ledgerd.base.schemas.levels import Breach
 from ledgerd.cli.ctl.doctor import format_finding, summarize_findings
 from ledgerd.cli.ledgerctl import app
 from ledgerd.doctor.answers import (
@@ -205,6 +206,7 @@ def test_four_healthy_nodes_produce_only_ok_findings() -> None:
     assert [each for each in findings if each.level is not Level.OK or each.todo] == []
     assert {each.check for each in findings} == set(CHECKS) - {
         "jobs",
+        "levels",
         "standby",
         "worker",
         "mail",
@@ -1003,3 +1005,21 @@ def test_json_output_contains_all_findings_and_the_overall_level(doctor: Doctor)
     assert document["level"] == "warn"
     expected = [{**asdict(each), "level": each.level.value} for each in examine(answers)]
     assert document["findings"] == expected
+
+
+def test_breach_is_one_warning_however_many_nodes_report_it() -> None:
+    breach = Breach("good-calls", "2026-11", "beta", "beta is in breach of good-calls")
+    (finding,) = told(Answers([node(name, breaches=[breach]) for name in NAMES]))
+    assert (finding.level, finding.check, finding.what) == (Level.WARN, "levels", breach.text)
+
+
+@pytest.mark.parametrize("has_the_block", [True, False])
+def test_removed_member_is_told_so(has_the_block: bool) -> None:
+    """Its own node shows that if it got the block before its peers disconnected, and otherwise any other node does."""
+    everyone = [MemberAnswer(name) for name in NAMES]
+    status = {"sync": SyncState("joining", 0, 9), "submit_key_problem": "the submit key has been revoked"}
+    delta = node("delta", status=status, peers=[], members=everyone[:3] if has_the_block else everyone)
+    ahead = {"head": changed(STATUS.head, height=STATUS.head.height + 1)}
+    others = [] if has_the_block else [node("alpha", status=ahead, members=everyone[:3])]
+    (finding,) = (each for each in told(Answers([*others, delta])) if each.about == delta.name)
+    assert (finding.level, finding.what.startswith("delta was removed from the chain")) == (Level.BAD, True)

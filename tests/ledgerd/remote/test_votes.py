@@ -8,7 +8,7 @@ from ledger.readable_json import to_readable
 from ledger.state.decision import Decision
 from ledgerd.base.schemas.governance import OpenVote
 from ledgerd.remote.votes import open_votes
-from tests.ledgerd.cli.ctl.test_upgrade import state_of
+from tests.ledgerd.cli.ctl.rules.test_upgrade import state_of
 
 WEIGHTS = {"alpha": 100, "beta": 100, "gamma": 100, "delta": 100}
 

@@ -16,10 +16,10 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from ledger.errors import ConfigError
+from ledgerd.base.runtime.pdf_page import GOOD, INK, SOFT, WARN, WIDTH_MM, Column, Page, open_page
 from ledgerd.carrier.billing.postings.views import DOUBT_KINDS, MISSING_CALLS, Payment, StatementReview
 from ledgerd.carrier.statements.booked_amounts import ENTRY, AccountRow, BookedStatement
 from ledgerd.carrier.statements.closed_charges import NOT_ITEMISED, Charge
-from ledgerd.carrier.statements.files.pdf_page import GOOD, INK, SOFT, WARN, WIDTH_MM, Column, Page, open_page
 from ledgerd.carrier.statements.files.statement_rows import (
     SignedRow,
     comparison_texts,

@@ -10,7 +10,7 @@ from typing import Annotated, Final
 import msgspec
 from aiohttp import web
 
-from ledger.cdr import read_record, record_key_of
+from ledger.cdr import CallRecord, read_record, record_key_of
 from ledger.errors import EncodingError
 from ledger.genesis import genesis_to_json
 from ledger.readable_json import to_readable
@@ -25,9 +25,11 @@ from ledgerd.base.schemas.types import JsonObject, Readable
 from ledgerd.intake.vault.expired_records import ExpiredRecord, find_expired
 from ledgerd.intake.vault.void_transactions import read_setup_time
 from ledgerd.node.api import views
+from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.context import CONTEXT, Context
 from ledgerd.node.api.ingest.record_parsing import private_part_view
 from ledgerd.node.core.monitoring.node_status import KEY_REFUSED, NodeStatus, PeerInfo
+from ledgerd.remote.service_level import level_of
 
 TX_ID: Final = re.compile("[0-9a-f]{64}")
 STATUSES_MAX: Final = 64
@@ -126,7 +128,7 @@ async def record_document(
         promise=views.transaction_status_view(node, tx_id, index),
         record=to_readable(record),
         flags=[schemas.Flag(*flag) for flag in flags_of(record, distance_km=distance_km)],
-        written_flags=node.rules.written_flags(record),
+        written_flags=_written_flags(node, record),
     )
     if expired is not None:
         document.promise.state = "expired"
@@ -237,3 +239,9 @@ def distance_km(request: web.Request) -> int | None:
     if not (text.isascii() and text.isdigit() and len(text) <= 6 and int(text) <= DISTANCE_KM_MAX):
         raise EncodingError("invalid distance", where="distance_km", expected=f"0 to {DISTANCE_KM_MAX}", actual=text)
     return int(text)
+
+
+def _written_flags(node: Backend, record: CallRecord) -> list[str]:
+    """Return the names of the rules that flag a record, and of the levels whose rules do."""
+    level_names = {rule.name: level.name for rule in node.engine.head.chain.state.written if (level := level_of(rule))}
+    return [level_names.get(name, name) for name in node.rules.written_flags(record)]

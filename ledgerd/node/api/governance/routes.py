@@ -8,6 +8,7 @@ from ledgerd.audit.chain.month_blocks import MONTH_PATTERN
 from ledgerd.base.http.routes import Binary, Content, Parameter, Route, between, text
 from ledgerd.base.schemas.types import Hex, MemberName, choices, matching
 from ledgerd.node.api.governance import double_signing, endpoints, forecast, rule_shares, rules_and_votes
+from ledgerd.node.api.levels.endpoints import MONTH
 from ledgerd.node.api.parameters import MEMBER_FILTER, Number
 from ledgerd.remote.state_proofs import state_key_pattern
 
@@ -112,6 +113,25 @@ ROUTES: Final = (
             Parameter(
                 "month", text(matching(f"^{MONTH_PATTERN}$", "2026-11")), "Only calls set up in this month (UTC)."
             ),
+        ],
+        errors=[404, 503],
+    ),
+    Route(
+        "GET",
+        "/v1/levels/calls",
+        rule_shares.get_level_calls,
+        "getLevelCalls",
+        "List the calls behind a count of a service level",
+        parameters=[
+            Parameter("level", str, "The level's name.", is_required=True, example="good-calls"),
+            Parameter("member", str, "The member that recorded the calls.", is_required=True, example="alpha"),
+            Parameter(
+                "month", MONTH, "The month in which they were set up (UTC).", is_required=True, example="2026-11"
+            ),
+            Parameter("day", between(1, 31), "Only this day of the month."),
+            Parameter("count", text(choices(*rule_shares.LISTED_COUNTS)), "Which calls to list.", default="bad"),
+            Parameter("from", Number, "Height of the first block to read."),
+            Parameter("skip", Number, "How many such calls of that block to leave out."),
         ],
         errors=[404, 503],
     ),

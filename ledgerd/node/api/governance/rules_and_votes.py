@@ -13,26 +13,34 @@ from ledger.readable_json import to_readable
 from ledger.rules.ruleset import MODULES
 from ledger.state_entries import WrittenRule
 from ledgerd.base.schemas import governance as schemas
+from ledgerd.base.schemas.levels import ExplainedLevel
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.context import CONTEXT
 from ledgerd.node.api.governance.endpoints import decisions_view, proposals_view
 from ledgerd.node.api.governance.lapsed_votes import LAPSED_VOTES
+from ledgerd.node.api.levels.counting_job import COUNTING_JOB
+from ledgerd.node.api.levels.current_month import breaches_of
 from ledgerd.node.api.views import block_position_view
 from ledgerd.remote.rule_words import rule_consequences, rule_in_words
+from ledgerd.remote.service_level import explain_level, level_of, levels_in
 from ledgerd.remote.votes import open_votes
 
 
 async def get_governance(request: web.Request) -> schemas.Governance:
-    """Return the built-in and written rules in force, and every open proposal and decision."""
+    """Return the rules and service levels in force, their breaches, and every open proposal and decision."""
     node = request.app[CONTEXT].node
     state = node.engine.head.chain.state
+    levels = levels_in(state.written)
     return schemas.Governance(
         at=block_position_view(node, node.engine.head),
         member_id=node.member_id,
         protocol=to_readable(state.protocol),
         rule_set=state.rule_set.hex(),
         built_in=[_module_view(pin) for pin in state.rules.modules],
-        written=[_rule_view(rule) for rule in state.written],
+        written=[_rule_view(rule) for rule in state.written if level_of(rule) not in levels],
+        levels=[ExplainedLevel(level.name, level.max_ppm, explain_level(level)) for level in levels],
+        breaches=breaches_of(node, request.app[COUNTING_JOB]),
+        is_own_chain=request.app[CONTEXT].parts.has_own_accounts,
         votes=votes_of(node),
         lapsed=request.app[LAPSED_VOTES].recent(),
     )

@@ -34,6 +34,7 @@ CREDENTIALS = {"none": "", "unknown": "lt_unknown", **{role: text for role, (tex
 VALUES = {
     "block": "1", "dispute_id": "ab" * 32, "file": "dom.js", "id": "ab" * 16, "index": "0", "level": "0",
     "member_id": MEMBER, "name": "kamailio-1", "number": "0", "partner": "beta", "period": "2026-12", "task_id": "1",
+    "month": "2026-11",
     "tile": "000", "tx_id": "ab" * 32, "correction_id": "ab" * 32, "note_id": "ab" * 32, "notice_id": "ab" * 32,
     "directory": "lib", "offer_id": "ab" * 32, "source": "freeswitch",
 }  # fmt: skip

@@ -15,6 +15,8 @@ from ledger.state.governance_payloads import FAULTS
 from ledgerd.base.http.server_tls import CertificateMetrics
 from ledgerd.base.runtime.disk_usage import DiskUsage
 from ledgerd.base.runtime.keys.token_metrics import TokenMetrics
+from ledgerd.node.api.levels.counting_job import CountingJob
+from ledgerd.node.api.levels.metrics import LevelMetrics
 from ledgerd.node.api.metrics import Metrics
 from ledgerd.node.core.monitoring.node_status import KafkaExportStatus
 from p2p.messages import TYPE_BYTES, Peers
@@ -47,6 +49,7 @@ async def run_and_scrape() -> str:
     node.traffic.count_received(Peers([]), 8)
     metrics = Metrics(node)
     # The program adds these when it opens its ports.
+    metrics.registry.register(LevelMetrics(node, CountingJob(node), node.clock))
     metrics.registry.register(CertificateMetrics([]))
     metrics.registry.register(TokenMetrics())
     body, content_type = metrics.render()

@@ -16,7 +16,7 @@ from ledger.rules.ruleset import default_rule_set_pin
 from ledger.state.decision import Decision, KeySignature, decision_id_of, withdrawal_digest
 from ledger.state_entries import RuleEffect, WrittenRule
 from ledgerd.cli.common.options import read_token
-from ledgerd.cli.ctl.upgrade import _decision_lines, _version_lines
+from ledgerd.cli.ctl.rules.upgrade import _decision_lines, _version_lines
 from ledgerd.node.simulator.sim_chain import SimChain, govern_key
 from ledgerd.remote.api_client import ApiFault
 from ledgerd.remote.decision_text import describe_changes

@@ -11,7 +11,7 @@ import pytest
 from ledger.rules.written_rule_compiler import parse_rule
 from ledgerd.remote.rule_words import rule_text
 
-GUIDE = (Path(__file__).parents[4] / "docs" / "operate" / "members.md").read_text(encoding="utf-8")
+GUIDE = (Path(__file__).parents[5] / "docs" / "operate" / "members.md").read_text(encoding="utf-8")
 
 
 def test_rule_command_output_matches_the_guide(ctl: Any) -> None:

@@ -17,9 +17,9 @@ from ledger.state_entries import RuleEffect, WrittenRule
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.options import expand_option_classes
-from ledgerd.cli.ctl.decision_votes import OPEN_MS, AfterDays, ProposalOptions, propose_decision
+from ledgerd.cli.ctl.rules.decision_votes import OPEN_MS, AfterDays, ProposalOptions, propose_decision
+from ledgerd.cli.ctl.rules.upgrade import print_trial
 from ledgerd.cli.ctl.signing import GovernanceOptions, KeyFile
-from ledgerd.cli.ctl.upgrade import print_trial
 from ledgerd.remote.decisions import RuleChangeRequest
 from ledgerd.remote.rule_translation import translate_rule
 from ledgerd.remote.rule_trial import WrittenRuleCheck, try_rules

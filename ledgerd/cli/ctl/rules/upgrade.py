@@ -17,7 +17,8 @@ from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.common.options import expand_option_classes
 from ledgerd.cli.common.output import print_json, print_line
-from ledgerd.cli.ctl.decision_votes import (
+from ledgerd.cli.ctl.halt_check import Force
+from ledgerd.cli.ctl.rules.decision_votes import (
     AfterDays,
     ProposalOptions,
     announce_effect_on_others,
@@ -25,7 +26,6 @@ from ledgerd.cli.ctl.decision_votes import (
     propose_decision,
     read_open_decision,
 )
-from ledgerd.cli.ctl.halt_check import Force
 from ledgerd.cli.ctl.signing import GovernanceOptions, KeyFile
 from ledgerd.remote.decision_text import describe_changes, describe_rule_consequences, rule_sentence
 from ledgerd.remote.decisions import RuleChangeRequest, find_decision, submit_signature

@@ -1,0 +1,1 @@
+"""The commands that change a chain's rules and service levels by vote, and report on those levels."""

@@ -1,0 +1,138 @@
+// The Service levels page: each level of a month by member and by day. Every count leads to its calls.
+
+import { fetchFile, fetchJson, queryString, viewUrl } from "../lib/api.js";
+import { downloadButton, field, pageHeading, panel } from "../lib/components.js";
+import { dateInput } from "../lib/controls.js";
+import { h, link, setContent, table } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+
+const TITLE = "Service levels";
+const COUNT_COLUMNS = [
+  ["Covered", "n"],
+  ["Bad", "n"],
+  ["Share", "n"],
+  ["Unmeasured", "n"],
+];
+const VERDICT_TAGS = { met: "tag good", breached: "tag bad" };
+const RETRY_DELAY_MS = 500;
+
+/** Show the page. @param {Element} main @param {{query: any}} route @param {AbortSignal} signal */
+export async function showServiceLevels(main, { query }, signal) {
+  const fetchMonth = () => fetchJson(`v1/levels${queryString({ month: query.month })}`, { signal });
+  let answer = await fetchMonth();
+  while (answer.is_counting) {
+    const note = `The node is counting ${answer.results.month}. The results will appear here.`;
+    setContent(main, pageHeading(TITLE), h("p", { class: "empty-note", role: "status" }, note));
+    await new Promise((resolve) => setTimeout(resolve, RETRY_DELAY_MS));
+    answer = await fetchMonth();
+  }
+  const { results, words } = answer;
+  setContent(
+    main,
+    pageHeading(TITLE),
+    h(
+      "div",
+      { class: "governance" },
+      results.is_partial &&
+        h("p", { class: "banner" }, "This node does not have all blocks of the month, so the counts are partial."),
+      panel(null, monthForm(results.month), h("p", { class: "note" }, rangeText(results))),
+      results.levels.length
+        ? results.levels.map((level) => levelPanel(level, words[level.name], results.month))
+        : panel(null, h("p", { class: "empty-note" }, "No service level was in force for this month.")),
+      reportsPanel(results),
+    ),
+  );
+  return TITLE;
+}
+
+/** @param {string} month */
+function monthForm(month) {
+  const input = dateInput("month", { unit: "month", value: month });
+  const onsubmit = (event) => {
+    event.preventDefault();
+    location.hash = viewUrl("governance", { view: "levels", month: input.value || null });
+  };
+  return h("form", { onsubmit }, field("Month (UTC)", input), h("button", { type: "submit" }, "Show"));
+}
+
+function rangeText({ to_height: height, to_time_ms: timeMs, is_closed: isClosed }) {
+  const outlook = isClosed ? "The month is closed." : "Later blocks can still add calls.";
+  return `Counted up to block ${f.count(height)}, dated ${f.utcSecond(timeMs)} UTC. ${outlook}`;
+}
+
+function levelPanel(level, words, month) {
+  const cells = (member, counts, day) => {
+    const calls = (count) => {
+      if (!counts[count]) return "0";
+      const href = viewUrl("matches", { level: level.name, member, month, day, count });
+      return h("a", { href, title: "List these calls" }, f.count(counts[count]));
+    };
+    return [calls("covered"), calls("bad"), share(level, counts), calls("unmeasured")];
+  };
+  const memberRow = (result) => [
+    link(`member/${result.member_id}`, result.member_id),
+    ...cells(result.member_id, result, null),
+    h("span", { class: VERDICT_TAGS[result.verdict] ?? "tag" }, result.verdict),
+  ];
+  const daysOf = ({ member_id: member, days }) =>
+    days.length > 0 &&
+    h(
+      "details",
+      null,
+      h("summary", null, `${member} by day`),
+      table(
+        `${level.name} of ${member} by day`,
+        [["Day"], ...COUNT_COLUMNS],
+        days.map((counts) => [counts.day, ...cells(member, counts, Number(counts.day.slice(-2)))]),
+        { hidden: true },
+      ),
+    );
+  return panel(
+    level.name,
+    h("p", null, words.join(" ")),
+    level.adopted_height !== null &&
+      h(
+        "p",
+        { class: "note" },
+        `Adopted on ${f.utcDay(level.adopted_ms)}, in `,
+        link(`block/${level.adopted_height}`, `block ${f.count(level.adopted_height)}`),
+        ". It applies to that whole month.",
+      ),
+    table(`${level.name} by member`, [["Member"], ...COUNT_COLUMNS, ["Verdict"]], level.members.map(memberRow), {
+      hidden: true,
+    }),
+    level.members.filter((result) => result.user_covered).map(userRecordsNote),
+    level.members.map(daysOf),
+  );
+}
+
+function share(level, { covered, bad }) {
+  const isAbove = bad * 1_000_000 > level.max_ppm * covered;
+  return h("span", { class: isAbove ? "poor" : null }, f.percent(bad, covered, 2));
+}
+
+function userRecordsNote({ member_id: member, covered, bad, user_covered: userCovered, user_bad: userBad }) {
+  const withThem = f.percent(bad + userBad, covered + userCovered, 2);
+  const records = f.plural(userCovered, "record");
+  return h("p", { class: "note" }, `Left out for ${member}: ${records} marked as users' own. With them: ${withThem}.`);
+}
+
+function reportsPanel({ month, members }) {
+  const rows = members.map(({ member_id: member, calls, answered, talk_ms: talkMs }) => [
+    member,
+    f.count(calls),
+    f.count(answered),
+    f.count(Math.round(talkMs / 60_000)),
+    downloadButton(`PDF of ${member}`, `${member}-${month}.pdf`, () => fetchFile(`v1/levels/${month}/${member}/pdf`)),
+  ]);
+  const columns = [["Member"], ["Attempts", "n"], ["Answered", "n"], ["Minutes", "n"], ["Report"]];
+  return panel(
+    "Monthly reports",
+    table("Monthly reports", columns, rows, { hidden: true }),
+    h(
+      "p",
+      { class: "note" },
+      "These reports are not signed, and show what members recorded, not what callers heard. Each member can sign its own.",
+    ),
+  );
+}
