@@ -8,6 +8,8 @@ services:
       dockerfile: Containerfile
     environment:
       LEDGERD_NAME: ${LEDGERD_NAME:?set it to your carrier's name, such as alpha}
+      # Ports 8080 and 8090 are published on loopback only. Before you change that, set up TLS and remove this.
+      LEDGERD_API_ALLOW_PLAINTEXT: "true"
       # Passed on only if they are set, in the environment or in .env.
       LEDGERD_ENDPOINT:
       LEDGERD_ALLOWED_HOSTS:

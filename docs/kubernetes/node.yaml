@@ -22,6 +22,9 @@ data:
     tokens = "/etc/ledgerd/tokens.json"
     tls_certificate = "/etc/ledgerd/tls.pem"
     tls_key = "/etc/ledgerd/tls.key"
+    # For the names in allowed_hosts.
+    api_tls_certificate = "/etc/ledgerd/api.pem"
+    api_tls_key = "/etc/ledgerd/api.key"
 ---
 # The API, for proxies and commands inside the cluster.
 apiVersion: v1
@@ -95,18 +98,18 @@ spec:
               containerPort: 9090
           # The API opens only after the store, and an upgrade may first convert the vault.
           startupProbe:
-            httpGet: {path: /livez, port: api}
+            httpGet: {path: /livez, port: api, scheme: HTTPS}
             periodSeconds: 5
             timeoutSeconds: 5
             failureThreshold: 720
           # The API also closes briefly between the steps of a rebuild.
           livenessProbe:
-            httpGet: {path: /livez, port: api}
+            httpGet: {path: /livez, port: api, scheme: HTTPS}
             periodSeconds: 20
             timeoutSeconds: 10
             failureThreshold: 15
           readinessProbe:
-            httpGet: {path: /readyz, port: api}
+            httpGet: {path: /readyz, port: api, scheme: HTTPS}
             periodSeconds: 5
             timeoutSeconds: 5
           # No limit on CPU, because a throttled producer misses its slots.

@@ -8,10 +8,12 @@ rule_files:
 
 scrape_configs:
   # The API of each node. A node accepts only loopback addresses and the host names in its allowed_hosts option.
-  # The API of ledgerd serve exposes the metrics of all its chains, agents and settlement, and requires a token:
-  #   authorization: {credentials_file: /etc/prometheus/ledgerd.token}
+  # The API of ledgerd serve exposes the metrics of all its chains, agents and settlement.
   # The alert on price differences needs amounts, which only a token with the role settle-read gets.
   - job_name: ledgerd
+    # From: ledgerctl token new prometheus --role read. With TLS, add scheme: https and tls_config: {ca_file: api.pem}.
+    authorization:
+      credentials: lt_CHANGE_ME
     static_configs:
       - targets:
           - 127.0.0.1:8080

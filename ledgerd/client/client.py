@@ -36,7 +36,7 @@ class Client(BaseClient):
     Args:
         url: A node's URL, or several for failover. By default, the URL and token come from the LEDGERCTL_URL and
             LEDGERCTL_TOKEN environment variables.
-        token: An access token (``ledgerctl token new``). Not needed for reading, except for private fields.
+        token: An access token (``ledgerctl token new``). Reading needs the role ``read``.
         genesis: The chain's genesis file, as a path or its contents, for verifying receipts.
         timeout_s: The response timeout in seconds.
         retry_s: How long to keep retrying a request; 0 tries each node once.

@@ -11,11 +11,13 @@ _tokens: dict[str, str] = {}
 @contextmanager
 def use_default_tokens(tokens: Mapping[str, str]) -> Iterator[None]:
     """Make blocking clients in all threads use ``tokens``, by base URL, while the context is open."""
+    outer = dict(_tokens)
     _tokens.update({url.rstrip("/") + "/": token for url, token in tokens.items()})
     try:
         yield
     finally:
         _tokens.clear()
+        _tokens.update(outer)
 
 
 def default_token_for(url: str) -> str:

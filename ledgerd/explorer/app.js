@@ -133,7 +133,7 @@ async function show(visit) {
     overview = null;
     clearTimeout(refreshTimer);
     if (!(error instanceof ApiError) || error.status >= 500) refreshTimer = setTimeout(() => show(null), RETRY_MS);
-    if (error.status === 401) showSignIn(main, name = "Sign in", error);
+    if (error.status === 401 || error.status === 403) showSignIn(main, name = "Sign in", error);
     else if (isNotConfigured(error)) setContent(main, pageHeading(name = "Not available"), errorBanner(error));
     else setContent(main, pageHeading(error instanceof ApiError && error.status === 404 ? "Not found" : "Error"), errorBanner(error, error instanceof ApiError ? error.document.hint : "Retrying automatically."));
   }

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime, timedelta
+from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
 
@@ -49,8 +50,11 @@ def token_files(
     return {tokens_file: msgspec.json.format(msgspec.json.encode(entries), indent=2) + b"\n", **files}
 
 
-def certificate_files(file: Path, key_file: Path, lock: Lock | None) -> Files:
-    """Return a self-signed TLS certificate and its key. Peers trust it by the node keys, or by an invitation's pin."""
+def certificate_files(file: Path, key_file: Path, lock: Lock | None, hosts: Sequence[str] = ()) -> Files:
+    """Return a self-signed TLS certificate and its key.
+
+    hosts: the names that clients check. Peers need none: they trust it by the node keys, or by an invitation's pin.
+    """
     # Imported late: it is slow to load, and most commands do not need it.
     from cryptography import x509
 
@@ -59,6 +63,23 @@ def certificate_files(file: Path, key_file: Path, lock: Lock | None) -> Files:
     start = datetime.now(UTC) - timedelta(days=1)
     end = start + timedelta(days=CERTIFICATE_DAYS)
     builder = x509.CertificateBuilder(name, name, key.public_key(), x509.random_serial_number(), start, end)
+    if hosts:
+        names = [x509.IPAddress(ip_address(host)) if _is_address(host) else x509.DNSName(host) for host in hosts]
+        # Strict clients require the key identifiers.
+        for extension in (
+            x509.SubjectAlternativeName(names),
+            x509.SubjectKeyIdentifier.from_public_key(key.public_key()),
+            x509.AuthorityKeyIdentifier.from_issuer_public_key(key.public_key()),
+        ):
+            builder = builder.add_extension(extension, critical=False)
     certificate = builder.sign(key, hashes.SHA256()).public_bytes(Encoding.PEM)
     pem = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
     return {file: certificate, key_file: stored_keys(key_file, pem, lock)}
+
+
+def _is_address(host: str) -> bool:
+    try:
+        ip_address(host)
+    except ValueError:
+        return False
+    return True

@@ -9,6 +9,7 @@ Source: docs/start/join.md, "Create your node".
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from hashlib import sha256
 from pathlib import Path
@@ -27,10 +28,10 @@ from ledgerd.base.runtime.keys.protected_files import MARKER, find_marker, marke
 from ledgerd.base.runtime.keys.token_key import open_token_key, token_has_key
 from ledgerd.base.runtime.keys.token_uri import is_token_uri
 from ledgerd.intake.config.options import NO_ENDPOINT, Address
+from ledgerd.setup.api_certificate import CERTIFICATE_FILE, KEY_FILE, api_certificate_files
 from ledgerd.setup.carrier_location import NODE_CONFIG_FILE, NODE_TOKEN_FILE, is_initialised, is_standby, is_worker
 from ledgerd.setup.credentials import Files, certificate_files, key_files, secret_files, token_files
 from ledgerd.setup.member_file import MemberFile
-from p2p.addresses import LOOPBACK_OF_WILDCARD
 
 PACKAGE_CONFIG_HASHES: Final = frozenset(
     {
@@ -52,6 +53,7 @@ class NodeSettings:
             A node that has joined a chain already needs no governance key, and then gets no member file.
         public_file: where to write the member file.
         passphrase_file: from which the node is to read its passphrase.
+        tls_hosts: if given, the API gets a certificate for these names.
     """
 
     name: str
@@ -66,6 +68,7 @@ class NodeSettings:
     governance_key: Path | None
     public_file: Path
     passphrase_file: Path | None = None
+    tls_hosts: Sequence[str] = ()
 
 
 @dataclass(slots=True)
@@ -152,6 +155,10 @@ def create_node(
             plan.files.pop(settings.governance_key.with_suffix(".pub"), None)
             _check_public_file(settings.public_file, member)
         _plan_other_credentials(plan, home, lock)
+        if settings.tls_hosts and os.path.lexists(home / KEY_FILE):
+            plan.kept.append(home / KEY_FILE)
+        elif settings.tls_hosts:
+            plan.files |= api_certificate_files(home, settings.tls_hosts, lock)
 
         for path, data in plan.files.items():
             _write(path, data)
@@ -194,7 +201,7 @@ def _write(path: Path, data: bytes, *, mode: int = 0o600) -> None:
 def _config_text(settings: NodeSettings, member: MemberFile | None) -> str:
     home = settings.home
     api = settings.api
-    needs_host = not api.is_loopback and api.host not in LOOPBACK_OF_WILDCARD
+    hosts = list(settings.tls_hosts)
     sections: dict[str, dict[str, object]] = {
         "The chain and the nodes to connect to. ledgerctl node join sets these up.": {
             "genesis": home / "genesis.json",
@@ -212,9 +219,11 @@ def _config_text(settings: NodeSettings, member: MemberFile | None) -> str:
             "tls_certificate": home / "tls.pem",
             "tls_key": home / "tls.key",
         },
-        "The HTTP API and the explorer. Keep them inside your network: reading needs no token.": {
+        "The HTTP API and the explorer. Other machines can reach them only with TLS.": {
             "api": api,
-            "allowed_hosts": [api.host] if needs_host else None,
+            "allowed_hosts": hosts or None,
+            "api_tls_certificate": home / CERTIFICATE_FILE if hosts else None,
+            "api_tls_key": home / KEY_FILE if hosts else None,
             "tokens": home / "tokens.json",
         },
         "The keys for blocks and for records. Back up the secret: without it, the vault cannot be read.": {

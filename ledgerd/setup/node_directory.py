@@ -59,6 +59,12 @@ class NodeDirectory:
         pin_certificate(url, self.home / self.config.api_tls_certificate)
         return url
 
+    @property
+    def local_urls(self) -> list[str]:
+        """``api_url``, and its spelling with ``localhost``."""
+        url = self.api_url
+        return list(dict.fromkeys([url, url.replace("://127.0.0.1:", "://localhost:")]))
+
     def read_token(self) -> str:
         """Return the operator's token. Raises ConfigError."""
         return read_token(self.home / NODE_TOKEN_FILE)

@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 import tomlkit
 
-from ledgerd.base.runtime.keyfile import new_token, read_tokens, write_private
+from ledgerd.base.runtime.keyfile import Token, new_token, read_tokens, write_private
 from ledgerd.intake.config.options import Address
 from ledgerd.setup.cluster import ENERGY, Cluster, ClusterNode
 from ledgerd.setup.free_ports import HOST, free_ports
@@ -47,11 +47,11 @@ def add_agent(cluster: Cluster, node: ClusterNode) -> ClusterAgent:
     """
     home = cluster.directory / f"{node.member_id}-agent"
     home.mkdir(mode=0o700)
-    for_nodes, known_to_nodes = new_token("agent", ["submit"])
+    for_nodes, known_to_nodes = _new_token("agent")
     for place in cluster.nodes:
         tokens = [*read_tokens(place.home / "tokens.json"), known_to_nodes]
         (place.home / "tokens.json").write_bytes(msgspec.json.encode(tokens) + b"\n")
-    for_proxies, known_to_agent = new_token("proxy", ["submit"])
+    for_proxies, known_to_agent = _new_token("proxy")
     write_private(home / "node-token", for_nodes.encode() + b"\n")
     write_private(home / "ingest-tokens.json", msgspec.json.encode([known_to_agent]) + b"\n")
     agent = ClusterAgent(node.member_id, home, Address(HOST, free_ports(1)[0]), for_proxies)
@@ -68,3 +68,9 @@ def add_agent(cluster: Cluster, node: ClusterNode) -> ClusterAgent:
     }
     write_private(agent.config, tomlkit.dumps(values).encode())
     return agent
+
+
+def _new_token(name: str) -> tuple[str, Token]:
+    """Return a token for submitting that earlier releases accept too, because clusters may run those."""
+    text, token = new_token(name, ["submit"])
+    return text, msgspec.structs.replace(token, has_exact_roles=False)

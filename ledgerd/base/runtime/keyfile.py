@@ -33,6 +33,7 @@ ROLES: Final = {
     "transactions": "submit signed transactions, rule decisions and cosignatures",
     "calls": "announce calls, request verdicts and look up the carrier of a number",
     "registrations": "register the SIP address at which a customer can be called",
+    "read": "read the chain's records, members and metrics, without phone numbers or amounts",
     "private": "read phone numbers, Call-IDs and other private fields of your own calls",
     "settle-read": "view what you and your partners owe each other",
     "settle": "view accounts, and sign statements, dispute steps, corrections, notes and rate notices",
@@ -42,8 +43,14 @@ ROLES: Final = {
 
 _INCLUDED: Final = {
     "submit": ("cdr", "transactions", "calls", "registrations"),
-    "settle": ("settle-read",),
+    "private": ("read",),
+    "settle-read": ("read",),
+    "settle": ("settle-read", "read"),
 }
+ADMIN_ROLES: Final = ("settle", "private", "submit")
+"""They include all others, so an administrator cannot grant more than it has."""
+CHAIN_ROLES: Final = frozenset({"transactions", "read"})
+"""The roles that can be limited to some of a service's chains."""
 
 
 def with_included_roles(roles: Iterable[str]) -> frozenset[str]:
@@ -74,6 +81,23 @@ class Token(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
     roles: list[str]
     ends_ms: Annotated[int, msgspec.Meta(ge=0)] = 0
     """When the token expires; 0: never. Not written if it is 0, so that earlier releases can read the file."""
+    chains: list[str] = []
+    """The chains of a service for which it is valid. Without any, ``transactions`` is valid for the shared ones."""
+    has_exact_roles: bool = False
+    """False if it is from before the role ``read``, which it then has at a standalone node. See ``new_token``."""
+
+
+def with_former_reading(tokens: Iterable[Token]) -> list[Token]:
+    """Return a standalone node's tokens. Those from when anyone could read it gain ``read``.
+
+    Their file is not rewritten, because it may be read-only, and an earlier release could not read it afterwards.
+    """
+    return [
+        token
+        if token.has_exact_roles or "read" in with_included_roles(token.roles)
+        else msgspec.structs.replace(token, roles=[*token.roles, "read"])
+        for token in tokens
+    ]
 
 
 def read_key(path: Path, *, is_dev: bool) -> PrivateKey:
@@ -156,15 +180,18 @@ def new_secret() -> bytes:
     return secrets.token_bytes(SECRET_BYTES)
 
 
-def new_token(name: str, roles: list[str], ends_ms: int = 0) -> tuple[str, Token]:
+def new_token(name: str, roles: list[str], ends_ms: int = 0, chains: Iterable[str] = ()) -> tuple[str, Token]:
     """Return a new random token, and its entry for the tokens file."""
     text = "lt_" + secrets.token_urlsafe(32)
-    return text, Token(name, sha256(text.encode()).hexdigest(), roles, ends_ms)
+    # Earlier releases refuse a file with this mark, so it is set only where they would let the token read too much.
+    lacks_reading = "read" not in with_included_roles(roles)
+    digest = sha256(text.encode()).hexdigest()
+    return text, Token(name, digest, roles, ends_ms, chains=list(chains), has_exact_roles=lacks_reading)
 
 
 def read_tokens(path: Path, *, bytes_max: int = FILE_BYTES_MAX) -> list[Token]:
     """Read the tokens in a JSON file. Raises ConfigError naming file and field."""
-    hint = f"Create the file with: ledgerctl token new NAME --file {path}"
+    hint = f"Create the file with: ledgerctl token new NAME --role ROLE --file {path}"
     data = read_small_file(path, "tokens file", hint, _revoke_hint(path), bytes_max=bytes_max)
     try:
         tokens = msgspec.json.decode(data, type=list[Token])

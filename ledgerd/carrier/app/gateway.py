@@ -24,6 +24,7 @@ from ledgerd.base.http.json_responses import json_response, problem_middleware, 
 from ledgerd.base.http.local_api import LOCAL_API
 from ledgerd.base.http.openapi import make_document, mount_document
 from ledgerd.base.http.probes import probe_routes, readiness_response
+from ledgerd.base.http.reading import is_open
 from ledgerd.base.http.routes import Content, Parameter, Route, add_routes, file_response
 from ledgerd.base.schemas.types import Count, JsonObject, MemberName
 from ledgerd.carrier.accounts.former_vaults import query_vaults, vaults_of
@@ -33,7 +34,7 @@ from ledgerd.carrier.alarms.service.watch import AlarmWatch
 from ledgerd.carrier.app.access.forwarding import forward_to_former, forward_to_view, not_running
 from ledgerd.carrier.app.access.moving_accounts import find_with_earlier_calls, wait_for_moving_account
 from ledgerd.carrier.app.access.routes import ACCESS_ROUTES
-from ledgerd.carrier.app.access.sign_in import SIGN_IN, SignIn, is_open
+from ledgerd.carrier.app.access.sign_in import SIGN_IN, SignIn
 from ledgerd.carrier.app.status import collect_metrics, service_status
 from ledgerd.carrier.books.service.ageing_routes import AGEING_ROUTES
 from ledgerd.carrier.books.service.confirmation import CONFIRMATION_ROUTE

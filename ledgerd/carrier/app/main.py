@@ -41,7 +41,7 @@ from ledgerd.carrier.installation.invitations.server import routes as invitation
 from ledgerd.carrier.installation.last_run import guarding_clock, keep_noting_run
 from ledgerd.carrier.overview import OVERVIEW
 from ledgerd.carrier.service.carrier_service import CarrierService
-from ledgerd.carrier.service.chain_settings import node_options, settlement_options
+from ledgerd.carrier.service.chain_settings import check_carrier_listeners, node_options, settlement_options
 from ledgerd.carrier.service.service_tls import open_peer_tls
 from ledgerd.carrier.sources.service.intake import running_intake
 from ledgerd.carrier.standby.follower import follow
@@ -76,6 +76,7 @@ def run_service(home: Path) -> int:
         report_ready()
         follow(home)
     carrier = Carrier.open(home)
+    check_carrier_listeners(carrier)
     unlock_for_service([home / MARKER, carrier.secret, carrier.tls_key, carrier.api_tls_files[1]])
     return run_main(_serve(carrier), CARRIER_GC_OBJECTS)
 
@@ -110,8 +111,6 @@ def _announce(service: CarrierService) -> None:
         agent=f"{service.tls.api.scheme}://{service.intake.listen}",
         member=carrier.name,
     )
-    if not service.intake.listen.is_loopback and service.tls.api.server is None:
-        log.warning("CDRs come in unencrypted from other machines", listen=str(service.intake.listen))
     sys.stdout.write(f"{service.local_url}/\n")
     sys.stdout.flush()
     report_ready()

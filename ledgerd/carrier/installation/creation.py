@@ -5,24 +5,26 @@ Source: docs/start/two-carriers.md, "The carrier's directory".
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
 import tomlkit
+from msgspec.structs import replace
 
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import disk_errors, locked, replace_file
 from ledgerd.base.runtime.file_owner import VOLUME_NAMES
 from ledgerd.base.runtime.keyfile import (
-    ROLES,
+    ADMIN_ROLES,
     make_private_directory,
     new_secret,
 )
 from ledgerd.base.runtime.keys.envelope import Lock
 from ledgerd.base.runtime.keys.protected_files import MARKER, marker_contents
 from ledgerd.carrier.installation.directory import Carrier, CarrierSettings
+from ledgerd.setup.api_certificate import CERTIFICATE_FILE, KEY_FILE, api_certificate_files
 from ledgerd.setup.carrier_location import is_initialised
 from ledgerd.setup.credentials import certificate_files, key_files, secret_files, token_files
 
@@ -31,6 +33,7 @@ INCOMPLETE_MARK: Final = ".incomplete"
 _OPTIONAL: Final = (
     "api_tls_certificate",
     "api_tls_key",
+    "api_allow_plaintext",
     "other_calls",
     "page_url",
     "daily_summary",
@@ -55,12 +58,16 @@ def create_carrier(
     energy: Mapping[str, Any] | None = None,
     lock: Lock | None = None,
     governance_lock: Lock | None = None,
+    tls_hosts: Sequence[str] = (),
 ) -> Carrier:
     """Create a carrier in a new or empty directory. Raises ConfigError, or StoreError if the disk fails.
 
     energy: the table ``[energy]`` of its ``agent.toml``. lock: encrypts its keys and secrets, now and later.
-    governance_lock: encrypts its governance key.
+    governance_lock: encrypts its governance key. tls_hosts: if given, its API gets a certificate for these names.
     """
+    if tls_hosts:
+        node = {"allowed_hosts": list(tls_hosts), **settings.node}
+        settings = replace(settings, api_tls_certificate=CERTIFICATE_FILE, api_tls_key=KEY_FILE, node=node)
     make_private_directory(path)
     carrier = Carrier(path, settings)
     mark = path / INCOMPLETE_MARK
@@ -79,7 +86,8 @@ def create_carrier(
         if energy:
             replace_file(carrier.agent_config, tomlkit.dumps({"energy": energy}).encode())
         (path / MARKER).unlink(missing_ok=True)
-        for file, data in _initial_files(carrier, lock, governance_lock).items():
+        files = api_certificate_files(path, tls_hosts, lock) if tls_hosts else {}
+        for file, data in (files | _initial_files(carrier, lock, governance_lock)).items():
             replace_file(file, data)
         mark.unlink()
     return carrier
@@ -88,7 +96,7 @@ def create_carrier(
 def _initial_files(carrier: Carrier, lock: Lock | None, governance_lock: Lock | None) -> dict[Path, bytes]:
     """Return the contents of each file. The settings come last, because they mark the directory as complete."""
     govern = PrivateKey.generate()
-    tokens = {"admin": (carrier.admin_token, list(ROLES)), "platform": (carrier.platform_token, ["cdr"])}
+    tokens = {"admin": (carrier.admin_token, list(ADMIN_ROLES)), "platform": (carrier.platform_token, ["cdr"])}
     document = tomlkit.document()
     for name, comment in _COMMENTS.items():
         document[name] = tomlkit.item(getattr(carrier.settings, name)).comment(comment)

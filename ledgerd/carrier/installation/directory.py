@@ -26,6 +26,7 @@
     last-run              empty; its modification time is when the service last ran
     unfinished-closing    present from the start of a closing until its end; the last day that it closes
     outbox.json           e-mail that has not been sent yet
+    signed-out.json       the browser sessions that have been ended
     contacts.json         the postal and e-mail addresses of the carrier and its partners
     statement-mails.json  which statements were sent by e-mail
     books.gap             the interval that a restore may have lost, until it is confirmed
@@ -115,6 +116,8 @@ class CarrierSettings(msgspec.Struct, frozen=True, kw_only=True):
     api_tls_certificate: str = ""
     """With ``api_tls_key``, makes ``api`` and ``agent_listen`` serve HTTPS. Relative to the directory."""
     api_tls_key: str = ""
+    api_allow_plaintext: bool = False
+    """Lets listeners that take tokens use plain HTTP on a network address."""
     token_for_reading: bool = True
     other_calls: str = ""
     """The chain for calls without a partner: a shared one, or ``name`` for a chain of this carrier alone."""
@@ -294,6 +297,7 @@ class Carrier:
         self.unfinished_closing = path / "unfinished-closing"
         self.alarms = path / "alarms.json"
         self.outbox = path / "outbox.json"
+        self.ended_sessions = path / "signed-out.json"
         self.contacts = path / CONTACTS_FILE
         self.statement_mails = path / "statement-mails.json"
         self.invitations_path = path / "invitations"

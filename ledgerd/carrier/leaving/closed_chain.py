@@ -26,11 +26,12 @@ from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import KeySpace, space_range
 from ledger.transaction import Transaction, tx_id_of
 from ledgerd.base.runtime.count_format import format_count
-from ledgerd.base.runtime.keyfile import read_key, read_secret
+from ledgerd.base.runtime.keyfile import Token, new_token, read_key, read_secret
 from ledgerd.base.runtime.spool_files import spool_id
 from ledgerd.carrier.account_pages.database_socket import temporary_copy
 from ledgerd.carrier.billing.legs.call_database import FILE_NAME
 from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts
+from ledgerd.client.default_tokens import use_default_tokens
 from ledgerd.intake.agent.building.pending_documents import PendingDocuments
 from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue
 from ledgerd.intake.agent.delivery.outbox import Outbox
@@ -44,6 +45,7 @@ from ledgerd.intake.vault.private_parts import PrivateView
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.api.app import make_app
 from ledgerd.node.api.context import ApiParts
+from ledgerd.node.api.token_for_reading import require_token_for_reading
 from ledgerd.node.programs.ledgerd import open_archive, read_genesis, serve_app
 from ledgerd.node.service.node import Node
 from ledgerd.remote import Client
@@ -161,7 +163,9 @@ def open_closed_chain(files: ChainFiles) -> Iterator[ClosedChain]:
                 if time.monotonic() >= deadline_s:
                     raise StoreLocked.from_error(error, hint="Stop that process, then retry") from None
                 time.sleep(RETRY_S)
-        node, url = stack.enter_context(_serving_node(config, read_genesis(config), store))
+        token, listed = new_token("closing", ["read"])
+        node, url = stack.enter_context(_serving_node(config, read_genesis(config), store, listed))
+        stack.enter_context(use_default_tokens({url: token}))
         member, partners = _members_of(node, submit_key)
         folder = Path(stack.enter_context(TemporaryDirectory(prefix="ledgerd-closing-")))
         _copy_settlement(files.settlement, folder)
@@ -232,7 +236,7 @@ def _copy_settlement(source: Path, target: Path) -> None:
 
 
 @contextmanager
-def _serving_node(config: NodeConfig, genesis: Genesis, store: LevelStore) -> Iterator[tuple[Node, str]]:
+def _serving_node(config: NodeConfig, genesis: Genesis, store: LevelStore, token: Token) -> Iterator[tuple[Node, str]]:
     """Serve the API of a node that is never started, on loopback; yield the node and the address."""
     assert config.key is not None
     key = read_key(config.key, is_dev=True)
@@ -241,7 +245,7 @@ def _serving_node(config: NodeConfig, genesis: Genesis, store: LevelStore) -> It
 
     async def serve() -> tuple[Node, str]:
         node = Node(genesis, store, key=key, is_joining=True, is_observer=True, archive=open_archive(config))
-        app = make_app(node, ApiParts())
+        app = require_token_for_reading(make_app(node, ApiParts([token])))
         # No background work: nobody searches records or looks at statistics here.
         app.cleanup_ctx.clear()
         return node, f"http://{await serve_app(stack, app, Address('127.0.0.1', 0), '--api')}"

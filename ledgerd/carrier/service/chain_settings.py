@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import fields, replace
 from decimal import Decimal
 from pathlib import Path
@@ -15,7 +16,7 @@ from typing import Annotated, Any, Final, Literal
 import msgspec
 
 from ledger.cdr import Leg, Service
-from ledger.errors import ConfigError
+from ledger.errors import ConfigError, LedgerError
 from ledger.genesis import chain_id_of
 from ledger.partner_references import ReferenceSecret
 from ledger.state.rule_set_cache import RuleInputs
@@ -49,8 +50,10 @@ from ledgerd.intake.config.options import (
     load_agent_config,
     load_config,
     option_name,
+    parse_address,
     read_toml,
 )
+from ledgerd.intake.config.plaintext import check_listeners
 from ledgerd.intake.vault.reference_secrets import read_reference_secrets
 from ledgerd.node.programs.ledger_agent import MIB, read_join_timeouts
 from ledgerd.rating.money import format_amount, parse_amount
@@ -67,7 +70,7 @@ OWN_NODE_OPTIONS: Final = frozenset({
 })  # fmt: skip
 OWN_AGENT_OPTIONS: Final = frozenset({
     "listen", "spool", "nodes", "genesis", "member", "submit_key", "member_secret", "vault", "token_file", "ca_file",
-    "ingest_tokens", "links", "api_tls_certificate", "api_tls_key", "passphrase_file",
+    "ingest_tokens", "links", "api_tls_certificate", "api_tls_key", "api_allow_plaintext", "passphrase_file",
 })  # fmt: skip
 """With ``OWN_NODE_OPTIONS``, the options that the service sets itself."""
 
@@ -144,8 +147,14 @@ def node_config(chain: Chain, platform: AgentConfig | None = None) -> NodeConfig
         settings.node, chain.settings_file
     )
     addresses = {"listen": carrier.settings.listen, "api": carrier.settings.api, "peers": settings.peers}
+    # The service itself serves the API, so only the process for calls needs the certificate.
+    certificate, key = carrier.api_tls_files if "calls_api" in options else (None, None)
     return replace(
         load_config(options | addresses, {}),
+        api_tls_certificate=certificate,
+        api_tls_key=key,
+        api_allow_plaintext=carrier.settings.api_allow_plaintext,
+        token_for_reading=carrier.settings.token_for_reading,
         genesis=chain.genesis_file,
         data=chain.data,
         key=chain.node_key,
@@ -161,6 +170,20 @@ def node_config(chain: Chain, platform: AgentConfig | None = None) -> NodeConfig
         energy=platform.energy,
         sensitive=platform.sensitive,
     )
+
+
+def check_carrier_listeners(carrier: Carrier) -> None:
+    """Raise ConfigError if the API, the intake or a chain's ``calls_api`` is unprotected."""
+    settings = carrier.settings
+    file = carrier.settings_file
+    texts = {f"{file}: api": settings.api, f"{file}: agent_listen": settings.agent_listen}
+    texts[f"{file}: node.calls_api"] = settings.node.get("calls_api", "")
+    for chain in carrier.chains():
+        # A chain with unreadable settings does not start, and must not stop the others.
+        with suppress(LedgerError):
+            texts[f"{chain.settings_file}: node.calls_api"] = chain.read_settings().node.get("calls_api", "")
+    listeners = {where: parse_address(text, where=where) for where, text in texts.items() if text}
+    check_listeners(listeners, is_allowed=bool(settings.api_tls_certificate) or settings.api_allow_plaintext)
 
 
 def read_links(chain: Chain, secret: bytes) -> tuple[ReferenceSecret, ...]:

@@ -84,7 +84,8 @@ def _unchanged(old: OldInstallation, result: Adoption) -> Iterator[str]:
         yield f"Your platform posts CDRs to {carrier.agent_url}, with the same token."
     yield f"All tokens stay valid, now for both the API and the intake. They are listed in {carrier.tokens}."
     yield "Calls without a partner are recorded too (other_calls in carrier.toml)."
-    yield "Reading the API needs no token (token_for_reading in carrier.toml)."
+    if not carrier.settings.token_for_reading:
+        yield "Reading the API needs no token (token_for_reading in carrier.toml)."
     if result.outside_paths:
         yield f"The service needs access to these paths: {', '.join(map(str, result.outside_paths))}"
 

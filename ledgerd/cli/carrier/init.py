@@ -24,6 +24,7 @@ from ledgerd.cli.common.passphrase_options import (
 )
 from ledgerd.intake.config.energy_options import energy_in_country
 from ledgerd.intake.config.options import SITE_COUNTRY_HELP, parse_address
+from ledgerd.setup.api_certificate import TLS_HOST_HELP, choose_hosts, describe_certificate
 from ledgerd.setup.carrier_location import (
     HOME_VARIABLE,
     PACKAGED_HOME,
@@ -61,6 +62,7 @@ def init(
     home: Home = None,
     *,
     country: Annotated[str, typer.Option("--country", "--site-country", metavar="CODE", help=SITE_COUNTRY_HELP)] = "",
+    tls_host: Annotated[list[str] | None, typer.Option(metavar="NAME", help=TLS_HOST_HELP)] = None,
     encrypt: Annotated[bool, typer.Option("--encrypt", help="Encrypt all keys and secrets with a passphrase.")] = False,
     passphrase_file: PassphraseFile = None,
     governance_passphrase_file: GovernancePassphraseFile = None,
@@ -75,6 +77,7 @@ def init(
     for option, address in {"--listen": listen, "--api": api, "--agent-listen": agent_listen}.items():
         parse_address(address, where=option)
     settings = CarrierSettings(name=name, endpoint=endpoint, listen=listen, api=api, agent_listen=agent_listen)
+    hosts = choose_hosts(tls_host or (), (parse_address(text, where="--api") for text in (api, agent_listen)))
     energy = energy_in_country({}, country, where="--country") if country else {}
     KEYS.use_file(passphrase_file)
     GOVERNANCE.use_file(governance_passphrase_file)
@@ -85,8 +88,12 @@ def init(
     if lock is not None:
         check_locks(new_home_path(home), lock, governance_lock, KEYS.file)
     hides_service = is_packaged_default(home)
-    carrier = create_carrier(new_home_path(home), settings, energy=energy, lock=lock, governance_lock=governance_lock)
+    carrier = create_carrier(
+        new_home_path(home), settings, energy=energy, lock=lock, governance_lock=governance_lock, tls_hosts=hosts
+    )
     _print_next_steps(carrier, energy)
+    if hosts:
+        typer.echo(f"\n{describe_certificate(carrier.path, hosts)}")
     if hides_service:
         typer.echo(
             f"warning: this machine already has a service in {PACKAGED_HOME}. Your commands and backups now use the "

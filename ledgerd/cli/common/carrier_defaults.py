@@ -12,6 +12,7 @@ import functools
 import inspect
 import os
 from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
@@ -181,7 +182,7 @@ def _with_defaults(callback: Callable[..., None]) -> Callable[..., None]:
         # Some commands use their token only for private data. With --agent, it is the agent's.
         typed = options["token"] if sources.get("token") == "COMMANDLINE" else ""
         token = "" if "agent" in given else read_token(typed, token_file)
-        with use_default_tokens(node_tokens | _tokens_for(_urls_in(options, command.addresses), home, token)):
+        with use_default_tokens(node_tokens | tokens_for(_urls_in(options, command.addresses), home, token)):
             callback(**options)
 
     parameters = [
@@ -228,13 +229,17 @@ def _urls_in(options: Mapping[str, Any], names: Collection[str]) -> list[str]:
     return urls or os.environ.get("LEDGERCTL_URL", "").split()
 
 
-def _tokens_for(urls: list[str], home: Path | None, given_token: str) -> dict[str, str]:
+def tokens_for(urls: list[str], home: Path | None, given_token: str) -> dict[str, str]:
     """Return the tokens for requests that have none, by base URL; the first that matches is used."""
     if given_token:
         return dict.fromkeys(urls, given_token)
     tokens = {}
     if token := os.environ.get("LEDGERCTL_TOKEN"):
         tokens = dict.fromkeys(os.environ.get("LEDGERCTL_URL", "").split(), token)
+    # The node's directory is not needed for a URL, so a fault in it must not stop the command.
+    with suppress(ConfigError):
+        if urls and (node := open_node_directory(home)) is not None:
+            tokens = tokens | {url: node.read_token() for url in node.local_urls if url not in tokens}
     if any("/chains/" in url for url in urls) and is_initialised(home_path(home)):
         from ledgerd.carrier.installation.directory import Carrier
 

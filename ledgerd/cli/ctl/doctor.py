@@ -15,7 +15,7 @@ import typer
 
 from ledger.errors import ConfigError, LedgerError
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.cli.common.carrier_defaults import Home, open_node_directory
+from ledgerd.cli.common.carrier_defaults import Home, open_node_directory, tokens_for
 from ledgerd.cli.common.options import Json, Urls, choose_urls, read_token
 from ledgerd.cli.common.output import escape_unprintable, print_json, print_line
 from ledgerd.cli.verify.auditor_files import read_genesis
@@ -96,7 +96,7 @@ def doctor(
     else:
         trusted = read_genesis(genesis) if genesis is not None else None
         addresses = choose_urls(urls, url)
-        with use_default_tokens(dict.fromkeys(addresses, read_token("", token_file)) if token_file else {}):
+        with use_default_tokens(tokens_for(addresses, home, read_token("", token_file))):
             answers = gather(addresses, genesis=trusted, timeout_s=timeout)
         findings = [_explain_untrusted_certificate(one) for one in examine(answers)]
         findings += _examine_certificates(addresses)

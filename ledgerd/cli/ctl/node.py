@@ -28,6 +28,7 @@ from ledgerd.cli.common.passphrase_options import (
 from ledgerd.cli.ctl.genesis import print_genesis
 from ledgerd.intake.config.energy_options import energy_in_country
 from ledgerd.intake.config.options import NO_ENDPOINT, SITE_COUNTRY_HELP, parse_address
+from ledgerd.setup.api_certificate import KEY_FILE, TLS_HOST_HELP, choose_hosts, describe_certificate
 from ledgerd.setup.carrier_location import (
     DEFAULT_NODE_HOME,
     HOME_VARIABLE,
@@ -74,6 +75,7 @@ def init(
         ),
     ] = "",
     api: Annotated[str, typer.Option(metavar="HOST:PORT", help="Address of the API and explorer.")] = "127.0.0.1:8080",
+    tls_host: Annotated[list[str] | None, typer.Option(metavar="NAME", help=TLS_HOST_HELP)] = None,
     data: Annotated[
         Path | None,
         typer.Option(
@@ -121,6 +123,7 @@ def init(
         governance_key=None if keeps_offline_key else governance_place,
         public_file=Path(name + SUFFIX).absolute(),
         passphrase_file=_if_node_can_read(passphrase_file, directory),
+        tls_hosts=choose_hosts(tls_host or (), [parse_address(api, where="--api")]),
     )
     check_new_node(settings)
 
@@ -138,6 +141,8 @@ def init(
 
     member, kept = create_node(settings, lock=lock, governance_lock=governance_lock)
     _print_created(settings, kept)
+    if settings.tls_hosts and directory / KEY_FILE not in kept:
+        print_line(describe_certificate(directory, settings.tls_hosts))
     if energy:
         print_assumptions(energy)
     else:

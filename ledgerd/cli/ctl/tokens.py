@@ -8,14 +8,23 @@ Source: docs/operate/keys.md, "Tokens".
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import msgspec
 import typer
 
 from ledger.errors import ConfigError
 from ledgerd.base.runtime.clock import now_ms, parse_time_ms
-from ledgerd.base.runtime.keyfile import EDITED_BYTES_MAX, ROLES, Token, edit_tokens, new_token, read_tokens
+from ledgerd.base.runtime.keyfile import (
+    CHAIN_ROLES,
+    EDITED_BYTES_MAX,
+    ROLES,
+    Token,
+    edit_tokens,
+    new_token,
+    read_tokens,
+    with_former_reading,
+)
 from ledgerd.base.runtime.spelling import suggest_name
 from ledgerd.cli.common.carrier_defaults import Home, open_node_directory
 from ledgerd.cli.common.command_groups import command_group
@@ -46,26 +55,33 @@ Give each system its own token, with the narrowest role that it needs:
 @token_app.command("new", help=NEW_HELP)
 def new(
     name: Annotated[str, typer.Argument(help="Name of the system that will use the token, e.g. kamailio-1.")],
+    role: Annotated[list[str], typer.Option(help="One of the roles above; may be repeated.")],
     file: File = None,
-    role: Annotated[
-        list[str] | None, typer.Option(help="One of the roles above; may be repeated. [default: submit]")
+    chain: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="NAME",
+            help="Limit the roles transactions and read to this chain of your service; may be repeated. "
+            "[default: the shared chains for a token with transactions, and otherwise all]",
+        ),
     ] = None,
     until: Annotated[str, typer.Option(help=f"Expiry time: {WHEN}. [default: never]")] = "",
     home: Home = None,
 ) -> None:
     """Create a token and print it."""
-    roles = list(dict.fromkeys(role or ["submit"]))
+    roles = list(dict.fromkeys(role))
     for one in roles:
         if one not in ROLES:
             raise ConfigError("unknown role", where="--role", expected=" | ".join(ROLES), actual=one)
     ends_ms = _parse_expiry_time(until, "--until") if until else 0
+    chains = _check_chains(chain, roles, file, home) if chain else []
     file = _tokens_file(file, home)
     with edit_tokens(file) as tokens:
         if any(token.name == name for token in tokens):
             raise ConfigError(
                 "a token with this name already exists", where=f"{file}: {name}", hint="Choose another name"
             )
-        text, token = new_token(name, roles, ends_ms)
+        text, token = new_token(name, roles, ends_ms, chains)
         tokens.append(token)
     print_line(text)
 
@@ -77,8 +93,13 @@ def list_tokens(file: File = None, as_json: Json = False, home: Home = None) -> 
     Example: ledgerctl token list
     """
     tokens = read_tokens(_tokens_file(file, home), bytes_max=EDITED_BYTES_MAX)
+    if file is None and open_node_directory(home) is not None:
+        tokens = with_former_reading(tokens)
     if as_json:
-        facts = [{"name": one.name, "roles": one.roles, "ends_ms": one.ends_ms or None} for one in tokens]
+        facts = [
+            {"name": one.name, "roles": one.roles, "ends_ms": one.ends_ms or None} | _named_chains(one)
+            for one in tokens
+        ]
         print_json(
             {"tokens": [{**fact, "has_ended": _has_ended(one)} for fact, one in zip(facts, tokens, strict=True)]}
         )
@@ -87,6 +108,7 @@ def list_tokens(file: File = None, as_json: Json = False, home: Home = None) -> 
         {
             "name": one.name,
             "roles": one.roles,
+            **({"chains": one.chains} if any(token.chains for token in tokens) else {}),
             "ends": (format_time(one.ends_ms) if one.ends_ms else "never") + (" (expired)" if _has_ended(one) else ""),
         }
         for one in tokens
@@ -124,6 +146,28 @@ def revoke(name: Name, file: File = None, home: Home = None) -> None:
     with edit_tokens(file) as tokens:
         del tokens[_find_token(tokens, name, file)]
     print_line(f"{name} is revoked")
+
+
+def _named_chains(token: Token) -> dict[str, Any]:
+    return {"chains": token.chains} if token.chains else {}
+
+
+def _check_chains(names: list[str], roles: list[str], file: Path | None, home: Path | None) -> list[str]:
+    """Return the chains for a new token. Raises ConfigError if it would not really be limited to them."""
+    from ledgerd.carrier.installation.directory import Carrier
+
+    if others := sorted(set(roles) - CHAIN_ROLES):
+        hint = "Create a separate token for it"
+        raise ConfigError(f"the role {others[0]} cannot be limited to a chain", where="--chain", hint=hint)
+    if file is not None or open_node_directory(home) is not None:
+        raise ConfigError(
+            "only a carrier's directory has several chains", where="--chain", hint="Omit --chain or --file"
+        )
+    carrier = Carrier.open(home)
+    for name in names:
+        if carrier.chain(name).partner:
+            raise ConfigError(f"{name} is an account on the chain {carrier.own_chain.name}", where="--chain")
+    return list(dict.fromkeys(names))
 
 
 def _tokens_file(file: Path | None, home: Path | None) -> Path:

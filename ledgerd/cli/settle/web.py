@@ -38,6 +38,9 @@ def web(
     ] = None,
     tls_certificate: Annotated[Path | None, typer.Option(help="TLS certificate file (PEM), for serving HTTPS.")] = None,
     tls_key: Annotated[Path | None, typer.Option(help="Private key file (PEM) for the TLS certificate.")] = None,
+    api_allow_plaintext: Annotated[
+        bool, typer.Option("--api-allow-plaintext", help="Allow plain HTTP on a network address, e.g. in a tunnel.")
+    ] = False,
     upload_mib: Annotated[
         int, typer.Option(min=1, help="Maximum total size of the files uploaded for one check.")
     ] = 1024,
@@ -56,10 +59,13 @@ def web(
     from ledgerd.base.runtime.logs import set_up_logs
     from ledgerd.file_checks.web.server import create_app
     from ledgerd.intake.config.options import parse_address
+    from ledgerd.intake.config.plaintext import check_listeners
 
     set_up_logs("warning", "auto")
     address = parse_address(listen, where="--listen")
     tls = _tls_context(tls_certificate, tls_key)
+    hint = "Add --tls-certificate and --tls-key, or --api-allow-plaintext if a tunnel or a TLS proxy protects it"
+    check_listeners({"--listen": address}, is_allowed=tls is not None or api_allow_plaintext, hint=hint)
     token = read_token(token_file) if token_file else ""
     notices = []
     if token_file and len(token) < TOKEN_CHARACTERS_MIN:
@@ -67,8 +73,6 @@ def web(
     if not (token or address.is_loopback):
         token, _ = new_token("team", [])
         notices.append(f"Access token, valid until this program stops: {token}")
-    if not (tls or address.is_loopback):
-        notices.append("Warning: files and the token are sent over the network unencrypted. Use --tls-certificate.")
     app = create_app(token=token, bytes_max=upload_mib << 20, memory_mib=memory_mib)
     asyncio.run(_serve(app, address, tls, notices))
 

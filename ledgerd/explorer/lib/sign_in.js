@@ -11,6 +11,7 @@ export const LEVELS = [
   ["settle private", "Change accounts, and see telephone numbers"],
   [ADMIN_ROLES.join(" "), "Administrator"],
   ["cdr", "Submit CDRs (for a platform)"],
+  ["read", "Read records and metrics (for monitoring or an audit)"],
 ];
 
 /** Return the token that some roles need, as the Team page names it. A node on its own has no such page. @param {string} roles */

@@ -16,7 +16,9 @@ import time
 from contextlib import AsyncExitStack
 from typing import Any, Final
 
+from ledgerd.base.http.certificates import read_certificate
 from ledgerd.base.http.http_server import HttpServer, listen_errors
+from ledgerd.base.http.server_tls import API_OPTION, ServerTls
 from ledgerd.base.runtime.keyfile import ReloadableFile, key_from_process, read_tokens
 from ledgerd.base.runtime.keys import passphrases
 from ledgerd.base.runtime.logs import run_in_background, set_up_logs
@@ -115,7 +117,7 @@ class CallProcess:
         server = CallServer(endpoints)
         listen = Address(options.calls_api.host, port or options.calls_api.port)
         with listen_errors(f"--calls-api {listen}"):
-            port = await server.start(listen.host, listen.port)
+            port = await server.start(listen.host, listen.port, self._open_tls(service, options))
         self._stack.push_async_callback(server.close, STOP_S)
         listen = options.calls_listen or Address(options.listen.host, 0)
         self._stack.callback(connections.close)
@@ -123,6 +125,17 @@ class CallProcess:
             offer = DirectPort(await connections.listen(listen.host, listen.port))
         self._stack.callback(run_in_background(self._send_port_to_nodes(service, connections, offer)).cancel)
         return port
+
+    def _open_tls(self, service: CallService, options: CallOptions) -> ssl.SSLContext | None:
+        """Return the context for ``calls_api``, which follows the certificate's file. Raises ConfigError."""
+        key = options.api_tls_key
+        if not options.calls_api_has_tls or options.api_tls_certificate is None or key is None:
+            return None
+        file = ReloadableFile(options.api_tls_certificate, lambda path: read_certificate(path, key))
+        tls = ServerTls(API_OPTION, file.value)
+        watching = watch_file(file, "certificate of calls_api", service.failed_jobs, tls.renew)
+        self._stack.callback(run_in_background(watching).cancel)
+        return tls.context
 
     async def _send_port_to_nodes(
         self, service: CallService, connections: DirectConnections, offer: DirectPort

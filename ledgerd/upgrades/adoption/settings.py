@@ -13,7 +13,7 @@ from typing import Any, Final
 import msgspec
 
 from ledger.errors import ConfigError
-from ledgerd.base.runtime.keyfile import Token, read_tokens
+from ledgerd.base.runtime.keyfile import Token, read_tokens, with_former_reading
 from ledgerd.carrier.installation.directory import CarrierSettings, ChainSettings
 from ledgerd.carrier.service.chain_settings import OWN_AGENT_OPTIONS, OWN_NODE_OPTIONS, SettlementOptions
 from ledgerd.intake.cdr.databases.address import parse_database_address
@@ -46,7 +46,7 @@ class SettingsTranslator:
         self.outside_paths = set[Path]()
 
     def carrier_settings(self, chain: str) -> CarrierSettings:
-        """Return ``carrier.toml``. As before, all calls are recorded, and reading needs no token."""
+        """Return ``carrier.toml``. As before, all calls are recorded."""
         node = self._old.node
         if node.endpoint:
             endpoint = "" if node.endpoint == NO_ENDPOINT else f"wss://{node.endpoint.partition('://')[2]}"
@@ -66,7 +66,8 @@ class SettingsTranslator:
             agent_listen=str(self._old.agent.listen),
             api_tls_certificate=self._absolute(certificate, "api_tls_certificate") if certificate else "",
             api_tls_key=self._absolute(key, "api_tls_key") if key else "",
-            token_for_reading=False,
+            api_allow_plaintext=node.api_allow_plaintext or self._old.agent.api_allow_plaintext,
+            token_for_reading=node.token_for_reading,
             other_calls=chain,
             node={"allowed_hosts": list(node.allowed_hosts)} if node.allowed_hosts else {},
             settlement=self._settlement_options(),
@@ -156,6 +157,7 @@ def merged_tokens(old: OldInstallation, own: list[Token]) -> list[Token]:
 
 
 def _old_tokens(old: OldInstallation) -> Iterator[tuple[str, Token]]:
-    for origin, file in (("node", old.node.tokens), ("agent", old.agent.ingest_tokens)):
-        if file is not None:
-            yield from ((origin, token) for token in read_tokens(file))
+    if old.node.tokens is not None:
+        yield from (("node", token) for token in with_former_reading(read_tokens(old.node.tokens)))
+    if old.agent.ingest_tokens is not None:
+        yield from (("agent", token) for token in read_tokens(old.agent.ingest_tokens))

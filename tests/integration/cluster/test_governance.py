@@ -56,7 +56,9 @@ def make_home(cluster: Cluster, name: str) -> ClusterNode:
     for role in ("node", "submit", "govern"):
         ctl("keygen", home / f"{role}.pem")
     run("keygen", home / "secret", "--secret")
-    token = run("token", "new", "operator", "--file", home / "tokens.json").stdout.strip()
+    token = run(
+        "token", "new", "operator", "--role", "submit", "--role", "read", "--file", home / "tokens.json"
+    ).stdout.strip()
     (home / "token").write_text(token)
     api, listen = (Address("127.0.0.1", port) for port in free_ports(2))
     peers = [f"ws://{node.listen}" for node in cluster.nodes]

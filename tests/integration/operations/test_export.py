@@ -242,7 +242,7 @@ EDITS = {
 
 async def verify(served: Served, name: str) -> tuple[int, str]:
     """Run ``ledger-verify export``; return exit status and verdict."""
-    command = ["export", name, served.url]
+    command = ["export", name, served.url, "--chain-id", served.node.chain_id.hex()]
     result = await asyncio.to_thread(CliRunner().invoke, verify_app, command)
     assert result.exception is None or isinstance(result.exception, SystemExit), result.exception
     return result.exit_code, result.stdout

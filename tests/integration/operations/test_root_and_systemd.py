@@ -107,7 +107,7 @@ def test_commands_keep_the_owner_of_a_directory_that_only_a_path_names(node, tmp
     passphrase.chmod(0o600)
     for words in (
         ("keygen", "node/next.pem"),
-        ("token", "new", "proxy", "--file", node / "other-tokens.json"),
+        ("token", "new", "proxy", "--role", "submit", "--file", node / "other-tokens.json"),
         ("passphrase", node, "--new-passphrase-file", passphrase),
     ):
         succeed(*words)

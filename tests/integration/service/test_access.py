@@ -104,7 +104,7 @@ def test_single_sign_on_behind_nginx(tmp_path):
     with subprocess.Popen([NGINX, "-e", "stderr", "-p", tmp_path, "-c", "nginx.conf"]) as nginx:
         try:
             user = json.loads(until(lambda: as_user("clerk"))[1])
-            assert user == {"name": "clerk", "roles": ["settle", "settle-read"], "is_single_sign_on": True}
+            assert user == {"name": "clerk", "roles": ["read", "settle", "settle-read"], "is_single_sign_on": True}
             assert (as_user("guest")[0], send(api, "GET", "/v1/session", claimed)[0]) == (403, 401)
             change = "PUT", "/v1/declared-trunks/own", {"partner": "alpha", "address": [BETA]}
             assert [as_user("clerk", *change, headers)[0] for headers in ({}, PAGE)] == [403, 200]
@@ -129,7 +129,8 @@ def test_metrics_have_amounts_only_for_those_who_may_read_them(tmp_path, monkeyp
         reader = alpha.request("POST", "/v1/tokens", {"name": "reader", "roles": ["settle-read"], "days": 1})["token"]
         totals = SimpleNamespace(calls={("beta", "matched"): 1}, amounts={("beta", "EUR"): (5, 1)})
         monkeypatch.setattr("ledgerd.carrier.accounts.metrics.read_partner_totals", lambda *_: totals)
-        hidden = names(reader) - names(alpha.carrier.platform_token.read_text().strip())
+        monitor = alpha.request("POST", "/v1/tokens", {"name": "monitor", "roles": ["read"]})["token"]
+        hidden = names(reader) - names(monitor)
         assert hidden == {"ledger_settle_charged", "ledger_settle_difference"}
 
 

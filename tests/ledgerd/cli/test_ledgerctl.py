@@ -153,7 +153,7 @@ def test_token_is_printed_once_and_kept_as_a_hash(ctl, tmp_path: Path) -> None:
     from hashlib import sha256
 
     path = tmp_path / "tokens.json"
-    first = ctl("token", "new", "kamailio-1", "--file", path).out.strip()
+    first = ctl("token", "new", "kamailio-1", "--role", "submit", "--file", path).out.strip()
     ctl("token", "new", "billing", "--role", "private", "--role", "submit", "--file", path)
     tokens = read_tokens(path)
     assert [(token.name, token.roles) for token in tokens] == [
@@ -168,9 +168,9 @@ def test_token_is_printed_once_and_kept_as_a_hash(ctl, tmp_path: Path) -> None:
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
 def test_token_added_by_root_preserves_the_file_owner(ctl, tmp_path: Path) -> None:
     path = tmp_path / "tokens.json"
-    ctl("token", "new", "kamailio-1", "--file", path)
+    ctl("token", "new", "kamailio-1", "--role", "submit", "--file", path)
     os.chown(path, 4_711, 4_712)
-    assert ctl("token", "new", "billing", "--file", path).status == 0
+    assert ctl("token", "new", "billing", "--role", "submit", "--file", path).status == 0
     kept = path.stat()
     assert (kept.st_uid, kept.st_gid, stat.S_IMODE(kept.st_mode)) == (4_711, 4_712, 0o600)
 
@@ -183,9 +183,9 @@ def test_token_new_rejects_an_unknown_role_or_duplicate_name(
     ctl, tmp_path: Path, arguments: list[str], what: str
 ) -> None:
     path = tmp_path / "tokens.json"
-    ctl("token", "new", "had", "--file", path)
+    ctl("token", "new", "had", "--role", "submit", "--file", path)
     before = path.read_bytes()
-    run = ctl("token", "new", *arguments, "--file", path)
+    run = ctl("token", "new", *arguments, "--role", "cdr", "--file", path)
     assert (run.status, run.err.splitlines()[0], path.read_bytes()) == (1, f"error: {what}", before)
 
 

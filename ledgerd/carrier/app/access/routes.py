@@ -19,7 +19,7 @@ from ledgerd.base.http.errors import Forbidden, NotFound, Unauthorized
 from ledgerd.base.http.json_responses import json_response
 from ledgerd.base.http.routes import Content, Parameter, Route
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.base.runtime.keyfile import ROLES, edit_tokens, new_token, read_tokens
+from ledgerd.base.runtime.keyfile import ADMIN_ROLES, ROLES, edit_tokens, new_token, read_tokens
 from ledgerd.base.schemas.types import Count
 from ledgerd.carrier.app.access.auth_proxy import NAME_CHARACTERS_MAX
 from ledgerd.carrier.app.access.history import LISTED_MAX, list_activity
@@ -30,9 +30,6 @@ from ledgerd.carrier.installation.activity import Activity, record_activity
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
-
-ADMIN_ROLES: Final = ("settle", "private", "submit")
-"""They include all others, so an administrator cannot grant more than it has."""
 
 
 class SignedInUser(msgspec.Struct, frozen=True):
@@ -106,7 +103,7 @@ async def delete_session(request: web.Request) -> web.Response:
     """Sign out."""
     sign_in = request.app[SIGN_IN]
     response = json_response(SignedInUser())
-    sign_in.sessions.end(request.cookies.get(sign_in.cookie, ""), now_ms())
+    await asyncio.to_thread(sign_in.sessions.end, request.cookies.get(sign_in.cookie, ""), now_ms())
     response.del_cookie(sign_in.cookie)
     return response
 

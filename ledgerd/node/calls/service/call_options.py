@@ -30,12 +30,21 @@ class CallOptions(msgspec.Struct, frozen=True):
     stir_cps_listen: Address | None
     tls_certificate: Path | None
     tls_key: Path | None
+    api_tls_certificate: Path | None
+    api_tls_key: Path | None
+    api_allow_plaintext: bool
     tokens: Path | None
     listen: Address
     calls_api: Address | None
     calls_listen: Address | None
     log_level: str
     log_format: str
+
+    @property
+    def calls_api_has_tls(self) -> bool:
+        """Whether ``calls_api`` serves HTTPS. A proxy cannot wait long, so it is spared a needless handshake."""
+        is_exposed = self.calls_api is not None and not self.calls_api.is_loopback
+        return is_exposed and self.api_tls_certificate is not None and not self.api_allow_plaintext
 
     @classmethod
     def from_config(cls, config: NodeConfig) -> CallOptions:

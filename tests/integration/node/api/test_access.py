@@ -25,44 +25,16 @@ from ledgerd.node.api.calls.call_endpoints import CallEndpoints
 from ledgerd.node.api.context import ApiParts
 from ledgerd.node.api.openapi import openapi_document
 from ledgerd.node.api.public_api import make_public_app
-from tests.integration.api_node import MEMBER, SECRET, ApiNode
+from ledgerd.node.api.token_for_reading import require_token_for_reading
+from tests.integration.api_node import SECRET, ApiNode
+from tests.integration.route_roles import CHAIN_TABLE as TABLE
+from tests.integration.route_roles import INCLUDED, expected_status, fill, roles_in
 
 SECURITY_MD = (Path(__file__).parents[4] / "docs" / "operate" / "security.md").read_text()
-ROUTES_MD = (Path(__file__).parents[4] / "docs" / "reference" / "api-roles.md").read_text()
 TOKENS = {role: new_token(role, [role]) for role in ROLES}
 CREDENTIALS = {"none": "", "unknown": "lt_unknown", **{role: text for role, (text, _) in TOKENS.items()}}
-VALUES = {
-    "block": "1", "dispute_id": "ab" * 32, "file": "dom.js", "id": "ab" * 16, "index": "0", "level": "0",
-    "member_id": MEMBER, "name": "kamailio-1", "number": "0", "partner": "beta", "period": "2026-12", "task_id": "1",
-    "month": "2026-11",
-    "tile": "000", "tx_id": "ab" * 32, "correction_id": "ab" * 32, "note_id": "ab" * 32, "notice_id": "ab" * 32,
-    "directory": "lib", "offer_id": "ab" * 32, "source": "freeswitch",
-}  # fmt: skip
 
 Route = tuple[str, str]
-
-
-def routes_in(text: str) -> list[Route]:
-    return re.findall(r"`(GET|POST|PUT) (/\S*)`", text)
-
-
-def roles_in(needs: str) -> list[str]:
-    """Return the roles that a token must have, all of them."""
-    roles = [role.strip("`") for role in needs.split(" and ")]
-    return roles if set(roles) <= set(ROLES) else []
-
-
-def table() -> dict[Route, str]:
-    """Return what each route needs, as docs/reference/api-roles.md says."""
-    rows = re.findall(r"^\| ([^|]+) \| (`(?:GET|POST|PUT) /.+) \|$", ROUTES_MD, flags=re.MULTILINE)
-    found = [(route, needs) for needs, routes in rows for route in routes_in(routes)]
-    assert len(found) == len(dict(found)), "a route has two rows"
-    return dict(found)
-
-
-PLACEMENT_SERVICE = "/cps/"
-"""Its routes are at an address of their own, for carriers with certificates: see tests/ledgerd/node/calls/service."""
-TABLE = {route: needs for route, needs in table().items() if not route[1].startswith(PLACEMENT_SERVICE)}
 
 
 async def settlement(_asked: WebPageRequest) -> WebPageResponse:
@@ -82,7 +54,7 @@ async def apps(tmp_path: Path) -> AsyncIterator[tuple[web.Application, web.Appli
         settlement=settlement,
         load_settlement_api=load_settlement_api,
     )
-    api = make_app(node, parts)
+    api = require_token_for_reading(make_app(node, parts))
     # A second passes with each request: nobody asks too often.
     yield api, make_public_app(api, ClientLimits([], now_ms=iter(range(0, 10**9, 1_000)).__next__))
     vault.close()
@@ -94,7 +66,7 @@ async def ask(client: TestClient[Any, Any], route: Route, token: str) -> ClientR
     body = {"data": b"{}", "headers": {"Content-Type": "application/json"}} if method != "GET" else {"headers": {}}
     if token:
         body["headers"]["Authorization"] = f"Bearer {token}"  # type: ignore[index]
-    return await client.request(method, path.format(**VALUES), **body)
+    return await client.request(method, fill(path), **body)
 
 
 def test_the_table_the_document_and_the_server_have_the_same_routes() -> None:
@@ -114,7 +86,9 @@ def test_openapi_roles_match_the_access_table() -> None:
     document = msgspec.json.decode(openapi_document(SETTLEMENT_API))["paths"]
     for (method, path), needs in TABLE.items():
         security = document[path][method.lower()].get("security", [{}])
-        assert security[0] == ({"token": roles_in(needs)} if roles_in(needs) else {}), path
+        # Whether reading needs a token depends on the node's configuration.
+        roles = [] if "read" in roles_in(needs) else roles_in(needs)
+        assert security[0] == ({"token": roles} if roles else {}), path
 
 
 @pytest.mark.parametrize("who", CREDENTIALS)
@@ -123,20 +97,13 @@ async def test_each_route_enforces_the_roles_in_the_access_table(
 ) -> None:
     async with TestClient(TestServer(apps[0])) as client:
         for route, needs in TABLE.items():
-            roles = set(roles_in(needs))
             async with await ask(client, route, CREDENTIALS[who]) as response:
-                if not roles:
-                    # Where a token shows more, an unknown one is refused.
-                    assert response.status != 403, route
-                    assert response.status != 401 or who == "unknown", route
-                elif who in ROLES:
-                    assert (response.status == 403) == (not roles <= with_included_roles([who])), (
-                        route,
-                        response.status,
-                    )
-                    assert response.status != 401, route
-                else:
-                    assert response.status == 401, route
+                status = response.status if response.status in {401, 403} else 200
+                assert status == expected_status(needs, who if who in ROLES else None), route
+
+
+def test_the_model_has_every_role() -> None:
+    assert {role: with_included_roles([role]) - {role} for role in ROLES} == INCLUDED
 
 
 @pytest.mark.parametrize("who", CREDENTIALS)

@@ -19,7 +19,7 @@ LATER = (datetime.now(UTC) + timedelta(days=400)).strftime("%Y-%m-%d")
 def file(ctl, tmp_path: Path) -> Path:
     """Return a file with two tokens."""
     path = tmp_path / "tokens.json"
-    ctl("token", "new", "kamailio-1", "--file", path)
+    ctl("token", "new", "kamailio-1", "--role", "submit", "--file", path)
     ctl("token", "new", "billing", "--role", "private", "--until", LATER, "--file", path)
     return path
 
@@ -64,7 +64,7 @@ def test_a_token_that_is_revoked_is_gone(ctl, file: Path) -> None:
             ["until", "billing", "2020-01-01"],
             "error: the time is in the past\n  where: WHEN\n  found: 2020-01-01\n  hint: To",
         ),
-        (["new", "x", "--until", "2020-01-01"], "error: the time is in the past\n  where: --until\n"),
+        (["new", "x", "--role", "cdr", "--until", "2020-01-01"], "error: the time is in the past\n  where: --until\n"),
     ],
 )
 def test_refused_command_changes_nothing(ctl, file: Path, arguments: list[str], message: str) -> None:
@@ -80,7 +80,7 @@ def test_a_file_never_grows_beyond_what_a_node_reads(ctl, tmp_path: Path, monkey
     path = tmp_path / "tokens.json"
     for number in range(9):
         before = path.read_bytes() if path.exists() else b""
-        run = ctl("token", "new", f"system-{number}", "--file", path)
+        run = ctl("token", "new", f"system-{number}", "--role", "submit", "--file", path)
         if run.status:
             break
     assert run.status == 1
@@ -88,7 +88,7 @@ def test_a_file_never_grows_beyond_what_a_node_reads(ctl, tmp_path: Path, monkey
     assert f"hint: List the tokens with ledgerctl token list --file {path}" in run.err
     assert (path.read_bytes(), len(read_tokens(path, bytes_max=1_000))) == (before, number)
     ctl("token", "revoke", "system-0", "--file", path)
-    assert ctl("token", "new", "another", "--file", path).status == 0
+    assert ctl("token", "new", "another", "--role", "submit", "--file", path).status == 0
 
 
 def test_oversized_file_of_an_earlier_release_can_be_repaired(ctl, file: Path) -> None:
