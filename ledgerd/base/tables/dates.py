@@ -58,9 +58,12 @@ _EAST_ASIAN_HALVES: Final = (
 """The words for AM and PM in Chinese, Japanese and Korean, which precede the time."""
 _BETWEEN: Final = re.compile(r"(?<=[0-9]) (?:-|at|um|kl\.|\u00e0) (?=[0-9])")
 _DAY_LAST: Final = re.compile(
-    r"([0-9]{1,2}:[0-9]{2}(?::[0-9]{2}(?:\.[0-9]{1,9})?)?(?: ?[AP]M)?) ([0-9]{1,4}([-/.])[0-9]{1,2}\3[0-9]{2,4})",
+    r"([0-9]{1,2}:[0-9]{2}(?::[0-9]{2}(?:\.[0-9]{1,9})?)?(?: ?[AP]M)?"
+    r"(?: ?(?:(?:UTC|GMT)?[+-][0-9]{1,2}(?::?[0-9]{2})?|Z)| (?-i:[A-Z]{3,5}))?),? (?:on )?(?:[a-z]{3,9},? )??"
+    r"([0-9]{1,4}([-/.])[0-9]{1,2}\3[0-9]{2,4}|[0-9]{1,2}[ -][a-z]{3,9}[ -][0-9]{2,4}|[a-z]{3,9} [0-9]{1,2}, [0-9]{4})",
     re.ASCII | re.IGNORECASE,
 )
+"""The time of day, perhaps its zone, and then the date: ``13:15:00 PST 2026-12-30``."""
 _OFFSET: Final = re.compile(r" ?(?:UTC|GMT)([+-])([0-9]{1,2})(?::?([0-9]{2}))?(?: \([^()]*\))?\Z", re.ASCII)
 """The time zone as browsers write it: ``GMT+0100 (Central European Standard Time)``."""
 _NAMED_ZONE: Final = re.compile(r"(.*[0-9](?: ?[AP]M)?) ([A-Z]{3,5})", re.ASCII)
@@ -101,6 +104,8 @@ def split_zone_name(text: str) -> tuple[str, str]:
 
 def _reorder_time_parts(text: str) -> str:
     """Return a time in the usual order: date, time of day, AM or PM, and the time zone as an offset."""
+    if day_last := _DAY_LAST.fullmatch(text):
+        text = day_last.expand(r"\2 \1")
     found = _OFFSET.search(text)
     if found:
         text = f"{text[: found.start()]} {found[1]}{found[2]:0>2}:{found[3] or '00'}"

@@ -22,6 +22,9 @@ PHONE: Final = re.compile(
 )
 _PLAIN: Final = re.compile(r"\+?[0-9]*")
 _URI: Final = re.compile(r"=|(?:.*<)?(?:sips?|tel):", re.IGNORECASE)
+_WITH_LOOKALIKE: Final = r"[+0-9 ()./#*-]*(?:[OoIl\x{41e}\x{43e}][0-9 ()./-]*)+"
+_WITH_LETTER: Final = r"[+(]*[0-9][0-9 ()./#*-]*(?:(?:[\pL?]+[0-9][0-9 ()./-]*)+\pL*|[0-9][^\PLxX])"
+"""Patterns for DuckDB. Suppliers mask the last digits with x, which leaves the destination readable."""
 _FORMER_MEXICAN_DIGITS: Final = 13
 _ITALY: Final = "39"
 """The only large country whose numbers keep their leading zero after the country code."""
@@ -146,14 +149,29 @@ def dialled_digits_sql(text: str) -> str:
 
     The result is empty for a name, and null for a missing value or a number that has lost digits.
     """
-    user = f"regexp_replace({text}, '^(?:.*?(?:sips?|tel):|.*<)([^@;>]*).*$|@.*$', '\\1', 'i')"
-    bare = f"regexp_replace({user}, '^[ =\"'']+|[ \"'']+$|\\.0+$|\\(0\\)', '', 'g')"
+    bare = _bare_number_sql(text)
     # A tech prefix ends at # or *, or at the number's plus. One or two digits before a plus may be a country code.
     without_tech_prefix = f"regexp_replace({bare}, '^(?:[0-9]+[#*]([+0-9]{{7}})|[0-9]{{3,}}(\\+[0-9]{{7}}))', '\\1\\2')"
     return f"""CASE WHEN regexp_full_match({text}, '{_PLAIN.pattern}') THEN {text}
         WHEN regexp_full_match(trim({text}), '{NO_VALUE}', 'i') THEN NULL
         WHEN regexp_matches({text}, '^[ ="''+]*[0-9][.,][0-9]+[eE]\\+?[0-9]+[ "]*$') THEN {_expand_exponent_sql(text)}
         ELSE regexp_replace({without_tech_prefix}, '[^0-9+]', '', 'g') END"""
+
+
+def _bare_number_sql(text: str) -> str:
+    user = f"regexp_replace({text}, '^(?:.*?(?:sips?|tel):|.*<)([^@;>]*).*$|@.*$', '\\1', 'i')"
+    return f"regexp_replace({user}, '^[ =\"'']+|[ \"'']+$|\\.0+$|\\(0\\)', '', 'g')"
+
+
+def is_mistyped_sql(text: str, sample: Sequence[str]) -> str:
+    """Return the SQL condition for a number with a letter among its digits, which alone are another number."""
+    # A letter that most numbers have ends a tech prefix, unless it looks like a digit.
+    has_lettered_prefix = 2 * sum(bool(re.match(r"\+?[0-9]+[A-F][0-9]{7}", cell)) for cell in sample) > len(sample)
+    pattern = _WITH_LOOKALIKE if has_lettered_prefix else f"{_WITH_LOOKALIKE}|{_WITH_LETTER}"
+    bare = _bare_number_sql(text)
+    return f"""CASE WHEN regexp_full_match({text}, '{_PLAIN.pattern}') THEN FALSE
+        ELSE regexp_full_match({bare}, '{pattern}') AND regexp_matches({bare}, '([0-9].*){{5}}')
+            AND NOT regexp_full_match({bare}, '\\+?[0-9][.,][0-9]+[eE][0-9]+') END"""
 
 
 def _expand_exponent_sql(text: str) -> str:

@@ -66,6 +66,12 @@ from ledgerd.file_checks.calls.switch_files import open_source
 from ledgerd.file_checks.calls.switch_records import ZONE_COLUMN
 from ledgerd.file_checks.calls.talk_sources import TalkSource, find_talk_sources, other_columns, other_units, spans_ms
 from ledgerd.file_checks.calls.transaction_rows import refuse_transactions
+from ledgerd.file_checks.calls.unreadable_columns import (
+    refuse_given_columns,
+    refuse_named_columns,
+    refuse_named_durations,
+    unreadable_column_error,
+)
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -162,7 +168,11 @@ class CallFile:
             # A log with one row for a call's set-up (INVITE) and one for its hang-up (BYE) would give two calls of 0 s.
             refuse_transactions(self.sheet.name, self.roles, sources)
         if not sources:
+            if unreadable := next((column for column in self.roles.named("talk") if column.filled), None):
+                raise unreadable_column_error(self.sheet.name, "talk", unreadable)
             raise self._missing("no duration or end time column found", "talk")
+        if self.switch is None:
+            refuse_named_durations(self.sheet.name, self.roles, sources[0])
         if self.switch and (talk := sources[0]).column is not None:
             self.switch.check_durations(self.sheet.name, talk.column.name, spans, talk.durations_ms)
         return sources
@@ -192,22 +202,17 @@ class CallFile:
         return InputError(what, where=self.sheet.name, actual=columns, hint=hint)
 
     def _check_columns(self, named_called: Sequence[Column]) -> None:
-        """Raise InputError if the called number or the time is missing, or a column that the user named is unfit."""
+        """Raise InputError if the called number or the time is missing, or a named column is unfit."""
         if "called" not in self.columns and named_called:
-            raise InputError(
-                "the called number column contains no telephone numbers",
-                where=f"{self.sheet.name}, column {named_called[0].name}",
-                expected="e.g. +442079460101",
-                actual=next(iter(named_called[0].filled), "nothing"),
-                hint=Text("Specify the correct column with ", Setting("columns", key="called")),
-            )
+            raise unreadable_column_error(self.sheet.name, "called", named_called[0])
         if "called" not in self.columns:
             raise self._missing("no called number column found", "called")
-        for field in CALL_TIMES:
-            is_given_but_unfit = field in self.own.columns and field not in self.columns
-            if is_given_but_unfit and (cells := self.roles.named(field)[0].filled):
-                where = f"{self.sheet.name}, column {self.own.columns[field]}"
-                raise InputError("invalid time", where=where, expected="e.g. 2026-12-10 10:00:00", actual=cells[0])
+        # A profile or an adapter also declares labels that a switch may leave unused.
+        is_declared = self.switch is not None or self.is_from_platform
+        given = [field for field in self.own.columns if field in CALL_TIMES or not is_declared]
+        refuse_given_columns(self.sheet.name, self.roles, given)
+        if not is_declared:
+            refuse_named_columns(self.sheet.name, self.roles, self.own.columns)
         if not any(field in self.columns and self.columns[field].is_time for field in CALL_TIMES):
             raise self._missing("no date and time column found", "start")
 

@@ -26,6 +26,8 @@ AMBIGUOUS_DIRECTION: Final = re.compile("terminating|originating", re.IGNORECASE
 INBOUND_CONTEXT: Final = re.compile(r"from-(?:pstn|trunk|did|ext).*|ext-did.*|public|.*(?:incoming|inbound).*")
 """Dial plan contexts in which a PBX receives calls, but a transit switch all of them."""
 _SIP_CODE: Final = re.compile(r"([1-6][0-9]{2})(?: \D*)?")
+SIP_CODES_BELOW_400: Final = frozenset({100, 180, 181, 182, 183, 199, 200, 202, 204, 300, 301, 302, 305, 380})
+"""The last response to an abandoned call may be a provisional one."""
 _SIP_FAILURE: Final = r"[4-6][0-9]{2}(?: \D*)?"
 _SIP_LOST_DIALOG: Final = "('408', '481')"
 """These responses may also end an answered call."""
@@ -155,7 +157,7 @@ def is_answered_sql(column: Column, *, is_named: bool = True, is_given: bool = T
     if not has_zero and column.mostly(_SIP_CODE.fullmatch):
         codes = [int(match[1]) for cell in column.filled if (match := _SIP_CODE.fullmatch(cell))]
         # Dial codes and extensions have three digits too, but are not 200 or a failure.
-        is_sip = all(code in {200, 202, 302} or code >= 400 for code in codes) and (200 in codes or is_named)
+        is_sip = all(code in SIP_CODES_BELOW_400 or code >= 400 for code in codes) and (200 in codes or is_named)
         is_sip = is_sip and (200 in codes or is_given or "sip" in column.name.lower())
         code = text if 200 in codes else f"nullif({text}, '0')"
         return f"try_cast(left({code}, 3) AS INTEGER) BETWEEN 200 AND 299" if is_sip else ""

@@ -30,7 +30,7 @@ from ledger.errors import InputError
 from ledger.texts import Setting, Text
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.base.tables.cell_lookup import NO_VALUE
-from ledgerd.base.tables.phone_numbers import EXTENSION_DIGITS_MAX, dialled_digits_sql, last_digits_sql
+from ledgerd.base.tables.phone_numbers import EXTENSION_DIGITS_MAX, dialled_digits_sql, is_mistyped_sql, last_digits_sql
 from ledgerd.base.tables.time_columns import NO_TIME
 from ledgerd.file_checks.calls.call_labels import TIMED_OUT, has_failure_sql, is_answered_sql
 from ledgerd.file_checks.calls.direction_columns import apply_stated_directions, find_direction_columns
@@ -55,6 +55,10 @@ EMPTY_ANSWERS_SHARE: Final = 0.05
 """Fewer calls than both of these may really end within a second of their answer."""
 WITHOUT_NUMBER: Final = "without a called number"
 CUT_NUMBER: Final = "whose called number Excel has cut to 15 digits or fewer (export the calls as CSV instead)"
+MISTYPED_NUMBER: Final = "with a letter in the called number"
+INVALID_TIME: Final = "without a valid time"
+INVALID_DURATION: Final = "with an invalid duration"
+ENDS_TOO_EARLY: Final = "that ends before it is answered"
 NOT_A_CALL: Final = "with neither a time nor a called number"
 """Such rows are totals, titles or repeated headers."""
 
@@ -171,7 +175,9 @@ def _read_rows(db: DuckDBPyConnection, file: CallFile, kept: Mapping[str, str], 
         "trunks": trunks_sql(trunk_columns(file)),
         "is_time_invalid": _is_time_invalid_sql(file),
         "is_number_cut": f"CASE WHEN called_digits IS NULL THEN regexp_matches({columns['called'].sql}, '[0-9]') END",
+        "is_number_mistyped": is_mistyped_sql(columns["called"].sql, columns["called"].filled),
         "is_talk_invalid": _is_talk_invalid_sql(file),
+        "ends_too_early": _ends_too_early_sql(file),
     }
     if has_callers:
         values["caller_number"] = (
@@ -220,7 +226,29 @@ def _is_talk_invalid_sql(file: CallFile) -> str:
     if column is None:
         return "FALSE"
     is_text = f"NOT regexp_full_match(trim({column.sql}), '{NO_VALUE}', 'i')"
-    return f"coalesce(CASE WHEN talk_read IS NULL THEN {is_text} ELSE abs(talk_read) > {TALK_MS_MAX} END, FALSE)"
+    return f"""coalesce(CASE WHEN talk_read IS NULL THEN {is_text} WHEN abs(talk_read) > {TALK_MS_MAX} THEN TRUE
+        WHEN talk_read < 0 THEN {_may_be_answered_sql(file)} END, FALSE)"""
+
+
+def _may_be_answered_sql(file: CallFile) -> str:
+    """Some switches give failed calls a duration of -1, which is valid if the row shows the failure in another way."""
+    has_answer = "answer_read IS NOT NULL" if "answer" in file.columns else "TRUE"
+    return f"coalesce({_says_answered_sql(file)}, {has_answer})"
+
+
+def _ends_too_early_sql(file: CallFile) -> str:
+    """Return the SQL condition for an end before the answer, unless the end of summer time explains it."""
+    source = file.talk_sources[0]
+    if source.column is not None:
+        return "FALSE"
+    begun = f"{source.begun}_read"
+    span = f"({_after_midnight_sql(file, 'end')}) - ({_after_midnight_sql(file, source.begun)})"
+    # Clocks are put back at a weekend in spring or autumn, depending on the hemisphere.
+    day = f"epoch_ms({begun})"
+    may_repeat_hour = f"""(month({day}) IN (3, 4, 9, 10, 11) AND isodow({day}) >= 6)
+        OR abs({span} + {HOUR_MS} - talk_read) <= {RINGING_MS_MAX}"""
+    return f"""coalesce(CASE WHEN {span} <= -1000 THEN {_may_be_answered_sql(file)}
+        AND NOT ({span} >= {-HOUR_MS} AND coalesce({may_repeat_hour}, FALSE)) END, FALSE)"""
 
 
 def _create_call_table(db: DuckDBPyConnection, file: CallFile, optional: list[str]) -> None:
@@ -288,8 +316,9 @@ def _exclude_rows(db: DuckDBPyConnection, file: CallFile, *, has_selection: bool
     is_last_call = f"rowid = (SELECT max(rowid) FROM {name}_text) AND coalesce(start_read, answer_read, end_read) > 0"
     why = f"""CASE WHEN {is_last_call if file.sheet.ends_within_row() else "FALSE"} THEN 'at which the file is cut off'
         WHEN is_time_invalid AND ({has_no_number}) THEN '{NOT_A_CALL}'
-        WHEN is_time_invalid THEN 'without a valid time' WHEN is_number_cut THEN '{CUT_NUMBER}'
-        WHEN number IS NULL THEN '{WITHOUT_NUMBER}' WHEN is_talk_invalid THEN 'with an invalid duration' END"""
+        WHEN is_time_invalid THEN '{INVALID_TIME}' WHEN is_number_cut THEN '{CUT_NUMBER}'
+        WHEN is_number_mistyped THEN '{MISTYPED_NUMBER}' WHEN number IS NULL THEN '{WITHOUT_NUMBER}'
+        WHEN is_talk_invalid THEN '{INVALID_DURATION}' WHEN ends_too_early THEN '{ENDS_TOO_EARLY}' END"""
     # Two files that have nothing but extensions can still be compared.
     has_external = db.execute(f"SELECT max(number) >= {10**EXTENSION_DIGITS_MAX} FROM {name}").fetchone() == (True,)
     is_internal = (
@@ -309,8 +338,8 @@ def _exclude_rows(db: DuckDBPyConnection, file: CallFile, *, has_selection: bool
             WHERE kind IS NOT NULL
         )
         SELECT row, kind, why, CASE WHEN why = '{NOT_A_CALL}' THEN 0 ELSE (talk_ms + 999) // 1000 END AS seconds,
-            CASE WHEN why IN ('{WITHOUT_NUMBER}', '{CUT_NUMBER}') THEN coalesce(answer_ms, start_ms) END
-                AS numberless_call_ms,
+            CASE WHEN why IN ('{WITHOUT_NUMBER}', '{CUT_NUMBER}', '{MISTYPED_NUMBER}')
+                THEN coalesce(answer_ms, start_ms) END AS numberless_call_ms,
             least(start_ms, answer_ms) AS begun_ms
         FROM {name} JOIN excluded USING (row);
         DELETE FROM {name} WHERE row IN (SELECT row FROM {name}_excluded)

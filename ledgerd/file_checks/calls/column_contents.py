@@ -16,6 +16,7 @@ from ledgerd.base.tables.phone_numbers import EXTENSION_DIGITS_MAX, is_phone_num
 from ledgerd.base.tables.time_columns import (
     DAY_FIRST,
     DAY_NUMBER,
+    NO_TIME,
     UNIX_TIME,
     Moment,
     find_date_orders,
@@ -41,6 +42,8 @@ SPAN_DAYS_MAX: Final = 400
 """Numbers are taken for times, without a name that says so, only if they are this close together."""
 _NOT_A_NUMBER: Final = re.compile(r"(?:[0-9]{1,3}\.){3}[0-9]{1,3}|[0-9]+[.,][0-9]*[1-9][0-9]*|.*[0-9]/[0-9]+/[0-9].*")
 """IP addresses, decimals and dates, which have only the characters of a telephone number."""
+_ZERO_DECIMALS: Final = re.compile(r"(?<=[0-9])[.,]0+\Z")
+"""A spreadsheet may add these to a telephone number, but they do not make one of the duration ``7.000000``."""
 _DECIMAL: Final = re.compile(r"[0-9]{1,3}[.,][0-9]*[1-9][0-9]*")
 
 
@@ -101,6 +104,17 @@ class Column:
         joined = Column(self.sample, f"{self.name} and {clock.name}", sql, cells)
         joined.is_joined = True
         return joined
+
+    def completed_by(self, other: Column) -> Column:
+        """Return this column of times, with those of another in the rows that have none."""
+        rows = zip(self.cells, other.cells, strict=True)
+        cells = [spare if is_empty_time(cell) else cell for cell, spare in rows]
+        is_empty = f"regexp_full_match(coalesce(trim({self.sql}), ''), '{NO_TIME}', 'i')"
+        completed = Column(
+            self.sample, self.name, f"(CASE WHEN {is_empty} THEN {other.sql} ELSE {self.sql} END)", cells
+        )
+        completed.filled = completed.filled or self.filled
+        return completed
 
     def look_further(self) -> None:
         """Take cells from the whole file if the first rows have no values, as at night when nobody answers."""
@@ -187,7 +201,7 @@ class Column:
         """Return the share of the cells that are telephone numbers, and longer than an extension."""
         long = (
             is_phone_number(cell)
-            and sum(map(str.isdigit, cell)) > EXTENSION_DIGITS_MAX
+            and sum(map(str.isdigit, _ZERO_DECIMALS.sub("", cell))) > EXTENSION_DIGITS_MAX
             and not _NOT_A_NUMBER.fullmatch(cell)
             for cell in self.filled
         )

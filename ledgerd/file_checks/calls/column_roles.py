@@ -29,7 +29,7 @@ world, so ``Kohde`` is the called number.
 
 Invariants:
 
-- A given column is reserved before step 1, so that no other field can guess it.
+- A given column is reserved before step 1, so that no other field can guess it. Its field gets no other column.
 - A field that step 2 or 4 assigns is listed in ``by_content``, so that the user can be asked about it.
 - A missing field is not an error here. ``CallFile`` decides whether the file is usable.
 
@@ -64,6 +64,12 @@ LABELS_MAX: Final = 8
 """A column without a known name may name trunks if it has no more values than this."""
 GROUP_COLUMNS_MAX: Final = 5
 _UTC: Final = re.compile(r"\b(utc|gmt)\b")
+_SETUP_NAME: Final = re.compile(r"\b(?:invite|setup|seiz|initiat|attempt)")
+_BILLING_DATE_NAME: Final = re.compile(
+    r"\b(?:invoice\w*|statement|due|paid|payment|export\w*|period|rechnung\w*|factur\w*)\b"
+)
+"""Matches the names of dates that belong to a bill or to the file, and not to a call."""
+_WITHHELD: Final = re.compile(r"anonym\w*|restricted|private|unknown|unavailable|withheld|blocked", re.IGNORECASE)
 _HOST_OR_NON_DIGIT: Final = re.compile(r"@.*|\D")
 _IDENTIFIER: Final = re.compile(r"(?=.*[0-9])(?=.*[a-zA-Z@])\S{12,}")
 """Matches what may be a Call-ID: a long word with a digit, and with a letter or an @."""
@@ -146,6 +152,8 @@ class ColumnRoles:
 
     def _assign(self, field: str, candidates: Iterable[Column], *, is_by_content: bool = False) -> None:
         """Give a field the first of its candidates, if there are any. The others stay free."""
+        if is_by_content and field in self._given:
+            return
         if fitting := list(dict.fromkeys(candidates)):
             self.chosen[field] = fitting[0]
             self.candidates[field] = fitting
@@ -161,10 +169,13 @@ class ColumnRoles:
             for column in self.named(field):
                 column.look_further()
             fitting = [column for column in self.named(field) if column.is_time]
+            if field not in self._given:
+                fitting = [column for column in fitting if not _is_billing_date(column)]
             if field != "start" and field not in self._given:
                 fitting = [column for column in fitting if not column.is_day or len(column.filled) == 1]
             # A column in UTC is preferred, because its time zone need not be guessed.
             self._assign(field, sorted(fitting, key=lambda column: not is_named_utc(column)))
+        self._complete_start()
         start = self.chosen.get("start")
         if start is not None and start.is_day:
             self._complete_day(start)
@@ -172,6 +183,20 @@ class ColumnRoles:
         has_durations = any(column.values - {"0"} for column in self.named("talk"))
         if "answer" not in self.chosen and start is not None and not has_durations:
             self._assign("answer", (column for column in self.named("answer") if not column.time_cells))
+
+    def _complete_start(self) -> None:
+        """Date the calls without a start by the time of their INVITE. Teams gives only answered calls a start."""
+        start = self.chosen.get("start") or (self._named["start"][0] if "start" in self._given else None)
+        if start is None or start.is_day or (start.time_cells and not start.is_time):
+            return
+        if start.sample.is_whole and len(start.time_cells) == len(start.cells):
+            return
+        for setup in self.free():
+            is_setup = _SETUP_NAME.search(split_column_name(setup.name)) and setup.is_time and not setup.is_day
+            is_same_clock = is_setup and is_named_utc(setup) == is_named_utc(start) and _is_same_zone(setup, start)
+            if is_same_clock:
+                self._assign("start", [start.completed_by(setup), *self.candidates.get("start", ())[1:]])
+                return
 
     def _complete_day(self, day: Column) -> None:
         """Find the times of day for a start that is only a date, or a better column for the start."""
@@ -200,12 +225,12 @@ class ColumnRoles:
 
     def _assign_unnamed_times(self) -> None:
         """Find the start if no time is named, and then the answer and the end among the later times."""
-        times = [column for column in self.free() if column.is_evident_time]
+        times = [column for column in self.free() if column.is_evident_time and not _is_billing_date(column)]
         # A number that could be a time, such as Asterisk's unique id, is only a last resort.
         if any(not column.is_counted_time for column in (*times, *self.chosen.values()) if column.is_time):
             times = [column for column in times if not column.is_counted_time]
         full_times = [column for column in times if not column.is_day]
-        if times and not any(field in self.chosen for field in CALL_TIMES):
+        if times and "start" not in self._given and not any(field in self.chosen for field in CALL_TIMES):
             # Every call has a start, so it is the earliest of the times that all rows have, allowing for one odd row.
             fullest = max(full_times or times, key=lambda column: len(column.time_cells))
             in_all_rows = [column for column in full_times if len(column.time_cells) >= len(fullest.time_cells) - 1]
@@ -263,6 +288,9 @@ class ColumnRoles:
                 for column in self.named(field):
                     column.look_further()
             fitting = [column for column in self.named(field) if column.is_phone]
+            if field == "caller" and field in self._given:
+                # Callers may have names, and some switches write a word for a withheld number.
+                fitting += [column for column in self.named(field) if not all(map(_WITHHELD.fullmatch, column.values))]
             # Of two columns such as "destination" and "called", one may have only a prefix.
             best_share = max((column.long_number_share for column in fitting), default=0)
             with_full_numbers = [column for column in fitting if 2 * column.long_number_share >= best_share]
@@ -309,7 +337,8 @@ class ColumnRoles:
             return len(column.values) > len(column.filled) / LABELS_MAX
 
         def is_direction(column: Column) -> bool:
-            return any(map(direction_of, column.values))
+            # The user is asked what the unknown words in a given column mean.
+            return any(map(direction_of, column.values)) or ("direction" in self._given and bool(column.values))
 
         self._assign("call_id", filter(is_identifier, self.named("call_id")))
         self._assign("direction", filter(is_direction, self.named("direction")))
@@ -355,6 +384,10 @@ def have_same_numbers(first: Column, second: Column) -> bool:
     rows = zip(first.cells, second.cells, strict=True)
     equal_rows = sum(_digits_of(cell)[-7:] == _digits_of(other)[-7:] for cell, other in rows)
     return 2 * equal_rows > len(first.cells)
+
+
+def _is_billing_date(column: Column) -> bool:
+    return _BILLING_DATE_NAME.search(split_column_name(column.name)) is not None
 
 
 def _digits_of(cell: str) -> str:

@@ -15,6 +15,7 @@ from ledgerd.base.tables.cell_values import clean_cell
 from ledgerd.base.tables.column_names import split_column_name
 from ledgerd.base.tables.duration_columns import UNIT_MS, find_unit_in_name, is_no_value
 from ledgerd.file_checks.calls.call_file import CallFile
+from ledgerd.file_checks.calls.call_labels import SIP_CODES_BELOW_400
 from ledgerd.file_checks.calls.column_contents import FITTING_SHARE, Column
 from ledgerd.file_checks.calls.column_roles import have_same_numbers
 from ledgerd.file_checks.calls.full_numbers import find_completed
@@ -219,9 +220,9 @@ def _side_of(column: Column) -> re.Pattern[str] | None:
 
 
 def _has_sip_codes(column: Column) -> bool:
-    """Return whether a column has final responses. Dial codes and Q.850 causes may have three digits too."""
+    """Return whether a column has SIP responses. Dial codes and Q.850 causes may have three digits too."""
     codes = {_parse_sip_code(cell) for cell in column.values} - {None}
-    are_final = all(code in {200, 202, 301, 302} or (code or 0) >= 400 for code in codes)
+    are_final = all(code in SIP_CODES_BELOW_400 or (code or 0) >= 400 for code in codes)
     is_named = re.search("sip|response|status|cause|reason|release|disconnect|hang", column.name, re.IGNORECASE)
     coded = [cell for cell in column.filled if cell != "0"]
     return are_final and (200 in codes or bool(is_named)) and column.mostly(_parse_sip_code, coded)

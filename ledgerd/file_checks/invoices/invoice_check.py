@@ -49,13 +49,15 @@ from ledgerd.file_checks.verdict.assumptions import MATERIAL_SHARE, Assumption, 
 from ledgerd.file_checks.verdict.choices import Choices, add_options
 from ledgerd.file_checks.verdict.progress import listen_to_progress, report_progress
 from ledgerd.file_checks.verdict.reconciliation import Reconciliation
-from ledgerd.rating.decks.deck_guesses import INCREMENT
+from ledgerd.rating.decks.deck_guesses import INCREMENT, PEAK_HOURS
 from ledgerd.rating.decks.rate_table import RateTable
 
 ADOPTIONS_MAX: Final = 4
 """Number of guesses that the invoice may overturn, one after the other."""
-NEVER_SETTLED: Final = frozenset({INCREMENT, FINAL_AMOUNT, ANSWER_STATUS})
-"""A good fit does not prove these: an invoice that rounds up, or bills unanswered calls, fits the wrong reading."""
+NEVER_SETTLED: Final = frozenset({INCREMENT, FINAL_AMOUNT, ANSWER_STATUS, PEAK_HOURS})
+"""A good fit does not prove these: an invoice that rounds up, or bills unanswered calls, fits the wrong reading.
+
+That one range of peak hours fits better than a second says nothing about a third."""
 
 
 @dataclass(frozen=True, slots=True)

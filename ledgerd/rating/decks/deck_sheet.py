@@ -14,6 +14,7 @@ from ledgerd.base.tables.column_names import split_column_name
 from ledgerd.base.tables.file_reading import FileReading
 from ledgerd.base.tables.guesses import Guess, with_advice
 from ledgerd.base.tables.table_file import TableFile
+from ledgerd.rating.decks.billable_units import with_initial_columns
 from ledgerd.rating.decks.code_forms import CodeForms
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.deck_columns import DeckColumns
@@ -75,7 +76,7 @@ def load_sheet(
         raise InputError("the rate deck contains no rates", where=sheet.name, expected="rows with a prefix and a rate")
     # Notes say nothing about the column in which they stand.
     rows = [row for row in rows if sum(map(bool, row)) > 1] or rows
-    columns = DeckColumns(sheet.names, rows, choices.price_columns, sheet.name)
+    columns = DeckColumns(sheet.names, rows, with_initial_columns(sheet.names, choices.price_columns), sheet.name)
     used = sorted({column for candidates in columns.candidates.values() for column in candidates})
     cells = ", ".join(f"c{column}" for column in used)
     db.execute(f"CREATE TABLE price_list_text AS SELECT {cells} FROM {sheet.rows_sql()}")
@@ -107,7 +108,11 @@ def load_sheet(
     doubts = dict(unused.column_guesses(rows, accounted))
     rates = FurtherRates(db, reader, columns, choices.price_columns).guesses(accounted)
     doubts |= {column: guess for column, guess in rates if column not in doubts or guess.alternatives}
-    notes: list[str | Text] = [*row_notes, *_notes_on_unused_columns(sheet, rows, accounted | doubts.keys())]
+    notes: list[str | Text] = [
+        *reader.left_out,
+        *row_notes,
+        *_notes_on_unused_columns(sheet, rows, accounted | doubts.keys()),
+    ]
     asked = columns.doubted | doubts.keys()
     warnings = list(warn_of_unused_columns(db, sheet, rows, candidates=columns.candidates, asked=asked))
     terms = db.execute(f"SELECT DISTINCT minimum_s, increment_s, grace_s FROM deck_row WHERE part = {number}")

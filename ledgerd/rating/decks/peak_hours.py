@@ -13,13 +13,14 @@ _DAY_NAMES: Final = ("Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Sa
 _DAY_NUMBERS: Final = {name[:2].lower(): number for number, name in enumerate(_DAY_NAMES, 1)} | {"so": 7}
 _DAY_MINUTES: Final = 24 * 60
 _TO: Final = r"\s?(?:[-\u2013]|to|until|till|through|and|bis)\s?"
-_DAY: Final = r"\b(mo|tu|we|th|fr|sa|su|so)(?:n|es?|d|u|urs|i|t|[a-z]{1,4}(?:day|tag)s?)?\b\.?"
+_DAY: Final = r"\b(?!week|werk)(mo|tu|we|th|fr|sa|su|so)(?:n|es?|d|u|urs|i|t|[a-z]{1,4}(?:day|tag)s?)?\b\.?"
 _CLOCK: Final = r"([0-2]?[0-9])(?:[:.h]?([0-5][0-9])(?::[0-5][0-9])?)?\s?(?:([ap])\.?m\b\.?|h\b|hrs\b|uhr\b)?"
 _HOURS: Final = re.compile(rf"(?<![0-9./:-]){_CLOCK}{_TO}{_CLOCK}(?![0-9/-])")
 _EVERY_DAY: Final = re.compile(r"daily|every ?day|all (?:days|week)|(?:7|seven) days|täglich")
 _BAND: Final = re.compile(
     r"\b(?:(?P<evening>off[ -]?peak|evenings?|nights?|nebenzeit)|(?P<weekend>weekends?)|"
-    r"(?P<day>peak|day ?time|hauptzeit|(?<!all )(?<!every )day(?= ?[:=(]| rate| is)))\b"
+    r"(?P<day>peak|day[ -]?time|hauptzeit|"
+    r"(?<!all )(?<!every )day(?= ?[:=(]| rate| is| tariff| hours| period| band| from| [0-9])))\b"
 )
 
 
@@ -71,7 +72,7 @@ def parse_peak_hours_option(text: str) -> PeakHours:
 
 
 def _read_period(text: str, *, is_off_peak: bool) -> PeakHours | None:
-    periods = _HOURS.findall(text)
+    periods = _HOURS.findall(re.sub(r"(?:12 ?)?\b(noon|midday|midnight)\b", _as_clock, text))
     days = _read_days(text)
     if len(periods) != 1 or not days:
         return None
@@ -85,6 +86,10 @@ def _read_period(text: str, *, is_off_peak: bool) -> PeakHours | None:
     return PeakHours(start, end, days) if start < end <= _DAY_MINUTES else None
 
 
+def _as_clock(word: re.Match[str]) -> str:
+    return "12am" if word[1] == "midnight" else "12pm"
+
+
 def _minute_of(hour: str, minute: str, half: str) -> int:
     hours = int(hour) % 12 + 12 * (half == "p") if half else int(hour)
     return hours * 60 + int(minute or 0)
@@ -95,6 +100,9 @@ def _read_days(text: str) -> tuple[int, ...]:
     if _EVERY_DAY.search(text):
         return (1, 2, 3, 4, 5, 6, 7)
     named = [_DAY_NUMBERS[name] for name in re.findall(_DAY, text)]
+    if "werktag" in text and not named:
+        # German working days may or may not include Saturday.
+        return ()
     if not named:
         return USUAL_PEAK_HOURS.days
     if len(named) != 2 or not re.search(rf"{_DAY}(?! and){_TO}{_DAY}", text):

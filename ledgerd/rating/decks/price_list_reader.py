@@ -49,6 +49,7 @@ from ledgerd.base.tables.amounts import CURRENCY_SIGNS
 from ledgerd.base.tables.column_names import column_hint, normalize_column_name, split_column_name
 from ledgerd.base.tables.file_reading import ColumnReading
 from ledgerd.base.tables.sql import quote_sql
+from ledgerd.rating.decks.billable_units import is_billable_unit
 from ledgerd.rating.decks.column_names import FOLLOW_FIELDS, NEW_WORDS, closest_names, describe_field, is_follow_name
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.deck_rows import has_deck_rows
@@ -70,6 +71,7 @@ from ledgerd.rating.decks.price_conditions import (
 )
 from ledgerd.rating.decks.row_places import describe_lines
 from ledgerd.rating.decks.row_validity import DateOptions, RowValidity
+from ledgerd.rating.decks.service_codes import remove_service_codes
 from ledgerd.rating.decks.spaced_codes import CodeKind, resolve_spaces
 from ledgerd.rating.decks.stated_terms import StatedTerms
 from ledgerd.rating.decks.thousands_separators import single_prefix_pattern
@@ -160,6 +162,7 @@ class PriceListReader:
         conditions: All conditions that prices have, such as ``weekend``.
         region: The headings and cells that may name the callers' region, joined into one text.
         undated_next_rate: The name of a column of later rates that is not applied, because nothing dates it.
+        left_out: A note on the rows with service codes, if there are any. ``load_rows`` sets it.
         is_ppm_a_price: Whether the heading "ppm" means price per minute, and not pence per minute.
         has_surcharge: Whether prices for callers from other regions include a surcharge.
     """
@@ -185,6 +188,7 @@ class PriceListReader:
         self.stated = StatedTerms(sheet)
         self.validity = RowValidity(db, sheet, candidates, stated=self.stated, options=dates or DateOptions())
         self.undated_next_rate = ""
+        self.left_out: list[str] = []
         hours_in_heading = find_peak_hours(self.column_name("day"))
         self.peak_hours = hours_in_heading or terms.peak_hours or next(iter(self.stated.peak_hours), None)
         self._unit_letters: dict[int, str] = {}
@@ -379,6 +383,10 @@ class PriceListReader:
         ``number`` is the index of this list among the deck's files, which is stored as ``part``.
         """
         self._check_cells()
+        prefix = f"c{self._candidates['prefix'][0]}"
+        rates = f"concat({', '.join(map(self._column_sql, self.rate_fields()))})"
+        self.left_out = remove_service_codes(self._db, self.sheet, column=prefix, rate=rates)
+        self._constants.pop(self._candidates["prefix"][0], None)
         self._expand_ranges()
         for price in self._prices:
             target = "INSERT INTO deck_row" if has_deck_rows(self._db) else "CREATE TABLE deck_row AS"
@@ -638,7 +646,11 @@ class PriceListReader:
         return RateUnit(seconds, in_column.is_in_cents or in_note.is_in_cents or is_pence)
 
     def _unit_in_column(self, field: str) -> RateUnit:
-        return detect_rate_unit(self._without_ppm(self.column_name(field)), self.cells_of(field))
+        name = self._without_ppm(self.column_name(field))
+        unit = detect_rate_unit(name, self.cells_of(field))
+        states_time = unit.seconds != 60 or "min" in name.lower() or self.stated.units
+        is_per_unit = field == "rate" and not states_time and is_billable_unit(self.column_name("increment"))
+        return unit._replace(seconds=0) if is_per_unit else unit
 
     def unit_note(self) -> str:
         """Return the sentence that gave the rates a unit which their column does not show; empty if there is none."""

@@ -228,3 +228,25 @@ def test_a_column_of_numbers_is_in_doubt_unless_it_is_shown_to_be_irrelevant(tmp
 )
 def test_a_deck_may_say_which_number_it_rates(tmp_path, title, column, rate_by):
     assert load(tmp_path, f"{title}\n{column},Rate (USD),Increment\n1712,0.01,6/6\n").rate_by == rate_by
+
+
+@pytest.mark.parametrize("code", ["*4477", "#4477", "4477#", "*44*77", "VM4477", "Ext 4477", '"33;*4477"'])
+def test_a_service_code_prices_no_number_and_its_row_is_listed(tmp_path, code):
+    deck = f"Destination,Code,Rate,Increment\nUK,44,0.06,1\nGermany,49*,0.06,1\nUS,+1,0.06,1\nVoicemail,{code},0,1\n"
+    assert rate(tmp_path, deck)[0] == 610
+    assert any("left out" in str(note) and "(line 5)" in str(note) for note in load(tmp_path, deck).notes)
+
+
+@pytest.mark.parametrize(
+    "note",
+    ["Daytime is 8am to 8pm on weekdays.", "Peak hours: 8 to 20", "Day from 08:00 until 20:00, Monday to Friday"],
+)
+def test_peak_hours_are_read_from_a_note_below_the_deck(tmp_path, note):
+    deck = f'Prefix,Day,Evening,Weekend,Increment\n44,0.02,0.01,0.01,1\n49,0.04,0.02,0.02,1\n\n"{note}"\n'
+    assert str(load(tmp_path, deck).peak_hours) == "Monday to Friday, 8:00 to 20:00"
+
+
+@pytest.mark.parametrize(("initial", "charge"), [("0,0", 110), ("30,0.02", 260)])
+def test_a_rate_beside_a_billable_unit_is_the_price_of_that_unit(tmp_path, initial, charge):
+    deck = f"Name,Match Prefix,Rate,Billable Unit(s),Initial Time(s),Initial Cost\nUK,44,0.001,6,{initial}\n"
+    assert rate(tmp_path, deck) == (charge, [])
