@@ -14,6 +14,7 @@ from collections.abc import Iterator, Sequence
 from itertools import cycle, islice
 from pathlib import Path
 
+from ledgerd.intake.agent.discovery.dialog_store import create_dialog_store
 from siplab.places import LOOPBACK
 from siplab.sip import LabError
 
@@ -27,6 +28,7 @@ NEEDED_MODULES = {
     "http_client.so": "kamailio-utils-modules",
     "json.so": "kamailio-json-modules",
     "jansson.so": "kamailio-extra-modules",
+    "db_sqlite.so": "kamailio-sqlite-modules",
 }
 """What the files in docs/kamailio load beyond Debian's plain kamailio package, and the package of each."""
 
@@ -197,6 +199,10 @@ async def start_kamailio(
     local.touch(mode=0o600)
     # This machine may be busy with other things.
     settings = {"RELAY_WAIT_MS": "5000"} | settings
+    store = folder / "dialogs.db"
+    if not store.exists():
+        create_dialog_store(store, "kamailio")
+    settings = {"DIALOG_DB": f'"sqlite://{store}"', "UNSENT_FILE": f'"{folder / "unsent.jsonl"}"'} | settings
     local.write_text("".join(f"#!define {name} {value}\n" for name, value in settings.items()))
     try:
         shutil.copyfile(config, folder / "kamailio.cfg")

@@ -16,6 +16,7 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from ledgerd.intake.agent.discovery.dialog_store import create_dialog_store
 from tests import waiting
 
 ROOT = Path(__file__).parents[2]
@@ -89,6 +90,7 @@ class OpenSips:
         self.is_own = is_own
         self.cdrs = folder / "cdrs.jsonl"
         self.fifo = folder / "fifo"
+        self.store = folder / "dialogs.db"
         self.settings = list(settings)
         self.config = config
         self._folder = folder
@@ -112,7 +114,10 @@ class OpenSips:
             r'"fifo_name", .*$': f'"fifo_name", "{self.fifo}")',
             r'\$du = "[^"]*";': f'$du = "sip:127.0.0.1:{self.exchange.callee.port}";',
             r'"flatstore:[^"]*"': f'"flatstore:{self.cdrs}"',
+            r"sqlite:///var/lib/opensips/dialogs.db": f"sqlite://{self.store}",
         }
+        if not self.store.exists():
+            create_dialog_store(self.store, "opensips")
         if self.is_own:
             edits = {
                 pattern: value for pattern, value in edits.items() if re.search(pattern, self.config, re.MULTILINE)

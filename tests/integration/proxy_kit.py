@@ -154,7 +154,7 @@ class Proxy:
     async def cdr(self, dialog: Dialog) -> SourceCall:
         """Return what the only CDR of a call that has ended says."""
         await waiting.until(
-            lambda: any((c["call_id"], c["sip_code"]) == (dialog.call_id, "200") for c in self.sink.cdrs)
+            lambda: any((c["call_id"], c.get("sip_code")) == (dialog.call_id, "200") for c in self.sink.cdrs)
         )
         (cdr,) = [cdr for cdr in self.sink.cdrs if cdr["call_id"] == dialog.call_id and "failed_attempt" not in cdr]
         return parse_cdr(cdr)

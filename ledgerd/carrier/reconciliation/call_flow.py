@@ -134,7 +134,8 @@ def balance_calls(flow: CallFlow) -> tuple[list[ReconciledDay], list[Finding]]:
         if not call.is_routed:
             days[call.time_ms // DAY_MS].entered += call.size
             days[call.time_ms // DAY_MS].outcomes["dead_letters"] += call.size
-        if call.partner != flow.table.carrier:
+        # Letters that only wait have checks of their own.
+        if call.partner != flow.table.carrier and call.waiting is None:
             # A call whose time is unreadable ended within the record window before it arrived, and lasted up to a day.
             span = call.time_ms - (0 if call.has_time else flow.record_window_ms + DAY_MS), call.time_ms + 1
             letter = Finding("dead_letters", call.partner, *span, call.size, spool=call.spool)

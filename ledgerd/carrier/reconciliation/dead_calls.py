@@ -10,16 +10,30 @@ from contextlib import closing
 from pathlib import Path
 from typing import NamedTuple
 
+from ledgerd.carrier.duplicates.lost_calls import partners_of_lost_call
 from ledgerd.carrier.duplicates.same_call import DOUBT
 from ledgerd.carrier.installation.reconciliation import Size
 from ledgerd.carrier.routed_calls.table import RoutingTable
 from ledgerd.intake.agent.call_counts import CallCount
 from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, letters_file
 from ledgerd.intake.agent.dead_letters.unbilled_calls import answered_call_of, may_be_call, parse_letter
+from ledgerd.intake.agent.dead_letters.waiting_cdrs import read_waiting_call
 from ledgerd.intake.cdr.call_routes import RoutingSlip, decode_slip, talk_seconds
 from ledgerd.intake.cdr.platforms.base import Adapter
 from ledgerd.intake.cdr.platforms.parsed_calls import Source
+from ledgerd.intake.cdr.platforms.questions import LOST_CALL
 from ledgerd.intake.cdr.trunks.call_sides import CallSides
+
+
+class WaitingLetter(NamedTuple):
+    """What a dead letter waits for."""
+
+    letter_id: str
+    platform: str
+    question: str
+    call_id: str
+    is_after_restart: bool
+    """Of a lost call: its time is that of the proxy's start."""
 
 
 class DeadCall(NamedTuple):
@@ -37,6 +51,7 @@ class DeadCall(NamedTuple):
     may_be_duplicate: bool = False
     new_partner: str = ""
     """The partner that has its trunk now, if it was routed to another."""
+    waiting: WaitingLetter | None = None
 
 
 class DeadCalls(NamedTuple):
@@ -82,6 +97,14 @@ def calls_in(letter: QueueEvent, adapters: Mapping[int, Adapter], table: Routing
             yield DeadCall(name, slip.setup_ms, size, is_routed=True, new_partner=new_partners.get(name, ""))
         return
     if not may_be_call(letter, adapters):
+        return
+    if (call := read_waiting_call(letter, adapters)) is not None:
+        waiting = WaitingLetter(letter.id, call.platform, call.question, call.call_id, call.setup_ms < call.end_ms)
+        if call.question == LOST_CALL:
+            partners = sorted(partners_of_lost_call(call, table))
+            yield from (DeadCall(partner, call.setup_ms, Size(1), waiting=waiting) for partner in partners)
+        else:
+            yield from (each._replace(waiting=waiting) for each in calls_of(call, table, letter.time_ms))
         return
     if (source := parse_letter(letter, adapters)) is None:
         yield DeadCall("", letter.time_ms, Size(1), has_time=False)

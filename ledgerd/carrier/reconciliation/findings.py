@@ -63,6 +63,7 @@ class Finding(NamedTuple):
     wording: Literal[
         "",
         "possible_duplicates",
+        "lost_by_proxy",
         "paired_calls",
         "missing_numbers",
         "missing_files",

@@ -103,6 +103,11 @@ _WORDING: Final[dict[str, tuple[str, str, str]]] = {
         "See their causes on the start page. Discard duplicates, and correct and retry or discard the others",
         "ledgerctl dead list --spool {spool}",
     ),
+    "lost_by_proxy": (
+        "{size}{with_partner} that a proxy has lost, as in a restart",
+        "Import them from the partner's records" + _OR_CONFIRM,
+        "ledgerctl sources list",
+    ),
     "possible_duplicates": (
         "{size}{with_partner} that could not be recorded yet (held as possible duplicates)",
         "Review them under “Rejected” on the start page. Discard duplicates, and record separate calls" + _IF_ZONE,

@@ -56,6 +56,7 @@ from ledgerd.base.runtime.spool_files import SpoolPosition
 from ledgerd.base.runtime.spool_gap import read_gap
 from ledgerd.base.runtime.tasks import wait_for_event
 from ledgerd.carrier.duplicates.chain_vaults import ChainVault
+from ledgerd.carrier.duplicates.lost_calls import is_needless
 from ledgerd.carrier.duplicates.repeats import RepeatFinder
 from ledgerd.carrier.routed_calls.fingerprint import NUMBER_SLOT_BITS
 from ledgerd.carrier.routed_calls.held_calls import RoutedCall
@@ -63,7 +64,7 @@ from ledgerd.carrier.routed_calls.manifests import Manifest
 from ledgerd.carrier.routed_calls.quotes import PriceCalls, without_rates
 from ledgerd.carrier.routed_calls.recent_deliveries import RecentDeliveries
 from ledgerd.carrier.routed_calls.router_tables import create_tables_in
-from ledgerd.carrier.routed_calls.table import HOLD_MS, Destination, RoutingTable
+from ledgerd.carrier.routed_calls.table import HISTORY_MS, HOLD_MS, Destination, RoutingTable
 from ledgerd.carrier.router.chain_inlets import ChainInlet, Committer, groups_to_spool
 from ledgerd.carrier.router.forgotten_calls import mark_forgotten
 from ledgerd.carrier.router.held_review import HeldReview
@@ -184,6 +185,9 @@ class Router(SpoolService):
             raise
 
         self.intake.senders = self.store.sources.senders
+        self._letter_handler.waiting.is_needless = lambda call: is_needless(
+            call, self.store.earlier.delivered, self.table
+        )
         self.unjoined = UnjoinedCalls(self._waiting, self.sorter)
         self.recent = RecentDeliveries()
         self.plans = WorkPlans(settings.adapters.by_kind, settings.times, region, self.store.earlier.delivered.keys)
@@ -224,6 +228,11 @@ class Router(SpoolService):
             self._report_lost_vault()
         with self.vault.transaction() as db:
             self._note_gap(db)
+
+    @property
+    def history_ms(self) -> int:
+        """Return how far back an account accepts calls."""
+        return HISTORY_MS
 
     def _note_gap(self, db: sqlite3.Connection) -> None:
         """Note that the vault may lack calls that were delivered, so that they are read from the chains' vaults."""

@@ -30,6 +30,7 @@ from ledgerd.intake.cdr.platforms.codec_names import find_codecs
 from ledgerd.intake.cdr.platforms.mapping.named_row import NamedRow
 from ledgerd.intake.cdr.platforms.parsed_calls import Source, SourceCall, merge_key
 from ledgerd.intake.cdr.platforms.quality.rtpengine_formulas import METHODS as RTPENGINE_METHODS
+from ledgerd.intake.cdr.platforms.questions import QUESTIONS
 from ledgerd.intake.cdr.platforms.row_documents import ROW_ERROR_FIELD
 from ledgerd.intake.cdr.record_checks import EndsInFuture, check_valid
 from ledgerd.intake.cdr.record_quality import LEFT_OUT_PREFIX
@@ -42,6 +43,7 @@ NO_FIGURES_NOTE: Final = (
     "the platform reported no MOS, and it cannot be calculated without round-trip time, jitter and loss"
 )
 NO_AUDIO_NOTE: Final = "no RTP or RTCP packets were found, or the call lasted less than 5 s"
+NEEDS_ANSWER: Final = "needs one answer for the platform"
 MISSING_PART_NOTE: Final = "incomplete call: its start or end is missing"
 
 _COLUMNS: Final = re.compile(r".* \((.*)\)")
@@ -75,6 +77,8 @@ class ConvertedCall(NamedTuple):
     """One sentence for each value that was left out or adjusted, or that is in doubt."""
     rating: str
     """The source of the MOS, or why there is none; empty for unanswered calls and streaming sessions."""
+    question: str = ""
+    """The name of the question on which its duration depends."""
 
 
 class RefusedCdr(NamedTuple):
@@ -162,7 +166,8 @@ def convert_call(
     except LedgerError as error:
         return RefusedCdr(line, error, find_field_value(document.document, error.where) if document is not None else "")
     private = private_fields(call, trial.profile.region)
-    return ConvertedCall(line, record, private, warnings, _explain_mos(record, call, warnings))
+    notes = [*warnings, f"{NEEDS_ANSWER}: {QUESTIONS[call.question].doubt}"] if call.question in QUESTIONS else warnings
+    return ConvertedCall(line, record, private, notes, _explain_mos(record, call, warnings), call.question)
 
 
 def _explain_mos(record: CallRecord, call: SourceCall, warnings: Sequence[str]) -> str:

@@ -15,7 +15,7 @@ from ledger.cdr import ReleasedBy, StreamRecord
 from ledger.errors import EncodingError, LedgerError
 from ledger.readable_json import to_readable
 from ledgerd.base.tables.cell_values import mask_text
-from ledgerd.cli.agent.cdr_trial import ConvertedCall, FileNote, IncompleteCall, RefusedCdr, TrialResult
+from ledgerd.cli.agent.cdr_trial import NEEDS_ANSWER, ConvertedCall, FileNote, IncompleteCall, RefusedCdr, TrialResult
 from ledgerd.cli.common.output import escape_unprintable, format_cell, print_line, print_table
 from ledgerd.intake.cdr.platforms.hep_cdrs import UNCERTAIN
 from ledgerd.intake.cdr.platforms.masked_errors import mask_values
@@ -40,7 +40,7 @@ COLUMNS: Final = {
 VALUE_CHARACTERS_MAX: Final = 60
 CARRIER_FIELDS: Final = ("version", "party_commitment", "call_commitment", "energy")
 """Fields of a record that do not come from the CDR."""
-DOUBTS: Final = (DISAGREE, UNCERTAIN, NO_ROUND_TRIP)
+DOUBTS: Final = (DISAGREE, UNCERTAIN, NO_ROUND_TRIP, NEEDS_ANSWER)
 """The beginnings of notes about values that are recorded, but may be wrong."""
 AUDIO_NOTES: Final = (*AudioFault, LATE_AUDIO, UNEQUAL)
 """The beginnings of notes about how a call sounded."""

@@ -18,6 +18,7 @@ import typer
 from ledger.errors import ConfigError
 from ledgerd.base.runtime.clock import format_time
 from ledgerd.base.runtime.count_format import format_count
+from ledgerd.cli.agent.answer import answer_question
 from ledgerd.cli.common.books_client import connect, post
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import CommandGroup
@@ -88,6 +89,8 @@ def list_sources(home: Home = None, as_json: Json = False) -> None:
         print_line(question["text"])
         if question["can_confirm"]:
             print_line(f"If {question['finding']}, run: ledgerctl sources confirm {question['id']}")
+        if question["kind"] == "source_gap" and question["can_confirm_permanently"]:
+            print_line("If this downtime recurs daily, add --always to cover all of them.")
 
 
 @sources_app.command()
@@ -95,7 +98,8 @@ def confirm(
     question_id: Annotated[str, typer.Argument(metavar="ID", help="The question's ID.")],
     is_retired: Annotated[bool, typer.Option("--retired", help="The source is no longer used.")] = False,
     is_permanent: Annotated[
-        bool, typer.Option("--always", help="Also stop comparing the switch's charges in later files of the source.")
+        bool,
+        typer.Option("--always", help="Also accept later downtime at that time of day, or the switch's later charges."),
     ] = False,
     home: Home = None,
 ) -> None:
@@ -107,6 +111,9 @@ def confirm(
     decision = {"is_retired": is_retired} | ({"is_permanent": True} if is_permanent else {})
     question = connect(home).post(path, msgspec.json.encode(decision))
     print_line(f"Confirmed that {'the source is no longer used' if is_retired else question['finding']}.")
+
+
+sources_app.command("answer")(answer_question)
 
 
 @sources_app.command("import")

@@ -74,7 +74,14 @@ def mos(
     ptime: Annotated[
         int, typer.Option("--ptime", help="Packet time in ms. [default: 20, or the codec's]", show_default=False)
     ] = 0,
-    plc: Annotated[bool, typer.Option("--plc", help="Assume that the receiver uses packet loss concealment.")] = False,
+    plc: Annotated[
+        bool | None,
+        typer.Option(
+            "--plc/--no-plc",
+            help="Whether the receiver uses packet loss concealment. [default: it does]",
+            show_default=False,
+        ),
+    ] = None,
     bit_rate: Annotated[
         str, typer.Option("--bit-rate", help="Bit rate in kbit/s, e.g. for Opus or AMR-WB. [default: the most usual]")
     ] = "",
@@ -122,11 +129,11 @@ def mos(
         _print_rating(rating, row, network)
 
 
-def find_codec(name: str, ptime_ms: int = 0, *, plc: bool = False) -> Codec:
+def find_codec(name: str, ptime_ms: int = 0, *, plc: bool | None = None) -> Codec:
     """Return the data of a codec, such as its impairment, by name, packet time and loss concealment.
 
-    ptime_ms: packet time; 0 means 20 ms if there is data for it, else the first known packet time. If a codec has only
-    one kind of loss concealment, ``plc`` is ignored. Raises ConfigError with the possible values.
+    ptime_ms: packet time; 0 means 20 ms if there is data for it, else the first known packet time. plc: None
+    means with concealment, if there is data for it. Raises ConfigError with the possible values.
     """
     voices = [codec for codec in CODECS.values() if codec.band]
     names = list(dict.fromkeys(codec.name for codec in voices))
@@ -141,7 +148,7 @@ def find_codec(name: str, ptime_ms: int = 0, *, plc: bool = False) -> Codec:
     if not rows:
         raise ConfigError("unknown codec", where="--codec", expected=", ".join(names), actual=name)
     if len({codec.concealment for codec in rows}) > 1:
-        rows = [codec for codec in rows if (codec.concealment == "plc") == plc]
+        rows = [codec for codec in rows if (codec.concealment == "plc") == (plc is not False)]
     elif plc and rows[0].concealment != "plc":
         raise ConfigError(f"no data is available for {rows[0].name} with loss concealment", where="--plc")
     if not ptime_ms:

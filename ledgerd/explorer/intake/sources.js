@@ -173,11 +173,14 @@ function questionView(question, { mayEdit, refresh }) {
       { is_retired: true },
       "Stop expecting calls from this source until it sends another? Periods can then be closed without them.",
     );
-  const stopComparing = () =>
-    decide(
-      { is_permanent: true },
-      "Stop comparing this switch's charges, for all partners and all later files? This cannot be undone.",
-    );
+  const [alwaysLabel, alwaysQuestion] =
+    question.kind === "source_gap"
+      ? ["This recurs daily", "Accept all downtime of this source at that time of day? This cannot be undone."]
+      : [
+          "Stop comparing this source",
+          "Stop comparing this switch's charges, for all partners and all later files? This cannot be undone.",
+        ];
+  const confirmAlways = () => decide({ is_permanent: true }, alwaysQuestion);
   const form = signingForm(
     title,
     () => decide({}, `Confirm that ${question.finding}? ${effect}`),
@@ -193,7 +196,7 @@ function questionView(question, { mayEdit, refresh }) {
           h("button", null, capitalised(question.finding)),
           question.can_retire ? h("button", { type: "button", onclick: retire }, "The source is no longer used") : null,
           question.can_confirm_permanently
-            ? h("button", { type: "button", onclick: stopComparing }, "Stop comparing this source")
+            ? h("button", { type: "button", onclick: confirmAlways }, alwaysLabel)
             : null,
         )
       : null,

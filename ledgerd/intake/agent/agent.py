@@ -28,6 +28,8 @@ from ledgerd.intake.agent.signing_pace import SigningPace
 from ledgerd.intake.agent.spool.frames import PREPARED
 from ledgerd.intake.agent.spool_processor import IntakePriority, SpoolProcessor
 from ledgerd.intake.agent.spool_service import SpoolService
+from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.intake.cdr.platforms.questions import LOST_CALL
 from ledgerd.intake.cdr.platforms.registry import Adapters
 from ledgerd.intake.cdr.sensitive_calls import SensitiveCallDetector
 from ledgerd.intake.vault.vault import Vault
@@ -71,6 +73,15 @@ class Agent(SpoolService, ChainAgent):
         self._scanner = WaitingCallScanner(self._spool, self._waiting, self._outbox, self._recorder.parse)
         self._busy_ms = steady_ms()
         self._intake_priority = IntakePriority(steady_ms(), self.intake.counters.posts, self._unbuilt_count)
+        self._letter_handler.waiting.is_needless = self._has_record_of_lost_call
+
+    @property
+    def history_ms(self) -> int:
+        """Return the chain's record window."""
+        return self.record_window_ms
+
+    def _has_record_of_lost_call(self, call: SourceCall) -> bool:
+        return call.question == LOST_CALL and bool(self.vault.records_with_call_id(call.call_id.encode()))
 
     def _building_tasks(self) -> dict[str, Coroutine[object, object, None]]:
         return {"builder": self._build_transactions(), "emergency calls": self._build_emergency_calls()}

@@ -23,6 +23,7 @@ from ledgerd.base.runtime.tasks import cancel_tasks
 from ledgerd.intake.agent.building.pending_documents import PendingDocuments
 from ledgerd.intake.agent.dead_letter_handler import DeadLetterHandler
 from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue
+from ledgerd.intake.agent.dead_letters.waiting_cdrs import OpenQuestion
 from ledgerd.intake.agent.delivery.delivery import BY_OLD_RULES, BY_OLD_RULES_1_0, DeliveryCounters
 from ledgerd.intake.agent.delivery.outbox import Outbox
 from ledgerd.intake.agent.inputs.intake import IntakeCounters
@@ -223,6 +224,11 @@ class AgentService(ABC):
     def unjoined_document_count(self) -> int:
         """Return the number of documents that wait for other documents of the same call."""
         return self._waiting.count
+
+    @property
+    def open_questions(self) -> list[OpenQuestion]:
+        """Return the questions for which CDRs are waiting."""
+        return self._letter_handler.waiting.open_questions if len(self._dead_letters) else []
 
     @property
     def dead_letter_count(self) -> int:

@@ -28,6 +28,7 @@ from ledgerd.intake.agent.dead_letters.queue import (
     sum_event,
 )
 from ledgerd.intake.agent.dead_letters.unbilled_calls import parse_document
+from ledgerd.intake.agent.dead_letters.waiting_cdrs import LOST, Answers, WaitingCdrs
 from ledgerd.intake.agent.inputs.intake import validate_document
 from ledgerd.intake.agent.inputs.sensitive_documents import empty_if_sensitive, remove_sensitive_parties
 from ledgerd.intake.agent.spool.frames import attach_slip
@@ -66,6 +67,7 @@ class DeadLetterHandler:
     Attributes:
         counters: counts since the start.
         failed_jobs: its own, and those of its agent.
+        waiting: releases the letters that only wait.
         retrying: held while dead letters are retried.
     """
 
@@ -82,6 +84,8 @@ class DeadLetterHandler:
         self.counters = DeadLetterCounters()
         self.retrying = asyncio.Lock()
         self.failed_jobs = FailedJobs()
+        self._answers = Answers(letters.spool)
+        self.waiting = WaitingCdrs(letters, self._answers, adapters)
         self._letters = letters
         self._resubmit = resubmit
         self._adapters = adapters
@@ -151,6 +155,7 @@ class DeadLetterHandler:
                 "retrying dead letters", LedgerError, self._log.error, "dead letters: retry failed"
             ):
                 await self.reload()
+                await self._in_thread(self.waiting.review, self._now_ms())
                 retries = await self._in_thread(self._letters.retries)
                 for batch in _in_batches(retries):
                     async with self.retrying:
@@ -174,7 +179,8 @@ class DeadLetterHandler:
         ends_ms = filter(None, (future_end_ms(letter.reason) for letter in letters))
         self._earliest_end_ms = min([self._earliest_end_ms, *ends_ms])
         for stage in STAGES:
-            count = sum(letter.stage == stage for letter in letters)
+            # Most reports of lost calls are dropped at once.
+            count = sum(letter.stage == stage and not letter.reason.startswith(LOST) for letter in letters)
             if count:
                 self.counters.dead_letters[stage] += count
                 self._log.warning("dead letters", stage=stage, count=count, see="ledgerctl dead list")
@@ -204,9 +210,10 @@ class DeadLetterHandler:
             document = retry.document
             fault = None
             if adapter is not None and not is_reduced(document):
-                one = remove_sensitive_parties(
-                    self.sensitive, adapter, validate_document(adapter, FoundDocument(document))
-                )
+                one = validate_document(adapter, FoundDocument(document))
+                if not retry.slip:
+                    one = self._answers.apply(adapter, one, self.sensitive)
+                one = remove_sensitive_parties(self.sensitive, adapter, one)
                 document = one.document
                 fault = one.fault
             if adapter is not None and fault is None:
@@ -215,7 +222,7 @@ class DeadLetterHandler:
                 continue
             reason = fault.sentence() if fault is not None else f"unknown CDR source type {retry.kind}"
             letter = dead_letter_event(
-                retry.document, kind=retry.kind, stage="intake", reason=reason, time_ms=self._now_ms(), slip=retry.slip
+                document, kind=retry.kind, stage="intake", reason=reason, time_ms=self._now_ms(), slip=retry.slip
             )
             bad.append(letter)
             if letter.id != retry.id:

@@ -116,6 +116,8 @@ class StatusPages:
             "disk_free_bytes": agent.disk_free_bytes,
             "version": program_version(),
         }
+        if questions := agent.open_questions:
+            health["open_questions"] = questions
         if disks := agent.disks:
             health["disks"] = disks
         if (left_ms := agent.window_left_ms) is not None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import sqlite3
+from abc import abstractmethod
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
@@ -55,6 +56,11 @@ class SpoolService(AgentService):
             sensitive=sensitive,
         )
         self.intake_counters = self.intake.counters
+
+    @property
+    @abstractmethod
+    def history_ms(self) -> int:
+        """Return the age of the oldest calls that can be recorded."""
 
     def _open_directory(self, stack: contextlib.ExitStack) -> None:
         self._spool = Spool(self.directory, reserve_bytes=self._reserve_bytes)

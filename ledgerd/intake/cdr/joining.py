@@ -23,6 +23,7 @@ from ledger.commitment import PRIVATE_TEXT_MAX
 from ledger.errors import FieldError
 from ledgerd.intake.cdr.platforms.base import decode_or_none
 from ledgerd.intake.cdr.platforms.parsed_calls import (
+    LEGS,
     UNSTAGED,
     VARIANT,
     PartRole,
@@ -125,6 +126,8 @@ def merge_call(begin: SourcePart, end: SourcePart) -> SourceCall:
 
 def group_key(call: SourceCall) -> tuple[str, str]:
     """Return the key that the documents share which ``merge_call_documents`` has to merge."""
+    if call.group.startswith(LEGS):
+        return "", call.group
     return call.call_id, (VARIANT + call.from_tag if call.group.startswith(VARIANT) else call.group)
 
 
@@ -159,10 +162,14 @@ def merge_call_documents(rows: Sequence[SourceCall]) -> list[SourceCall | None]:
     A call from another carrier always becomes a single call, even if several telephones answered in turn. It is the
     entry of the first document.
 
-    Of variants of a call (``VARIANT``), only the preferred one is kept.
+    Of variants of a call (``VARIANT``), only the preferred one is kept, and of its legs (``LEGS``) the caller's.
 
     rows: the documents' calls, all with the same ``group_key``.
     """
+    if rows[0].group.startswith(LEGS):
+        # After a transfer, several callers' legs name the same leg, and each is a call.
+        is_named = any(row.group != LEGS + row.call_id for row in rows)
+        return [None if is_named and row.group == LEGS + row.call_id else row for row in rows]
     if rows[0].group.startswith(VARIANT):
         best = min(range(len(rows)), key=lambda at: (rows[at].group, rows[at].raw))
         return [row if at == best else None for at, row in enumerate(rows)]

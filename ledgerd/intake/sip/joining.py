@@ -116,7 +116,7 @@ def join(inbound: Call, outbound: Sequence[Call], legs: str) -> list[Call]:
         return [call]
     lacks_answer = bool(answered) and not inbound.answer_ms and not inbound.has_end
     is_transferred = len(answered) > 1 or (
-        first.has_end and first.end_ms + SIMULTANEOUS_MS < inbound.end_ms and _was_referred(first)
+        first.has_end and first.end_ms + SIMULTANEOUS_MS < inbound.end_ms and was_referred(first)
     )
     if lacks_answer or is_transferred or (legs == "sent" and (answered or inbound.answer_ms)):
         return [_with_times_of(call, first), *answered[1:]]
@@ -160,7 +160,8 @@ def is_one_host(inbound: Call, outbound: Call) -> bool:
     )
 
 
-def _was_referred(call: Call) -> bool:
+def was_referred(call: Call) -> bool:
+    """Return whether a party asked to transfer the call."""
     return any(name == "Refer-To" for name, _ in call.headers)
 
 
@@ -206,7 +207,7 @@ def _with_both_ends(call: Call, inbound: Call, outbound: Call) -> Call:
             is_other_callee and not are_simultaneous(inbound, outbound)
         )
     else:
-        differ = _was_referred(outbound)
+        differ = was_referred(outbound)
     if differ:
         call = replace(call, doubts=(*call.doubts, Doubt.LEGS_DIFFER))
     return call

@@ -26,3 +26,5 @@ GUESS_MS: Final = HOUR_MS
 better than one that cuts the call short."""
 LOST_MS: Final = DAY_MS
 """For an answered call with no sign of an end."""
+OTHER_LEG_MS: Final = 32_000
+"""How long a leg's BYE is awaited after that of its other leg: as long as a server retransmits it."""

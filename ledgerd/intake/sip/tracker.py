@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from ledgerd.intake.sip import timers
 from ledgerd.intake.sip.calls import GUESSED_ENDS, SIMULTANEOUS_MS, Call, Doubt
 from ledgerd.intake.sip.framing import Framer, is_keep_alive
-from ledgerd.intake.sip.joining import join
+from ledgerd.intake.sip.joining import Link, find_link, join, was_referred
 from ledgerd.intake.sip.legs import Leg
 from ledgerd.intake.sip.messages import BRANCH_BYTES, NAME_MAX, Endpoint, Envelope, Message, MessageParser, digest
 from ledgerd.intake.sip.open_legs import CHAIN_MAX, OpenLeg, OpenLegs
@@ -362,11 +362,34 @@ class CallTracker:
                 or all(other.outcome.due_ms <= now_ms for other in self._later_legs(first))
             ):
                 self._end_call(first, now_ms)
+            elif first_due_ms > now_ms and (end_ms := self._end_by_other_legs(first, now_ms)):
+                self._publish(self._end_legs(first, now_ms, 0, end_ms))
             due_ms = now_ms + max((now_ms - due_ms) // 4, 1_000)
         if entry.number in self._open.by_number:
             entry.cached = None
             # A report or a refresh can shorten the wait, and does not schedule a check itself.
             self._check_at(entry, min(due_ms, now_ms + timers.CHECK_MS))
+
+    def _end_by_other_legs(self, first: OpenLeg, now_ms: int) -> int:
+        """Return when a call ended whose first leg lacks a BYE; 0 unless its other legs have all been over a while.
+
+        If the first leg does go on, as in a menu, its remainder becomes another record.
+        """
+        call = first.joinable_call
+        later = self._later_legs(first)
+        if call is None or call.has_end or not call.answer_ms or self._legs == "received":
+            return 0
+        quiet_since_ms = now_ms - timers.OTHER_LEG_MS
+        if any(leg.outcome.due_ms > now_ms or leg.leg.touched_ms > quiet_since_ms for leg in later):
+            return 0
+        # After a transfer, the caller talks on, perhaps on a leg whose INVITE was missed.
+        if any(leg.joinable_call and was_referred(leg.joinable_call) for leg in later):
+            return 0
+        # Legs that only their numbers link may be separate calls.
+        linked = (leg.joinable_call for leg in later if find_link(first.leg, leg.leg) is Link.IDENTIFIER)
+        end_ms = max((other.end_ms for other in linked if other and other.answer_ms and other.has_end), default=0)
+        is_silent = call.end_ms <= end_ms and max(first.leg.touched_ms, first.leg.heard_ms) <= quiet_since_ms
+        return end_ms if is_silent else 0
 
     def _later_legs(self, entry: OpenLeg, depth: int = 0) -> list[OpenLeg]:
         outbound = self._open.outbound_legs(entry) if entry.neighbours and depth < CHAIN_MAX else []
@@ -389,11 +412,11 @@ class CallTracker:
             self._ended.append(call)
 
     def _end_legs(self, entry: OpenLeg, now_ms: int, depth: int, until_ms: int = 0) -> list[Call]:
-        """Remove a leg and its outbound legs; return their calls. until_ms: the end of the inbound leg."""
+        """Remove a leg and its outbound legs; return their calls. until_ms: the end of the call, if it is known."""
         outcome = entry.outcome
         outbound = self._open.outbound_legs(entry) if entry.neighbours and depth < CHAIN_MAX else []
         calls = outcome.calls
-        if depth and outcome.due_ms > now_ms and calls[0].answer_ms and not calls[0].has_end:
+        if (depth or until_ms) and outcome.due_ms > now_ms and calls[0].answer_ms and not calls[0].has_end:
             # Either its BYE was lost, or it goes on without the caller. Then the remainder becomes another record.
             entry.leg.recorded_until_ms = until_ms
             self._note_change(entry, entry.leg)

@@ -23,6 +23,7 @@ from ledgerd.intake.agent.inputs.document_reader import (
     Read,
     check_supports_growing_files,
 )
+from ledgerd.intake.agent.inputs.downtime import DowntimeMonitor
 from ledgerd.intake.agent.inputs.file_summary import FileObserver
 from ledgerd.intake.agent.inputs.followed_export import ExportFollower
 from ledgerd.intake.agent.inputs.followed_file import FileFollower
@@ -32,7 +33,6 @@ from ledgerd.intake.agent.inputs.kafka_offsets import SavedOffsets
 from ledgerd.intake.agent.inputs.kafka_topic import KafkaTopicReader, TopicSettings, parse_topic_settings
 from ledgerd.intake.agent.inputs.position_file import PositionFile
 from ledgerd.intake.agent.inputs.radius_server import RadiusServer, RadiusSettings, parse_radius_settings
-from ledgerd.intake.agent.inputs.source_gaps import SourceGaps
 from ledgerd.intake.agent.inputs.watched_database import DatabaseSettings, DatabaseWatch, parse_database_settings
 from ledgerd.intake.agent.inputs.watched_files import (
     FolderSettings,
@@ -175,7 +175,9 @@ class ConfiguredSources:
         positions = agent.directory / "watch"
         if isinstance(source, DatabaseSettings):
             chosen = {name: adapter for name, adapter in self._by_name.items() if name == source.source}
-            return DatabaseWatch(source, {**self._built_in, **chosen}, keep, directory=positions)
+            return DatabaseWatch(
+                source, {**self._built_in, **chosen}, keep, directory=positions, history_ms=agent.history_ms
+            )
         if isinstance(source, HepSettings | RadiusSettings):
             # The agent writes these documents itself, so a mapping of the same name does not apply.
             adapter = self._built_in[HEP_OPTION if isinstance(source, HepSettings) else RADIUS]
@@ -194,11 +196,14 @@ class ConfiguredSources:
         if isinstance(source, HepSettings):
             is_private = agent.intake.sensitive.is_listed_party
             journal = CallJournal(agent.directory / f"calls-{source.name}", agent.vault, is_private)
-            return HepReceiver(source, adapter, keep, journal, SourceGaps(positions, source.name))
+            downtime = DowntimeMonitor(positions, source.name, has_backlog=False)
+            return HepReceiver(source, adapter, keep, journal, downtime.gaps, downtime=downtime)
         if isinstance(source, FollowedFileSettings):
             return FileFollower(source, adapter, keep, steady_ms=steady_ms, directory=positions, observer=observer)
         if isinstance(source, RadiusSettings):
-            return RadiusServer(source, adapter, keep)
+            return RadiusServer(
+                source, adapter, keep, downtime=DowntimeMonitor(positions, source.name, has_backlog=True)
+            )
         group = source.group or consumer_group(self._kafka_config, default_group)
         if share_topic is not None:
             return share_topic(replace(source, group=group), adapter)

@@ -107,7 +107,6 @@ def configuration(name: str, *, is_supplied: bool) -> str:
     if name == "kamailio":
         failure = "failure_route[CALL_FAILED] {"
         edits = {
-            'loadmodule "tm.so"': 'loadmodule "tm.so"\nloadmodule "corex.so"',
             "$avp(way) = DOWNSTREAM;": f"$avp(way) = $ru; {KAMAILIO_ROUTING}",
             failure: failure + KAMAILIO_FAILOVER,
         }

@@ -32,6 +32,7 @@ STOCK = STOCK_PATH.read_text() if os.access(STOCK_PATH, os.R_OK) else ""
 OWN = Path(__file__).with_name("existing_opensips.cfg").read_text()
 GUIDE = (CONFIG.parents[1] / "connect" / "opensips.md").read_text()
 (INCLUDE,) = (block for block in re.findall(r"(?ms)^```opensips\n(.*?)^```", GUIDE) if "include_file" in block)
+(STORED_DIALOGS,) = (block for block in re.findall(r"(?ms)^```opensips\n(.*?)^```", GUIDE) if "db_mode" in block)
 (ON_REFUSAL,) = re.findall(r"`(route\(LEDGER_REFUSED.*?)`", GUIDE)
 
 
@@ -44,7 +45,9 @@ def connected(original: str, main_route: str, **anchors: str) -> str:
         assert f"| `{line}` |" in GUIDE
         text = insert_before(text, anchor, f"{line}\n")
     check_added_lines(original, text)
-    return text
+    module, *parameters = STORED_DIALOGS.splitlines(keepends=True)
+    text = text.replace("\nloadmodule", f"\n{module}loadmodule", 1)
+    return insert_before(text, "startup_route", "".join(parameters))
 
 
 def check_connect_and_log(proxy: OpenSips) -> None:

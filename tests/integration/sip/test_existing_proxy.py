@@ -6,8 +6,9 @@ import asyncio
 import json
 import os
 import re
-import shutil
+import sqlite3
 from collections.abc import AsyncIterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -40,6 +41,7 @@ SETTINGS, ON_REQUEST, ON_RELAY, OWN_EVENTS, STORED_DIALOGS = re.findall(r"(?ms)^
 (ON_REFUSAL,) = re.findall(r"`(\$var\(ledger_sip_code\).*?)`", GUIDE)
 (EXTRA_FIELD,) = re.findall(r"`(route\[LEDGER_EXTRA_FIELDS\] .*?)`", GUIDE)
 UNSENT = "unsent.jsonl"
+INCLUDE = 'include_file "ledger.cfg"\n'
 
 
 @pytest.fixture(autouse=True)
@@ -49,8 +51,8 @@ def default_memory(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def connected(original: str, directory: Path, *, first_request_line: str) -> str:
-    """Return a configuration with the guide's lines, after checking that there are at most ten."""
-    settings = re.sub(r'(LEDGER_(INGEST_\w+)) ".*"', r"\1 \2", SETTINGS).replace("/var/spool/kamailio", str(directory))
+    """Return a configuration with the guide's lines, after checking that at most ten record the calls."""
+    settings = re.sub(r'(LEDGER_(INGEST_\w+)) ".*"', r"\1 \2", SETTINGS)
     text = original
     if "\nevent_route[dialog:end] {\n" in original:
         define, start, end, failed = OWN_EVENTS.splitlines(keepends=True)
@@ -60,7 +62,10 @@ def connected(original: str, directory: Path, *, first_request_line: str) -> str
     text = insert_before(text, first_request_line, ON_REQUEST)
     text = insert_before(text, "if (!t_relay()) {", ON_RELAY)
     check_added_lines(original, text)
-    return text
+    module, *parameters = STORED_DIALOGS.replace("/var/lib/kamailio", str(directory)).splitlines(keepends=True)
+    text = re.sub(r"(?m)^(?=loadmodule \"tm.so\")", module, text, count=1)
+    spool = f'#!define LEDGER_UNSENT_FILE "{directory / UNSENT}"\n'
+    return text.replace(INCLUDE, "".join([spool, INCLUDE, *parameters]))
 
 
 def check_connect_and_log(directory: Path) -> None:
@@ -292,14 +297,9 @@ def with_stored_dialogs(directory: Path, more: str = "") -> Path:
     """Return Debian's configuration with the guide's lines, including those that store dialogs."""
     if "route[REQINIT]" not in STOCK:
         pytest.skip("Debian's kamailio.cfg is not installed")
-    (directory / "dialogs").mkdir()
-    for name in ("dialog", "dialog_vars", "version"):
-        shutil.copy(f"/usr/share/kamailio/dbtext/kamailio/{name}", directory / "dialogs")
-    module, *parameters = STORED_DIALOGS.replace("/var/lib/kamailio", str(directory)).splitlines(keepends=True)
     original = f'{STOCK}\nlisten=LISTEN_ON\nauto_aliases=no\nalias="lab.test"\n'
     text = connected(original, directory, first_request_line="route(NATDETECT);")
-    text = insert_before(text, 'loadmodule "jsonrpcs.so"', module)
-    (directory / "own.cfg").write_text(insert_before(text, "request_route {", "".join(parameters) + more))
+    (directory / "own.cfg").write_text(insert_before(text, "request_route {", more))
     return directory / "own.cfg"
 
 
@@ -309,12 +309,15 @@ async def test_calls_in_progress_outlive_restarts(tmp_path_factory: pytest.TempP
         await register(proxy.far, ANSWERS)
         dialogs = [(await proxy.near.invite(CALLER, ANSWERS, 9))[0] for _ in range(3)]
         proxy.media += proxy.exchange._media.values()
+        with closing(sqlite3.connect(directory / "dialogs.db")) as db:
+            await until(lambda: db.execute("SELECT count(*) FROM dialog WHERE state = 4").fetchone() == (len(dialogs),))
         for dialog in dialogs:
             await proxy.restart()
             await proxy.near.bye(dialog)
             call = await proxy.cdr(dialog)
             assert (call.released_by.name, call.q850_cause, call.callee) == ("CALLER", 16, f"sip:{ANSWERS}@lab.test")
-    assert "not stored" not in str(find_call_source(str(directory), "UTC").notes)
+        assert len(proxy.sink.cdrs) >= len(dialogs)
+        assert not any("lost_at_restart" in cdr for cdr in proxy.sink.cdrs)
 
 
 async def test_a_lost_bye_is_reported_with_cause_102(tmp_path_factory: pytest.TempPathFactory) -> None:

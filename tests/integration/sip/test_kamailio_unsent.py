@@ -29,9 +29,10 @@ UNSENT_S = 5
 
 
 def cdrs_in(file: Path) -> int:
-    """Return how many CDRs are there in whole lines, each an array."""
+    """Return how many calls have a CDR in a whole line: an array, or one CDR that was recovered after a restart."""
     *lines, _ = file.read_bytes().split(b"\n") if file.exists() else [b""]
-    return sum(len(json.loads(line)) for line in lines if line)
+    values = [json.loads(line) for line in lines if line.strip()]
+    return len({cdr["call_id"] for value in values for cdr in (value if isinstance(value, list) else [value])})
 
 
 async def test_cdr_is_posted_later_if_the_fallback_file_is_unwritable(tmp_path: Path) -> None:
@@ -69,4 +70,4 @@ async def test_no_cdr_is_lost_while_the_agent_is_unavailable(tmp_path: Path) -> 
         await until(lambda: len(proxy.sink.cdrs) == len(BUSY_CALLS))
     await agent.run()
     found = [*agent.call_ids, *(cdr["call_id"] for cdr in proxy.sink.cdrs)]
-    assert sorted(found) == sorted(call.call_id for call in made)
+    assert set(found) == {call.call_id for call in made}

@@ -52,7 +52,8 @@ class SourceDecision(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     is_retired: bool = False
     """The source is no longer used, so do not ask about it again unless it sends further calls."""
     is_permanent: bool = False
-    """The switch's own charges in this source are not to be compared any more, for any partner."""
+    """The switch's own charges in this source are not to be compared any more, for any partner; or its downtime
+    recurs at this time of day."""
 
 
 async def get_sources(request: web.Request) -> SourceList:

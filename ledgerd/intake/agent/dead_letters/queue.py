@@ -172,11 +172,13 @@ class DeadLetterQueue:
     """The dead letters of one spool. Only one thread may use it at a time; other processes may have the file open.
 
     Attributes:
+        spool: the directory of that spool.
         unreadable: number of invalid lines, as a crash may leave one.
     """
 
     def __init__(self, spool: Path) -> None:
         """Read the file of dead letters, or create its directory if it is missing. Raises StoreError."""
+        self.spool = spool
         self.unreadable = 0
         self._path = letters_file(spool)
         self._directory = self._path.parent
@@ -191,6 +193,10 @@ class DeadLetterQueue:
     def __len__(self) -> int:
         """Return the number of open dead letters."""
         return len(self._places)
+
+    def ids(self) -> list[str]:
+        """Return the ids of the open dead letters, oldest first."""
+        return list(self._places)
 
     def __contains__(self, id_: object) -> bool:
         return id_ in self._places

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
 from typing import Final
 
 from ledger.errors import ConfigError
+from ledgerd.intake.agent.discovery.dialog_store import SQLITE_SCHEME
 from ledgerd.intake.agent.discovery.proxy_script import ProxyScript, ScriptLine
+from ledgerd.intake.agent.discovery.source import ProxyFiles
 
 INCLUDE_NAME: Final = "ledger.cfg"
-DEFAULT_DIALOG_TIMEOUT_S: Final = 12 * 3600
-USUAL_DIALOG_TIMEOUT_S: Final = 4 * 3600
+UPDATE_PERIOD_S_MAX: Final = 5
+_TEXT_SCHEMES: Final = ("text:", "dbtext:")
 
 _MARKER: Final = "route[LEDGER_DESCRIBE_CALL]"
 """Identifies ledger.cfg, whatever the user has named it."""
@@ -51,25 +54,56 @@ def common_conflicts(script: ProxyScript, own: Sequence[ScriptLine]) -> Iterator
             yield f"{line.location}: {INCLUDE_NAME} also defines {match[0]}. Rename yours"
 
 
-def notes_on_dialogs(script: ProxyScript, platform: str) -> Iterator[str]:
-    """Yield a note if a restart would lose calls, and one if a lost BYE would produce a very long call."""
-    parameters = script.module_parameters()
-    if parameters.get(("dialog", "db_mode"), "0") == "0":
-        yield (
-            "dialog: dialogs are not stored, so the calls in progress get no CDR if the proxy restarts. See "
-            f"docs/connect/{platform}.md, Store dialogs"
-        )
-    elif parameters["dialog", "db_mode"] == "3":
-        yield (
-            "dialog: set db_mode to 1, or the calls in progress get no CDR if the proxy crashes. See "
-            f"docs/connect/{platform}.md, Store dialogs"
-        )
-    timeout = parameters.get(("dialog", "default_timeout"), str(DEFAULT_DIALOG_TIMEOUT_S))
-    if timeout.isdecimal() and int(timeout) > USUAL_DIALOG_TIMEOUT_S:
-        yield (
-            f"dialog: a call whose BYE is lost is recorded as lasting {int(timeout) / 3600:.3g} hours. Lower "
-            "default_timeout, or enable session timers or keep-alives"
-        )
+def unstored_dialogs(script: ProxyScript, platform: str) -> Iterator[str]:
+    """Yield a conflict, with the lines that end it, if a restart or a crash would lose the calls in progress."""
+    if not (problem := _find_dialog_problem(script.module_parameters(), platform)):
+        return
+    lines = [
+        f'modparam("dialog", "db_url", "{SQLITE_SCHEME}/var/lib/{platform}/dialogs.db")',
+        'modparam("dialog", "db_mode", 2)',
+        'modparam("dialog", "db_update_period", 1)',
+    ]
+    if platform == "opensips":
+        lines.append('modparam("dialog", "db_flush_vals_profiles", 1)')
+    remedy = 'Put loadmodule "db_sqlite.so" before your other modules, and these lines after the include'
+    url = script.module_parameters().get(("dialog", "db_url"), "")
+    if url and not url.startswith(_TEXT_SCHEMES):
+        del lines[0]
+        remedy = "Put these lines after the include, in place of your own"
+    elif url and url == script.setting("DIALOG_DB"):
+        yield f"{problem}. Remove your definition of DIALOG_DB"
+        return
+    yield f"{problem}. {remedy}:" + "".join(f"\n    {line}" for line in lines)
+
+
+def _find_dialog_problem(parameters: Mapping[tuple[str, str], str], platform: str) -> str:
+    def parameter(name: str, default: str = "0") -> str:
+        return parameters.get(("dialog", name), default)
+
+    mode = parameter("db_mode")
+    url = parameter("db_url", "")
+    period_s = parameter("db_update_period", "60")
+    if parameter("enable_dmq") != "0" or parameter("dialog_replication_cluster") != "0":
+        # Another proxy has them.
+        return ""
+    if mode == "0":
+        return "dialogs are not stored, so a restart would lose every call in progress"
+    if mode == "3" or url.startswith(_TEXT_SCHEMES):
+        return "dialogs are written only at shutdown, so a crash would lose every call in progress"
+    if mode == "2" and period_s.isdecimal() and int(period_s) > UPDATE_PERIOD_S_MAX:
+        return f"dialogs are stored only every {period_s} seconds, so a crash would lose the latest calls"
+    if platform == "kamailio" and mode == "1" and url.startswith(SQLITE_SCHEME):
+        return "with db_mode 1, SQLite's lock would keep some dialogs from being stored"
+    if platform == "opensips" and parameter("db_flush_vals_profiles") == "0":
+        return "the values of dialogs are written only at shutdown, so a crash would lose every call in progress"
+    return ""
+
+
+def find_proxy_files(script: ProxyScript, platform: str, spool: str) -> ProxyFiles:
+    """Return the files of a proxy that writes its CDRs to ``spool``."""
+    url = script.module_parameters().get(("dialog", "db_url"), "")
+    dialogs = Path("/", url.removeprefix(SQLITE_SCHEME).lstrip("/")) if url.startswith(SQLITE_SCHEME) else None
+    return ProxyFiles(platform, Path(spool), dialogs)
 
 
 def calls_route(lines: Sequence[ScriptLine], names: str) -> bool:

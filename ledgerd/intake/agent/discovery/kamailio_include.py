@@ -12,10 +12,11 @@ from ledgerd.intake.agent.discovery.include_checks import (
     INCLUDE_NAME,
     calls_route,
     common_conflicts,
+    find_proxy_files,
     matching_lines,
-    notes_on_dialogs,
     own_lines,
     raise_conflicts,
+    unstored_dialogs,
 )
 from ledgerd.intake.agent.discovery.proxy_script import ProxyScript, ScriptLine
 from ledgerd.intake.agent.discovery.source import CallSource
@@ -44,7 +45,8 @@ def read_kamailio_include(script: ProxyScript, where: str) -> CallSource:
     raise_conflicts(_find_conflicts(script), "kamailio", where)
     unsent = script.setting("LEDGER_UNSENT_FILE")
     watch = {"kamailio-unsent": {"source": "kamailio", "follow": unsent}} if unsent else {}
-    return CallSource("Kamailio posts its CDRs over HTTP", watch, notes=tuple(_notes(script)))
+    files = find_proxy_files(script, "kamailio", unsent) if unsent else None
+    return CallSource("Kamailio posts its CDRs over HTTP", watch, notes=tuple(_notes(script)), proxy_files=files)
 
 
 def foreseen_conflicts(script: ProxyScript) -> list[str]:
@@ -63,6 +65,7 @@ def _find_conflicts(script: ProxyScript) -> Iterator[str]:
         yield f"{line.location}: {INCLUDE_NAME} needs {match[1] or match[2]} earlier. Move this line above the include"
     yield from common_conflicts(script, own)
     yield from _unsuitable_settings(script, own)
+    yield from unstored_dialogs(script, "kamailio")
 
 
 def _duplicate_events(lines: Sequence[ScriptLine]) -> Iterator[str]:
@@ -104,7 +107,6 @@ def _notes(script: ProxyScript) -> Iterator[str]:
     url = script.setting("LEDGER_INGEST_URL")
     yield f"{prefix}INGEST_URL and {prefix}INGEST_TOKEN must match this agent (the URL is currently {url})"
     if not script.setting("LEDGER_UNSENT_FILE"):
-        yield f"{prefix}UNSENT_FILE is not defined, so undelivered CDRs are lost if Kamailio restarts"
+        yield f"this {INCLUDE_NAME} is outdated, and loses undelivered CDRs if Kamailio restarts. Replace it"
     if "MOD_rtpengine" not in script.defines:
         yield "quality: the rtpengine module is not loaded, so calls have no MOS; see docs/connect/voice-metrics.md"
-    yield from notes_on_dialogs(script, "kamailio")

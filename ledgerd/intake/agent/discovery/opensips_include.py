@@ -13,10 +13,11 @@ from ledgerd.intake.agent.discovery.include_checks import (
     INCLUDE_NAME,
     calls_route,
     common_conflicts,
+    find_proxy_files,
     matching_lines,
-    notes_on_dialogs,
     own_lines,
     raise_conflicts,
+    unstored_dialogs,
 )
 from ledgerd.intake.agent.discovery.proxy_script import ProxyScript, ScriptLine
 from ledgerd.intake.agent.discovery.source import CallSource
@@ -43,10 +44,11 @@ def read_opensips_include(script: ProxyScript, where: str) -> CallSource:
     before, after = own_lines(script, "opensips")
     own = [*before, *after]
     conflicts = [*_module_conflicts(before, own), *_find_conflicts(own), *common_conflicts(script, own)]
-    raise_conflicts(conflicts, "opensips", where)
+    raise_conflicts([*conflicts, *unstored_dialogs(script, "opensips")], "opensips", where)
     file = _cdr_files(own)[0]
     watch = {"opensips": {"source": "opensips", "follow": file}}
-    return CallSource(f"OpenSIPS writes to {file}", watch, notes=tuple(_notes(script, own)))
+    files = find_proxy_files(script, "opensips", file)
+    return CallSource(f"OpenSIPS writes to {file}", watch, notes=tuple(_notes(script, own)), proxy_files=files)
 
 
 def _cdr_files(own: Sequence[ScriptLine]) -> list[str]:
@@ -105,10 +107,3 @@ def _notes(script: ProxyScript, own: Sequence[ScriptLine]) -> Iterator[str]:
     parameters = script.module_parameters()
     if parameters.get(("tm", "onreply_avp_mode"), "0") == "0":
         yield "tm: set onreply_avp_mode to 1, or simultaneous responses can be recorded incorrectly"
-    is_stored = parameters.get(("dialog", "db_mode"), "0") != "0"
-    if is_stored and parameters.get(("dialog", "db_flush_vals_profiles"), "0") == "0":
-        yield (
-            "dialog: set db_flush_vals_profiles to 1, or the calls in progress get no CDR if the proxy crashes. See "
-            "docs/connect/opensips.md, Store dialogs"
-        )
-    yield from notes_on_dialogs(script, "opensips")

@@ -15,7 +15,8 @@ from ledgerd.intake.agent.discovery.include_checks import uses_include
 from ledgerd.intake.agent.discovery.kamailio_include import foreseen_conflicts, read_kamailio_include
 from ledgerd.intake.agent.discovery.opensips_include import read_opensips_include
 from ledgerd.intake.agent.discovery.proxy_script import ProxyScript
-from ledgerd.intake.agent.discovery.source import CallSource, database_source, read_config
+from ledgerd.intake.agent.discovery.source import CallSource, ProxyFiles, database_source, read_config
+from ledgerd.intake.cdr.platforms.questions import DURATION, TALK, ringing_in_configuration
 
 _FLATSTORE: Final = re.compile(r'"flatstore:([^"]+)"')
 _HEP: Final = re.compile(r"(?:sip:|\]\s*)([0-9a-zA-Z.:\[\]-]+):([0-9]{1,5})")
@@ -53,7 +54,7 @@ def read_sip_proxy_config(path: Path, timezone: str) -> CallSource:
         watch = {"opensips": {"source": "opensips", "follow": file[1]}}
         return CallSource(f"{name} writes to {file[1]}", watch)
     if any(module == "acc_json" for module, _ in params):
-        return _posted_calls_source(script, is_acc=("acc_json", "acc_flag") in params)
+        return _posted_calls_source(script, str(path), is_acc=("acc_json", "acc_flag") in params)
     address = params.get(("acc", "db_url"), "")
     if "://" in address and not address.startswith(("text:", "dbtext:")):
         parts = urlsplit(address)
@@ -79,7 +80,7 @@ def read_sip_proxy_config(path: Path, timezone: str) -> CallSource:
     raise ConfigError(f"{name} is not configured to write CDRs", where=str(path), hint=hint)
 
 
-def _posted_calls_source(script: ProxyScript, *, is_acc: bool) -> CallSource:
+def _posted_calls_source(script: ProxyScript, where: str, *, is_acc: bool) -> CallSource:
     """Return the source for a Kamailio that posts the output of acc_json to the agent.
 
     The agent only has to read the file with the calls that Kamailio could not post.
@@ -88,4 +89,20 @@ def _posted_calls_source(script: ProxyScript, *, is_acc: bool) -> CallSource:
     url = script.setting("INGEST_URL")
     table = {"source": "kamailio-acc" if is_acc else "kamailio", "follow": unsent}
     notes = (f"INGEST_URL and INGEST_TOKEN must match this agent (the URL is currently {url})",)
-    return CallSource("Kamailio posts its CDRs over HTTP", {"kamailio-unsent": table} if unsent else {}, notes=notes)
+    return CallSource(
+        "Kamailio posts its CDRs over HTTP",
+        {"kamailio-unsent": table} if unsent else {},
+        notes=notes,
+        proxy_files=ProxyFiles("kamailio", Path(unsent)) if unsent else None,
+        sources={} if is_acc else _options_on_durations(script, where),
+    )
+
+
+def _options_on_durations(script: ProxyScript, where: str) -> dict[str, dict[str, str]]:
+    """Return the option that says what the durations of acc's CDRs are. Raises ConfigError if they include ringing."""
+    params = script.module_parameters()
+    if params.get(("acc", "cdr_enable"), "0") == "0":
+        return {}
+    if params.get(("acc", "cdr_start_on_confirmed"), "0") == "0":
+        raise ringing_in_configuration(where)
+    return {"kamailio": {DURATION.name: TALK}}

@@ -14,6 +14,16 @@ CONFIG_BYTES_MAX: Final = 4 * 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True)
+class ProxyFiles:
+    """The files that a proxy needs in order to lose no call."""
+
+    platform: str
+    spool: Path
+    dialogs: Path | None = None
+    """Its SQLite database; None if it has another kind."""
+
+
+@dataclass(frozen=True, slots=True)
 class CallSource:
     """Where a platform stores its call records, with the sections of the agent's configuration for reading them."""
 
@@ -27,6 +37,7 @@ class CallSource:
     """The database's password from the platform's configuration."""
     notes: tuple[str, ...] = ()
     """Recommended changes of the platform's configuration."""
+    proxy_files: ProxyFiles | None = None
 
 
 def read_config(path: Path) -> str:

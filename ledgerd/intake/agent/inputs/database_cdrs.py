@@ -24,6 +24,7 @@ from ledgerd.intake.cdr.platforms.base import Adapter, FoundDocument, NonCallRow
 from ledgerd.intake.cdr.platforms.kamailio import acc as kamailio_acc
 from ledgerd.intake.cdr.platforms.local_times import parse_zone
 from ledgerd.intake.cdr.platforms.mapping.adapter import MappedAdapter, preset_adapter
+from ledgerd.intake.cdr.platforms.party_fields import CALLEE, CALLER, SENT_TO
 from ledgerd.intake.cdr.platforms.row_documents import encode_row
 
 UTC: Final = "UTC"
@@ -117,14 +118,6 @@ def _text_to_documents(adapter: Adapter, text: bytes, table: CallTable) -> RowDo
     )
 
 
-CALLER: Final = (
-    ("from_uri", "src_uri", "caller", "caller_id"),
-    ("src_user", "from_user"),
-    ("src_domain", "from_domain"),
-)
-CALLEE: Final = (("to_uri", "dst_uri", "callee", "callee_id"), ("dst_ouser", "dst_user", "to_user"), ("dst_domain",))
-"""Columns that contain the callee's whole URI, or its parts, as with Kamailio's example configuration."""
-SENT_TO: Final = (("ruri", "request_uri"), ("dst_user",), ("dst_domain",))
 ADDRESSES: Final = ("src_ip", "source_ip")
 
 
@@ -162,9 +155,9 @@ def _acc_line(cells: Mapping[str, str], zone: tzinfo) -> tuple[str, dict[str, st
     line = {name: cells[name] for name in same if name in cells}
     line |= {
         "time": _to_epoch_seconds(cells.get("time", ""), zone),
-        "from": _party_uri(cells, *CALLER),
-        "to": _party_uri(cells, *CALLEE),
-        "ruri": _party_uri(cells, *SENT_TO),
+        "from": CALLER.read(cells.get),
+        "to": CALLEE.read(cells.get),
+        "ruri": SENT_TO.read(cells.get),
         "src_ip": next((cells[name] for name in ADDRESSES if name in cells), ""),
     }
     created = _to_epoch_seconds(cells.get("created", ""), zone)
@@ -177,17 +170,6 @@ def _acc_line(cells: Mapping[str, str], zone: tzinfo) -> tuple[str, dict[str, st
     if not is_failed:
         line |= {name: cells[name] for name in ("duration", "ms_duration") if cells.get(name, "0") != "0"}
     return opensips.NAME, {name: text for name, text in line.items() if text}
-
-
-def _party_uri(cells: Mapping[str, str], whole: Sequence[str], users: Sequence[str], domains: Sequence[str]) -> str:
-    """Return the URI of caller or callee, from a column with the whole URI or from its parts; empty if there is none.
-
-    whole, users, domains: names of columns that may have the URI, its user and its domain; the first filled one counts.
-    """
-    found = next((cells[name] for name in whole if name in cells), "")
-    user = next((cells[name] for name in users if name in cells), "")
-    domain = next((cells[name] for name in domains if name in cells), "")
-    return found or (f"sip:{user}@{domain}" if user and domain else user)
 
 
 def _to_epoch_seconds(text: str, zone: tzinfo) -> str:

@@ -19,7 +19,7 @@ from ledger.errors import EncodingError
 from ledgerd.intake.agent.inputs.file_summary import FileObserver, FileSummary
 from ledgerd.intake.agent.inputs.mount_point import MountPoint
 from ledgerd.intake.agent.inputs.position_file import PositionFile
-from ledgerd.intake.agent.inputs.rotated_files import (
+from ledgerd.intake.agent.inputs.rotations.rotated_files import (
     OpenFile,
     RotationMoved,
     describe_missing_rotation,

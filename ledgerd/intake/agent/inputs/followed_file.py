@@ -29,7 +29,7 @@ from ledgerd.intake.agent.inputs.erasure.stored_rows import blank_rows
 from ledgerd.intake.agent.inputs.file_summary import FileObserver, FileSummary
 from ledgerd.intake.agent.inputs.mount_point import MountPoint
 from ledgerd.intake.agent.inputs.position_file import PositionFile
-from ledgerd.intake.agent.inputs.rotated_files import (
+from ledgerd.intake.agent.inputs.rotations.rotated_files import (
     HEAD_BYTES,
     OpenFile,
     Rotation,
@@ -39,7 +39,7 @@ from ledgerd.intake.agent.inputs.rotated_files import (
     open_rotation,
     stat_directory,
 )
-from ledgerd.intake.agent.inputs.rotation_history import Backlog, RotationHistory
+from ledgerd.intake.agent.inputs.rotations.rotation_history import Backlog, RotationHistory
 from ledgerd.intake.agent.inputs.source_gaps import SourceGaps
 from ledgerd.intake.agent.inputs.watched_files import FollowedFileSettings, without_old_calls
 from ledgerd.intake.agent.inputs.watches import StoreDocuments, WatchCounters

@@ -46,8 +46,8 @@ ZONE_OFFSET_MAX: Final = timedelta(hours=14)
 a position."""
 RECENT_ROWS: Final = 10_000
 """When reading begins, open transactions of the database may still add rows among this many of the newest ones."""
-BEGIN_DAYS: Final = 30
-"""How many days back reading begins, unless the address has another date: a chain accepts calls of the last 35 days."""
+BEGIN_DAYS: Final = 34
+"""The whole days within the usual record window, for a reader that is not told its agent's."""
 
 
 def find_start_day(begin: str, now_s: int) -> str:

@@ -24,6 +24,7 @@ from ledger.errors import EncodingError
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.listeners import stop_listening
 from ledgerd.intake.agent.inputs.call_journal import CallJournal, SavedCalls, UnstoredCdr
+from ledgerd.intake.agent.inputs.downtime import DowntimeMonitor
 from ledgerd.intake.agent.inputs.hep_packets import PACKET_BYTES_MAX, RTCP, SIP, HepPacket, parse_packet, split_stream
 from ledgerd.intake.agent.inputs.source_gaps import SourceGaps
 from ledgerd.intake.agent.inputs.watches import DocumentSample, PacketCounters, StoreDocuments, WatchCounters
@@ -93,8 +94,10 @@ class HepReceiver:
         keep: StoreDocuments,
         journal: CallJournal | None = None,
         gaps: SourceGaps | None = None,
+        downtime: DowntimeMonitor | None = None,
     ) -> None:
         """journal: keeps calls in progress across restarts. gaps: records CDRs that were lost."""
+        self._downtime = downtime
         self.name = settings.name
         self.packets = PacketCounters()
         self.counters = WatchCounters("hep", waiting_unit="calls", packets=self.packets, gaps=gaps)
@@ -133,6 +136,8 @@ class HepReceiver:
         calls = self._calls if self._calls is not None else self._restore_calls()
         if self._socket is None:
             await self._open_port()
+        if self._downtime is not None:
+            self._downtime.note_open()
         time_ms = self._clock_ms()
         self._unstored += [cdr for call in calls.pop_ended(time_ms) for cdr in _cdrs_of(call)]
         self._unnoted += calls.pop_changes()
@@ -148,6 +153,8 @@ class HepReceiver:
         while self._unstored:
             batch = [FoundDocument(cdr.document) for cdr in self._unstored[:CDR_BATCH_SIZE]]
             self.counters.add_stored(await self._keep(self._adapter, batch))
+            if self._downtime is not None:
+                self._downtime.note_stored(self._adapter, batch)
             # After a crash before the journal is written, these calls get another CDR, which the ledger refuses.
             del self._unstored[: len(batch)]
         if self._journal is not None:
@@ -185,6 +192,8 @@ class HepReceiver:
 
     async def close(self) -> None:
         """Stop receiving, and save the calls in progress."""
+        if self._downtime is not None:
+            self._downtime.note_closed()
         if self._socket is not None:
             asyncio.get_running_loop().remove_reader(self._socket)
             self._socket.close()

@@ -18,6 +18,7 @@ import msgspec
 
 from ledger.errors import EncodingError, LedgerError, StoreError, StoreFull
 from ledgerd.base.tables.encodings import BYTE_ORDER_MARK, decode_file
+from ledgerd.intake.agent.dead_letters.waiting_cdrs import Answers, Waiting, call_in
 from ledgerd.intake.agent.inputs.document_reader import GZIP_MAGIC, gunzip_body, read_documents
 from ledgerd.intake.agent.inputs.figure_monitor import FigureMonitor
 from ledgerd.intake.agent.inputs.senders import Senders
@@ -79,7 +80,7 @@ def find_fault(adapter: Adapter, document: bytes) -> LedgerError | None:
 
 def describe_fault(fault: LedgerError, line: int) -> str:
     """Return a fault as text, with the line of the document."""
-    return f"line {line}: {fault.sentence()}" if line else fault.sentence()
+    return f"line {line}: {fault.sentence()}" if line and not isinstance(fault, Waiting) else fault.sentence()
 
 
 class IntakeWarning(NamedTuple):
@@ -91,14 +92,16 @@ class IntakeWarning(NamedTuple):
 
 
 def missing_party_warnings(found: Sequence[FoundDocument], before: int = 0) -> list[IntakeWarning]:
-    """Return warnings for the first calls without a caller or callee.
+    """Return warnings for the first calls without a caller or callee, or that have to wait.
 
     before: how many documents of the same post came before ``found``.
     """
     warnings = []
     for entry, one in enumerate(found, before + 1):
         call = one.source
-        if one.fault is None and isinstance(call, SourceCall) and call.stream is None:
+        if isinstance(one.fault, Waiting):
+            warnings.append(IntakeWarning(entry, one.fault.sentence()))
+        elif one.fault is None and isinstance(call, SourceCall) and call.stream is None:
             missing = [side for side, party in (("caller", call.caller), ("callee", call.callee)) if not party]
             if missing:
                 notes = [note for note in call.notes if note.endswith(MISSPELLING)]
@@ -191,7 +194,7 @@ class Intake:
         on_stored: Callable[[int, Iterable[bytes]], None] = lambda _kind, _documents: None,
         sensitive: SensitiveCallDetector = NO_LIST,
     ) -> None:
-        """where: the spool's path, for errors. on_stored: called with the kind and the documents that were stored."""
+        """where: the spool's directory. on_stored: called with the kind and the documents that were stored."""
         self.counters = IntakeCounters()
         self.figures = FigureMonitor()
         self.row_filter: RowFilter | None = None
@@ -200,6 +203,7 @@ class Intake:
         self._add_dead_letters = add_dead_letters
         self._has_room = has_room
         self._where = where
+        self._answers = Answers(where)
         self._on_stored = on_stored
         self.sensitive = sensitive
         self._tasks: set[asyncio.Task[None]] = set()
@@ -227,7 +231,7 @@ class Intake:
         found = []
         if post is not None and len(post.documents) <= TURN_RECORDS and self._filter_for(adapter) is None:
             found = [validate_document(adapter, FoundDocument(document)) for document in post.documents]
-        if post is None or not found or any(one.fault for one in found):
+        if post is None or not found or any(one.fault or _has_question(one) for one in found):
             task = asyncio.create_task(self._store_post(adapter, body, post, answer, sender))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
@@ -297,7 +301,7 @@ class Intake:
         result: IntakeResult | Exception
         try:
             found = await _validate_all(adapter, list(map(FoundDocument, post.documents))) if post is not None else []
-            if post is not None and found and all(one.fault is None for one in found):
+            if post is not None and found and not any(one.fault or _has_question(one) for one in found):
                 await self.keep(adapter, found, are_good=True, sender=sender)
                 result = IntakeResult(post.is_array, len(found), warnings=missing_party_warnings(found))
             elif body.startswith(GZIP_MAGIC):
@@ -335,7 +339,7 @@ class Intake:
             while len(waiting) > BATCH_RECORDS:
                 some = await _validate_all(adapter, waiting[:BATCH_RECORDS])
                 waiting = waiting[BATCH_RECORDS:]
-                result.add_results(some, await self.keep(adapter, some, sender=sender))
+                await self._store_batch(adapter, some, sender, result)
                 if has_too_many_invalid(valid=result.kept, invalid=result.refused):
                     result.is_stopped = result.is_array = True
                     return result
@@ -345,9 +349,15 @@ class Intake:
             result.is_array = True
             return result
         waiting = await _validate_all(adapter, waiting)
-        result.add_results(waiting, await self.keep(adapter, waiting, sender=sender))
+        await self._store_batch(adapter, waiting, sender, result)
         result.is_array |= result.kept + result.refused > 1
         return result
+
+    async def _store_batch(
+        self, adapter: Adapter, found: Sequence[FoundDocument], sender: str, result: IntakeResult
+    ) -> None:
+        found = [self._answers.apply(adapter, one, self.sensitive) for one in found]
+        result.add_results(found, await self.keep(adapter, found, sender=sender))
 
     async def keep(
         self,
@@ -365,6 +375,7 @@ class Intake:
         """
         kind = int(adapter.kind)
         validated = found if are_good else await _validate_all(adapter, found)
+        validated = [self._answers.apply(adapter, one, self.sensitive) for one in validated]
         are_kept = [True] * len(found)
         if not are_filtered and (row_filter := self._filter_for(adapter)) is not None:
             are_kept = await row_filter(adapter, validated)
@@ -388,7 +399,7 @@ class Intake:
         self.counters.spooled += len(good)
         self.figures.add(adapter, good)
         self._on_stored(kind, [one.document for one in good])
-        return [one.fault for one in validated]
+        return [None if isinstance(one.fault, Waiting) else one.fault for one in validated]
 
     async def _reject(self, kind: int, documents: list[tuple[bytes, str]]) -> None:
         """Store rejected documents as dead letters.
@@ -413,6 +424,11 @@ async def _validate_all(adapter: Adapter, found: Sequence[FoundDocument]) -> lis
             await asyncio.sleep(0)
             until_s = time.monotonic() + TIME_SLICE_S
     return validated
+
+
+def _has_question(one: FoundDocument) -> bool:
+    call = call_in(one.source)
+    return call is not None and bool(call.question)
 
 
 def _is_array(adapter: Adapter, body: bytes) -> bool:

@@ -450,11 +450,19 @@ class KafkaTopicReader:
         offsets, too.
         """
         for partition in consumer.assignment():
-            # Before the brokers' first answer, the library would wait for the position.
-            if consumer.highwater(partition) is not None:
-                offset = await wait_for_answer(consumer.position(partition))
-                if not await self._rewind(consumer, partition, offset):
-                    self._next[partition] = offset
+            try:
+                await self._update_position(consumer, partition)
+            except Exception:
+                # A rebalance may take the partition during any wait. Leaving the group would cause the next one.
+                if partition in consumer.assignment():
+                    raise
+
+    async def _update_position(self, consumer: Consumer, partition: Partition) -> None:
+        # Before the brokers' first answer, the library would wait for the position.
+        if consumer.highwater(partition) is not None:
+            offset = await wait_for_answer(consumer.position(partition))
+            if not await self._rewind(consumer, partition, offset) and partition in consumer.assignment():
+                self._next[partition] = offset
 
     async def _store(self, found: list[FoundDocument]) -> None:
         if found:

@@ -20,6 +20,7 @@ import structlog
 from ledger.errors import ConfigError, EncodingError
 from ledger.util.time_units import HOUR_MS
 from ledgerd.base.runtime.clock import now_ms, steady_ms
+from ledgerd.intake.agent.inputs.downtime import DowntimeMonitor
 from ledgerd.intake.agent.inputs.intake import BATCH_RECORDS, TIME_SLICE_S
 from ledgerd.intake.agent.inputs.radius_packets import (
     AccountingRequest,
@@ -96,16 +97,24 @@ class RadiusServer:
     """
 
     def __init__(
-        self, settings: RadiusSettings, adapter: Adapter, keep: StoreDocuments, *, answers: bool = True
+        self,
+        settings: RadiusSettings,
+        adapter: Adapter,
+        keep: StoreDocuments,
+        *,
+        answers: bool = True,
+        downtime: DowntimeMonitor | None = None,
     ) -> None:
         """Read the clients and the names of attributes. Raises ConfigError.
 
         answers: whether requests are answered; False if their documents are not stored.
         """
         self._answers = answers
+        self._downtime = downtime
         self.name = settings.name
         self._packets = PacketCounters()
-        self.counters = WatchCounters("radius", waiting_unit="messages", packets=self._packets)
+        gaps = None if downtime is None else downtime.gaps
+        self.counters = WatchCounters("radius", waiting_unit="messages", packets=self._packets, gaps=gaps)
         self.address: tuple[str, int] | None = None
         self._settings = settings
         self._adapter = adapter
@@ -131,6 +140,8 @@ class RadiusServer:
             self.address = self._port.address
             self.counters.note_caught_up()
             self._log.info("receiving RADIUS accounting", listen=f"{self.address[0]}:{self.address[1]}")
+        if self._downtime is not None:
+            self._downtime.note_open()
         try:
             async with asyncio.timeout(WAIT_S):
                 received = [await self._waiting.get()]
@@ -148,6 +159,8 @@ class RadiusServer:
 
     async def close(self) -> None:
         """Close the port. Devices send unanswered requests again."""
+        if self._downtime is not None:
+            self._downtime.note_closed()
         if self._port is not None:
             self._port.close()
             self._port = None
@@ -209,6 +222,8 @@ class RadiusServer:
         ]
         if found:
             self.counters.add_stored(await self._keep(self._adapter, found))
+            if self._downtime is not None:
+                self._downtime.note_stored(self._adapter, found)
         self._packets.read += len(requests)
         self._remember_answered(list(new))
         for request, datagram in requests:

@@ -7,7 +7,7 @@ Source: docs/operate/sources.md, "Gaps".
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Final
 
@@ -27,9 +27,13 @@ class SourceGap(msgspec.Struct, frozen=True):
     cause: str
     until_ms: int = 0
     """They were set up before this; 0 if that is unknown."""
+    from_ms: int = 0
+    """When a port was closed; 0 for any other loss."""
 
     def describe(self) -> str:
         """Return the cause with its time, which shows the user which CDRs to look for."""
+        if self.from_ms:
+            return f"{self.cause} to {format_time(self.until_ms)}"
         return f"{self.cause}; noticed at {format_time(self.until_ms)}" if self.until_ms else self.cause
 
 
@@ -89,9 +93,20 @@ class SourceGaps:
 
     def add_lost(self, cause: str) -> None:
         """Record that calls up to now were lost. An earlier gap with the same cause is extended. Raises OSError."""
-        others = [gap for gap in self.read_lost() if gap.cause != cause]
-        PositionFile(self._lost_path, list[SourceGap]).write([*others, SourceGap(cause, now_ms())])
+        self.add_gap(SourceGap(cause, now_ms()))
+
+    def add_gap(self, new: SourceGap) -> None:
+        """Record a loss, which replaces an earlier one with the same cause. Raises OSError."""
+        others = [gap for gap in self.read_lost() if gap.cause != new.cause]
+        PositionFile(self._lost_path, list[SourceGap]).write([*others, new])
         self._on_added()
+
+    def remove(self, closed: Collection[SourceGap]) -> None:
+        """Forget some losses other than a topic's. Raises OSError."""
+        if others := [gap for gap in self.read_lost() if gap not in closed]:
+            PositionFile(self._lost_path, list[SourceGap]).write(others)
+        else:
+            self._lost_path.unlink(missing_ok=True)
 
     def move_to(self, other: SourceGaps) -> None:
         """Add a topic's losses to those of another watch, and delete them here. Raises OSError, StoreError."""

@@ -16,11 +16,13 @@ import msgspec
 
 from ledgerd.base.runtime.clock import steady_ms
 from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.runtime.spool_gap import EXPIRED_SUFFIX
 from ledgerd.intake.agent.inputs.source_gaps import SourceGap
 from ledgerd.intake.agent.inputs.watches import SourceKind, Watch
 
 BEHIND_MS: Final = 60_000
 """A busy source always has something unread. It is behind once its reader has not reached the end for this long."""
+_REMOVED_SUFFIX: Final = ".removed"
 StateName = Literal["current", "behind", "failing", "gap"]
 
 
@@ -73,4 +75,16 @@ def read_state(watch: Watch) -> SourceState:
 def list_former_sources(directory: Path, configured: Collection[str]) -> list[str]:
     """Return the sources that have left the configuration. directory: with the files of all watches."""
     names = {path.name.partition(".")[0] for path in directory.glob("[!.]*")}
-    return sorted(names.difference(configured))
+    return sorted(name for name in names.difference(configured) if not _is_removal_confirmed(directory, name))
+
+
+def confirm_removal(directory: Path, name: str) -> None:
+    """Note that a source was removed on purpose, which holds until it is read again. Raises OSError."""
+    (directory / f"{name}{_REMOVED_SUFFIX}").touch()
+
+
+def _is_removal_confirmed(directory: Path, name: str) -> bool:
+    """Return whether a source was removed on purpose, and has no gap."""
+    changed_ns = {path.name: path.stat().st_mtime_ns for path in directory.glob(f"{name}.*")}
+    has_gap = any(file.endswith(EXPIRED_SUFFIX) for file in changed_ns)
+    return not has_gap and changed_ns.get(f"{name}{_REMOVED_SUFFIX}", -1) == max(changed_ns.values(), default=0)

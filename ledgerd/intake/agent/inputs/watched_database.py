@@ -21,8 +21,8 @@ from typing import Any, Final, TypeVar
 import structlog
 
 from ledger.errors import LedgerError, StoreError
-from ledger.util.time_units import HOUR_MS
-from ledgerd.base.runtime.clock import now_ms
+from ledger.util.time_units import DAY_MS, HOUR_MS
+from ledgerd.base.runtime.clock import format_time, now_ms
 from ledgerd.base.runtime.threads import run_in_thread
 from ledgerd.intake.agent.inputs.database_cdrs import adapter_for_mapping, rows_to_documents
 from ledgerd.intake.agent.inputs.followed_table import RowBatch, TableFollower
@@ -79,9 +79,19 @@ class DatabaseWatch:
     """
 
     def __init__(
-        self, settings: DatabaseSettings, by_name: Mapping[str, Adapter], keep: StoreDocuments, *, directory: Path
+        self,
+        settings: DatabaseSettings,
+        by_name: Mapping[str, Adapter],
+        keep: StoreDocuments,
+        *,
+        directory: Path,
+        history_ms: int = 35 * DAY_MS,
     ) -> None:
-        """directory: for the files that list the rows read. Raises ConfigError for an unknown mapping."""
+        """Raises ConfigError for an unknown mapping.
+
+        directory: for the files that list the rows read. history_ms: the age of the oldest calls that can be recorded.
+        """
+        self._history_ms = history_ms
         self.name = settings.name
         self.counters = WatchCounters("database", waiting_unit="rows")
         self._address = settings.address
@@ -96,6 +106,10 @@ class DatabaseWatch:
         self._log = structlog.get_logger().bind(part="watch", watch=settings.name)
         self._at_work = threading.Lock()
         """Held by the thread that uses the connection, even if the caller has stopped waiting for it."""
+
+    def _first_day(self) -> str:
+        """Return the first day of which all calls can still be recorded."""
+        return format_time(now_ms() - self._history_ms + DAY_MS)[:10]
 
     async def poll(self) -> bool:
         """Store the next rows; return whether there are more. Raises LedgerError if database or disk fails."""
@@ -177,7 +191,9 @@ class DatabaseWatch:
             table,
             progress,
             # Starting at the end again would skip the rows that were added meanwhile.
-            begin="" if is_lost and self._address.begin == "end" else self._address.begin,
+            begin=self._first_day()
+            if self._address.begin == "" or (is_lost and self._address.begin == "end")
+            else self._address.begin,
             delay_s=0 if calls_table is None else FAILED_CALL_DELAY_S,
             choose=list if calls_table is None else partial(final_failures, session, calls_table, table),
         )

@@ -181,6 +181,8 @@ class Adapter:
         self.is_sent_by_devices = is_sent_by_devices
         self.is_plain = self.is_plain and table is None
         self.has_json = JSON in media_types
+        self.answers: Mapping[str, str] = {}
+        """What its options say about its CDRs, by the name of the question."""
         self._split = split or split_json
 
     @property
@@ -228,6 +230,10 @@ class Adapter:
             return self.read(document)
         except EncodingError as error:
             raise mask_values(error) from None
+
+    def may_have_question(self, _document: bytes) -> bool:
+        """Return whether a document that was not parsed has to be, because its call may have a ``question``."""
+        return self.kind in {DocumentKind.OPENSIPS, DocumentKind.FREESWITCH_JSON, DocumentKind.FREESWITCH_XML}
 
     def skip_reason(self, _document: bytes) -> str:
         """Return why a document is not recorded, such as a total below a table; empty if it is a call."""

@@ -34,12 +34,12 @@ NAMES_REMEMBERED: Final = 256
 def _codecs_by_name() -> dict[str, Sequence[Codec]]:
     """Return the rows of the codec registry by the codec's name in lower case, the most likely row first.
 
-    If rows differ only in loss concealment, the row without it is first, because a proxy does not know whether the
-    receiver conceals losses.
+    If rows differ only in loss concealment, the row with it is first. Practically all receivers conceal losses, and
+    captures are rated so too.
     """
     found: dict[str, list[Codec]] = {}
     for codec in sorted(
-        CODECS.values(), key=lambda codec: (codec.concealment == "plc", codec.packet_us != PACKET_US_DEFAULT, codec.row)
+        CODECS.values(), key=lambda codec: (codec.concealment != "plc", codec.packet_us != PACKET_US_DEFAULT, codec.row)
     ):
         found.setdefault(codec.name.lower(), []).append(codec)
     return {**found, **{family: [row for name in names for row in found[name]] for family, names in _FAMILIES.items()}}

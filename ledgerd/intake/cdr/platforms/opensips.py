@@ -39,8 +39,10 @@ from ledgerd.intake.cdr.platforms.outgoing_attempts import (
     as_attempt,
     lost_call_error,
 )
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall, SourceQuality, SourceQualityReading
+from ledgerd.intake.cdr.platforms.parsed_calls import Source, SourceCall, SourceQuality, SourceQualityReading
+from ledgerd.intake.cdr.platforms.party_fields import CALLEE, CALLER, SENT_TO
 from ledgerd.intake.cdr.platforms.quality.relayed_audio import has_relayed_fields, read_relayed_audio
+from ledgerd.intake.cdr.platforms.questions import LAST_SEEN_FIELD, TIMED_OUT, end_without_bye, read_lost_call
 from ledgerd.intake.cdr.platforms.row_documents import split_json_lines
 from ledgerd.intake.cdr.redundant_figures import compare_durations
 
@@ -69,14 +71,16 @@ def make_opensips(options: Mapping[str, Any]) -> Adapter:
     return Adapter(NAME, DocumentKind.OPENSIPS, partial(read_event, method), split_json_lines)
 
 
-def read_event(method: QualityMethod, document: bytes) -> SourceCall:
+def read_event(method: QualityMethod, document: bytes) -> Source:
     """Parse an accounting event into a call. method: the formula by which rtpengine computed the MOS."""
     raw = decode_utf8(document)
     check_raw_size(len(raw.encode("utf-8", "replace")))
     notes: list[str] = []
     event, values = _event_parameters(decode_object(document), notes)
     if values.text(LOST_FIELD):
-        raise lost_call_error()
+        if (lost := read_lost_call(NAME, values.text, raw)) is None:
+            raise lost_call_error()
+        return lost
     sip_code = int(parse_sip_status(values.exact_text("sip_code")) or values.integer("sip_code", 699) or 0)
     if 0 < sip_code < 100:
         raise FieldError("invalid SIP status", where=values.path("sip_code"), expected="100 to 699", actual=sip_code)
@@ -93,18 +97,23 @@ def read_event(method: QualityMethod, document: bytes) -> SourceCall:
     # opensips.cfg saves the sender of each BYE, so an empty field means that there was none.
     is_without_bye = not is_missed and values.contains_field("bye_from") and not bye_from
     ended_by = released_by_code(sip_code) if is_missed else ReleasedBy.NETWORK if is_without_bye else None
+    end_ms = times.end_ms
+    question = ""
+    if is_without_bye:
+        last_seen_ms = 1000 * (values.optional_number(LAST_SEEN_FIELD, SECONDS_MAX) or 0)
+        end_ms, question = end_without_bye(times.answer_ms, end_ms, last_seen_ms, values.text(TIMED_OUT.field))
     position = values.optional_number(ATTEMPT_FIELD, ATTEMPTS_MAX)
     call = SourceCall(
         call_id=values.required("callid", "call_id"),
         from_tag=from_tag,
         to_tag=to_tag,
         invite_cseq=values.optional_number("cseq", U32_MAX) or 0,
-        caller=values.text("from", "caller"),
-        callee=values.text("to", "callee"),
+        caller=values.text("from") or CALLER.read(values.text),
+        callee=values.text("to") or CALLEE.read(values.text),
         source_address=values.text("src_ip"),
         setup_ms=times.setup_ms,
         answer_ms=times.answer_ms,
-        end_ms=times.end_ms,
+        end_ms=end_ms,
         sip_code=sip_code,
         q850_cause=TIMER_EXPIRED if is_without_bye else parse_reason_header(values.text("reason")),
         released_by=_released_by(bye_from, from_tag, to_tag) if ended_by is None else ended_by,
@@ -119,13 +128,14 @@ def read_event(method: QualityMethod, document: bytes) -> SourceCall:
         leg=parse_leg(values.text("leg")),
         time_step_ms=1000,
         notes=tuple(notes),
-        request_uri=values.text("ruri"),
+        request_uri=SENT_TO.read(values.text),
         lrn=read_lrn(values.names(), values.text),
         post_dial_ms=parse_delay_ms(values.raw_text(POST_DIAL_FIELD)),
         relayed=read_relayed_audio(values.optional_number, method)
         if has_relayed_fields(values.contains_field)
         else None,
         caller_post_dial_ms=parse_delay_ms(values.raw_text(CALLER_POST_DIAL_FIELD)),
+        question=question,
     )
     return as_attempt(call, position)
 

@@ -232,6 +232,8 @@ class SourceCall(msgspec.Struct, array_like=True, gc=False, kw_only=True):
     """The time from the caller's INVITE to that response, including failed attempts, if the CDR states it."""
     relayed: RelayedAudio | None = None
     """Set if the source passes on rtpengine's cumulative loss and the times of its last packets."""
+    question: str = ""
+    """The name of what a person has to answer before the call is recorded: see ``questions``."""
 
 
 PARTIAL: Final = "\0partial"
@@ -245,6 +247,11 @@ CUMULATIVE: Final = "cumulative"
 VARIANT: Final = "\0variant "
 """The beginning of ``SourceCall.group`` if a platform describes the whole call several times, such as once for each
 charging run. Of these documents, the one whose group sorts first is recorded."""
+
+
+LEGS: Final = "\0legs "
+"""The beginning of ``SourceCall.group`` if a platform may write a row for each leg, and only the caller's row names the
+other. The Call-ID of the callee's leg follows; a row that names none may itself be that leg."""
 
 
 class PartRole(IntEnum):
@@ -285,6 +292,8 @@ def merge_key(source: Source) -> tuple[str, ...]:
     """Return the key that all documents about one call share, such as ``("call-id", "a84b4c76e66710")``."""
     if isinstance(source, SourcePart):
         return source.join
+    if source.group.startswith(LEGS):
+        return "call-id", source.group.removeprefix(LEGS)
     # A row without a Call-ID has an identity of its own in its place.
     is_by_numbers = source.group == PARTIAL and source.call_id == source.from_tag
     return ("numbers", source.caller, source.callee) if is_by_numbers else ("call-id", source.call_id)

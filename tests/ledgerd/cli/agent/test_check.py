@@ -107,7 +107,7 @@ def test_check_explains_the_source_or_absence_of_each_mos(run, table):
     assert status == 0
     assert [line.partition("answered ")[2].strip() for line in output.splitlines()[3:7]] == [
         "4.20",
-        "3.96",
+        "4.35",
         "-",
         "4.33 estimate",
     ]

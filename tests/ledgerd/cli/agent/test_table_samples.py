@@ -16,11 +16,11 @@ from ledgerd.intake.config.options import load_agent_config
 
 @pytest.mark.parametrize(
     ("ages_days", "query", "shown", "skipped"),
-    [((33, 1, 33), "", ["1"], 2), ((33, 1), "&begin=start", ["33", "1"], 0), ((33,), "", ["33"], 1)],
+    [((36, 33, 36), "", ["33"], 2), ((36, 1), "&begin=start", ["36", "1"], 0), ((36,), "", ["36"], 1)],
 )
 def test_calls_before_the_first_day_are_left_out_with_a_note(monkeypatch, ages_days, query, shown, skipped):
     options = load_agent_config({}, {}, None)
-    trial = trial_settings(options)
+    trial = trial_settings(options).accept_old_calls()
 
     def document(age_days):
         start_s = (trial.now_ms - age_days * DAY_MS) // 1000

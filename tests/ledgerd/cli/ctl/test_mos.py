@@ -54,7 +54,7 @@ def test_the_guide_has_the_classes() -> None:
 def test_json_has_integers_in_the_units_of_a_record() -> None:
     found = json.loads(run("--codec", "PCMA", "--rtt", "400.5", "--jitter", "2", "--loss", "1.25", "--json"))
     assert found["method"] == "g107"
-    assert found["codec"] == {"row": 3, "name": "PCMA", "packet_us": 20_000, "concealment": "none"}
+    assert found["codec"] == {"row": 4, "name": "PCMA", "packet_us": 20_000, "concealment": "plc"}
     assert found["budget_us"]["network, half the round trip"] == 200_250
     assert found["one_way_us"] == sum(found["budget_us"].values())
     points = found["points_milli"]

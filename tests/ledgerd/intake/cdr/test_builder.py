@@ -53,7 +53,7 @@ def test_recorded_call_becomes_a_record():
     assert (record.packets_sent, record.octets_sent) == (call.caller_packets, call.caller_octets)
     assert (record.packets_received, record.octets_received) == (call.callee_packets, call.callee_octets)
     codec = CODECS[record.codec]
-    assert (codec.name, codec.packet_us, codec.concealment) == ("PCMA", 20_000, "none")
+    assert (codec.name, codec.packet_us, codec.concealment) == ("PCMA", 20_000, "plc")
 
 
 def test_record_has_the_worse_direction_on_any_leg():

@@ -37,7 +37,7 @@ def test_conference_record_has_topology_and_participant_count() -> None:
     record, _, warnings = build_record(call, CarrierProfile(KEY), SALTS)
     assert warnings == []
     assert isinstance(record, ConferenceRecord)
-    assert (record.version, record.service, record.codec) == (4, Service.CONFERENCE, 3)
+    assert (record.version, record.service, record.codec) == (4, Service.CONFERENCE, 4)
     assert record.conference == Conference(ConferenceTopology.SFU, 6)
     assert record.link == bytes(LINK_BYTES)
     assert read_record(encode(record)) == record
@@ -47,11 +47,11 @@ def test_conference_record_has_topology_and_participant_count() -> None:
 @pytest.mark.parametrize(
     ("room", "people", "sent", "received", "codec"),
     [
-        ("p2p", 4, 750, 750, 3),
+        ("p2p", 4, 750, 750, 4),
         ("p2p", 4, 1_500, 750, 0),  # twice what three streams have
-        ("bridge", 40, 250, 250, 3),
+        ("bridge", 40, 250, 250, 4),
         ("bridge", 40, 250, 1_250, 0),
-        ("sfu", 6, 250, 1_250, 3),
+        ("sfu", 6, 250, 1_250, 4),
     ],
 )
 def test_packet_limit_accounts_for_all_conference_streams(

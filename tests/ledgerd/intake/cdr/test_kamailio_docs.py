@@ -26,8 +26,9 @@ UNPREFIXED = INCLUDE.replace("ledger_", "").replace("LEDGER_", "")
 
 def cdr_fields() -> list[str]:
     """Return the fields that ledger.cfg copies from dialog variables. test_existing_proxy.py checks the others."""
-    fields = re.findall(r'\$var\(field\) = "(\w+)"; \$var\(text\) = "" \+ \$dlg_var\(\1\);', UNPREFIXED)
-    assert len(fields) == len(set(fields)) == UNPREFIXED.count("route(ADD_FIELD);") - 1
+    routes = UNPREFIXED.partition("route[CALL_FIELDS]")[2]
+    fields = re.findall(r'\$var\(field\) = "(\w+)"; \$var\(text\) = (?:"" \+ )?\$dlg_var\(\1\);', routes)
+    assert len(fields) == len(set(fields)) == routes.count("route(ADD_FIELD);")
     return fields
 
 
@@ -64,14 +65,18 @@ def test_include_overrides_no_setting():
 
 def test_every_field_is_set_somewhere():
     """A dialog variable that nothing sets would be null for ever."""
-    set_by_script = set(re.findall(r"\$dlg_var\((\w+)\) =", UNPREFIXED + CONFIG + CALLS))
+    set_by_script = set(
+        re.findall(r"\$dlg_var\((\w+)\) =", UNPREFIXED + CONFIG + CALLS + DOCUMENT.replace("ledger_", ""))
+    )
     assert set(cdr_fields()) - set_by_script == set()
 
 
 @pytest.mark.parametrize("config", [CONFIG, INCLUDE, ACC, REPORTS, CALLS])
 def test_every_local_setting_is_documented(config):
     """What kamailio-local.cfg may define is in the document. Kamailio and calls.cfg define the excluded names."""
-    settings = set(re.findall(r"^#!ifndef (?!MOD_|CALLS_REPORTS_DIALOG_EVENTS)(\w+)", config, re.MULTILINE))
+    settings = set(
+        re.findall(r"^#!ifndef (?!MOD_|CALLS_REPORTS_DIALOG_EVENTS|LEDGER_OWN_POLLING)(\w+)", config, re.MULTILINE)
+    )
     assert settings == {name for name in settings if name in DOCUMENT + VOICE_METRICS + ARRANGED}
 
 
@@ -86,11 +91,22 @@ def test_accounting_by_transaction_is_documented():
 
 
 def test_attempts_and_delivery_are_the_same_in_both_configurations():
-    """One text, in two files that each can be tried alone."""
+    """One text, in two files that each can be tried alone. Only ledger.cfg can keep its queue on disk."""
     acc, include = (
-        re.sub(r"(?m)^# ----- .*", "", text).partition("# These routes watch")[2] for text in (ACC, UNPREFIXED)
+        dict(re.findall(r"(?ms)^route\[(\w+)\] \{(.*?)^\}", text.partition("# These routes watch")[2]))
+        for text in (ACC, UNPREFIXED.replace(r"Prefer: respond-async\r\n", ""))
     )
-    assert acc == include != ""
+    different = {name for name, body in acc.items() if body != include[name]}
+    assert len(acc) > 10
+    assert different == {"QUEUE_ATTEMPT", "CDR_WORKER", "CDR_BATCH", "CDR_KEEP"}
+
+
+@pytest.mark.parametrize("config", [INCLUDE, ACC])
+def test_no_cdr_reaches_a_command_line_or_the_log(config):
+    lines = re.findall(r"(?m)^.*(?:xlog\(|command\) = )(?:.*\n +\+)*.*", config.replace("ledger_", ""))
+    names = set(re.findall(r"\$\(?var\((\w+)\)(?!\{s\.len)", "".join(lines)))
+    assert "code" in names
+    assert names <= {"command", "path", "files", "restored", "code", "count", "index", "wait_s"}
 
 
 @pytest.mark.parametrize("config", [CONFIG, INCLUDE, ACC, REPORTS])
@@ -115,8 +131,9 @@ def test_only_what_is_about_the_cdr_is_a_dead_letter():
     """A wrong token or address, which a person mends, must not cost a CDR; nor must libcurl's small numbers."""
     codes = [*range(100), *range(100, 600)]
     found = {way: [code for code in codes if delivery(code) == way] for way in ("singly", "done")}
-    assert found == {"singly": [400, 409, 413, 422], "done": list(range(200, 300))}
-    assert [delivery(code) for code in codes] == [delivery(code, REPORTS, "REPORT_POST") for code in codes]
+    assert found == {"singly": [400, 422], "done": list(range(200, 300))}
+    # Reports have no file to which they could go instead.
+    assert [code for code in codes if delivery(code) != delivery(code, REPORTS, "REPORT_POST")] == [409, 413]
 
 
 def test_the_queue_is_drained_in_batches():
@@ -124,5 +141,5 @@ def test_the_queue_is_drained_in_batches():
     worker, batch = (UNPREFIXED.split(f"route[{name}] {{")[1].split("\n}\n")[0] for name in ("CDR_WORKER", "CDR_BATCH"))
     assert "while ($var(count) < 50 &&" in batch
     assert '$var(body) = $var(list) + $var(separator) + $mqv(cdrs) + "]";' in batch
-    assert UNPREFIXED.count("mq_fetch") == 1
+    assert UNPREFIXED.count('mq_fetch("cdrs")') == 1
     assert "while ($var(posts) < 99 &&" in worker

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import tomllib
 from pathlib import Path
 
 import pytest
@@ -57,7 +56,7 @@ def test_script_uses_only_names_known_to_every_release(script: str) -> None:
     called = set(re.findall(r"(?<![\w$(])([a-z_]+)\(", script)) - {"modparam"}
     assert {"raise_event", "subscribe_event", "create_dialog"} <= called
     assert called - exported("functions", script) - WORDS == set()
-    variables = set(re.findall(r"\$\(?(?:<reply>)?(\w+)", script))
+    variables = set(re.findall(r"\$\(?(?:<reply>|<request>)?(\w+)", script))
     assert variables - exported("variables", script) == CORE_VARIABLES & variables
 
 
@@ -124,12 +123,10 @@ def test_flatstore_delimiter_is_a_tab() -> None:
     assert delimiter == r"\t"
 
 
-def test_opensips_agent_and_logrotate_use_the_same_file() -> None:
-    """OpenSIPS writes it, the agent follows it, logrotate moves it and says so by OpenSIPS's fifo."""
+def test_opensips_and_logrotate_use_the_same_file() -> None:
+    """OpenSIPS writes it, and logrotate moves it and says so by OpenSIPS's fifo."""
     (file,) = re.findall(r'"flatstore:(/[^"]+)"', SCRIPT)
     (fifo,) = re.findall(r'"fifo_name", "([^"]+)"', SCRIPT)
-    tables = [tomllib.loads(block) for block in re.findall(r"^```toml\n(.*?)^```$", DOCUMENT, re.MULTILINE | re.DOTALL)]
-    assert [table["watch"]["opensips"]["follow"] for table in tables if "watch" in table] == [file]
     (moved,) = re.findall(r"^(/\S+) \{\n    weekly$", DOCUMENT, re.MULTILINE)
     ((told, through),) = re.findall(r"echo '::(\{.*\})' > (\S+)$", DOCUMENT, re.MULTILINE)
     command = json.loads(told)

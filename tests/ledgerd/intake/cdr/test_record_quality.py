@@ -352,7 +352,7 @@ def test_no_mos_is_calculated_with_a_jitter_that_cannot_be(method):
 
 
 @pytest.mark.parametrize(
-    ("reported", "expected"), [(4_200, (Observer.CALLER, 3_962)), (3_000, (Observer.CALLEE, 3_000))]
+    ("reported", "expected"), [(4_400, (Observer.CALLER, 4_346)), (3_000, (Observer.CALLEE, 3_000))]
 )
 def test_the_worse_of_a_reported_and_a_calculated_mos_is_recorded(reported, expected):
     other = heard(QualityMethod.MEASURED, observer=Observer.CALLEE, average=replace(MEAN, mos_milli=reported))

@@ -276,7 +276,9 @@ def transferred(flow: Flow) -> None:
     first, first_ms = flow.answer(flow.invite(PBX, GATEWAYS[0], headers=headers))
     dialog, _ = flow.answer(inbound)
     flow.wait(10, 60)
-    flow.within(first, "REFER", step=1, code=202, back=True)
+    flow.within(
+        [replace(first[0], headers=f"Refer-To: <sip:{target}@example.com>\r\n")], "REFER", step=1, code=202, back=True
+    )
     flow.truths.append(Truth(flow.caller, flow.callee, 200, first_ms, flow.within(first, "BYE", step=1)))
     route = flow.invite(PBX, GATEWAYS[1], target, headers)
     flow.wait(3, 10)

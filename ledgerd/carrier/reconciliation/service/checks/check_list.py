@@ -23,6 +23,7 @@ from ledgerd.carrier.reconciliation.service.checks import (
     sources,
     stages,
     topics,
+    waiting,
 )
 from ledgerd.carrier.reconciliation.service.checks.facts import Facts
 
@@ -55,6 +56,8 @@ CHECKS: Final[dict[Check, View]] = {
     stages.find_unjoined_calls: View.PERIOD,
     stages.find_unfinished_decisions: _PERIOD_OR_TASKS,
     stages.find_unbalanced_calls: _PERIOD_OR_TASKS,
+    waiting.find_unanswered_questions: _ALL,
+    waiting.find_calls_lost_by_proxies: _ALL,
     stages.find_moving_calls: _PERIOD_OR_TASKS,
     stages.find_uncorrected_calls: View.PERIOD,
     stages.find_unheld_calls: _PERIOD_OR_TASKS,

@@ -9,12 +9,16 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterable, Iterator
 from functools import partial
+from pathlib import Path
 
+from ledger.storage.durable_files import disk_errors
+from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.installation.reconciliation import ItemKind, Size
 from ledgerd.carrier.reconciliation.findings import Advice, Finding, Question, question_id
 from ledgerd.carrier.reconciliation.service.checks.facts import STARTING_MS, Facts
+from ledgerd.intake.agent.inputs.downtime import RecurringDowntime
 from ledgerd.intake.agent.inputs.source_gaps import SourceGap, SourceGaps
-from ledgerd.intake.agent.inputs.source_states import SourceState, list_former_sources
+from ledgerd.intake.agent.inputs.source_states import SourceState, confirm_removal, list_former_sources
 
 
 async def find_unread_watches(facts: Facts) -> AsyncIterator[Finding]:
@@ -59,19 +63,56 @@ def find_former_watches(facts: Facts) -> Iterator[Finding]:
     for name in list_former_sources(directory, [watch.name for watch in facts.service.intake.watches]):
         yield from _about_gaps(facts, name, SourceGaps(directory, name).read_lost())
         # A source that returns, is read and leaves again is a new question.
-        changed_ns = max((path.stat().st_mtime_ns for path in directory.glob(f"{name}.*")), default=0)
+        files = (path for path in directory.glob(f"{name}.*") if path.suffix != ".removed")
+        changed_ns = max((path.stat().st_mtime_ns for path in files), default=0)
         problem = f"source '{name}' is no longer configured, so its calls are not read"
         remedy = "If it was removed on purpose, confirm on the Import page that no calls are missing"
         advice = Advice(f"the {problem}", remedy, "ledgerctl sources list")
         decision = f"former watch/{name}/{changed_ns}".encode()
-        for question in _ask_unless_confirmed(facts, decision, f"The {problem}. {remedy}."):
+        for asked in _ask_unless_confirmed(facts, decision, f"The {problem}. {remedy}."):
+            question = asked._replace(confirm=partial(_confirm_removal, facts, name, decision))
             yield Finding(
                 "source_notice", "", 0, facts.now_ms, Size(1), stops_closing=False, question=question, advice=advice
             )
 
 
+def _confirm_removal(facts: Facts, name: str, decision: bytes) -> None:
+    facts.router.store.sources.files.ignore([decision])
+    # The doctor reads no database.
+    with disk_errors(facts.router.directory):
+        confirm_removal(facts.router.directory / "watch", name)
+
+
+def _about_downtime(facts: Facts, name: str, gap: SourceGap) -> Finding:
+    text = f"an unknown number of calls that the source '{name}' may have missed ({gap.describe()})"
+    remedy = "Import the missing CDRs if there are any, and then confirm that on the Import page"
+    directory = facts.router.directory / "watch"
+    may_recur = gap.until_ms - gap.from_ms < DAY_MS
+    question = Question(
+        question_id("downtime", name, gap.from_ms),
+        "",
+        f"The source '{name}' may have missed calls: {gap.describe()}.",
+        confirm=partial(_confirm_downtime, directory, name, gap, is_recurring=False),
+        confirm_always=partial(_confirm_downtime, directory, name, gap, is_recurring=True) if may_recur else None,
+    )
+    advice = Advice(text, remedy, "ledgerctl sources list")
+    return Finding("source_gap", "", gap.from_ms, gap.until_ms, Size(1), question=question, advice=advice)
+
+
+def _confirm_downtime(directory: Path, name: str, gap: SourceGap, *, is_recurring: bool) -> None:
+    gaps = SourceGaps(directory, name)
+    recurring = RecurringDowntime(directory, name)
+    with disk_errors(directory):
+        if is_recurring:
+            recurring.add(gap)
+        gaps.remove([gap, *filter(recurring.covers, gaps.read_lost())])
+
+
 def _about_gaps(facts: Facts, name: str, gaps: Iterable[SourceGap]) -> Iterator[Finding]:
     for gap in gaps:
+        if gap.from_ms:
+            yield _about_downtime(facts, name, gap)
+            continue
         text = f"an unknown number of calls that the source '{name}' has lost ({gap.describe()})"
         advice = Advice(text, "Import or resend the missing CDRs, and then confirm that", "ledgerctl resent")
         yield Finding("source_gap", "", 0, gap.until_ms or facts.now_ms, Size(1), advice=advice)

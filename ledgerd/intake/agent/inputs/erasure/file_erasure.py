@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import IO, Any, Final, cast
 
 from ledger.storage.durable_files import replacing_file, sync_directory
-from ledgerd.intake.agent.inputs.rotated_files import RotationMoved, list_rotations, open_rotation
+from ledgerd.intake.agent.inputs.rotations.rotated_files import RotationMoved, list_rotations, open_rotation
 from ledgerd.intake.agent.inputs.watched_files import DONE, FAILED, FolderSettings, parse_file_watch_settings
 from ledgerd.intake.cdr.mentions import MentionFinder
 

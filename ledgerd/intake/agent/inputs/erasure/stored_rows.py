@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import Final
 
 from ledger.storage.durable_files import write_all
-from ledgerd.intake.agent.inputs.rotated_files import OpenFile
+from ledgerd.intake.agent.inputs.rotations.rotated_files import OpenFile
 
 _PIECE_BYTES: Final = 1024 * 1024
 _MARK_BYTES: Final = 64

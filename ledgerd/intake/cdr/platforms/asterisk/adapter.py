@@ -63,6 +63,9 @@ COLUMNS: Final = ASTERISK.columns[: ASTERISK.columns.index("uniqueid")]
 """Columns of every row of Master.csv; ``uniqueid``, ``userfield`` and NEW_COLUMNS follow if cdr.conf enables them."""
 
 NEW_COLUMNS: Final = ASTERISK.columns[-3:]
+NEGATIVE_LOSS_MIN: Final = 1 << 23
+"""Duplicates make RTCP's cumulative loss negative (RFC 3550, 6.4.1), and Asterisk prints its 24 bits without a sign."""
+
 _PLAIN_NAMES: Final = frozenset(ASTERISK.columns)
 COLUMNS_MAX: Final = 64
 
@@ -408,6 +411,9 @@ class _MediaStatistics(Values):
         of Asterisk's statistics with the final score, the jitter, and the lost and counted packets.
         """
         mean = self.mos_milli(f"avg{direction}mes") or self.mos_milli(final_score) or 0
+        if observer is Observer.CALLER and self.optional_number(lost, U32_MAX):
+            # Asterisk feeds the far end's cumulative loss into this score, so it falls as the call goes on.
+            mean = 0
         average = SourceQualityReading(
             mos_milli=mean,
             rtt_us=self.optional_number("rtt", U32_MAX, places=6),
@@ -423,7 +429,7 @@ class _MediaStatistics(Values):
             samples=1,
             average=average,
             lowest=SourceQualityReading(worst) if worst and worst <= mean else None,
-            highest=SourceQualityReading(best) if best and best >= mean else None,
+            highest=SourceQualityReading(best) if best and best >= mean > 0 else None,
             method=QualityMethod.MEASURED,
             band=self._band,
         )
@@ -434,5 +440,7 @@ class _MediaStatistics(Values):
         count = self.optional_number(count_name, COUNTER_MAX)
         if lost is None or count is None:
             return None
+        if not is_received and lost >= NEGATIVE_LOSS_MIN:
+            lost = 0
         expected = count + lost if is_received else count
         return min(1_000_000, (lost * 1_000_000 + expected // 2) // expected) if expected else None

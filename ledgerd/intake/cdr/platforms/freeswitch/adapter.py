@@ -28,6 +28,7 @@ from ledgerd.intake.cdr.platforms.freeswitch.hangup import failure_code, q850_of
 from ledgerd.intake.cdr.platforms.ip_addresses import parse_ip_address
 from ledgerd.intake.cdr.platforms.leg_direction import OUTGOING, is_b_leg, leg_direction, reported_direction
 from ledgerd.intake.cdr.platforms.parsed_calls import Source, SourceCall, SourceQuality, SourceQualityReading
+from ledgerd.intake.cdr.platforms.questions import TIMED_OUT, end_without_bye
 from ledgerd.intake.cdr.redundant_figures import compare_durations
 from ledgerd.intake.sip.messages import number_in
 
@@ -55,6 +56,10 @@ PUBLIC_NUMBER_DIGITS_MIN: Final = 7
 
 CLOCK_SET_MS: Final = 1000
 """The greatest correction by a time server during a call that is accepted, in milliseconds."""
+TIMEOUTS: Final = (("media_timeout_audio", 1), ("media_timeout", 1), ("rtp_timeout_sec", 1000))
+HOLD_TIMEOUTS: Final = (("media_hold_timeout_audio", 1), ("media_hold_timeout", 1), ("rtp_hold_timeout_sec", 1000))
+"""With TIMEOUTS, the variables that end a silent call, by precedence, and their units in milliseconds."""
+USUAL_PACKET_MS: Final = 20
 MOS_UNTOUCHED_MILLI: Final = 4500
 LONG_VALUE_CHARACTERS: Final = 256
 """Variables longer than this, mostly SDP, are left out if the CDR is too long for the private field ``raw``."""
@@ -200,6 +205,9 @@ def _read_cdr(
     channel = channel_of(document, notes)
     variables = channel.variables
     setup_ms, answer_ms, end_ms = _times(channel)
+    question = ""
+    if answer_ms and variables.text("hangup_cause") == "MEDIA_TIMEOUT":
+        end_ms, question = _end_of_silent_call(channel, answer_ms, end_ms)
     if not answer_ms and variables.text("hangup_cause") in LOST_CAUSES:
         notes.append(ANSWERED_ELSEWHERE)
     sip_code = 200 if answer_ms else failure_code(variables)
@@ -237,6 +245,7 @@ def _read_cdr(
         request_uri=_service_urn(request_uri, to_uri, number) or _party(request_uri, ""),
         lrn=read_lrn(variables.names(), variables.text) or _routing_parameter(variables),
         post_dial_ms=_post_dial_ms(variables),
+        question=question,
     )
 
 
@@ -370,11 +379,32 @@ def _times(channel: Channel) -> tuple[int, int, int]:
         actual = f"start {setup_ms}, answer {answer_ms}, end {end_ms} ms"
         where = channel.variables.path("end_uepoch")
         raise FieldError("times are out of order", where=where, expected="start, then answer, then end", actual=actual)
-    if answer_ms and channel.variables.text("hangup_cause") == "MEDIA_TIMEOUT":
-        # The BYE was lost: the call ended with its last packet, after which FreeSWITCH waited for ``media_timeout``.
-        waited_ms = channel.variables.optional_number("media_timeout", TIME_MS_MAX) or 0
-        end_ms = max(answer_ms, end_ms - waited_ms)
     return setup_ms, answer_ms, end_ms
+
+
+def _end_of_silent_call(channel: Channel, answer_ms: int, end_ms: int) -> tuple[int, str]:
+    """Return the end of a call whose media stopped without a BYE, and the name of its open question, if it has one.
+
+    FreeSWITCH waited for a time that is in the CDR only if a variable set it, rather than the SIP profile.
+    """
+    variables = channel.variables
+    for name, unit_ms in HOLD_TIMEOUTS if _ended_on_hold(variables) else TIMEOUTS:
+        if wait := variables.optional_number(name, TIME_MS_MAX):
+            return max(answer_ms, end_ms - wait * unit_ms), ""
+    # The call lasted at least as long as the audio that it received. Early media is counted too.
+    packets = _media_statistic(channel, "in", "media_packet_count", COUNTER_MAX) or 0
+    packet_ms = variables.optional_number("rtp_use_codec_ptime", 1000) or USUAL_PACKET_MS
+    media_ms = _time_ms(channel, "progress_media_uepoch", "progress_media_time") or answer_ms
+    last_seen_ms = min(media_ms, answer_ms) + packets * packet_ms
+    return end_without_bye(answer_ms, end_ms, last_seen_ms, variables.text(TIMED_OUT.field))
+
+
+def _ended_on_hold(variables: Values) -> bool:
+    """Return whether the last of a call's holds, which are listed as ``{{ON,OFF},...}``, lasted until its end."""
+    last = re.search(r",(\d{1,19})\}+$", variables.text("hold_events"))
+    return (
+        last is not None and not 0 < int(last[1]) < (variables.optional_number("end_uepoch", COUNTER_MAX) or 0) - 10**6
+    )
 
 
 def _codec(variables: Values) -> str:
@@ -408,7 +438,11 @@ def _quality(channel: Channel) -> SourceQuality | None:
         return None
     if packets is None and mos_milli == MOS_UNTOUCHED_MILLI:
         return None
-    loss_ppm = _media_statistic(channel, "in", "jitter_loss_rate", 10**12, 6)
+    # The variable is rounded to whole percent, and so is the figure in XML.
+    rounded_ppm = channel.variables.optional_number("rtp_audio_in_jitter_loss_rate", 10**12, places=6)
+    loss_ppm = channel.received.optional_number("jitter_loss_rate", 10**12, places=6)
+    if not loss_ppm and rounded_ppm is not None:
+        loss_ppm = rounded_ppm
     return SourceQuality(
         # What comes from the caller is what the callee hears, and the other way round.
         observer=Observer.CALLEE if channel.is_inbound else Observer.CALLER,

@@ -13,6 +13,7 @@ docs/reference/cdr-fields.md describes the fields, and docs/connect/kamailio-pro
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -28,6 +29,7 @@ from ledgerd.intake.cdr.platforms.kamailio.tolerant import NOT_TEXT
 from ledgerd.intake.cdr.platforms.leg_by_trunk import parse_leg
 from ledgerd.intake.cdr.platforms.outgoing_attempts import ATTEMPT_FIELD, ATTEMPTS_MAX, as_attempt
 from ledgerd.intake.cdr.platforms.parsed_calls import PartRole, Source, SourceCall, SourcePart
+from ledgerd.intake.cdr.platforms.party_fields import CALLEE, CALLER, SENT_TO
 
 NAME: Final = "kamailio-acc"
 CHALLENGES: Final = frozenset({401, 407})
@@ -130,8 +132,8 @@ def _read_invite(fields: Fields, code: int, raw: str) -> Source:
         from_tag=fields.required("from_tag"),
         to_tag=_text(fields, "to_tag"),
         invite_cseq=fields.optional_number("cseq", U32_MAX) or 0,
-        caller=_text(fields, "from"),
-        callee=_text(fields, "to"),
+        caller=_text(fields, "from") or CALLER.read(partial(_text, fields)),
+        callee=_text(fields, "to") or CALLEE.read(partial(_text, fields)),
         source_address=_text(fields, "src_ip"),
         setup_ms=_setup_ms(fields, time_ms),
         answer_ms=time_ms if answered else 0,
@@ -140,7 +142,7 @@ def _read_invite(fields: Fields, code: int, raw: str) -> Source:
         q850_cause=0 if answered else parse_reason_header(_text(fields, "reason")),
         released_by=ReleasedBy.UNKNOWN if answered else released_by_code(code),
         time_step_ms=step_ms,
-        request_uri=_text(fields, "ruri"),
+        request_uri=SENT_TO.read(partial(_text, fields)),
         leg=parse_leg(_text(fields, "leg")),
         lrn=read_lrn(fields.names(), fields.text),
         post_dial_ms=parse_delay_ms(fields.raw_text(POST_DIAL_FIELD)),

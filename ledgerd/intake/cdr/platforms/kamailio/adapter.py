@@ -17,6 +17,7 @@ A valid CDR is read in a single pass. Any other is read again by ``kamailio_tole
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
@@ -25,7 +26,7 @@ import msgspec
 
 from ledger.cdr import OCTETS_MAX, Observer, QualityMethod
 from ledger.commitment import PRIVATE_TEXT_MAX
-from ledger.errors import FieldError
+from ledger.errors import ConfigError, FieldError
 from ledgerd.intake.cdr.platforms.added_fields import (
     CALLER_POST_DIAL_FIELD,
     POST_DIAL_FIELD,
@@ -81,8 +82,20 @@ from ledgerd.intake.cdr.platforms.outgoing_attempts import (
     lost_call_error,
 )
 from ledgerd.intake.cdr.platforms.parsed_calls import Source, SourceCall, SourceQuality, SourceQualityReading
+from ledgerd.intake.cdr.platforms.party_fields import CALLEE, CALLER, PARTY_FIELDS, SENT_TO
 from ledgerd.intake.cdr.platforms.quality.relayed_audio import has_relayed_fields, read_relayed_audio
 from ledgerd.intake.cdr.platforms.quality.rtpengine_formulas import method_of_options
+from ledgerd.intake.cdr.platforms.questions import (
+    DURATION,
+    LAST_SEEN_FIELD,
+    RINGING,
+    STARTED_FIELD,
+    TALK,
+    TIMED_OUT,
+    end_without_bye,
+    read_lost_call,
+    ringing_error,
+)
 from ledgerd.intake.cdr.redundant_figures import compare_durations
 
 try:
@@ -131,7 +144,8 @@ _OTHER_NAMES: Final = {
 
 _READ: Final = _REQUIRED | {
     *BY_PARAMETER,
-    *("duration", "setup_ts", ATTEMPT_FIELD),
+    *PARTY_FIELDS,
+    *("duration", "setup_ts", ATTEMPT_FIELD, LAST_SEEN_FIELD, STARTED_FIELD, TIMED_OUT.field, DURATION.field),
     *(field.name for field in FIELDS if field.kind != FieldKind.IGNORED),
 }
 """All fields whose values are used in records."""
@@ -141,6 +155,14 @@ _BESIDE_MEAN: Final = frozenset(
     name for _, samples_name, (average_names, *_) in _QUALITIES for name in (samples_name, *average_names[1:4])
 )
 """Fields that may be missing beside a mean MOS."""
+
+
+_has_no_bye: Final = re.compile(rb'"bye_from"\s*:\s*""').search
+_has_success: Final = re.compile(rb'"sip_code"\s*:\s*"2').search
+
+
+def _may_have_timed_out(document: bytes) -> bool:
+    return bool(_has_no_bye(document) and _has_success(document))
 
 
 class _Checker:
@@ -184,28 +206,38 @@ class KamailioAdapter(Adapter):
 
     def is_ordinary(self, body: bytes) -> bool:
         """Return whether a post is a single valid CDR with the usual fields; always False without the C module."""
-        return _CHECKER.is_ordinary(body)
+        return _CHECKER.is_ordinary(body) and not _may_have_timed_out(body)
 
     def split_ordinary(self, body: bytes) -> list[bytes] | None:
         """Return the documents of an array of ordinary CDRs, None for any other post."""
         documents = _CHECKER.split_array(body)
-        return documents if documents and len(documents) <= DOCUMENTS_PER_BODY_MAX else None
+        if not documents or len(documents) > DOCUMENTS_PER_BODY_MAX or any(map(_may_have_timed_out, documents)):
+            return None
+        return documents
+
+    def may_have_question(self, document: bytes) -> bool:
+        """Return whether a CDR may be of a call that a timer ended, or may not be from ledger.cfg."""
+        return b'"setup_time"' not in document or _may_have_timed_out(document)
 
     def validate_or_parse(self, document: bytes) -> Source | None:
         """Check whether ``parse`` would accept a CDR; an ordinary one is not parsed, because the proxy is waiting."""
-        if _CHECKER.is_ordinary(document):
+        if self.is_ordinary(document):
             return None
         source = super().validate_or_parse(document)
         _CHECKER.learn_fields(document)
         return source
 
-    def read_document(self, document: bytes) -> SourceCall:
-        """Parse a CDR into a call."""
+    def read_document(self, document: bytes) -> Source:
+        """Parse a CDR into a call, or the report of a lost call into its end."""
         if len(document) <= PRIVATE_TEXT_MAX:
             try:
                 values = _decode_text(document)
                 raw = _encode_sorted(values)
                 is_whole = bool(values.get("from") and values.get("to"))
+                if values.get(LOST_FIELD) and (
+                    lost := read_lost_call(NAME, lambda name: values.get(name, ""), raw.decode())
+                ):
+                    return lost
                 if is_whole and _NOT_TEXT not in raw and _NULL not in raw and _C_NULL not in raw:
                     return _make_call(values, raw, self.method)
             except (msgspec.MsgspecError, UnicodeError, RecursionError, FieldError):
@@ -215,8 +247,19 @@ class KamailioAdapter(Adapter):
 
 
 def make_kamailio(options: Mapping[str, Any]) -> KamailioAdapter:
-    """Return the adapter for Kamailio's CDRs. Raises ConfigError. options: see ``method_of_options``."""
-    return KamailioAdapter(method_of_options(NAME, options))
+    """Return the adapter for Kamailio's CDRs. Raises ConfigError. options: see ``method_of_options``.
+
+    The option ``duration`` answers the question of that name.
+    """
+    others = dict(options)
+    answer = others.pop(DURATION.name, None)
+    adapter = KamailioAdapter(method_of_options(NAME, others))
+    if answer is not None:
+        if answer not in list(DURATION.answers):
+            where = f"sources.{NAME}.{DURATION.name}"
+            raise ConfigError("invalid value", where=where, expected=" or ".join(DURATION.answers), actual=answer)
+        adapter.answers = {DURATION.name: answer}
+    return adapter
 
 
 def parse_cdr(document: object, method: QualityMethod = QualityMethod.RTPENGINE_10) -> SourceCall:
@@ -231,6 +274,9 @@ def parse_cdr(document: object, method: QualityMethod = QualityMethod.RTPENGINE_
             members = {name if each in others else each: value for each, value in members.items()}
     added = {POST_DIAL_FIELD, CALLER_POST_DIAL_FIELD, *lrn_fields(tuple(members))}
     values, raw, notes = read_tolerantly(members, core=_REQUIRED, read=_READ, optional=added)
+    for name, party in (("from", CALLER), ("to", CALLEE), ("ruri", SENT_TO)):
+        if not values.get(name) and (uri := party.read(values.get)):
+            values[name] = uri
     mistyped = describe_mistyped_fields(
         [name for name in ("from", "to") if not values.get(name)], members.keys() - _KNOWN
     )
@@ -247,7 +293,7 @@ def parse_cdr(document: object, method: QualityMethod = QualityMethod.RTPENGINE_
             if name == "sip_code" and (status := parse_sip_status(value)) and status != value:
                 values[name] = status
                 continue
-            if name in _REQUIRED or (name in values and not value):
+            if name in _REQUIRED or name == "duration" or (name in values and not value):
                 raise
             notes.append(f"{original_name(values, name)} left out: expected {error.expected}")
             values[name] = "0" if name in _BESIDE_MEAN else ""
@@ -274,6 +320,7 @@ def _make_call(
         values = add_kamailio_cfg_names(values)
     text = values.get
     setup_ms, answer_ms, end_ms, sip_code = _times(values)
+    end_ms, question = _end_and_question(values, answer_ms, end_ms)
     from_tag = _required(values, "from_tag")
     to_tag = text("to_tag", "")
     caller_packets, caller_octets = _counters(values, "packets_a", "octets_a")
@@ -310,8 +357,27 @@ def _make_call(
         if has_relayed_fields(values.__contains__)
         else None,
         caller_post_dial_ms=parse_delay_ms(text(CALLER_POST_DIAL_FIELD)),
+        question=question,
     )
     return as_attempt(call, _integer(values, ATTEMPT_FIELD, ATTEMPTS_MAX))
+
+
+def _end_and_question(values: Mapping[str, str], answer_ms: int, end_ms: int) -> tuple[int, str]:
+    """Return the end of a call, and the name of the question on which its duration depends, if there is one."""
+    if not answer_ms:
+        return end_ms, ""
+    if _is_without_bye(values, answer_ms):
+        if values.get("final_time"):
+            return end_ms, ""
+        last_seen_ms = _time(values, LAST_SEEN_FIELD) if values.get(LAST_SEEN_FIELD) else 0
+        return end_without_bye(answer_ms, end_ms, last_seen_ms, values.get(TIMED_OUT.field, ""))
+    # The acc module's own CDR begins at the INVITE or at the answer, and does not show which.
+    is_of_acc = values.get("duration") and not (values.get("setup_time") or values.get("setup_ts"))
+    if not is_of_acc or end_ms == answer_ms or values.get(DURATION.field) == TALK:
+        return end_ms, ""
+    if values.get(DURATION.field) == RINGING:
+        raise ringing_error()
+    return end_ms, DURATION.name
 
 
 def _expand_mos_more(values: Mapping[str, str]) -> Mapping[str, str]:

@@ -12,6 +12,7 @@ from typing import Final
 from ledgerd.intake.cdr.platforms.kamailio.cdr_fields import FIELDS, Field
 from ledgerd.intake.cdr.platforms.kamailio.tolerant import BY_PARAMETER
 from ledgerd.intake.cdr.platforms.outgoing_attempts import ATTEMPT_FIELD, LOST_FIELD
+from ledgerd.intake.cdr.platforms.questions import LAST_SEEN_FIELD, QUESTIONS
 
 EXTRA_FIELDS_MAX: Final = 144 - len(FIELDS) - 1
 """FIELDS_MAX in ``flat_json.h`` is 144. The check on arrival needs one for ATTEMPT_FIELD."""
@@ -19,6 +20,7 @@ EXTRA_FIELDS_MAX: Final = 144 - len(FIELDS) - 1
 _NAME: Final = re.compile(r"[A-Za-z0-9_.-]{1,64}", re.ASCII)
 _RESERVED: Final = frozenset(
     {*(field.name for field in FIELDS), *BY_PARAMETER, "setup_ts", "sensitive", ATTEMPT_FIELD, LOST_FIELD}
+    | {LAST_SEEN_FIELD, *(question.field for question in QUESTIONS.values())}
 )
 """The usual fields, and those whose meaning only Python knows."""
 

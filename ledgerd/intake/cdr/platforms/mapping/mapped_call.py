@@ -36,6 +36,7 @@ from ledgerd.intake.cdr.platforms.mapping.mapping_file import (
 from ledgerd.intake.cdr.platforms.mapping.named_row import decode_exact
 from ledgerd.intake.cdr.platforms.outgoing_attempts import ATTEMPTS_MAX, as_attempt
 from ledgerd.intake.cdr.platforms.parsed_calls import (
+    LEGS,
     PARTIAL,
     VARIANT,
     OutgoingSide,
@@ -201,6 +202,9 @@ def _matches(rule: SkipRule, values: RowValues) -> bool:
 
 def _group(mapping: CdrMapping, values: RowValues) -> str:
     """Return ``SourceCall.group``: not empty if the platform may write other rows for the same call."""
+    if "other_leg" in mapping.sources:
+        leg = values.identifier(mapping.sources["other_leg"]) or values.identifier(mapping.sources["call_id"])
+        return LEGS + leg
     if "variant" in mapping.sources:
         return VARIANT + values.text(mapping.sources["variant"])
     return values.identifier(mapping.sources["group"]) if "group" in mapping.sources else ""

@@ -38,6 +38,7 @@ from ledgerd.intake.cdr.platforms.table_format import TableFormat
 
 TEXTS: Final = (
     "call_id", "from_tag", "to_tag", "caller", "callee", "lrn", "source_address", "codec", "group", "variant",
+    "other_leg",
 )  # fmt: skip
 INTEGERS: Final[Mapping[str, int]] = {
     "invite_cseq": U32_MAX, "sip_code": 699, "q850_cause": 127, "caller_packets": COUNTER_MAX,

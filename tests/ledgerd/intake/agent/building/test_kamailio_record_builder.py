@@ -101,9 +101,12 @@ def test_fast_path_matches_python_and_handles_nearly_all_ordinary_cdrs(
 
 @pytest.mark.slow
 def test_ordinary_posts_are_accepted_by_python_too(documents: list[bytes], monkeypatch: pytest.MonkeyPatch) -> None:
-    """Every sample is ordinary; with one odd value, a post is ordinary only if Python can make a call of it."""
+    """Samples are ordinary unless a timer ended them; with an odd value, only if Python can make a call of them."""
     adapter = KamailioAdapter()
-    assert all(map(adapter.is_ordinary, documents))
+    for document in documents:
+        cdr = json.loads(document)
+        is_timed_out = cdr.get("bye_from") == "" and cdr.get("sip_code", "").startswith("2")
+        assert adapter.is_ordinary(document) is not is_timed_out
     answered = next(json.loads(document) for document in documents if json.loads(document).get("mos_min"))
     times = ("1795231128", "1795231128.", "1795231128.4944444444", "3795231128.1", "1795231129.9", "1795231128.50")
     values: list[object] = [*ODD, *times, "099", "699", "700", "2000", None, 7, "a\nb", "a\u0000b"]

@@ -91,7 +91,8 @@ def test_kamailio_discovery_honours_preprocessor_conditionals(tmp_path: Path) ->
 def test_documented_configurations_are_discovered(tmp_path: Path) -> None:
     assert watch(DOCS / "opensips" / "opensips.cfg")["follow"] == "/var/spool/opensips/cdrs.jsonl"
     posting = find_call_source(str(DOCS / "kamailio" / "kamailio.cfg"), VIENNA)
-    assert (posting.found, posting.watch) == ("Kamailio posts its CDRs over HTTP", {})
+    assert posting.found == "Kamailio posts its CDRs over HTTP"
+    assert posting.watch == {"kamailio-unsent": {"source": "kamailio", "follow": "/var/spool/kamailio/unsent.jsonl"}}
     (tmp_path / "json_cdr.conf.xml").write_text(example("freeswitch.md", '<configuration name="json_cdr.conf"'))
     assert watch(tmp_path)["directory"] == "/var/log/freeswitch/json_cdr"
     (tmp_path / "client.properties").write_text("bootstrap.servers=b:9092\n")

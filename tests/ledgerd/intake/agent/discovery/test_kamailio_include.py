@@ -76,16 +76,42 @@ def test_own_dialog_events_must_call_all_three_routes(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("old", "new", "note"),
-    [
-        ('"db_mode", 1', '"db_mode", 0', "dialogs are not stored"),
-        ("rtpengine.so", "tm.so", "calls have no MOS"),
-        ("#!define LEDGER_UNSENT_FILE", "#", "LEDGER_UNSENT_FILE is not defined"),
-        (INCLUDE, 'loadmodule "dialog.so"\n' + INCLUDE, "recorded as lasting 12 hours"),
-    ],
+    [("rtpengine.so", "tm.so", "calls have no MOS")],
 )
 def test_limitation_is_noted(tmp_path: Path, old: str, new: str, note: str) -> None:
     _, added = read(tmp_path, CONNECTED.replace(old, new)).notes
     assert note in added
+
+
+@pytest.mark.parametrize(
+    ("settings", "problem"),
+    [
+        ({"db_mode": 0}, r'(?s)not stored.*db_sqlite.*"sqlite:///var/lib/kamailio/dialogs.db"'),
+        ({"db_url": '"text:///db"'}, "only at shutdown"),
+        ({"db_url": '"mysql://a@db/sip"', "db_mode": 3}, "only at shutdown"),
+        ({"db_url": '"mysql://a@db/sip"', "db_mode": 2}, "every 60 seconds"),
+        ({"db_url": '"sqlite:///db"'}, "SQLite's lock"),
+    ],
+)
+def test_dialogs_that_a_crash_would_lose_are_a_conflict(tmp_path: Path, settings: dict, problem: str) -> None:
+    """The lines in the message end it."""
+    text = CONNECTED + "".join(f'modparam("dialog", "{name}", {value})\n' for name, value in settings.items())
+    with pytest.raises(ConfigError, match=problem) as refusal:
+        read(tmp_path, text)
+    lines = [line for line in refusal.value.hint.splitlines() if line.strip().startswith("modparam")]
+    assert read(tmp_path, text + "\n".join(lines)).watch
+
+
+@pytest.mark.parametrize("start_on_confirmed", ["", 'modparam("acc", "cdr_start_on_confirmed", 1)'])
+def test_configuration_answers_whether_the_durations_of_acc_include_ringing(
+    tmp_path: Path, start_on_confirmed: str
+) -> None:
+    text = f'loadmodule "acc.so"\nmodparam("acc|acc_json", "cdr_enable", 1)\n{start_on_confirmed}'
+    if start_on_confirmed:
+        assert read(tmp_path, text).sources == {"kamailio": {"duration": "talk"}}
+    else:
+        with pytest.raises(ConfigError, match=r"include ringing.*cdr_start_on_confirmed"):
+            read(tmp_path, text)
 
 
 def test_missing_include_is_reported_with_the_command_that_writes_it(tmp_path: Path) -> None:
@@ -102,9 +128,7 @@ def test_unconnected_proxy_is_offered_both_ways_with_its_conflicts(tmp_path: Pat
 @pytest.mark.parametrize("features", ["", '#!define CALLS_URL "http://127.0.0.1"\n#!define PHONE_PORT 8088\n'])
 def test_supplied_configuration_has_no_conflict_and_keeps_its_settings(tmp_path: Path, features: str) -> None:
     shutil.copytree(CONFIGS, tmp_path, dirs_exist_ok=True)
-    (tmp_path / "kamailio-local.cfg").write_text(
-        f'#!define UNSENT_FILE "/spool/unsent"\n#!define DIALOG_DB "text:///db"\n{features}'
-    )
+    (tmp_path / "kamailio-local.cfg").write_text(f'#!define UNSENT_FILE "/spool/unsent"\n{features}')
     source = find_call_source(str(tmp_path), "UTC")
     assert source.watch["kamailio-unsent"]["follow"] == "/spool/unsent"
     (note,) = source.notes

@@ -76,7 +76,7 @@ def test_own_hangup_route_must_write_the_cdr(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("removed", "note"),
-    [("LEDGER_QUALITY", "calls have no MOS"), ("onreply_avp_mode", "simultaneous"), ("default_timeout", "12 hours")],
+    [("LEDGER_QUALITY", "calls have no MOS"), ("onreply_avp_mode", "simultaneous")],
 )
 def test_limitation_is_noted(tmp_path: Path, removed: str, note: str) -> None:
     (added,) = read(tmp_path, CONNECTED.replace(removed, "other")).notes
@@ -87,23 +87,19 @@ def test_limitation_is_noted(tmp_path: Path, removed: str, note: str) -> None:
     ("old", "new", "note"),
     [
         ('"db_mode", 1', '"db_mode", 0', "dialogs are not stored"),
-        ('"db_mode", 1', '"db_mode", 3', "set db_mode to 1"),
-        ('profiles", 1', 'profiles", 0', "set db_flush_vals_profiles to 1"),
-        ("db_flush_vals_profiles", "other", "set db_flush_vals_profiles to 1"),
+        ('"db_mode", 1', '"db_mode", 3', "only at shutdown"),
+        ('profiles", 1', 'profiles", 0', "values of dialogs"),
+        ("db_flush_vals_profiles", "other", "values of dialogs"),
     ],
 )
-def test_dialogs_that_a_crash_would_lose_are_noted(tmp_path: Path, old: str, new: str, note: str) -> None:
-    """The note names a section that the manual has."""
-    (added,) = read(tmp_path, CONNECTED.replace(old, new)).notes
-    page, section = added.partition(" See ")[2].split(", ")
-    assert note in added
-    assert f"### {section}\n" in (CONFIGS.parents[1] / page).read_text()
+def test_dialogs_that_a_crash_would_lose_are_a_conflict(tmp_path: Path, old: str, new: str, note: str) -> None:
+    with pytest.raises(ConfigError, match=f'(?s){note}.*"db_flush_vals_profiles", 1'):
+        read(tmp_path, CONNECTED.replace(old, new))
 
 
 def test_supplied_configuration_with_calls_cfg_has_no_conflict(tmp_path: Path) -> None:
     text = (CONFIGS / "opensips.cfg").read_text().replace("# [CALLS] ", "").replace("/etc/opensips", str(CONFIGS))
-    (note,) = read(tmp_path, text).notes
-    assert "dialogs are not stored" in note
+    assert read(tmp_path, text).notes == ()
 
 
 def test_topology_hiding_keeps_the_proxy_in_the_dialog(tmp_path: Path) -> None:

@@ -40,9 +40,9 @@ def test_every_codec_of_the_registry_is_found_by_its_own_name():
 
 
 def test_the_usual_packet_time_comes_first():
-    """And of rows that differ in loss concealment only, the one without: a proxy does not see the receiver's."""
+    """And of rows that differ in loss concealment only, the one with it, as for a capture."""
     assert [(codec.packet_us, codec.concealment) for codec in find_codecs("PCMA")][:2] == [
-        (20_000, "none"),
-        (10_000, "none"),
+        (20_000, "plc"),
+        (10_000, "plc"),
     ]
     assert [codec.name for codec in find_codecs("G723")] == ["G723-6.3", "G723-5.3"]

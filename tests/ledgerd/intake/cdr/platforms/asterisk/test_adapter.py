@@ -162,12 +162,9 @@ def test_custom_columns_provide_sip_identity_and_quality():
     assert (call.codec, call.q850_cause, call.caller_packets, call.callee_packets) == ("PCMA", 16, 3219, 3270)
     caller, callee = call.qualities
     assert (caller.observer, caller.method, caller.kind) == (Observer.CALLER, QualityMethod.MEASURED, MosKind.CQ)
-    # What the far end reports of the 3270 packets sent to it: 12 lost, jitter 4.125 ms, mean score 86 of 100.
-    assert caller.average == SourceQualityReading(4300, 81_250, 4125, 3670, None)
-    assert (caller.lowest, caller.highest) == (
-        SourceQualityReading(3100, None, None, None, None),
-        SourceQualityReading(4380, None, None, None, None),
-    )
+    # What the far end reports of the 3270 packets sent to it: 12 lost, jitter 4.125 ms, and so no usable score.
+    assert caller.average == SourceQualityReading(0, 81_250, 4125, 3670, None)
+    assert (caller.lowest, caller.highest) == (None, None)
     # What Asterisk received from the caller: 31 lost of 3250, jitter 2.25 ms.
     assert callee.observer == Observer.CALLEE
     assert callee.average == SourceQualityReading(4355, 81_250, 2250, 9538, None)
@@ -181,6 +178,18 @@ def test_quality_is_read_from_the_user_field_when_configured():
     assert row(adapter, userfield="87.3").qualities[0].average.mos_milli == 4365
     assert row(adapter, userfield="gold customer").qualities == ()
     assert row(userfield="rxmes=80.0").qualities == ()
+
+
+@pytest.mark.parametrize(
+    ("lost", "mos_milli", "loss_ppm", "extremes"),
+    [(0, 4300, 0, [3100, 4380]), (9, 0, 3000, []), (2**24 - 1, 0, 0, [])],
+)
+def test_far_ends_score_counts_only_without_reported_loss(lost, mos_milli, loss_ppm, extremes):
+    """A loss of -1 comes from a duplicate."""
+    statistics = f"rxjitter=0.002;txcount=3000;rlp={lost};rtt=0.08;avgtxmes=86;mintxmes=62;maxtxmes=87.6"
+    (caller,) = row(make_asterisk({"quality_column": "userfield"}), userfield=statistics).qualities
+    assert caller.average == SourceQualityReading(mos_milli, 80_000, 2_000, loss_ppm, None)
+    assert [each.mos_milli for each in (caller.lowest, caller.highest) if each] == extremes
 
 
 def test_statistics_without_a_mos_yield_delay_jitter_and_loss():

@@ -72,7 +72,7 @@ def test_a_leg_cdr_maps_to_call_fields():
         SourceQuality(
             observer=Observer.CALLEE,
             samples=1,
-            average=SourceQualityReading(4480, None, None, 10_000, None),
+            average=SourceQualityReading(4480, None, None, 8_827, None),
             lowest=None,
             highest=None,
             method=QualityMethod.FREESWITCH,
@@ -164,8 +164,10 @@ def test_mos_is_ignored_with_ten_packets_or_fewer():
 
 @pytest.mark.parametrize("name", ["a-leg", "b-leg", "busy"])
 def test_xml_says_the_same_as_json(name):
-    """Both modules write the same variables, so both adapters make the same call of them."""
-    of_json = call_of((FIXTURES / f"{name}.cdr.json").read_bytes())
+    """Both modules write the same variables, so both adapters make the same call. Only JSON has the exact loss."""
+    of_json = call_of(
+        re.sub(rb'(jitter_loss_rate":)0\.0088\d*', rb"\g<1>0.01", (FIXTURES / f"{name}.cdr.json").read_bytes())
+    )
     of_xml = call_of_xml((FIXTURES / f"{name}.cdr.xml").read_bytes())
     assert structs.replace(of_xml, platform="freeswitch", raw=of_json.raw) == of_json
     assert of_xml.platform == "freeswitch-xml"

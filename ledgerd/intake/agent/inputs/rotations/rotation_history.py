@@ -19,7 +19,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ledgerd.intake.agent.inputs.position_file import PositionFile
-from ledgerd.intake.agent.inputs.rotated_files import (
+from ledgerd.intake.agent.inputs.rotations.rotated_files import (
     HEAD_BYTES,
     Rotation,
     describe_missing_rotation,

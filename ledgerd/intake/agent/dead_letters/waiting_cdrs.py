@@ -1,0 +1,181 @@
+"""CDRs that wait for a person's answer, and reports of calls that a proxy has lost.
+
+They wait among the dead letters, so that they are backed up, erased and counted against a closing like any other CDR
+that has no record. Their senders are told that they were stored. They leave by themselves: a CDR once its platform has
+an answer, and both once the call turns out to be recorded.
+
+Source: docs/connect/agent.md, "Questions".
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from functools import cache
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from ledger.errors import LedgerError
+from ledger.storage.durable_files import disk_errors, replace_file
+from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, QueueEvent
+from ledgerd.intake.cdr.platforms.base import Adapter, FoundDocument
+from ledgerd.intake.cdr.platforms.parsed_calls import Source, SourceCall
+from ledgerd.intake.cdr.platforms.questions import LOST_CALL, QUESTIONS, with_answer
+from ledgerd.intake.cdr.sensitive_calls import SensitiveCallDetector
+
+WAITING: Final = "waiting for an answer"
+LOST: Final = "the proxy has no record of this call, as after a restart"
+"""With WAITING, how the reasons of these letters begin."""
+FIRST_REVIEW_MS: Final = 1_000
+LAST_REVIEW_MS: Final = 600_000
+"""The time between two searches for a letter's call doubles from the first of these to the second."""
+
+IsNeedless = Callable[[SourceCall], bool]
+"""Returns whether a waiting call is recorded already or, if it was lost, concerns nobody. Blocks; raises StoreError."""
+
+
+class Waiting(LedgerError):
+    """A valid document that cannot be recorded yet."""
+
+
+def is_waiting(letter: QueueEvent) -> bool:
+    """Return whether a dead letter is one of these."""
+    return not letter.slip and letter.reason.startswith((WAITING, LOST))
+
+
+def call_in(source: Source | None) -> SourceCall | None:
+    """Return the call of a document, or of a part."""
+    return source if source is None or isinstance(source, SourceCall) else source.call
+
+
+class Answers:
+    """The standing answers of a spool, by platform and question. Commands change the file while the agent runs."""
+
+    def __init__(self, spool: Path) -> None:
+        self._path = spool / "answers.json"
+
+    def read(self) -> dict[str, dict[str, str]]:
+        """Return all answers. If the file is damaged, the questions are asked again."""
+        try:
+            return msgspec.json.decode(self._path.read_bytes(), type=dict[str, dict[str, str]])
+        except (OSError, ValueError, msgspec.DecodeError):
+            return {}
+
+    def find(self, adapter: Adapter, question: str) -> str:
+        """Return a stored answer, or else the one in the adapter's options; empty if there is none."""
+        answer = self.read().get(adapter.name, {}).get(question) or adapter.answers.get(question, "")
+        return answer if question in QUESTIONS and answer in QUESTIONS[question].answers else ""
+
+    def add(self, platform: str, question: str, answer: str) -> None:
+        """Store an answer, which replaces an earlier one. Raises StoreError."""
+        answers = self.read()
+        answers.setdefault(platform, {})[question] = answer
+        with disk_errors(self._path):
+            self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            replace_file(self._path, msgspec.json.encode(answers))
+
+    def apply(self, adapter: Adapter, one: FoundDocument, sensitive: SensitiveCallDetector) -> FoundDocument:
+        """Return a valid document with the answer that it needs, or else with ``Waiting`` as its fault."""
+        if one.fault is not None or (one.source is None and not adapter.may_have_question(one.document)):
+            return one
+        try:
+            source = one.source or adapter.parse(one.document)
+            call = call_in(source)
+            if call is None or not call.question:
+                return one
+            if call.question == LOST_CALL:
+                hint = "To bill it, look up its times in the partner's records and submit a complete CDR"
+                return one._replace(fault=Waiting(LOST, hint=hint))
+            question = QUESTIONS[call.question]
+            answer = self.find(adapter, question.name)
+            if not answer and sensitive.may_occur_in(one.document) and sensitive.is_sensitive(source):
+                answer = question.cautious_answer
+            if not answer:
+                hint = question.describe_commands(adapter.name)
+                return one._replace(fault=Waiting(f"{WAITING}: {question.doubt}", hint=hint))
+            document = with_answer(one.document, question, answer)
+            one = FoundDocument(document, line=one.line)
+            return one._replace(source=adapter.parse(document))
+        except LedgerError as error:
+            return one._replace(fault=error)
+
+
+class OpenQuestion(msgspec.Struct, frozen=True):
+    """A question for which CDRs are waiting."""
+
+    platform: str
+    question: str
+    cdrs: int
+
+
+@dataclass(slots=True)
+class _WaitingLetter:
+    adapter: Adapter
+    question: str
+    review_ms: int = 0
+    pause_ms: int = FIRST_REVIEW_MS
+
+
+class WaitingCdrs:
+    """Releases the waiting letters of a queue. Only the queue's thread may call ``review``.
+
+    Attributes:
+        is_needless: see ``IsNeedless``.
+        open_questions: as of the last review.
+    """
+
+    def __init__(self, letters: DeadLetterQueue, answers: Answers, adapters: Mapping[int, Adapter]) -> None:
+        self.is_needless: IsNeedless = lambda _call: False
+        self.open_questions: list[OpenQuestion] = []
+        self._letters = letters
+        self._answers = answers
+        self._adapters = adapters
+        self._known: dict[str, _WaitingLetter | None] = {}
+
+    def review(self, now_ms: int) -> None:
+        """Drop the letters that are needless, and mark those that have an answer for retry. Raises StoreError."""
+        known = self._known
+        self._known = {id_: known[id_] if id_ in known else self._examine(id_) for id_ in self._letters.ids()}
+        find_answer = cache(self._answers.find)
+        events = []
+        counts = Counter[tuple[str, str]]()
+        for id_, letter in self._known.items():
+            if letter is None or self._letters.is_retry_wanted(id_):
+                continue
+            if self._has_become_needless(id_, letter, now_ms):
+                events.append(QueueEvent("dropped", id_, now_ms))
+            elif letter.question in QUESTIONS:
+                if find_answer(letter.adapter, letter.question):
+                    events.append(QueueEvent("retry", id_, now_ms))
+                else:
+                    counts[letter.adapter.name, letter.question] += 1
+        if events:
+            self._letters.add(events)
+        self.open_questions = [OpenQuestion(*key, count) for key, count in counts.items()]
+
+    def _has_become_needless(self, id_: str, letter: _WaitingLetter, now_ms: int) -> bool:
+        # The call's own CDR may still be on its way, so the search is repeated.
+        if now_ms < letter.review_ms:
+            return False
+        letter.review_ms = now_ms + letter.pause_ms
+        letter.pause_ms = min(2 * letter.pause_ms, LAST_REVIEW_MS)
+        call = read_waiting_call(self._letters.get(id_), self._adapters)
+        return call is not None and self.is_needless(call)
+
+    def _examine(self, id_: str) -> _WaitingLetter | None:
+        letter = self._letters.get(id_)
+        call = read_waiting_call(letter, self._adapters)
+        return None if call is None else _WaitingLetter(self._adapters[letter.kind], call.question)
+
+
+def read_waiting_call(letter: QueueEvent, adapters: Mapping[int, Adapter]) -> SourceCall | None:
+    """Return the call of a waiting letter; None for any other letter, and if its document was not kept."""
+    if not is_waiting(letter) or letter.kind not in adapters:
+        return None
+    try:
+        return call_in(adapters[letter.kind].parse(letter.data))
+    except LedgerError:
+        return None

@@ -1,0 +1,1 @@
+"""Finds and reads the earlier generations of a followed file."""
