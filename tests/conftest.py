@@ -149,6 +149,14 @@ def _restore_log_settings():
     structlog.configure(**settings)
 
 
+@pytest.fixture(scope="module")
+def token_for_reading():
+    """Give a module's nodes the default that the harness turns off. For tests that follow the manual."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.delenv("LEDGERD_TOKEN_FOR_READING")
+        yield
+
+
 @pytest.fixture
 def virtual_machine():
     """Virtual time and a network in memory. Fixtures that start services on it must depend on this one."""

@@ -32,7 +32,7 @@ _WRONG_SERVER: Final = "Use the node's API address, not its peer address"
 _HINTS: Final = {
     401: (
         "Pass a token with Client(url, token=...). The node's operator can create one with: ledgerctl token "
-        "new NAME --file TOKENS"
+        "new NAME --role ROLE --file TOKENS"
     ),
     403: ("The node's operator can create a token with that role: ledgerctl token new NAME --role ROLE --file TOKENS"),
 }

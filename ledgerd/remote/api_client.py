@@ -25,7 +25,10 @@ from ledgerd.client.submission import TIMEOUT_S
 T = TypeVar("T")
 
 TOKEN_HINTS: Final = {
-    401: "Pass a valid token with --token-file FILE or LEDGERCTL_TOKEN. To create a token, run: ledgerctl token new",
+    401: (
+        "Pass a valid token with --token-file FILE, or set LEDGERCTL_TOKEN and LEDGERCTL_URL. To create one, run: "
+        "ledgerctl token new NAME --role ROLE"
+    ),
     403: "Create a token with that role: ledgerctl token new NAME --role ROLE --file TOKENS",
 }
 """Hints by HTTP status, if the node gives none."""

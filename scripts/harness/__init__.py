@@ -2,8 +2,6 @@
 
 import os
 
-# Their nodes have only synthetic records. Variables, because earlier releases refuse unknown options in a file.
+# Their nodes have only synthetic records. A variable, because earlier releases refuse unknown options in a file.
+# Tests of what users do remove it with the fixture token_for_reading.
 os.environ.setdefault("LEDGERD_TOKEN_FOR_READING", "false")
-# Their only networks are the namespaces that they make.
-os.environ.setdefault("LEDGERD_API_ALLOW_PLAINTEXT", "true")
-os.environ.setdefault("LEDGER_AGENT_API_ALLOW_PLAINTEXT", "true")

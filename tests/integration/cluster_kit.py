@@ -9,6 +9,7 @@ import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from http.client import HTTPResponse
 from pathlib import Path
 
 import msgspec
@@ -102,10 +103,16 @@ def post(node: LocalNode, path: str, body: bytes, content_type: str = "applicati
         return json.load(response)
 
 
+def open_path(node: LocalNode, path: str) -> HTTPResponse:
+    """Request a path from a node's API with its token."""
+    request = urllib.request.Request(node.place.url + path, headers={"Authorization": f"Bearer {node.place.token}"})
+    return urllib.request.urlopen(request, timeout=ANSWER_S)
+
+
 def get(node: LocalNode, path: str) -> dict | None:
     """Ask a node's API; None where it does not answer."""
     try:
-        with urllib.request.urlopen(node.place.url + path, timeout=ANSWER_S) as response:
+        with open_path(node, path) as response:
             return json.load(response)
     except OSError:
         return None
@@ -113,7 +120,7 @@ def get(node: LocalNode, path: str) -> dict | None:
 
 def metric(node: LocalNode, name: str) -> float:
     """Return the sum of a metric's samples."""
-    with urllib.request.urlopen(node.place.url + "/metrics", timeout=ANSWER_S) as response:
+    with open_path(node, "/metrics") as response:
         lines = response.read().decode().splitlines()
     values = [line for line in lines if line.split("{")[0].split(" ")[0] == name]
     assert values, f"no metric {name}"

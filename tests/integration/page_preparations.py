@@ -78,7 +78,7 @@ def with_audits(desk: Desk) -> None:
     """Have everything that an auditor may be given."""
     with_receipt(desk)
     desk.terminal.type("""
-        curl -s -o chain.export 'http://127.0.0.1:8080/v1/export?from=1'
+        curl -s -o chain.export -H "Authorization: Bearer $TOKEN" 'http://127.0.0.1:8080/v1/export?from=1'
         ledger-verify chain chain.export --genesis genesis.json --save-checkpoint far.json
         ledgerctl export calls.parquet
         ledgerctl backup /var/lib/ledgerd node.backup
@@ -208,7 +208,12 @@ def with_new_node(desk: Desk) -> None:
     home.unlink()
     home.mkdir()
     shutil.copy(desk.terminal.folder / "node.toml", home)
-    desk.terminal.places["http://127.0.0.1:PORT ..."] = f"http://{desk.terminal.variables['LEDGERD_API']}"
+
+
+def with_test_network(desk: Desk) -> None:
+    """Leave the addresses and tokens to the network's own files."""
+    for name in ("LEDGERD_API", "LEDGERD_LISTEN", "LEDGERCTL_URL", "LEDGERCTL_TOKEN"):
+        del desk.terminal.variables[name]
 
 
 def with_ranges(desk: Desk) -> None:
@@ -297,7 +302,8 @@ PREPARE: dict[tuple[str, str], Callable[[Desk], None]] = {
     ("docs/audit/audit.md", "Check a commitment"): with_unmeasured_calls,
     ("docs/operate/numbers.md", "Telephone numbers on the chain"): with_ranges,
     ("docs/start/install.md", "Start and stop"): with_new_node,
-    ("docs/start/install.md", "Try it"): with_new_node,
+    ("docs/start/install.md", "Try it"): with_test_network,
+    ("docs/develop/debugging.md", "Debug a running node"): on_its_own,
     ("docs/operate/privacy.md", "Commands"): with_stopped_agent,
     ("docs/operate/privacy.md", "Retention"): with_stopped_agent,
     ("docs/operate/privacy.md", "Verify an erasure"): with_erasure,

@@ -130,6 +130,7 @@ class Desk:
         terminal.places |= {f"ledger.{name}.example": "127.0.0.1" for name in ("alpha", "beta", "gamma", "delta")}
         terminal.places |= {"lt_...": self.alpha.token, "phone.alpha.example": "127.0.0.1"}
         terminal.places |= {f"http://{name}:8080": self.alpha.url for name in ("a", "b", "10.0.0.1", "10.0.0.2")}
+        terminal.places |= {f"https://{name}:8080": self.alpha.url for name in ("10.0.0.1", "10.0.0.2")}
         terminal.variables |= {
             "LEDGERCTL_URL": self.alpha.url,
             "LEDGERCTL_TOKEN": self.alpha.token,

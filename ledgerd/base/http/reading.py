@@ -61,6 +61,9 @@ def _is_part_of_job(request: web.Request, roles: frozenset[str]) -> bool:
     if "transactions" in roles and (route.is_public or route.template == "/v1/decisions"):
         # Witnesses and voters check proofs and decisions before they sign.
         return True
+    if "transactions" in roles and route.template == "/v1/state":
+        # An agent signs its waiting records again once the revocation of its earlier key is final.
+        return request.query.get("key", "").startswith("key/")
     return route.template in _FOR_ANY_TOKEN
 
 

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 
 from ledger.errors import ConfigError
-from ledgerd.cli.common.options import TokenFile, read_token, set_parameters, typer_parameters
+from ledgerd.cli.common.options import LOCAL_URL, TokenFile, read_token, set_parameters, typer_parameters
 from ledgerd.setup.carrier_location import (
     CHAIN_VARIABLE,
     DEFAULT_HOME,
@@ -226,7 +226,7 @@ def choose_chain(home: Path | None, name: str, partner: str) -> Chain:
 def _urls_in(options: Mapping[str, Any], names: Collection[str]) -> list[str]:
     values = [options[name] for name in names if options[name]]
     urls = [url for value in values for url in ([value] if isinstance(value, str) else value)]
-    return urls or os.environ.get("LEDGERCTL_URL", "").split()
+    return urls or os.environ.get("LEDGERCTL_URL", "").split() or [LOCAL_URL]
 
 
 def tokens_for(urls: list[str], home: Path | None, given_token: str) -> dict[str, str]:
@@ -238,11 +238,14 @@ def tokens_for(urls: list[str], home: Path | None, given_token: str) -> dict[str
         tokens = dict.fromkeys(os.environ.get("LEDGERCTL_URL", "").split(), token)
     # The node's directory is not needed for a URL, so a fault in it must not stop the command.
     with suppress(ConfigError):
-        if urls and (node := open_node_directory(home)) is not None:
+        if (node := open_node_directory(home)) is not None:
             tokens = tokens | {url: node.read_token() for url in node.local_urls if url not in tokens}
     if any("/chains/" in url for url in urls) and is_initialised(home_path(home)):
         from ledgerd.carrier.installation.directory import Carrier
 
         carrier = Carrier.open(home)
         tokens[f"{carrier.api_url}/chains"] = carrier.read_admin_token()
+    # Without LEDGERCTL_URL, the variable's token is for the default address. No other node may learn it.
+    if token and not os.environ.get("LEDGERCTL_URL") and LOCAL_URL in urls:
+        tokens.setdefault(LOCAL_URL, token)
     return tokens

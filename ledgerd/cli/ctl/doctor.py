@@ -72,7 +72,7 @@ def doctor(
 ) -> None:
     """Diagnose problems with nodes and agents, and suggest fixes.
 
-    Example: ledgerctl doctor http://node1:8080 http://node2:8080 http://agent:8090
+    Example: ledgerctl doctor https://node1:8080 https://node2:8080 https://agent:8090 --token-file token
 
     Without an address, it examines the service in the carrier's directory and all its chains, or else the node that
     ledgerctl node init created. It changes nothing. The exit status is 0 if all checks pass, 1 if any is BAD, and 3

@@ -121,7 +121,7 @@ def records(
     """
     query = filters.query(page=page, number=number, call_id=call_id)
     if number or call_id:
-        # The token is for the agent. The node needs none, because it only returns public records then.
+        # The token is for the agent. The node gets that of its directory, or of LEDGERCTL_URL.
         vault = replace(node, url=agent).client() if agent else None
         client = Client(node.url) if agent else node.client()
         print_own_calls(client, query, order=order, limit=limit, receipt=receipt, as_json=node.as_json, agent=vault)

@@ -113,7 +113,7 @@ def list_tokens(file: File = None, as_json: Json = False, home: Home = None) -> 
         }
         for one in tokens
     ]
-    print_rows(rows, empty="no tokens: all writes are refused")
+    print_rows(rows, empty="no tokens: all requests that need one are refused")
 
 
 @token_app.command("expire")

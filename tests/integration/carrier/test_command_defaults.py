@@ -7,6 +7,8 @@ import pytest
 from typer.testing import CliRunner
 
 from ledgerd.base.runtime.keyfile import read_tokens
+from ledgerd.cli.common.carrier_defaults import tokens_for
+from ledgerd.cli.common.options import LOCAL_URL
 from ledgerd.cli.ledgerctl import app as ledgerctl
 from ledgerd.cli.settle.settle import app as ledger_settle
 from ledgerd.cli.verify.verify import app as ledger_verify
@@ -78,6 +80,20 @@ def test_another_node_gets_only_the_token_that_was_given_for_it(alpha, server, t
     monkeypatch.setenv("LEDGERCTL_URL", server.url)
     run(ledgerctl, "members")
     assert [token for _, token in server.requests] == ["", "", "", "lt_file", "", "lt_typed", "lt_environment"]
+
+
+def test_audit_without_a_subcommand_takes_a_token(server, tmp_path):
+    (tmp_path / "token").write_text("lt_file\n")
+    run(ledger_verify, f"{server.url} --token-file {tmp_path / 'token'}")
+    assert {token for _, token in server.requests} == {"lt_file"}
+
+
+def test_token_variable_alone_is_for_the_default_address(monkeypatch):
+    monkeypatch.setenv("LEDGERCTL_TOKEN", "lt_environment")
+    urls = [LOCAL_URL, "https://ledger.beta.example:8080"]
+    assert tokens_for(urls, None, "") == {LOCAL_URL: "lt_environment"}
+    monkeypatch.setenv("LEDGERCTL_URL", urls[1])
+    assert tokens_for(urls, None, "") == {urls[1]: "lt_environment"}
 
 
 def test_with_several_chains_the_partner_or_the_option_chooses(alpha, server, tmp_path):

@@ -27,7 +27,7 @@ from tests.integration.relay_kit import relay_to
 from tests.tls_kit import Pair, write_certificate
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.xdist_group("cluster")
+pytestmark = [pytest.mark.xdist_group("cluster"), pytest.mark.usefixtures("token_for_reading")]
 
 SEEDS = itertools.count(1)
 
@@ -90,7 +90,7 @@ def test_submitted_records_become_final_and_have_verifiable_receipts(node: Local
             ledger.receipt("00" * 32, 0)
     other = make_cluster(tmp_path / "other", ["alpha"], genesis_time_ms=wall_ms()).genesis
     with (
-        Client(node.place.url, genesis=genesis_to_json(other)) as ledger,
+        Client(node.place.url, node.place.token, genesis=genesis_to_json(other)) as ledger,
         pytest.raises(InvalidReceipt, match="chain_id"),
     ):
         ledger.receipt(handed[7].tx_id, 7)
@@ -128,7 +128,7 @@ def test_events_resume_without_gaps_after_a_node_restart(node: LocalNode) -> Non
     heights: list[int] = []
 
     def listen() -> None:
-        with Client(node.place.url, retry_s=1) as ledger:
+        with Client(node.place.url, node.place.token, retry_s=1) as ledger:
             for event in ledger.events():
                 if event["event"] == "final":
                     heights.append(event["height"])
@@ -198,7 +198,7 @@ def test_common_usage_mistakes_raise_explanatory_errors(node: LocalNode) -> None
         pytest.raises(NoAnswer, match="does not speak TLS"),
     ):
         ledger.get("/v1/head")
-    with Client(node.place.url) as ledger, pytest.raises(WrongArgument, match="expected carrier"):
+    with Client(node.place.url, node.place.token) as ledger, pytest.raises(WrongArgument, match="expected carrier"):
         ledger.records(carier="alpha")  # type: ignore[call-arg]
 
 

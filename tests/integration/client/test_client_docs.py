@@ -15,7 +15,7 @@ from ledgerd.setup.cluster import make_cluster
 from tests.integration.cluster_kit import WarmNode, wall_ms
 from tests.project_files import ROOT
 
-pytestmark = pytest.mark.xdist_group("cluster")
+pytestmark = [pytest.mark.xdist_group("cluster"), pytest.mark.usefixtures("token_for_reading")]
 
 PAGE = (ROOT / "docs" / "develop" / "client.md").read_text()
 PROGRAMS = re.findall(r"^```python\n(.*?)^```", PAGE, flags=re.MULTILINE | re.DOTALL)

@@ -18,7 +18,7 @@ from tests.integration.development_node import development_node
 from tests.integration.typing_desk import cdr_of
 from tests.project_files import ROOT
 
-pytestmark = pytest.mark.xdist_group("cluster")
+pytestmark = [pytest.mark.xdist_group("cluster"), pytest.mark.usefixtures("token_for_reading")]
 
 EXAMPLES = ROOT / "examples"
 LINES_MAX = 40

@@ -18,6 +18,8 @@ from ledgerd.setup.free_ports import free_ports
 from tests.integration.documented_commands import blocks_of, logical_lines
 from tests.waiting import WAIT_S, wait_until
 
+pytestmark = pytest.mark.usefixtures("token_for_reading")
+
 FINGERPRINT = re.compile(r"(?:\d{4} ){5}\d{4}")
 
 
@@ -65,7 +67,8 @@ class Member:
 
     def status(self):
         with suppress(ApiFault):
-            return Client(f"http://127.0.0.1:{self.api_port}").get("/v1/status")
+            token = (self.home / "token").read_text().strip()
+            return Client(f"http://127.0.0.1:{self.api_port}", token).get("/v1/status")
 
     def wait_in_step(self):
         wait_until((self.desk / "log").read_text, lambda: self.status()["sync"]["state"] == "in-step")

@@ -6,10 +6,14 @@ from contextlib import closing
 from http.client import HTTPConnection
 
 import pytest
+from harness.local_processes import stop_all
 from typer.testing import CliRunner
 
-from ledgerd.base.runtime.keyfile import edit_tokens, new_token
+from ledgerd.base.http.access import token_digest
+from ledgerd.base.runtime.keyfile import Token, edit_tokens, new_token
 from ledgerd.cli import ledgerctl
+from ledgerd.setup.cluster import make_cluster
+from tests.integration.cluster_kit import WarmNode, wall_ms
 from tests.integration.route_roles import CHAIN_TABLE, INCLUDED, SERVICE_TABLE, expected_status, fill
 from tests.integration.service.whole_way_kit import TwoServices, until
 from tests.waiting import WAIT_S
@@ -24,9 +28,13 @@ def alpha(tmp_path_factory):
 
 
 def status_of(alpha, method, path, token):
+    return status_at(alpha.carrier.settings.api, method, path, token)
+
+
+def status_at(address, method, path, token):
     """Return 401 or 403 for a refusal, and 200 for any other response. Streams are not read."""
     headers = {"Content-Type": "application/json"} | ({"Authorization": f"Bearer {token}"} if token else {})
-    with closing(HTTPConnection(alpha.carrier.settings.api, timeout=WAIT_S)) as connection:
+    with closing(HTTPConnection(address, timeout=WAIT_S)) as connection:
         connection.request(method, path, None if method == "GET" else b"{}", headers)
         with connection.getresponse() as response:
             return response.status if response.status in {401, 403} else 200
@@ -37,6 +45,11 @@ def add_tokens(alpha, tokens):
         stored += [token for _, token in tokens]
     until(lambda: status_of(alpha, "GET", "/v1/session", tokens[-1][0]) == 200)
     return [text for text, _ in tokens]
+
+
+def token_of_1_8(name, role):
+    text = f"lt_{name}"
+    return text, Token(name, token_digest(text), [role])
 
 
 @pytest.mark.parametrize(("base", "table"), [("", SERVICE_TABLE), ("/chains/beta", CHAIN_TABLE)], ids=["own", "chain"])
@@ -62,6 +75,30 @@ def test_routes_outside_the_documents_need_the_role_read(alpha):
         assert [status_of(alpha, "GET", f"/chains/beta/{path}", token) for token in tokens] == [401, 403, 200]
 
 
+def test_stored_token_reads_a_standalone_node_but_not_a_service(alpha, tmp_path, monkeypatch):
+    tokens = [token_of_1_8("old-proxy", "cdr"), new_token("new-proxy", ["cdr"]), new_token("monitor", ["read"])]
+    texts = add_tokens(alpha, tokens)
+    assert [status_of(alpha, "GET", "/chains/beta/v1/export", text) for text in texts] == [403, 403, 200]
+    monkeypatch.delenv("LEDGERD_TOKEN_FOR_READING")
+    (place,) = make_cluster(tmp_path / "net", ["solo"], genesis_time_ms=wall_ms()).nodes
+    with edit_tokens(place.home / "tokens.json") as stored:
+        stored += [token for _, token in tokens]
+    node = WarmNode(place)
+    node.start()
+    try:
+        node.wait_ready()
+        statuses = [status_at(str(place.api), "GET", "/v1/members", text) for text in ("", *texts)]
+    finally:
+        stop_all([node])
+    assert statuses == [401, 200, 403, 200]
+
+
+def test_agents_token_reads_whether_a_key_is_revoked_but_no_other_state(alpha):
+    (token,) = add_tokens(alpha, [new_token("agent", ["transactions"], chains=["beta"])])
+    keys = ("key/" + "ab" * 20, "member/alpha")
+    assert [status_of(alpha, "GET", f"/chains/beta/v1/state?key={key}", token) for key in keys] == [200, 403]
+
+
 def test_transactions_token_is_valid_only_on_its_chains(alpha, monkeypatch):
     def create(name, *options):
         words = ["token", "new", name, "--role", "transactions", "--role", "read", *options]
@@ -73,7 +110,7 @@ def test_transactions_token_is_valid_only_on_its_chains(alpha, monkeypatch):
 
     named, unnamed = (create(*words).stdout.strip() for words in (["named", "--chain", "beta"], ["unnamed"]))
     stored, elsewhere = add_tokens(
-        alpha, [new_token("stored", ["submit"]), new_token("elsewhere", ["transactions", "read"], chains=["gamma"])]
+        alpha, [token_of_1_8("stored", "submit"), new_token("elsewhere", ["transactions", "read"], chains=["gamma"])]
     )
     assert statuses(named) == [200, 200, 403, 403]
     assert statuses(unnamed) == statuses(stored) == statuses(elsewhere) == [403] * 4

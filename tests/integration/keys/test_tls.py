@@ -15,6 +15,7 @@ from typer.testing import CliRunner
 import ledgerd
 from ledger.errors import PeerError
 from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.keyfile import edit_tokens, new_token
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.standby.follower import try_update
 from ledgerd.carrier.standby.link import remove_standby
@@ -31,6 +32,8 @@ from tests.integration.proxy_kit import MISSING, Proxy
 from tests.service_kit import kamailio_cdr, serving
 from tests.tls_kit import write_certificate
 from tests.waiting import until, wait_until
+
+pytestmark = pytest.mark.usefixtures("token_for_reading")
 
 API_FILES = {"api_tls_certificate": "api.pem", "api_tls_key": "api.key"}
 
@@ -153,6 +156,11 @@ def test_agent_delivers_to_a_node_with_a_private_authority(tmp_path, authority):
     node_url, agent_url = f"https://{place.api}", f"https://{agent_place.listen}"
     add_options(place.config, **files)
     add_options(agent_place.config, **files, nodes=[node_url], ca_file=str(authority.certificate))
+    # The token that the manual gives an agent cannot read the chain.
+    text, token = new_token("narrow", ["transactions"])
+    with edit_tokens(place.home / "tokens.json") as tokens:
+        tokens.append(token)
+    (agent_place.home / "node-token").write_text(text)
     programs = [WarmNode(place), WarmAgent(agent_place)]
     try:
         for program in programs:
@@ -170,8 +178,9 @@ def test_agent_delivers_to_a_node_with_a_private_authority(tmp_path, authority):
         for program in programs:
             program.process.send_signal(signal.SIGHUP)
         wait_until(programs[0].log_tail, lambda: name_at(node_url) == name_at(agent_url) == "CN=second")
+        bearer = ["-H", f"Authorization: Bearer {place.token}"]
         for url in (node_url, agent_url):
-            assert "ledgerd_certificate_remaining_seconds{" in curl(f"{url}/metrics", authority, "-k").stdout
+            assert "ledgerd_certificate_remaining_seconds{" in curl(f"{url}/metrics", authority, "-k", *bearer).stdout
     finally:
         assert set(stop_all(programs).values()) == {0}
 

@@ -12,6 +12,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Any
@@ -27,9 +28,10 @@ from ledger.readable_json import to_readable
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from tests.integration.cluster_kit import WarmNode
+from tests.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
-pytestmark = pytest.mark.xdist_group("cluster")
+pytestmark = [pytest.mark.xdist_group("cluster"), pytest.mark.usefixtures("token_for_reading")]
 
 
 @pytest.fixture(scope="module")
@@ -146,7 +148,11 @@ def test_submit_takes_kamailios_cdrs(node: LocalNode) -> None:
     assert found["record"]["sip_code"] == 200
     assert found["record"]["energy"]["grid_zone"] == "GB"
     assert found["private"]["call_id"]["value"] == "a@b"
-    assert "private" not in json.loads(run(node, "show", "record", place, "--json", LEDGERCTL_TOKEN="").stdout)
+    assert "a token is required" in run(node, "show", "record", place, LEDGERCTL_TOKEN="").stderr
+    reader = run(node, "token", "new", "monitor", "--role", "read", "--home", node.place.home).stdout.strip()
+    show = partial(run, node, "show", "record", place, "--json", LEDGERCTL_TOKEN=reader)
+    wait_until("the node knows the token", lambda: show().returncode == 0)
+    assert "private" not in json.loads(show().stdout)
 
 
 def test_status_reports_reachable_and_unreachable_nodes(node: LocalNode) -> None:
@@ -261,7 +267,7 @@ def test_documented_receipt_commands_succeed(node: LocalNode, private_place: str
     assert [command[0] for command in commands] == ["ledgerctl", "ledger-verify", "ledgerctl", "ledgerctl"]
     shutil.copy(node.place.home.parent / "genesis.json", tmp_path)
     (tmp_path / "private.token").write_text(node.place.token)
-    environment = {**os.environ, "LEDGERCTL_URL": node.place.url}
+    environment = {**os.environ, "LEDGERD_HOME": str(node.place.home)}
     for program, *arguments in [*commands[:3], commands[1]]:
         module = {"ledgerctl": "ledgerd.cli.ledgerctl", "ledger-verify": "ledgerd.cli.verify.verify"}[program]
         if program == "ledgerctl":
@@ -281,7 +287,7 @@ def verify(node: LocalNode, receipt: Path) -> tuple[int, list[str]]:
 
 
 def test_tail_prints_block_and_finality_events(node: LocalNode, records: list[dict[str, Any]]) -> None:
-    with start_speaking("ledgerd.cli.ledgerctl", "tail", "--url", node.place.url, "--json") as tail:
+    with start_speaking("ledgerd.cli.ledgerctl", "tail", "--home", node.place.home, "--json") as tail:
         try:
             assert tail.stdout
             # It prints nothing when it has connected, so blocks are made until it reports one.
@@ -299,6 +305,7 @@ def test_tail_prints_block_and_finality_events(node: LocalNode, records: list[di
 def test_tail_prints_a_waiting_message_at_startup(node: LocalNode) -> None:
     """A chain at rest seals a block a minute."""
     command = [sys.executable, "-m", "ledgerd.cli.ledgerctl", "tail", "--node", node.place.url]
+    command += ["--token-file", str(node.place.home / "token")]
     path = os.pathsep.join(filter(None, [str(ROOT), os.environ.get("PYTHONPATH", "")]))
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True, env={**os.environ, "PYTHONPATH": path}) as tail:
         try:

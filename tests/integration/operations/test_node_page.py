@@ -21,6 +21,8 @@ from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from tests.integration.documented_commands import ROOT, blocks_of, logical_lines
 from tests.waiting import WAIT_S, wait_until
 
+pytestmark = pytest.mark.usefixtures("token_for_reading")
+
 PAGE = "docs/operate/node.md"
 PROGRAMS = Path(sys.executable).parent
 NEEDS_OTHER_USERS = re.compile(r"chown |install -d -o |journalctl ")
@@ -46,7 +48,7 @@ class Member:
 
     def get(self, path):
         with suppress(ApiFault):
-            return Client(self.place.url).get(path)
+            return Client(self.place.url, self.place.token).get(path)
 
     def wait_in_step(self):
         wait_until("the node is in step", lambda: (self.get("/healthz") or {}).get("status") == "ok")

@@ -41,6 +41,13 @@ def started(environment):
             process.kill()
 
 
+def test_published_api_needs_a_certificate_or_the_variable(environment):
+    refused = run("start", environment | {"LEDGERD_NAME": "alpha", "LEDGERD_API": "192.0.2.1:8080"})
+    assert (refused.returncode, "api_allow_plaintext" in refused.stderr) == (1, True)
+    with started(environment | {"LEDGERD_API_ALLOW_PLAINTEXT": "true"}) as carrier:
+        assert carrier.settings.api_allow_plaintext
+
+
 def test_the_first_start_creates_the_carrier_and_later_ones_apply_the_environment(environment):
     assert "LEDGERD_NAME is required" in run("start", environment).stderr
     with started(environment | {"LEDGERD_NAME": "alpha", "LEDGERD_ENDPOINT": "192.0.2.1"}) as carrier:

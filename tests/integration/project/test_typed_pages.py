@@ -23,7 +23,7 @@ from tests.integration.page_preparations import PREPARE
 from tests.integration.typed_commands import Terminal
 from tests.integration.typing_desk import Desk
 
-pytestmark = pytest.mark.xdist_group("documents")
+pytestmark = [pytest.mark.xdist_group("documents"), pytest.mark.usefixtures("token_for_reading")]
 
 VERIFY = "tests/ledgerd/cli/verify"
 NODE_PAGE = "tests/integration/operations/test_node_page.py"

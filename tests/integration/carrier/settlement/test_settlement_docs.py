@@ -25,7 +25,11 @@ from tests.ledgerd.rating.days import DAY_MS, Call, write_calls, write_deck
 from tests.manual import read_page
 from tests.waiting import wait_until
 
-pytestmark = [pytest.mark.xdist_group("carriers"), pytest.mark.timeout(600)]
+pytestmark = [
+    pytest.mark.xdist_group("carriers"),
+    pytest.mark.timeout(600),
+    pytest.mark.usefixtures("token_for_reading"),
+]
 
 PAGES = ("settlement", "partners", "disputes", "balances", "settlement-service", "rates", "separate-services")
 TEXT = "\n".join(read_page(page) for page in PAGES)

@@ -52,7 +52,7 @@ def test_a_token_that_is_revoked_is_gone(ctl, file: Path) -> None:
     assert ctl("token", "revoke", "kamailio-1", "--file", file).out == "kamailio-1 is revoked\n"
     assert [token.name for token in read_tokens(file)] == ["billing"]
     ctl("token", "revoke", "billing", "--file", file)
-    assert ctl("token", "list", "--file", file).out == "no tokens: all writes are refused\n"
+    assert ctl("token", "list", "--file", file).out == "no tokens: all requests that need one are refused\n"
 
 
 @pytest.mark.parametrize(
