@@ -92,6 +92,13 @@ class TransactionState(Struct):
     """Indexes of the transaction's duplicate records, which are not counted."""
 
 
+class Conflicts(Struct):
+    """The duplicates in a transaction that contradict the records that count."""
+
+    indexes: list[Count]
+    """Indexes of the duplicates that have other times or another SIP response code."""
+
+
 class Promises(Head):
     """The states of several transactions, in the order requested."""
 

@@ -204,3 +204,38 @@ def test_a_node_starts_its_agent_once_it_is_admitted(tmp_path):
         assert second.ask(KAMAILIO, cdr(2))[0] == 201
         second.wait_until_drained()
         assert calls_of(second.final_records()) == {cdr(1)["call_id"]: 1, cdr(2)["call_id"]: 1}
+
+
+def test_another_version_of_a_call_becomes_a_dead_letter_at_the_second_node(tmp_path):
+    (tmp_path / "second").mkdir()
+    with RecordingNode(tmp_path) as first, RecordingNode(tmp_path / "second") as second:
+        first.start()
+        dev = first.data / "dev"
+        assert run_program("ledgerd.cli.ledgerctl", "keygen", tmp_path / "second.pem").returncode == 0
+        added = run_program(
+            *("ledgerd.cli.ledgerctl", "key", "add", tmp_path / "second.pub", "--role", "node"),
+            *("--governance-key", dev / "govern.pem", "--url", first.api, "--token-file", dev / "token"),
+        )
+        assert added.returncode == 0, added.stderr
+        second.start(
+            *("--genesis", dev / "genesis.json", "--key", tmp_path / "second.pem", "--await-admission"),
+            *("--submit-key", dev / "submit.pem", "--member-secret", dev / "secret"),
+            *("--peers", f"ws://{first.options[4]}"),
+        )
+        wait_until("the second node is ready", lambda: second.ask("/readyz")[0] == 200)
+        counted = [first.ask(KAMAILIO, cdr(number))[1]["url"] for number in range(5)]
+        first.wait_until_drained()
+
+        # The first transaction is void as a whole, and the second only in part.
+        assert second.ask(KAMAILIO, [cdr(0, mos_avg="3.1"), cdr(1, end_time=f"{END_S}.900")])[0] == 201
+        others = [cdr(2), cdr(3, start_time=f"{END_S - 64}.000"), cdr(4, sip_code="486"), cdr(5)]
+        assert second.ask(KAMAILIO, others, headers=ASYNC)[0] == 202
+        second.wait_until_drained()
+
+        listed = run_program("ledgerd.cli.ledgerctl", "dead", "list", "--json", "--spool", second.data / "spool")
+        assert listed.stdout.count("another agent or node has recorded this call") == 3, listed.stdout
+        call_ids = [cdr(number)["call_id"] for number in range(6)]
+        found = [second.ask("/v1/records/find", {"call_id": call_id})[1]["records"] for call_id in call_ids]
+        assert [len(records) for records in found] == [1, 0, 1, 0, 0, 1]
+        status, problem = second.ask(counted[0] + "/receipt?reveal=caller")
+        assert (status, "recorded this call first" in json.dumps(problem)) == (404, True), problem

@@ -10,11 +10,14 @@ Source: docs/develop/api.md, "Submit records".
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from dataclasses import dataclass
 from enum import Enum
 from typing import Any, Final, NamedTuple
 
 import msgspec
+
+from ledgerd.base.schemas.chain import Conflicts
 
 REASON_CHARACTERS_MAX: Final = 2_000
 """The most characters of a node's answer that a dead letter contains."""
@@ -149,6 +152,16 @@ def parse_status_answer(answer: NodeAnswer) -> StatusAnswer | None:
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, LookupError, TypeError, ValueError):
         return None
     return StatusAnswer(*numbers, promises) if all(type(number) is int for number in numbers) else None
+
+
+def parse_conflicts(answer: NodeAnswer) -> list[int] | None:
+    """Return the indexes of the duplicates that contradict the records that count; None if the node may know later."""
+    if answer.status == 200:
+        with suppress(msgspec.MsgspecError, UnicodeDecodeError):
+            return msgspec.json.decode(answer.body, type=Conflicts).indexes
+    # A node cannot compare records if it lacks the route or its table of records.
+    is_unable = answer.status == 404 or f"{_URN}not-configured".encode() in answer.body
+    return [] if is_unable else None
 
 
 def is_key_revoked(answer: NodeAnswer) -> bool:

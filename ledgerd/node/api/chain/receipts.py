@@ -105,8 +105,17 @@ async def _revealed_fields(
         try:
             check_field(revealed_field.field, list(revealed_field.path), record.party_commitment)
         except InvalidProof:
-            what = "the stored private fields belong to another record of this call and leg"
-            raise NotFound(
-                what, where="reveal", hint="This record is a duplicate; request the receipt of the first one"
-            ) from None
+            raise _of_another_record(request) from None
     return revealed
+
+
+def _of_another_record(request: web.Request) -> NotFound:
+    """Return the error for a call that was recorded twice, where the vault has the fields of the other record."""
+    is_void = views.transaction_status_view(request.app[CONTEXT].node, *record_position(request)).state == "void"
+    if is_void:
+        hint = "This record is a duplicate; request the receipt of the first one"
+    else:
+        hint = "Another node or agent of your member recorded this call first; request the receipt there"
+    return NotFound(
+        "the stored private fields belong to another record of this call and leg", where="reveal", hint=hint
+    )

@@ -35,7 +35,7 @@ from ledgerd.node.api import views
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.chain.endpoints import record_document
 from ledgerd.node.api.context import CONTEXT, VIEWED_PARTNER
-from ledgerd.node.api.records.columns import IS_ORIGINAL
+from ledgerd.node.api.records.counted_records import find_counted
 from ledgerd.node.api.records.filters import FOREVER_MS, TIME_MS_MAX, Condition, read_time_ms
 from ledgerd.node.api.records.record_endpoints import QUERIES, TABLE
 from ledgerd.node.api.records.search_pages import ORDERS, first_keys, read_rows
@@ -201,11 +201,10 @@ class _SearchRun:
             is_void = views.transaction_status_view(self._node, tx_id, index).state == "void"
             setup_ms = own.setup_ms if is_void else None
         if setup_ms is not None:
-            same_time = RecordSearch("", b"", setup_ms, setup_ms + 1)
-            for position in self._positions_by_time(same_time, IS_ORIGINAL):
-                record = self._record_at(*position)
-                if record is not None and record_key_of(self._node.member_id or "", record) == record_key:
-                    return position
+            with self._table.query() as session:
+                counted = find_counted(self._node, session, self._node.member_id or "", [setup_ms]).get(record_key)
+            if counted is not None:
+                return counted.tx_id, counted.tx_index
         return tx_id, index
 
     def _record_at(self, tx_id: bytes, index: int) -> CallRecord | None:
@@ -214,10 +213,10 @@ class _SearchRun:
         except LedgerError:
             return None
 
-    def _positions_by_time(self, search: RecordSearch, condition: str = "true") -> Iterator[tuple[bytes, int]]:
+    def _positions_by_time(self, search: RecordSearch) -> Iterator[tuple[bytes, int]]:
         """Yield the positions of the member's final records in the requested range of times, the latest call first."""
         where = Condition(
-            f"member_id = ? AND setup_ms >= ? AND setup_ms < ? AND {condition}",
+            "member_id = ? AND setup_ms >= ? AND setup_ms < ?",
             (self._node.member_id, search.from_ms, search.until_ms),
         )
         with self._table.query() as session:

@@ -10,7 +10,8 @@ from ledger.streaming_session import StreamMethod
 from ledgerd.base.http.routes import Content, Parameter, Route, between, file_response, text
 from ledgerd.base.schemas.records import FindRequest
 from ledgerd.base.schemas.types import MemberName, Moment, choices, matching
-from ledgerd.node.api.records import downloads, figures, private_search, record_endpoints
+from ledgerd.node.api.parameters import TX_ID
+from ledgerd.node.api.records import counted_records, downloads, figures, private_search, record_endpoints
 from ledgerd.node.api.records.search_pages import ORDERS, RECORDS_DEFAULT, RECORDS_MAX
 
 _Decimal = text(matching(r"^[0-9]{1,9}(\.[0-9]{1,9})?$"))
@@ -136,6 +137,16 @@ ROUTES: Final = (
             ),
         ],
         errors=[503],
+    ),
+    Route(
+        "GET",
+        "/v1/transactions/{tx_id}/conflicts",
+        counted_records.get_conflicts,
+        "getConflicts",
+        "List the duplicates in a transaction that contradict the records that count",
+        "The list is empty until the transaction is `final` or `void`.",
+        parameters=[TX_ID],
+        errors=[404, 503],
     ),
     Route(
         "POST",

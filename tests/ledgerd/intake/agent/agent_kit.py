@@ -155,6 +155,8 @@ class World:
             results = [self._take(node, raw) for raw in msgspec.msgpack.decode(body, type=list[bytes])]
             answer: dict[str, Any] = {"results": results}
             code = 201 if all(result["status"] < 300 for result in results) else 422
+        elif parts.path.endswith("/conflicts"):
+            answer, code = {"indexes": []}, 200
         elif parts.path == "/v1/state":
             is_active = parts.query == f"key=key/{self.key.key_id.hex()}"
             answer = {"value": {"standing": "active" if is_active else "revoked"}}
