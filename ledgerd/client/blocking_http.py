@@ -125,7 +125,7 @@ class BlockingHttp:
     ) -> http.client.HTTPResponse:
         if connection.sock is not None:
             connection.sock.settimeout(timeout_s)
-        headers = {"Accept": request.accept}
+        headers = {"Accept": request.accept} | ({"Prefer": request.prefer} if request.prefer else {})
         if request.body is not None:
             headers["Content-Type"] = request.content_type
         if token := self._token or default_token_for(url):

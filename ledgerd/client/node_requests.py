@@ -46,6 +46,7 @@ class Request:
     Attributes:
         path: the path, with its query.
         bytes_max: maximum length of the answer; a longer one is cut.
+        prefer: the ``Prefer`` header, if there is one.
     """
 
     path: str
@@ -53,6 +54,7 @@ class Request:
     content_type: str = "application/json"
     bytes_max: int = RESPONSE_BYTES_MAX
     accept: str = "application/json"
+    prefer: str = ""
 
     def __post_init__(self) -> None:
         path = self.path if isinstance(self.path, str) else ""

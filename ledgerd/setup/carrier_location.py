@@ -6,6 +6,7 @@ import os
 from pathlib import Path
 from typing import Final
 
+from ledger.errors import ConfigError
 from ledger.storage.file_access import name_of_user
 from ledgerd.base.runtime.file_owner import find_other_owner
 
@@ -104,3 +105,22 @@ def find_node_home(option: Path | None = None) -> Path | None:
         return None
     home = node_home_path(option)
     return home if all(os.access(home / name, os.R_OK) for name in (NODE_CONFIG_FILE, NODE_TOKEN_FILE)) else None
+
+
+def find_plain_node_home(option: Path | None = None) -> Path | None:
+    """Return the node's directory for a command that works on a carrier too, which comes first even if it is packaged.
+
+    The Debian package's own ``node.toml`` counts only once it is in use.
+    """
+    home = node_home_path(option)
+    if _has_service(home_path(option)) or not os.access(home / NODE_CONFIG_FILE, os.R_OK):
+        return None
+    signs_of_use = (home / NODE_TOKEN_FILE, PACKAGED_NODE_DATA / "FORMAT")
+    is_named = bool(option or os.environ.get(HOME_VARIABLE))
+    return home if is_named or any(map(os.path.exists, signs_of_use)) else None
+
+
+def needs_billing_error(node_home: Path) -> ConfigError:
+    """Return the error for a command that only a carrier can run."""
+    hint = "For billing, move the node into a carrier with ledgerctl adopt; see docs/operate/separate-services.md"
+    return ConfigError("this command needs billing, which a standalone node lacks", where=str(node_home), hint=hint)

@@ -6,8 +6,9 @@ Source: docs/start/join.md, "Join a chain".
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, fields, replace
 from pathlib import Path
+from typing import Any
 
 from ledger.errors import ConfigError, config_errors
 from ledger.genesis import GENESIS_BYTES_MAX, Genesis, Role, chain_id_of, genesis_from_json, genesis_to_json
@@ -41,12 +42,20 @@ class JoinPlan:
 class NodeDirectory:
     """A directory with a ``node.toml``. Relative paths in that file are taken to start there."""
 
-    def __init__(self, home: Path) -> None:
+    def __init__(self, home: Path, config_name: str = NODE_CONFIG_FILE) -> None:
         """Read the configuration. Raises ConfigError."""
         self.home = home
-        self.config_file = home / NODE_CONFIG_FILE
+        self.config_file = home / config_name
         self.config: NodeConfig = load_config({}, {}, self.config_file)
         self.genesis_file = home / (self.config.genesis or "genesis.json")
+
+    @property
+    def located_config(self) -> NodeConfig:
+        """The configuration, with paths that do not depend on the working directory."""
+        values = {each.name: getattr(self.config, each.name) for each in fields(self.config)}
+        paths = {name: value for name, value in values.items() if isinstance(value, Path) and not is_token_uri(value)}
+        located: dict[str, Any] = {name: self.home / path for name, path in paths.items()}
+        return replace(self.config, **located)
 
     @property
     def api_url(self) -> str:

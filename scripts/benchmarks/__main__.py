@@ -65,7 +65,7 @@ PARTS = {
         "wan_ten_nodes": 420,
     },
     "ingest": {"ingest": 600},
-    "way": {"way": 900, "steady_posts": 180, "way_capture": 300},
+    "way": {"way": 900, "steady_posts": 180, "direct_posts": 180, "way_capture": 300},
     "posts": {"single_posts": 180},
     "calls": {"calls": 900, "call_everyday": 180, "wire": 300, "call_setup": 300, "browser_calls": 300},
     "records": {"records": 900},
@@ -79,7 +79,7 @@ PARTS = {
 """Name of each part -> its modules, and after how many seconds each is ended as hung."""
 PUBLISHED = (
     *("ceilings", "four_nodes", "single_records", "finality", "audit_chain", "reference", "receipts"),
-    *("wan_good", "wan_outages", "wan_loss", "wan_ten_nodes", "way", "steady_posts"),
+    *("wan_good", "wan_outages", "wan_loss", "wan_ten_nodes", "way", "steady_posts", "direct_posts"),
     *("wholesale", "large_month", "several_services", "wholesale_cgrates", "peers", "years", "live_chain"),
 )
 """The modules whose figures are in the manual. The others are probes for developers."""

@@ -56,6 +56,8 @@ CI_TESTS = (
     "tests/integration/node/api/test_expired_records.py",
     "tests/integration/node/api/test_connection_limits.py",
     "tests/integration/node/test_one_writer.py",
+    "tests/integration/node/test_node_commands.py",
+    "tests/integration/sip/test_connect_to_node.py",
     "tests/integration/keys/test_route_roles.py",
     "tests/integration/keys/test_plaintext.py",
     "tests/integration/upgrades/from_1_8/test_plaintext_listeners.py",

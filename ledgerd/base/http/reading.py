@@ -21,7 +21,13 @@ _OPEN_PATH: Final = re.compile(r"(?:/chains/[^/]+)?(?:/|/healthz|/livez|/readyz|
 """Matches the paths that need no token: the files of web pages, and health checks."""
 _FOR_ANY_TOKEN: Final = frozenset({"/openapi.json", "/v1/session", "/v1/genesis", "/v1/head", "/v1/keys", "/v1/status"})
 _OWN_SUBMISSIONS: Final = frozenset(
-    {"/v1/promises", "/v1/transactions/{tx_id}", "/v1/records/{tx_id}/{index}", "/v1/records/{tx_id}/{index}/receipt"}
+    {
+        "/v1/promises",
+        "/v1/transactions/{tx_id}",
+        "/v1/transactions/{tx_id}/conflicts",
+        "/v1/records/{tx_id}/{index}",
+        "/v1/records/{tx_id}/{index}/receipt",
+    }
 )
 """These need a transaction's ID. Only its sender gets that without the role ``read``."""
 

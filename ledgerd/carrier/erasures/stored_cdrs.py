@@ -32,7 +32,7 @@ from ledgerd.intake.agent.inputs.call_journal import find_journals
 from ledgerd.intake.agent.spool.spool import Spool, has_spool
 from ledgerd.intake.cdr.platforms.base import DocumentKind
 from ledgerd.intake.cdr.platforms.registry import Adapters
-from ledgerd.intake.config.options import AgentConfig
+from ledgerd.intake.config.options import IntakeOptions
 from ledgerd.intake.vault.vault import Vault
 
 READ_DOCUMENTS = 1_000
@@ -71,7 +71,7 @@ class StoredCdrs:
     """Whether an agent of this process is using the spool."""
 
     @classmethod
-    def beside(cls, vault: Vault, spool: Path | None, config: AgentConfig, *, is_running: bool = False) -> StoredCdrs:
+    def beside(cls, vault: Vault, spool: Path | None, config: IntakeOptions, *, is_running: bool = False) -> StoredCdrs:
         """Return the CDRs that belong to a vault. Raises StoreError, ConfigError."""
         reader = DocumentParser(Adapters(config.sources).by_kind, config.region)
         held = ActiveHolds(vault.erasure.holds.active_targets(), vault.erasure.party_hash, config.region)

@@ -39,7 +39,7 @@ from ledgerd.intake.agent.inputs.erasure.file_erasure import FileErasure
 from ledgerd.intake.cdr.call_routes import CallRoute, decode_routes
 from ledgerd.intake.cdr.mentions import MentionFinder
 from ledgerd.intake.cdr.numbers import normalize_party
-from ledgerd.intake.config.options import AgentConfig
+from ledgerd.intake.config.options import IntakeOptions
 from ledgerd.intake.vault.call_destinations import read_lrn
 from ledgerd.intake.vault.erasure import check_request, encode_party
 from ledgerd.intake.vault.erasure_search import batches_to_read
@@ -92,7 +92,7 @@ class ErasedData(msgspec.Struct, frozen=True):
     """What was erased from the intake or from one chain."""
 
     place: str
-    """``intake``, ``chain NAME`` or ``watch NAME``."""
+    """``intake``, ``chain NAME`` or ``watch NAME``; on a standalone node, ``node``."""
     records: int = 0
     held_calls: int = 0
     """Calls that were held in case one of their trunks is assigned."""
@@ -137,11 +137,13 @@ class Place(NamedTuple):
     spool: Path
     has_run: bool = False
     """Whether the vault must exist."""
+    label: str = "intake"
+    """Its name if it belongs to no chain."""
 
     @property
     def name(self) -> str:
         """What it is called in reports."""
-        return f"chain {self.chain}" if self.chain else "intake"
+        return f"chain {self.chain}" if self.chain else self.label
 
     @property
     def settlement(self) -> Path:
@@ -208,15 +210,13 @@ class CarrierErasure:
 
     home: Path
     request: ErasureRequest
-    platform: AgentConfig
+    platform: IntakeOptions
     report: ErasureReport
-    own_chains: Collection[str]
-    keep_prices: KeepPrices
+    own_chains: Collection[str] = ()
+    keep_prices: KeepPrices = lambda _: None
 
     @classmethod
-    def begin(
-        cls, carrier: Carrier, platform: AgentConfig, request: ErasureRequest, keep_prices: KeepPrices
-    ) -> CarrierErasure:
+    def without_billing(cls, home: Path, platform: IntakeOptions, request: ErasureRequest) -> CarrierErasure:
         """Check a request. Raises ConfigError."""
         party = normalize_party(request.subject.strip(), platform.region)
         if not (request.reason or request.dry_run):
@@ -225,18 +225,27 @@ class CarrierErasure:
         if not any(character.isdigit() or character == "@" for character in party):
             raise ConfigError("invalid subject", where="subject", expected="a telephone number or SIP address")
         report = ErasureReport(party, request.dry_run)
-        finder = MentionFinder(party, platform.region)
         if not party.startswith(("+", "sip:")):
             report.notes.append(
                 f"{party} was searched for as it is written. For its other notations, enter it with + and the "
                 "country code"
             )
+        return cls(home, request, platform, report)
+
+    @classmethod
+    def begin(
+        cls, carrier: Carrier, platform: IntakeOptions, request: ErasureRequest, keep_prices: KeepPrices
+    ) -> CarrierErasure:
+        """Check a request, and search the carrier's settings and books. Raises ConfigError."""
+        erasure = cls.without_billing(carrier.path, platform, request)
+        finder = erasure.finder
         for file in (carrier.trunks, carrier.agent_config):
             if file.exists() and finder.find(file.read_bytes()):
-                report.notes.append(f"The settings in {file.name} contain the subject, and were not changed")
-        report.notes += _search_books(carrier, finder)
-        own_chains = [carrier.own_chain.name, *(chain.path.name for chain in carrier.former_chains())]
-        return cls(carrier.path, request, platform, report, own_chains, keep_prices)
+                erasure.report.notes.append(f"The settings in {file.name} contain the subject, and were not changed")
+        erasure.report.notes += _search_books(carrier, finder)
+        erasure.own_chains = [carrier.own_chain.name, *(chain.path.name for chain in carrier.former_chains())]
+        erasure.keep_prices = keep_prices
+        return erasure
 
     def visit_watches(self) -> None:
         """Erase from the watched files. Call it before the first place, to which their CDRs may move meanwhile."""

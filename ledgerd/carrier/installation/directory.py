@@ -86,10 +86,12 @@ from ledgerd.setup.carrier_location import (
     HOME_VARIABLE,
     SETTINGS_FILE,
     explain_closed_home,
+    find_plain_node_home,
     home_path,
     is_initialised,
     is_standby,
     is_worker,
+    needs_billing_error,
 )
 from ledgerd.setup.founding import parse_public_key
 from p2p.addresses import LOOPBACK_OF_WILDCARD
@@ -313,6 +315,8 @@ class Carrier:
         if is_worker(path):
             hint = "Run the command on the service's machine"
             raise ConfigError("this machine is a worker", where=str(path), hint=hint)
+        if not is_initialised(path) and (node_home := find_plain_node_home(home)) is not None:
+            raise needs_billing_error(node_home)
         if not is_initialised(path):
             raise ConfigError(
                 ("the carrier's directory does not exist, is not initialised, or is not readable by this user"),

@@ -26,9 +26,10 @@ from ledgerd.cli.common.extensions import read_export
 from ledgerd.cli.common.option_spelling import options_as_given
 from ledgerd.cli.common.options import warn_unused_options
 from ledgerd.cli.common.output import escape_unprintable, print_line
+from ledgerd.cli.common.plain_node import open_plain_node
 from ledgerd.intake.config.options import AgentConfig, load_agent_config, option_origins
 from ledgerd.remote.certificate_errors import explain_certificate_error
-from ledgerd.setup.carrier_location import is_in_use
+from ledgerd.setup.carrier_location import NODE_TOKEN_FILE, is_in_use
 
 if TYPE_CHECKING:
     from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue
@@ -78,7 +79,7 @@ def feed(
 
     Example: ledgerctl feed asterisk --url http://127.0.0.1:8090 --token-file token < Master.csv
 
-    Without --url, --spool or --config, the CDRs are sent to the service in the carrier's directory, if there is one.
+    Without --url, --spool or --config, the CDRs are sent to your service or node, if there is one.
 
     The exit status is 0 if the agent stored every CDR. Otherwise the error reports how many were not stored.
     """
@@ -88,7 +89,12 @@ def feed(
 
     if url and spool:
         raise ConfigError("--url and --spool are mutually exclusive", where="--url")
-    if not (url or spool or config or "LEDGER_AGENT_SPOOL" in os.environ) and is_in_use(home):
+    is_unnamed = not (url or spool or config or "LEDGER_AGENT_SPOOL" in os.environ)
+    node = open_plain_node(home) if is_unnamed else None
+    if node is not None:
+        url = node.api_url
+        token_file = token_file or node.home / NODE_TOKEN_FILE
+    elif is_unnamed and is_in_use(home):
         from ledgerd.carrier.installation.directory import Carrier
 
         carrier = Carrier.open(home)
@@ -98,7 +104,7 @@ def feed(
     if not url:
         warn_unused_options("a token can only be used with --url", {"--token-file": token_file})
     options = load_agent_config({"spool": spool}, os.environ, config)
-    by_name = Adapters(options.sources).by_name
+    by_name = Adapters(options.sources if node is None else node.config.sources).by_name
     if source not in by_name:
         raise ConfigError("unknown platform", where="NAME", expected=", ".join(sorted(by_name)), actual=source)
     adapter = by_name[source]

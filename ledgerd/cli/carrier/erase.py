@@ -1,4 +1,4 @@
-"""``ledgerctl erase``: erases a person from a carrier's directory, through its service if that is running.
+"""``ledgerctl erase``: erases a person from a carrier or a standalone node, through its process if that is running.
 
 Source: docs/operate/privacy.md, "Erase personal data".
 """
@@ -16,9 +16,11 @@ import typer
 from ledger.errors import ConfigError, StoreLocked
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.file_owner import keep_owner
+from ledgerd.base.runtime.keys.passphrases import KEYS
 from ledgerd.base.runtime.spool_files import lock_spool
 from ledgerd.carrier.billing.legs.trunk_erasure import erase_trunks
 from ledgerd.carrier.erasures.service.prices import keep_prices
+from ledgerd.carrier.erasures.standalone_node import erase_from_stopped
 from ledgerd.carrier.erasures.whole_carrier import CarrierErasure, ErasureReport, ErasureRequest, places_of
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.service.chain_settings import read_platform
@@ -26,7 +28,10 @@ from ledgerd.carrier.traffic.table import delete_database
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.options import Json
 from ledgerd.cli.common.output import escape_unprintable, print_json, print_line, print_rows
+from ledgerd.cli.common.plain_node import open_plain_node
+from ledgerd.node.programs.erasure_socket import request_erasure
 from ledgerd.remote import Client
+from ledgerd.setup.node_directory import NodeDirectory
 
 TIMEOUT_S = 60.0
 _COLUMNS = {
@@ -57,21 +62,10 @@ def erase(
 
     The exit status is 1 if any data remains, also on a standby, or if there was nothing to erase.
     """
-    carrier = Carrier.open(home)
-    request = ErasureRequest(sys.stdin.readline().strip() if subject == "-" else subject, reason, is_dry or is_check)
-    erasure = CarrierErasure.begin(carrier, read_platform(carrier), request, partial(keep_prices, carrier, None))
-    with keep_owner(carrier.path):
-        if _is_served(carrier):
-            report = _erase_through_service(carrier, request)
-        else:
-            erase = partial(erase_trunks, delete_copies=partial(delete_database, carrier.traffic))
-            erasure.visit_watches()
-            for place in places_of(carrier):
-                erasure.visit_files(place)
-                if place.chain:
-                    erasure.visit_settlement(place, erase)
-            erasure.tell_standby()
-            report = erasure.finish()
+    node = open_plain_node(home)
+    erase_from = partial(_erase_from_carrier, Carrier.open(home)) if node is None else partial(_erase_from_node, node)
+    text = sys.stdin.readline().strip() if subject == "-" else subject
+    report = erase_from(ErasureRequest(text, reason, is_dry or is_check))
     if as_json:
         print_json(msgspec.to_builtins(report))
     else:
@@ -88,6 +82,34 @@ def erase(
         )
     if report.left and not is_dry:
         raise typer.Exit(1)
+
+
+def _erase_from_carrier(carrier: Carrier, request: ErasureRequest) -> ErasureReport:
+    erasure = CarrierErasure.begin(carrier, read_platform(carrier), request, partial(keep_prices, carrier, None))
+    with keep_owner(carrier.path):
+        if _is_served(carrier):
+            return _erase_through_service(carrier, request)
+        erase = partial(erase_trunks, delete_copies=partial(delete_database, carrier.traffic))
+        erasure.visit_watches()
+        for place in places_of(carrier):
+            erasure.visit_files(place)
+            if place.chain:
+                erasure.visit_settlement(place, erase)
+        erasure.tell_standby()
+        return erasure.finish()
+
+
+def _erase_from_node(node: NodeDirectory, request: ErasureRequest) -> ErasureReport:
+    config = node.located_config
+    if config.member_secret is None:
+        raise ConfigError("this node has no member secret, and so stores no numbers", where=str(node.config_file))
+    # A running node cannot explain what is wrong with a request.
+    CarrierErasure.without_billing(config.data, config, request)
+    if (report := request_erasure(config.data, msgspec.json.encode(request))) is not None:
+        return msgspec.json.decode(report, type=ErasureReport)
+    KEYS.use_file(KEYS.file or config.passphrase_file)
+    with keep_owner(config.data):
+        return erase_from_stopped(config, request)
 
 
 def _conclude_check(report: ErasureReport, *, is_quiet: bool) -> int:

@@ -24,7 +24,12 @@ from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.common.options import Json
 from ledgerd.cli.common.output import print_json, print_line, print_rows
+from ledgerd.cli.common.plain_node import open_plain_node
+from ledgerd.intake.agent.dead_letters.waiting_cdrs import OpenQuestion
 from ledgerd.intake.agent.inputs.source_gaps import SourceGap
+from ledgerd.intake.cdr.platforms.questions import QUESTIONS
+from ledgerd.remote import Client
+from ledgerd.setup.node_directory import NodeDirectory
 
 POLL_S: Final = 0.5
 OUTCOME_POLLS: Final = 10
@@ -51,12 +56,41 @@ def _print_watches(watches: list[dict[str, Any]]) -> None:
         print_line("To close a gap, import or resend the missing CDRs, and then run: ledgerctl resent")
 
 
+def _list_node_sources(node: NodeDirectory, *, as_json: bool) -> None:
+    """Print what a standalone node's agent reads and waits for. It keeps no counts of sources and files."""
+    agent = Client(node.api_url, node.read_token()).get("/v1/status").get("agent")
+    if agent is None:
+        hint = "It needs a submit key, and must have been admitted. Run ledgerctl doctor"
+        raise ConfigError("this node does not record calls", where=str(node.home), hint=hint)
+    watches = agent.get("watch_states", [])
+    questions = agent.get("open_questions", [])
+    if as_json:
+        counts = {name: agent[name] for name in ("backlog", "dead_letters")}
+        print_json({"watches": watches, "open_questions": questions, **counts})
+        return
+    if watches:
+        _print_watches(watches)
+    else:
+        print_line("no files, databases or ports are watched; add one with ledgerctl connect")
+    print_line(f"\nPlatforms can post their CDRs to {node.api_url}/v1/ingest/PLATFORM")
+    print_line(f"{format_count(agent['backlog'], 'CDR')} on the way to the chain.")
+    if agent["dead_letters"]:
+        print_line(f"{format_count(agent['dead_letters'], 'dead letter')}. See: ledgerctl dead list")
+    for each in msgspec.convert(questions, list[OpenQuestion]):
+        question = QUESTIONS[each.question]
+        print_line(f"\nWaiting for your answer: {format_count(each.cdrs, 'CDR')}, because {question.doubt}.")
+        print_line(f"{question.describe_commands(each.platform)}.")
+
+
 @sources_app.command("list")
 def list_sources(home: Home = None, as_json: Json = False) -> None:
     """List the sources, their files, and the calls that may be missing.
 
     Example: ledgerctl sources list
     """
+    if (node := open_plain_node(home)) is not None:
+        _list_node_sources(node, as_json=as_json)
+        return
     listed = connect(home).get("/v1/sources")
     if as_json:
         print_json(listed)

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from ledgerd.intake.agent.chain_agent import ChainAgent
     from ledgerd.intake.agent.inputs.document_reader import DocumentChunk, Read
     from ledgerd.intake.config.options import NodeConfig
+    from ledgerd.intake.vault.vault import Vault
     from ledgerd.node.api.settlement_api import SettlementApi
     from ledgerd.node.programs.extensions import Extensions
 
@@ -22,7 +25,19 @@ def node_extensions(config: NodeConfig) -> Extensions:
         from ledgerd.carrier.account_pages.page_requests import page_requester
 
         ask_settlement = page_requester(config.settle_folder)
-    return Extensions(load_settlement_api=load_settlement_api, ask_settlement=ask_settlement, read_export=read_export)
+    return Extensions(
+        load_settlement_api=load_settlement_api,
+        ask_settlement=ask_settlement,
+        read_export=read_export,
+        erase=partial(erase, config),
+    )
+
+
+async def erase(config: NodeConfig, vault: Vault, agent: ChainAgent | None, request: bytes) -> bytes:
+    """Erase a person from the running node."""
+    from ledgerd.carrier.erasures.standalone_node import erase_from_running
+
+    return await erase_from_running(config, vault, agent, request)
 
 
 def load_settlement_api() -> SettlementApi:

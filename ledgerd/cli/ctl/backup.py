@@ -27,6 +27,7 @@ from ledgerd.base.runtime.spool_gap import EXPIRED_SUFFIX, GAP_FILE, read_gap
 from ledgerd.cli.common.audit_progress import audit_progress
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.passphrase_options import PassphraseFile
+from ledgerd.cli.common.plain_node import open_plain_node
 from ledgerd.node.backup.backup import check_backup, restore_single_backup, write_backup
 from ledgerd.node.backup.backup_file import BackupInfo, BackupReader, has_contents_of
 from ledgerd.node.backup.books_gap import REMEDY, read_books_gap
@@ -468,9 +469,7 @@ def _restore_snapshot(source: Path, directory: Path | None, snapshot_ms: int, *,
 
 def resent(
     home: Home = None,
-    spool: Annotated[
-        Path | None, typer.Option(metavar="DIR", help="The spool of an agent outside a carrier's directory.")
-    ] = None,
+    spool: Annotated[Path | None, typer.Option(metavar="DIR", help="The spool of a separate agent.")] = None,
 ) -> None:
     """Confirm that you have resent the CDRs that were missing after a restore, or that a source has lost.
 
@@ -484,7 +483,9 @@ def resent(
     from ledgerd.carrier.installation.directory import Carrier
 
     carrier = None
-    if spool is None:
+    if spool is None and (node := open_plain_node(home)) is not None:
+        spools = [node.located_config.spool]
+    elif spool is None:
         carrier = Carrier.open(home)
         spools = [carrier.spool, *(chain.spool for chain in carrier.chains())]
         if read_gap(carrier.own_chain.spool) is not None:

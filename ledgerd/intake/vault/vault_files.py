@@ -56,8 +56,8 @@ CACHE_KIB: Final = 8_000
 """Memory for the database. By default SQLite uses 2 MB, and would read a page for most rows of a large vault."""
 PAGE_BYTES: Final = 16_384
 """Page size of a new database. SQLite's default of 4,096 costs half as much again for private parts of a kilobyte."""
-SMALL_PAGE_BYTES: Final = 4_096
-"""Page size for a vault whose commits have few records. Each commit writes about seven pages, however small it is."""
+SMALL_PAGE_BYTES: Final = 2_048
+"""Page size for a vault whose commits have few records. Each commit writes about ten pages, however small it is."""
 CHECKPOINT_BYTES: Final = 16 * 1024 * 1024
 """Size at which the write-ahead log is copied into the database. By default, nearly every large commit would do so."""
 RELEASED_BYTES_MAX: Final = 64 * 1024 * 1024

@@ -18,10 +18,12 @@ from ledgerd.setup.carrier_location import (
     HOME_VARIABLE,
     PACKAGED_HOME,
     PACKAGED_NODE_DATA,
+    find_plain_node_home,
     is_initialised,
     is_standby,
     new_home_path,
 )
+from ledgerd.setup.node_directory import NodeDirectory
 
 _PACKAGED_CONFIGURATIONS: Final = (DEFAULT_NODE_HOME, Path("/etc/ledger-agent"))
 _PACKAGED_DATA: Final = (PACKAGED_NODE_DATA, Path("/var/lib/ledger-agent"), Path("/var/lib/ledger-settle"))
@@ -36,7 +38,7 @@ class DefaultDirectories(NamedTuple):
 
 
 def find_default_directories(option: Path | None) -> DefaultDirectories:
-    """Return the user's carrier, or else everything of the Debian package. Raises ConfigError if there is nothing.
+    """Return the user's carrier or node, or else all of the Debian package. Raises ConfigError if there is nothing.
 
     option: the value of ``--home``.
     """
@@ -46,12 +48,16 @@ def find_default_directories(option: Path | None) -> DefaultDirectories:
     service = [PACKAGED_HOME] if not named and _has_carrier(PACKAGED_HOME) else []
     if _has_carrier(home):
         return DefaultDirectories([home], [] if is_named else [*service, *_separate_in_use()])
+    if is_named and find_plain_node_home(option) is not None:
+        config = NodeDirectory(home).located_config
+        outside = [path for path in (config.data, config.settle_folder) if path and not path.is_relative_to(home)]
+        return DefaultDirectories([home, *outside])
     # The package creates these directories on every machine. If unused, they would only obstruct a restore.
     needs_separate = not is_named and (not service or bool(_separate_in_use()))
     separate = [path for path in (*_PACKAGED_CONFIGURATIONS, *_PACKAGED_DATA) if needs_separate and path.exists()]
     if not service and not separate:
         hint = (
-            "Specify the carrier's directory with --home, or list the directories to back up: ledgerctl "
+            "Specify the directory of the carrier or node with --home, or list the directories to back up: ledgerctl "
             "backup DIR FILE --include DIR"
         )
         raise ConfigError("no installation was found", where=str(home), hint=hint)

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from ledgerd.node.api.settlement_api import AskSettlement, SettlementApi
 
 if TYPE_CHECKING:
+    from ledgerd.intake.agent.chain_agent import ChainAgent
+    from ledgerd.intake.vault.vault import Vault
     from ledgerd.node.programs.agent_sources import ReadExport
 
 
@@ -20,11 +22,13 @@ class Extensions:
         load_settlement_api: imports the routes under ``/v1/settlement``.
         ask_settlement: reaches the settlement service; None if there is none.
         read_export: reads the files of the node's watches that have a profile.
+        erase: answers a request of ``ledgerctl erase`` with its report, both in JSON.
     """
 
     load_settlement_api: Callable[[], SettlementApi] = SettlementApi
     ask_settlement: AskSettlement | None = None
     read_export: ReadExport | None = None
+    erase: Callable[[Vault, ChainAgent | None, bytes], Awaitable[bytes]] | None = None
 
 
 NO_EXTENSIONS: Final = Extensions()

@@ -138,6 +138,18 @@ def test_leg_and_service_apply_to_direct_and_spooled_cdrs(node):
     assert {(record["leg"], record["service"]) for record in records} == {("terminating", "video")}
 
 
+@pytest.mark.parametrize("name", ["mos", "MOS", "avg_mos", "mosScore", "rtp.mos_cq"])
+def test_a_mos_under_another_name_gets_a_warning_on_both_routes(node, name):
+    # The C code learns unknown fields, which must not end the warning.
+    for number, headers in enumerate([{}, ASYNC] * 2):
+        document = cdr(0, call_id=f"{name}-{number}@host.test", **{name: "4.1"})
+        status, answer = node.ask(KAMAILIO, document, headers=headers)
+        assert (status < 300, f"field mos_avg is missing: {name} may be" in json.dumps(answer)) == (True, True), answer
+    for number, fields in enumerate([{name: "4.1", "mos_avg": "4.1"}, {name: ""}, {"mostly": "4.1", "cosmos": "1"}]):
+        _, answer = node.ask(KAMAILIO, cdr(0, call_id=f"{name}-right-{number}@host.test", **fields))
+        assert "mos_avg" not in json.dumps(answer)
+
+
 def test_freeswitch_posts_to_the_api_with_a_password_and_its_own_parameter(node):
     document = json.loads((FIXTURES / "freeswitch-1.10.12/incoming-a.cdr.json").read_text())
     variables = document["variables"]

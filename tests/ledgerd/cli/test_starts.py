@@ -28,9 +28,8 @@ SERVICES = {"aiohttp", "structlog", "prometheus_client"}
     [
         (
             "ledgerd --genesis missing",
-            {"ledgerd.node.api.app"},
-            BY_NO_SERVICE
-            | {"ledgerd.intake.cdr.platforms.mapping.adapter", "ledgerd.intake.agent.inputs.document_reader"},
+            {"ledgerd.node.api.app", "ledgerd.intake.agent.agent"},
+            BY_NO_SERVICE,
         ),
         (
             "ledger_agent run",

@@ -17,8 +17,6 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from ledgerd.base.schemas.chain import Conflicts
-
 REASON_CHARACTERS_MAX: Final = 2_000
 """The most characters of a node's answer that a dead letter contains."""
 
@@ -90,6 +88,10 @@ class StatusAnswer(NamedTuple):
     of: dict[bytes, TransactionStatus]
 
 
+class _Conflicts(msgspec.Struct):
+    indexes: list[int]
+
+
 def parse_submit_answer(answer: NodeAnswer, count: int) -> list[TransactionAnswer]:
     """Return a node's answer about each of ``count`` submitted transactions."""
     try:
@@ -158,7 +160,7 @@ def parse_conflicts(answer: NodeAnswer) -> list[int] | None:
     """Return the indexes of the duplicates that contradict the records that count; None if the node may know later."""
     if answer.status == 200:
         with suppress(msgspec.MsgspecError, UnicodeDecodeError):
-            return msgspec.json.decode(answer.body, type=Conflicts).indexes
+            return msgspec.json.decode(answer.body, type=_Conflicts).indexes
     # A node cannot compare records if it lacks the route or its table of records.
     is_unable = answer.status == 404 or f"{_URN}not-configured".encode() in answer.body
     return [] if is_unable else None

@@ -9,10 +9,12 @@ from typing import Final
 
 from ledger.errors import ConfigError
 from ledgerd.intake.agent.discovery.dialog_store import SQLITE_SCHEME
-from ledgerd.intake.agent.discovery.proxy_script import ProxyScript, ScriptLine
-from ledgerd.intake.agent.discovery.source import ProxyFiles
+from ledgerd.intake.agent.discovery.proxy_script import ProxyScript
+from ledgerd.intake.agent.discovery.source import ProxyFiles, ScriptLine
 
 INCLUDE_NAME: Final = "ledger.cfg"
+SQLITE_MODULE_LINE: Final = 'loadmodule "db_sqlite.so"'
+STATE_DIRECTORY: Final = Path("/var/lib")
 UPDATE_PERIOD_S_MAX: Final = 5
 _TEXT_SCHEMES: Final = ("text:", "dbtext:")
 
@@ -58,22 +60,32 @@ def unstored_dialogs(script: ProxyScript, platform: str) -> Iterator[str]:
     """Yield a conflict, with the lines that end it, if a restart or a crash would lose the calls in progress."""
     if not (problem := _find_dialog_problem(script.module_parameters(), platform)):
         return
-    lines = [
-        f'modparam("dialog", "db_url", "{SQLITE_SCHEME}/var/lib/{platform}/dialogs.db")',
-        'modparam("dialog", "db_mode", 2)',
-        'modparam("dialog", "db_update_period", 1)',
-    ]
-    if platform == "opensips":
-        lines.append('modparam("dialog", "db_flush_vals_profiles", 1)')
-    remedy = 'Put loadmodule "db_sqlite.so" before your other modules, and these lines after the include'
-    url = script.module_parameters().get(("dialog", "db_url"), "")
-    if url and not url.startswith(_TEXT_SCHEMES):
-        del lines[0]
+    remedy = f"Put {SQLITE_MODULE_LINE} before your other modules, and these lines after the include"
+    if uses_own_database(script):
         remedy = "Put these lines after the include, in place of your own"
-    elif url and url == script.setting("DIALOG_DB"):
+    elif "DIALOG_DB" in script.defines and "INGEST_URL" in script.defines:
         yield f"{problem}. Remove your definition of DIALOG_DB"
         return
-    yield f"{problem}. {remedy}:" + "".join(f"\n    {line}" for line in lines)
+    yield f"{problem}. {remedy}:" + "".join(f"\n    {line}" for line in dialog_lines(script, platform))
+
+
+def uses_own_database(script: ProxyScript) -> bool:
+    """Return whether the dialog module has a database that can survive a crash."""
+    url = script.module_parameters().get(("dialog", "db_url"), "")
+    return bool(url) and not url.startswith(_TEXT_SCHEMES)
+
+
+def dialog_lines(script: ProxyScript, platform: str) -> list[str]:
+    """Return the parameters that a proxy needs in order to store its dialogs; none if it does."""
+    if not _find_dialog_problem(script.module_parameters(), platform):
+        return []
+    store = f'modparam("dialog", "db_url", "{SQLITE_SCHEME}{STATE_DIRECTORY / platform}/dialogs.db")'
+    return [
+        *([] if uses_own_database(script) else [store]),
+        'modparam("dialog", "db_mode", 2)',
+        'modparam("dialog", "db_update_period", 1)',
+        *(['modparam("dialog", "db_flush_vals_profiles", 1)'] if platform == "opensips" else []),
+    ]
 
 
 def _find_dialog_problem(parameters: Mapping[tuple[str, str], str], platform: str) -> str:

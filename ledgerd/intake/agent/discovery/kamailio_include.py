@@ -6,6 +6,7 @@ Source: docs/connect/kamailio.md, "Conflicts".
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 from typing import Final
 
 from ledgerd.intake.agent.discovery.include_checks import (
@@ -18,8 +19,8 @@ from ledgerd.intake.agent.discovery.include_checks import (
     raise_conflicts,
     unstored_dialogs,
 )
-from ledgerd.intake.agent.discovery.proxy_script import ProxyScript, ScriptLine
-from ledgerd.intake.agent.discovery.source import CallSource
+from ledgerd.intake.agent.discovery.proxy_script import ProxyScript
+from ledgerd.intake.agent.discovery.source import CallSource, Posting, ScriptLine
 
 OWN_EVENTS: Final = "LEDGER_OWN_DIALOG_EVENTS"
 DIALOG_EVENTS: Final = ("start", "end", "failed")
@@ -46,7 +47,11 @@ def read_kamailio_include(script: ProxyScript, where: str) -> CallSource:
     unsent = script.setting("LEDGER_UNSENT_FILE")
     watch = {"kamailio-unsent": {"source": "kamailio", "follow": unsent}} if unsent else {}
     files = find_proxy_files(script, "kamailio", unsent) if unsent else None
-    return CallSource("Kamailio posts its CDRs over HTTP", watch, notes=tuple(_notes(script)), proxy_files=files)
+    prefix = "" if "INGEST_URL" in script.defines else "LEDGER_"
+    url = script.setting("LEDGER_INGEST_URL")
+    posting = Posting("kamailio", prefix, Path(where), url, script.setting("LEDGER_INGEST_TOKEN"))
+    notes = tuple(_notes(script))
+    return CallSource("Kamailio posts its CDRs over HTTP", watch, notes=notes, proxy_files=files, posting=posting)
 
 
 def foreseen_conflicts(script: ProxyScript) -> list[str]:
@@ -103,10 +108,12 @@ def _unsuitable_settings(script: ProxyScript, own: Sequence[ScriptLine]) -> Iter
 
 
 def _notes(script: ProxyScript) -> Iterator[str]:
-    prefix = "" if "INGEST_URL" in script.defines else "LEDGER_"
-    url = script.setting("LEDGER_INGEST_URL")
-    yield f"{prefix}INGEST_URL and {prefix}INGEST_TOKEN must match this agent (the URL is currently {url})"
     if not script.setting("LEDGER_UNSENT_FILE"):
         yield f"this {INCLUDE_NAME} is outdated, and loses undelivered CDRs if Kamailio restarts. Replace it"
+    yield from notes_on_relay(script)
+
+
+def notes_on_relay(script: ProxyScript) -> Iterator[str]:
+    """Yield a note if calls get no voice quality."""
     if "MOD_rtpengine" not in script.defines:
         yield "quality: the rtpengine module is not loaded, so calls have no MOS; see docs/connect/voice-metrics.md"

@@ -19,8 +19,8 @@ from ledgerd.intake.agent.discovery.include_checks import (
     raise_conflicts,
     unstored_dialogs,
 )
-from ledgerd.intake.agent.discovery.proxy_script import ProxyScript, ScriptLine
-from ledgerd.intake.agent.discovery.source import CallSource
+from ledgerd.intake.agent.discovery.proxy_script import ProxyScript
+from ledgerd.intake.agent.discovery.source import CallSource, ScriptLine
 
 _SUBSCRIPTION: Final = r'.*subscribe_event\(\s*"(\w+)"\s*,\s*"flatstore:([^"]+)"'
 _LOADMODULE: Final = r'loadmodule\s*"(?:[^"]*/)?(\w+)'

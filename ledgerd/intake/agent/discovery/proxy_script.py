@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from ledgerd.intake.agent.discovery.source import read_config
+from ledgerd.intake.agent.discovery.source import ScriptLine, read_config
 
 INCLUDE_DEPTH_MAX: Final = 5
 
@@ -16,20 +16,6 @@ _DIRECTIVE: Final = re.compile(r"#!(define|trydef|redefine|ifdef|ifndef|ifexp|el
 _INCLUDE: Final = re.compile(r'(?:#!)?(include_file|import_file)\s+"([^"]+)"')
 _LOADMODULE: Final = re.compile(r'loadmodule\s*\(?\s*"(?:[^"]*/)?(\w+)(?:\.so)?"')
 _COMMENT: Final = re.compile(r'("(?:[^"\\\n]|\\.)*")|/\*.*?\*/|(?://|#(?!!))[^\n]*', re.DOTALL)
-
-
-@dataclass(frozen=True, slots=True)
-class ScriptLine:
-    """An active line of a configuration, without its comment."""
-
-    file: Path
-    number: int
-    text: str
-
-    @property
-    def location(self) -> str:
-        """The file's name and the line number, for messages."""
-        return f"{self.file.name}:{self.number}"
 
 
 @dataclass(slots=True)

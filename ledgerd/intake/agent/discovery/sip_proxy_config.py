@@ -12,10 +12,11 @@ from urllib.parse import unquote, urlsplit
 
 from ledger.errors import ConfigError
 from ledgerd.intake.agent.discovery.include_checks import uses_include
+from ledgerd.intake.agent.discovery.kamailio_edits import plan_include
 from ledgerd.intake.agent.discovery.kamailio_include import foreseen_conflicts, read_kamailio_include
 from ledgerd.intake.agent.discovery.opensips_include import read_opensips_include
 from ledgerd.intake.agent.discovery.proxy_script import ProxyScript
-from ledgerd.intake.agent.discovery.source import CallSource, ProxyFiles, database_source, read_config
+from ledgerd.intake.agent.discovery.source import CallSource, Posting, ProxyFiles, database_source, read_config
 from ledgerd.intake.cdr.platforms.questions import DURATION, TALK, ringing_in_configuration
 
 _FLATSTORE: Final = re.compile(r'"flatstore:([^"]+)"')
@@ -68,6 +69,9 @@ def read_sip_proxy_config(path: Path, timezone: str) -> CallSource:
         watch = {"hep": {"hep": f"{mirror[1]}:{mirror[2]}"}}
         notes = () if is_opensips or params.get(("siptrace", "hep_mode_on"), "0") != "0" else (_NO_HEP_NOTE,)
         return CallSource(f"{name} sends its SIP traffic to {mirror[1]}:{mirror[2]}", watch, notes=notes)
+    conflicts = [] if is_opensips else foreseen_conflicts(script)
+    if not (is_opensips or conflicts) and (planned := plan_include(script, path)) is not None:
+        return planned
     hint = (
         f"The quickest way is to mirror its SIP traffic: add the {name} configuration from "
         "docs/connect/hep.md, restart it, and run: ledgerctl connect hep://127.0.0.1:9060"
@@ -75,8 +79,7 @@ def read_sip_proxy_config(path: Path, timezone: str) -> CallSource:
     hint += (
         f". To lose no calls while the agent is down, include ledger.cfg instead: see docs/connect/{name.lower()}.md"
     )
-    if not is_opensips:
-        hint += "".join(f"\n- {conflict}" for conflict in foreseen_conflicts(script))
+    hint += "".join(f"\n- {conflict}" for conflict in conflicts)
     raise ConfigError(f"{name} is not configured to write CDRs", where=str(path), hint=hint)
 
 
@@ -86,13 +89,11 @@ def _posted_calls_source(script: ProxyScript, where: str, *, is_acc: bool) -> Ca
     The agent only has to read the file with the calls that Kamailio could not post.
     """
     unsent = script.setting("UNSENT_FILE")
-    url = script.setting("INGEST_URL")
-    table = {"source": "kamailio-acc" if is_acc else "kamailio", "follow": unsent}
-    notes = (f"INGEST_URL and INGEST_TOKEN must match this agent (the URL is currently {url})",)
+    source = "kamailio-acc" if is_acc else "kamailio"
     return CallSource(
         "Kamailio posts its CDRs over HTTP",
-        {"kamailio-unsent": table} if unsent else {},
-        notes=notes,
+        {"kamailio-unsent": {"source": source, "follow": unsent}} if unsent else {},
+        posting=Posting(source, "", Path(where), script.setting("INGEST_URL"), script.setting("INGEST_TOKEN")),
         proxy_files=ProxyFiles("kamailio", Path(unsent)) if unsent else None,
         sources={} if is_acc else _options_on_durations(script, where),
     )

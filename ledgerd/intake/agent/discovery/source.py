@@ -24,6 +24,45 @@ class ProxyFiles:
 
 
 @dataclass(frozen=True, slots=True)
+class ScriptLine:
+    """An active line of a proxy's configuration, without its comment."""
+
+    file: Path
+    number: int
+    text: str
+
+    @property
+    def location(self) -> str:
+        """The file's name and the line number, for messages."""
+        return f"{self.file.name}:{self.number}"
+
+
+@dataclass(frozen=True, slots=True)
+class ScriptEdit:
+    """Lines to add above a line of a proxy's configuration."""
+
+    line: ScriptLine
+    added: tuple[str, ...]
+    has_settings: bool = False
+    """Whether the URL and the token come first."""
+
+
+@dataclass(frozen=True, slots=True)
+class Posting:
+    """How a Kamailio posts its CDRs."""
+
+    source: str
+    """The last part of the URL that it needs."""
+    prefix: str
+    """What precedes ``INGEST_URL`` and ``INGEST_TOKEN`` in the names of its definitions."""
+    file: Path
+    url: str = ""
+    token: str = field(default="", repr=False)
+    edits: tuple[ScriptEdit, ...] = ()
+    """What it lacks, if it posts nothing yet."""
+
+
+@dataclass(frozen=True, slots=True)
 class CallSource:
     """Where a platform stores its call records, with the sections of the agent's configuration for reading them."""
 
@@ -38,6 +77,7 @@ class CallSource:
     notes: tuple[str, ...] = ()
     """Recommended changes of the platform's configuration."""
     proxy_files: ProxyFiles | None = None
+    posting: Posting | None = None
 
 
 def read_config(path: Path) -> str:

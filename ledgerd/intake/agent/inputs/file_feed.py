@@ -252,7 +252,9 @@ class AgentConnection:
     def __call__(self, body: bytes, media_type: str) -> AgentAnswer:
         """Post CDRs. media_type: their Content-Type."""
         try:
-            answer = self._http.ask(self._url, Request(self._path, body, media_type, ANSWER_BYTES_MAX))
+            # A node then answers as an agent does.
+            request = Request(self._path, body, media_type, ANSWER_BYTES_MAX, prefer="respond-async")
+            answer = self._http.ask(self._url, request)
         except NoAnswer as error:
             is_trusted = not error.what.startswith(NOT_TRUSTED)
             return AgentAnswer(0, f"{self._url}: {error.reason}".encode("utf-8", "replace"), is_trusted=is_trusted)

@@ -103,10 +103,11 @@ def missing_party_warnings(found: Sequence[FoundDocument], before: int = 0) -> l
             warnings.append(IntakeWarning(entry, one.fault.sentence()))
         elif one.fault is None and isinstance(call, SourceCall) and call.stream is None:
             missing = [side for side, party in (("caller", call.caller), ("callee", call.callee)) if not party]
-            if missing:
-                notes = [note for note in call.notes if note.endswith(MISSPELLING)]
-                more = (*notes, CORRECTION) if call.is_mistyped else ()
-                warnings.append(IntakeWarning(entry, "; ".join((f"no {' and no '.join(missing)}", *more))))
+            texts = [f"no {' and no '.join(missing)}"] if missing else []
+            texts += (note for note in call.notes if note.endswith(MISSPELLING))
+            texts += [CORRECTION] if missing and call.is_mistyped else []
+            if texts:
+                warnings.append(IntakeWarning(entry, "; ".join(texts)))
     return warnings[:WARNINGS_MAX]
 
 

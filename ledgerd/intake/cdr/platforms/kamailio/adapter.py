@@ -70,6 +70,8 @@ from ledgerd.intake.cdr.platforms.kamailio.tolerant import (
     checked_object,
     decode_each_value,
     describe_mistyped_fields,
+    describe_unread_mos,
+    is_like_mos,
     original_name,
     read_tolerantly,
 )
@@ -233,7 +235,8 @@ class KamailioAdapter(Adapter):
             try:
                 values = _decode_text(document)
                 raw = _encode_sorted(values)
-                is_whole = bool(values.get("from") and values.get("to"))
+                may_misname_mos = not values.get("mos_avg") and any(map(is_like_mos, values.keys() - _KNOWN))
+                is_whole = bool(values.get("from") and values.get("to")) and not may_misname_mos
                 if values.get(LOST_FIELD) and (
                     lost := read_lost_call(NAME, lambda name: values.get(name, ""), raw.decode())
                 ):
@@ -277,10 +280,9 @@ def parse_cdr(document: object, method: QualityMethod = QualityMethod.RTPENGINE_
     for name, party in (("from", CALLER), ("to", CALLEE), ("ruri", SENT_TO)):
         if not values.get(name) and (uri := party.read(values.get)):
             values[name] = uri
-    mistyped = describe_mistyped_fields(
-        [name for name in ("from", "to") if not values.get(name)], members.keys() - _KNOWN
-    )
-    notes += mistyped
+    unknown = {name: value for name, value in members.items() if name not in _KNOWN}
+    mistyped = describe_mistyped_fields([name for name in ("from", "to") if not values.get(name)], unknown)
+    notes += [*mistyped, *describe_unread_mos(values, unknown)]
     while True:
         try:
             return _make_call(values, raw, method, notes, is_mistyped=bool(mistyped))

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from ledgerd.intake.cdr.platforms.kamailio.cdr_fields import FIELDS, Field
-from ledgerd.intake.cdr.platforms.kamailio.tolerant import BY_PARAMETER
+from ledgerd.intake.cdr.platforms.kamailio.tolerant import BY_PARAMETER, is_like_mos
 from ledgerd.intake.cdr.platforms.outgoing_attempts import ATTEMPT_FIELD, LOST_FIELD
 from ledgerd.intake.cdr.platforms.questions import LAST_SEEN_FIELD, QUESTIONS
 
@@ -28,4 +28,6 @@ _RESERVED: Final = frozenset(
 def add_extra_fields(known: tuple[Field, ...], names: Iterable[str]) -> tuple[Field, ...]:
     """Return ``known`` with the extra fields among a CDR's ``names``. If there are too many, the oldest are dropped."""
     new = set(names).difference(_RESERVED, [field.name for field in known])
-    return (*known, *(Field(name) for name in sorted(new) if _NAME.fullmatch(name)))[-EXTRA_FIELDS_MAX:]
+    # Only Python warns of a MOS under a wrong name.
+    learned = (Field(name) for name in sorted(new) if _NAME.fullmatch(name) and not is_like_mos(name))
+    return (*known, *learned)[-EXTRA_FIELDS_MAX:]

@@ -22,6 +22,7 @@ from ledgerd.intake.cdr.platforms.fields import UNSET, check_raw_size
 NOT_TEXT: Final = "NON-UTF8"
 """What acc_json writes in place of text that is not UTF-8."""
 MISSPELLING: Final = "may be a misspelling of it"
+_LIKE_MOS: Final = re.compile(r"(?:^|[^a-z]|avg|average|mean)mos(?:$|[^a-z]|av|mean|score|value|cq|lq)", re.IGNORECASE)
 """The end of each note about a mistyped field name."""
 SIMILARITY_MIN: Final = 0.7
 """How similar two names must be, by ``difflib``, to suspect a typing error: ``form`` and ``from`` have 0.75, ``to`` and
@@ -126,6 +127,23 @@ def describe_mistyped_fields(missing: Iterable[str], others: Collection[str]) ->
     names = [name for name in others if _FIELD_NAME.fullmatch(name)]
     found = ((name, difflib.get_close_matches(name, names, 1, SIMILARITY_MIN)) for name in missing)
     return [f"field {name} is missing: {alike[0]} {MISSPELLING}" for name, alike in found if alike]
+
+
+def is_like_mos(name: str) -> bool:
+    """Return whether a field's name suggests a MOS, as ``mos``, ``avgMOS`` and ``rtp.mos_cq`` do."""
+    return _LIKE_MOS.search(name) is not None
+
+
+def describe_unread_mos(values: Mapping[str, str], unknown: Mapping[str, object]) -> list[str]:
+    """Return a note if a CDR has no MOS, but one of its ``unknown`` fields seems to be one."""
+    alike = sorted(
+        name
+        for name, value in unknown.items()
+        if value and _FIELD_NAME.fullmatch(name.replace(".", "_")) and is_like_mos(name)
+    )
+    if not alike or add_kamailio_cfg_names(values).get("mos_avg"):
+        return []
+    return [f"field mos_avg is missing: {alike[0]} {MISSPELLING}"]
 
 
 def add_kamailio_cfg_names(values: Mapping[str, str]) -> dict[str, str]:

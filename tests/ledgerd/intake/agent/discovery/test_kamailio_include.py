@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -36,8 +37,8 @@ def read(directory: Path, text: str) -> CallSource:
 def test_include_takes_precedence_over_the_proxys_own_accounting(tmp_path: Path) -> None:
     source = read(tmp_path, CONNECTED)
     assert source.watch == {"kamailio-unsent": {"source": "kamailio", "follow": "/var/spool/unsent.jsonl"}}
-    (note,) = source.notes
-    assert "LEDGER_INGEST_TOKEN must match this agent (the URL is currently http://127.0.0.1:8090/" in note
+    assert (source.posting.prefix, source.posting.url) == ("LEDGER_", "http://127.0.0.1:8090/v1/ingest/kamailio")
+    assert source.notes == ()
 
 
 @pytest.mark.parametrize(
@@ -79,7 +80,7 @@ def test_own_dialog_events_must_call_all_three_routes(tmp_path: Path) -> None:
     [("rtpengine.so", "tm.so", "calls have no MOS")],
 )
 def test_limitation_is_noted(tmp_path: Path, old: str, new: str, note: str) -> None:
-    _, added = read(tmp_path, CONNECTED.replace(old, new)).notes
+    (added,) = read(tmp_path, CONNECTED.replace(old, new)).notes
     assert note in added
 
 
@@ -131,11 +132,12 @@ def test_supplied_configuration_has_no_conflict_and_keeps_its_settings(tmp_path:
     (tmp_path / "kamailio-local.cfg").write_text(f'#!define UNSENT_FILE "/spool/unsent"\n{features}')
     source = find_call_source(str(tmp_path), "UTC")
     assert source.watch["kamailio-unsent"]["follow"] == "/spool/unsent"
-    (note,) = source.notes
-    assert note.startswith("INGEST_URL and INGEST_TOKEN must match")
+    assert (source.posting.prefix, source.notes) == ("", ())
 
 
 def test_a_main_file_may_consist_of_includes(tmp_path: Path) -> None:
     expected = read(tmp_path, CONNECTED)
     (tmp_path / "main.cfg").write_text('#!KAMAILIO\ninclude_file "kamailio.cfg"\n')
-    assert find_call_source(str(tmp_path / "main.cfg"), "UTC") == expected
+    assert find_call_source(str(tmp_path / "main.cfg"), "UTC") == replace(
+        expected, posting=replace(expected.posting, file=tmp_path / "main.cfg")
+    )
