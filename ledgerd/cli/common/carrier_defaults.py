@@ -31,6 +31,7 @@ from ledgerd.setup.carrier_location import (
     is_in_use,
     is_initialised,
     is_packaged_default,
+    needs_billing_error,
     yields_to_node,
 )
 
@@ -165,6 +166,8 @@ def _with_defaults(callback: Callable[..., None]) -> Callable[..., None]:
         may_use_node = (is_asked or not names_a_node) and not needs_service
         uses_service = is_in_use(home) and (needs_service or not yields_to_node(home))
         if may_use_node and (node := open_node_directory(home, chain)) is not None:
+            if not names_its_own and not command.files.keys().isdisjoint(command.required):
+                raise needs_billing_error(node.home)
             options |= command.node_defaults(node, given)
             node_tokens = {node.api_url: node.read_token()}
         elif is_asked or (not names_its_own and uses_service):

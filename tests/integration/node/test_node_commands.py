@@ -96,6 +96,6 @@ def test_a_backup_of_the_directory_has_the_data_that_is_kept_elsewhere(node):
 
 
 def test_a_command_that_needs_billing_says_so(node):
-    for words in (("trunks", "list"), ("books", "close", "2026-12"), ("sources", "confirm", "1")):
+    for words in (("trunks", "list"), ("books", "close", "2026-12"), ("sources", "confirm", "1"), ("dispute", "list")):
         done = node.ctl(*words)
         assert (done.returncode, "this command needs billing" in done.stderr) == (1, True), (words, done.stderr)

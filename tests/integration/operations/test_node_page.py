@@ -6,7 +6,6 @@ import re
 import shutil
 import subprocess
 import sys
-import textwrap
 import time
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -18,7 +17,7 @@ from ledgerd.base.runtime.clock import now_ms
 from ledgerd.remote import ApiFault, Client
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
-from tests.integration.documented_commands import ROOT, blocks_of, logical_lines
+from tests.integration.documented_commands import blocks_of, logical_lines
 from tests.waiting import WAIT_S, wait_until
 
 pytestmark = pytest.mark.usefixtures("token_for_reading")
@@ -65,6 +64,7 @@ class Member:
         environment = {
             "PATH": f"{PROGRAMS}{os.pathsep}{os.environ['PATH']}",
             "HOME": str(self.root),
+            "LEDGERD_HOME": self.in_root("/etc/ledgerd"),
             "LEDGERCTL_URL": self.place.url,
             "LEDGERCTL_TOKEN": self.place.token,
         }
@@ -108,10 +108,10 @@ def leave_unsent_cdr(member, number):
         file.write(json.dumps(cdr | {"start_time": str(end_s - 60), "end_time": str(end_s)}) + "\n")
 
 
-def add_agent(member):
-    (block,) = re.findall(r"```toml\n(.*?) *```", (ROOT / PAGE).read_text(), re.DOTALL)
-    options, table = member.in_root(textwrap.dedent(block)).split("\n\n")
-    member.config.write_text(f'{options}\nagent_listen = "127.0.0.1:0"\n{member.config.read_text()}\n{table}')
+def connect_spool(member):
+    spool = member.root / "var/spool/kamailio/unsent.jsonl"
+    command = [PROGRAMS / "ledgerctl", "connect", spool, "--source", "kamailio", "--config", member.config]
+    subprocess.run(command, capture_output=True, check=True)
 
 
 @pytest.mark.timeout(600)
@@ -134,13 +134,12 @@ def test_a_node_goes_through_a_rotation_a_lost_disk_and_a_repair(tmp_path):
         assert "in-step" in alpha.type("Run it as a service", 1)
         assert "lt_" in alpha.type("Run it as a service", 2)
 
-        alpha.type("Connect Kamailio")
         alpha.stop()
-        add_agent(alpha)
         leave_unsent_cdr(alpha, 1)
+        connect_spool(alpha)
         alpha.start()
         alpha.wait_for_records(1)
-        assert "alpha" in alpha.type("Connect Kamailio", 1)
+        assert "alpha" in alpha.type("Record calls")
 
         assert "replaces" in alpha.type("Change keys and members")
         assert "Waiting for approval" in alpha.type("Change keys and members", 1)
@@ -148,7 +147,6 @@ def test_a_node_goes_through_a_rotation_a_lost_disk_and_a_repair(tmp_path):
         printed = alpha.type("Back up and restore")
         assert ("verified" in printed, "warning" in printed) == (True, False)
         alpha.stop()
-        shutil.rmtree(tmp_path / "var/lib/ledgerd-spool")
         alpha.type("After a lost disk")
         leave_unsent_cdr(alpha, 2)
         beta.wait_for_records(2)
