@@ -16,6 +16,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 
+from ledger.texts import Command, Text
+
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 STEP_MS = 2_000
 """If the wall clock moves this much relative to the monotonic clock, it was set, or the machine was paused."""
@@ -106,6 +108,20 @@ def confirmed_ms(clock_ms: int, final_ms: int) -> int:
     It is 0 while a step of the clock is being ignored, so that nothing is old.
     """
     return 0 if STEP_GUARD.is_holding else min(clock_ms, final_ms)
+
+
+def describe_held_clock() -> Text | None:
+    """Return a hint for an error about a date, if the cause may be a step of the clock that is being ignored."""
+    if not STEP_GUARD.is_holding:
+        return None
+    problem = f"The clock has jumped to {format_time(system_ms())}, and the service keeps the earlier time"
+    remedy = Text(
+        "If the clock is right, run ",
+        Command("ledgerctl confirm-clock"),
+        " with today's date",
+        otherwise="Ask your operator to confirm the clock",
+    )
+    return Text(f"{problem}. ", remedy)
 
 
 def now_utc() -> datetime:

@@ -10,6 +10,7 @@ import re
 from typing import Final, NamedTuple
 
 from ledger.errors import EncodingError
+from ledgerd.base.tables.code_pages import find_encodings
 
 BYTE_ORDER_MARK: Final = b"\xef\xbb\xbf"
 ENCODINGS: Final = (
@@ -41,9 +42,7 @@ _OTHER_FORMATS: Final = (
 """First bytes of files that are not text, with the name of the format and a hint."""
 _HTML_PAGE: Final = re.compile(rb"\s*(?:<!doctype html|<html|<table|<head|<body)", re.IGNORECASE)
 _WORKBOOK: Final = re.compile(rb"\s*<\?xml[^>]*>\s*(?:<\?mso[^>]*>\s*)?<(?:\w+:)?Workbook\b")
-_HIGH_RUN: Final = re.compile(rb"[\x80-\xff]+")
-_CENTRAL_LETTER: Final = re.compile(rb"[A-Za-z][\xb3\xb9\xbe\xbf\x9d\x9f][a-z]")
-"""A Polish or Slovak letter that Windows-1252 would make a sign within a word."""
+_LONE_ZERO: Final = re.compile(rb"(?<!\0)\0(?!\0)")
 _WINDOWS: Final = bytes(range(256)).decode("cp1252", "replace")
 """The character for each byte in Windows-1252; U+FFFD for the five bytes without a meaning."""
 
@@ -81,7 +80,7 @@ def detect_encoding(begin: bytes) -> Encoding:
             "the file is an Excel workbook in XML format", where="line 1", expected="text", hint="Save it as CSV"
         )
     name, mark_bytes = next(((name, len(mark)) for mark, name in _MARKS if begin.startswith(mark)), ("", 0))
-    encoding = Encoding(name or _guess_utf16(begin), mark_bytes)
+    encoding = Encoding(name or _unicode_form(begin), mark_bytes)
     text, _ = encoding.to_utf8(begin[mark_bytes:])
     if _HTML_PAGE.match(text):
         hint = "It may be an error page, or an HTML table saved as .xls. Check it in a browser, or save it as CSV"
@@ -89,34 +88,16 @@ def detect_encoding(begin: bytes) -> Encoding:
     return encoding._replace(has_returns=b"\r" in text and b"\n" not in text)
 
 
-def _guess_utf16(begin: bytes) -> str:
-    looked_at = begin[:SAMPLE_BYTES]
-    if b"\0" not in looked_at:
+def _unicode_form(begin: bytes) -> str:
+    """Return the encoding of a text without a byte order mark. Only UTF-16 has zeros throughout."""
+    sample = begin[: min(SAMPLE_BYTES, len(begin)) // 2 * 2]
+    # A crash may leave a block of zeros in any file.
+    if 8 * len(_LONE_ZERO.findall(sample)) <= len(sample) // 2:
         return "utf-8"
-    pairs = max(len(looked_at) // 2, 1)
-    even = looked_at[::2].count(0) / pairs
-    odd = looked_at[1::2].count(0) / pairs
-    if odd > 0.5 and even < 0.1:
-        return "utf-16-le"
-    return "utf-16-be" if even > 0.5 and odd < 0.1 else "utf-8"
-
-
-def guess_code_page(data: bytes) -> str:
-    """Return the code page of a text that is not UTF-8: Western, Central European, Cyrillic, Japanese or Chinese.
-
-    In Latin scripts, bytes above 127 stand alone among letters. In the others, they form whole words.
-    """
-    high = b"".join(_HIGH_RUN.findall(data))
-    if 2 * sum(len(run) for run in _HIGH_RUN.findall(data) if len(run) > 2) < len(high):
-        return "cp1250" if _CENTRAL_LETTER.search(data) else "cp1252"
-    if sum(byte >= 0xC0 for byte in high) > 0.9 * len(high):
-        return "cp1251"
-    name = "cp932" if sum(byte < 0xA0 for byte in high) > len(high) / 4 else "gb18030"
-    try:
-        codecs.getincrementaldecoder(name)().decode(data)
-    except UnicodeDecodeError:
-        return "cp1252"
-    return name
+    found = find_encodings(sample, ("utf_16_le", "utf_16_be"))
+    # The wrong byte order turns digits and separators into Chinese characters, which may look plausible too.
+    best = max(found, key=lambda name: sum(map(str.isascii, sample.decode(name))), default="utf-8")
+    return best.replace("_", "-")
 
 
 def decode_file(body: bytes) -> bytes:

@@ -21,11 +21,12 @@ from collections.abc import Callable, Iterable, Iterator
 from datetime import date, datetime, time, timedelta
 from itertools import islice
 from pathlib import Path
-from typing import IO, Final, cast
+from typing import IO, Final, NamedTuple, cast
 
 from ledger.errors import ConfigError, EncodingError, InputError
+from ledgerd.base.tables.code_pages import CODE_PAGES, find_encodings
 from ledgerd.base.tables.csv_rows import ROW_LINES_MAX, ParsedRow, RowFormat, join_row, read_row_at
-from ledgerd.base.tables.encodings import SAMPLE_BYTES, detect_encoding, guess_code_page
+from ledgerd.base.tables.encodings import SAMPLE_BYTES, detect_encoding
 from ledgerd.base.tables.sparse_sheets import CHUNK_BYTES, compact_workbook, read_chunks, refuse_repeated_strings
 
 HEAD_BYTES: Final = 256 * 1024
@@ -61,13 +62,28 @@ _OTHER_FILE_NAMES: Final = re.compile(
 """Names of files in an archive that do not contain tables."""
 
 
+class TextTable(NamedTuple):
+    """A sheet of a workbook, a file in an archive, or a whole file, as UTF-8 text."""
+
+    title: str
+    path: Path
+    code_pages: tuple[str, ...] = ()
+    """The one from which it was converted, and then any others that fit as well. Empty for Unicode."""
+
+
 def extract_tables(file: Path, folder: Path) -> list[tuple[str, Path]]:
+    """Return the title and the path of each of ``extract_texts``. Raises ConfigError."""
+    return [(table.title, table.path) for table in extract_texts(file, folder)]
+
+
+def extract_texts(file: Path, folder: Path, code_page: str = "") -> list[TextTable]:
     """Return the tables in a file as UTF-8 text, each with its title: the name of its sheet, or of the file.
 
-    folder: for new files. Raises ConfigError if a file cannot be read or has no table.
+    folder: for new files. code_page: of text that is not Unicode; empty: detect it. Raises ConfigError if a file cannot
+    be read or has no table.
     """
     try:
-        return [(title, _to_utf8(path, folder)) for title, path in _unpack(file, folder, _Unpacker(file))]
+        return [_to_utf8(title, path, folder, code_page) for title, path in _unpack(file, folder, _Unpacker(file))]
     except DAMAGED_ARCHIVE_ERRORS as error:
         hint = "The file may be damaged or truncated. Request a new copy"
         raise InputError("cannot decompress the file", where=str(file), actual=error, hint=hint) from None
@@ -207,16 +223,19 @@ def _text_of(cell: object) -> str:
     return str(cell)
 
 
-def _to_utf8(path: Path, folder: Path) -> Path:
+def _to_utf8(title: str, path: Path, folder: Path, code_page: str) -> TextTable:
     """Return a text file in UTF-8 whose lines end with a line feed. Raises EncodingError if the file is not text."""
     with path.open("rb") as stream:
         head = stream.read(HEAD_BYTES)
     encoding = detect_encoding(head)
     if encoding.name == "utf-8":
         _refuse_binary(head[:SAMPLE_BYTES])
-    name = encoding.name if encoding.name != "utf-8" or _is_utf8(path) else _code_page(path)
+    pages: tuple[str, ...] = ()
+    if encoding.name == "utf-8" and not _is_utf8(path):
+        pages = (code_page,) if code_page else _find_code_pages(path)
+    name = pages[0] if pages else encoding.name
     if name == "utf-8" and not encoding.has_returns:
-        return path
+        return TextTable(title, path)
     written = folder / f"{path.name}.utf8"
     newline = None if encoding.has_returns else ""
     with (
@@ -224,7 +243,7 @@ def _to_utf8(path: Path, folder: Path) -> Path:
         written.open("w", encoding="utf-8") as out,
     ):
         shutil.copyfileobj(text, out, CHUNK_BYTES)
-    return written
+    return TextTable(title, written, pages)
 
 
 def _refuse_binary(head: bytes) -> None:
@@ -236,10 +255,14 @@ def _refuse_binary(head: bytes) -> None:
     raise EncodingError(what, expected="CSV or a spreadsheet", hint=hint)
 
 
-def _code_page(path: Path) -> str:
+def _find_code_pages(path: Path) -> tuple[str, ...]:
+    """Return the code pages that fit the first lines that are not ASCII, wherever they are in the file."""
+    sample = bytearray()
     with path.open("rb") as stream:
-        sample = stream.read(CODE_PAGE_SAMPLE_BYTES)
-    return "cp1252" if sample.isascii() else guess_code_page(sample)
+        while len(sample) < CODE_PAGE_SAMPLE_BYTES and (line := stream.readline(HEAD_BYTES)):
+            if not line.isascii():
+                sample += line
+    return tuple(find_encodings(bytes(sample), tuple(CODE_PAGES))) or ("cp1252",)
 
 
 def _is_utf8(path: Path) -> bool:

@@ -13,13 +13,22 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from itertools import takewhile
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from ledger.errors import ConfigError, InputError
 from ledger.texts import Setting, Text
+from ledgerd.base.tables.code_pages import spelling_guesses
 from ledgerd.base.tables.column_names import ColumnVocabulary, guess_columns, normalize_column_name
 from ledgerd.base.tables.csv_rows import unwrap_single_cell
-from ledgerd.base.tables.files import HEAD_BYTES, access_error, extract_tables, find_and_repair_quotes, rewrite_lines
+from ledgerd.base.tables.files import (
+    HEAD_BYTES,
+    TextTable,
+    access_error,
+    extract_texts,
+    find_and_repair_quotes,
+    rewrite_lines,
+)
+from ledgerd.base.tables.guesses import Guess
 from ledgerd.base.tables.headers import (
     CELLS_MAX,
     HEAD_LINES_MAX,
@@ -28,6 +37,9 @@ from ledgerd.base.tables.headers import (
     find_header,
 )
 from ledgerd.base.tables.sql import quote_sql
+
+if TYPE_CHECKING:
+    from duckdb import DuckDBPyConnection
 
 _LONG_LINE: Final = re.compile(r" on Line: (\d+)\n.*Maximum line size of (\d+) bytes .*\n  file = ([^\n]+)", re.DOTALL)
 """Matches DuckDB's error for a line that is too long."""
@@ -59,6 +71,7 @@ class TableFile:
         above: the lines above the column names.
         others: further tables with the same columns.
         unread_parts: the sheets and files that have other columns: the title of each, and its text.
+        code_pages: as in ``TextTable``.
     """
 
     name: str
@@ -71,6 +84,7 @@ class TableFile:
     above: tuple[str, ...] = ()
     others: tuple[TableFile, ...] = ()
     unread_parts: tuple[tuple[str, Path], ...] = ()
+    code_pages: tuple[str, ...] = ()
 
     @property
     def is_unnamed(self) -> bool:
@@ -87,6 +101,15 @@ class TableFile:
             places = [theirs.index(name) if name in theirs else place for place, name in enumerate(mine)]
             parts.append(f"SELECT {', '.join(f'c{place}' for place in places)} FROM {_read_csv_sql(other)}")
         return f"({' UNION ALL '.join(parts)})"
+
+    def spelling_guesses(self, db: DuckDBPyConnection, columns: Sequence[str]) -> Iterator[Guess]:
+        """Yield a question if the names in some columns, given as SQL, depend on a code page that is in doubt."""
+        pages = next((part.code_pages for part in (self, *self.others) if len(part.code_pages) > 1), ())
+        if pages and columns:
+            query = f"""SELECT DISTINCT trim(name) FROM (SELECT unnest([{", ".join(columns)}]) AS name
+                FROM {self.rows_sql()}) WHERE strlen(name) > length(name) ORDER BY 1"""
+            names = (name for (name,) in db.execute(query).fetchall())
+            yield from spelling_guesses(Path(self.name).name, pages, names)
 
     def read_footnotes(self) -> list[str]:
         """Return the lines of text below the last row that has a number in a cell of its own.
@@ -156,14 +179,16 @@ def _read_csv_sql(sheet: TableFile) -> str:
 
 
 def open_table(
-    files: Files, vocabulary: ColumnVocabulary, folder: Path, user_columns: Collection[str] = ()
+    files: Files, vocabulary: ColumnVocabulary, folder: Path, user_columns: Collection[str] = (), code_page: str = ""
 ) -> TableFile:
     """Open one or several files as a table. Raises ConfigError.
 
-    folder: for converted copies. user_columns: column names that the user gave.
+    folder: for converted copies. user_columns: column names that the user gave. code_page: of text that is not
+    Unicode; empty: detect it.
     """
     first, *others = [
-        _open_file(file, vocabulary, Path(tempfile.mkdtemp(dir=folder)), user_columns) for file in as_file_list(files)
+        _open_file(file, vocabulary, Path(tempfile.mkdtemp(dir=folder)), user_columns, code_page)
+        for file in as_file_list(files)
     ]
     for other in others:
         if not _has_same_columns(first, other):
@@ -179,18 +204,13 @@ def open_table(
     return replace(first, others=(*first.others, *joined), unread_parts=tuple(unread))
 
 
-class _Part(NamedTuple):
-    """A sheet of a workbook, a file in an archive, or a whole file, as UTF-8 text."""
-
-    title: str
-    path: Path
-
-
-def _open_file(file: Path, vocabulary: ColumnVocabulary, folder: Path, user_columns: Collection[str]) -> TableFile:
+def _open_file(
+    file: Path, vocabulary: ColumnVocabulary, folder: Path, user_columns: Collection[str], code_page: str
+) -> TableFile:
     """Open one file as a table. Sheets, and files in an archive, are joined if they have the same columns."""
-    parts = [_Part(title, path) for title, path in extract_tables(file, folder)]
+    parts = extract_texts(file, folder, code_page)
     sheets = list[TableFile]()
-    errors = dict[_Part, ConfigError]()
+    errors = dict[TextTable, ConfigError]()
     for part in parts:
         try:
             sheet = _open_text_file(file, part.path, vocabulary, folder=folder, user_columns=user_columns)
@@ -199,7 +219,7 @@ def _open_file(file: Path, vocabulary: ColumnVocabulary, folder: Path, user_colu
         except OSError as error:
             raise access_error(error, file, folder) from None
         else:
-            sheets.append(replace(sheet, title=part.title) if len(parts) > 1 else sheet)
+            sheets.append(replace(sheet, title=part.title if len(parts) > 1 else "", code_pages=part.code_pages))
     if not sheets:
         largest = max(errors, key=lambda part: part.path.stat().st_size, default=None)
         raise InputError("the file is empty", where=str(file)) if largest is None else errors[largest]
@@ -218,7 +238,7 @@ def _open_file(file: Path, vocabulary: ColumnVocabulary, folder: Path, user_colu
         if part.path.stat().st_size and _is_continuation(main, part.path):
             joined.append(replace(main, title=part.title, path=part.path, head_lines=0, above=()))
         else:
-            unread.append(part)
+            unread.append((part.title, part.path))
     titles = [part.title for part in parts]
     first, *others = sorted(joined, key=lambda sheet: titles.index(sheet.title)) if len(parts) > 1 else joined
     return replace(first, others=tuple(others), unread_parts=tuple(unread))

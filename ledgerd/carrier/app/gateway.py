@@ -31,6 +31,7 @@ from ledgerd.carrier.accounts.former_vaults import query_vaults, vaults_of
 from ledgerd.carrier.alarms.service.routes import ALARM_ROUTES, ALARMS
 from ledgerd.carrier.alarms.service.views import alarm_metric
 from ledgerd.carrier.alarms.service.watch import AlarmWatch
+from ledgerd.carrier.app.access.changed_trunks import apply_changed_trunks
 from ledgerd.carrier.app.access.forwarding import forward_to_former, forward_to_view, not_running
 from ledgerd.carrier.app.access.moving_accounts import find_with_earlier_calls, wait_for_moving_account
 from ledgerd.carrier.app.access.routes import ACCESS_ROUTES
@@ -100,6 +101,7 @@ def make_gateway(service: CarrierService, hosts: Collection[str]) -> web.Applica
     """Return the application of the API port. hosts: its names besides those of loopback. Raises ConfigError."""
     sign_in = SignIn(service)
     app = web.Application(middlewares=[problem_middleware, host_check_middleware(hosts), sign_in.middleware])
+    app.middlewares.append(apply_changed_trunks)
     app.middlewares.append(wait_for_moving_account)
     app.middlewares.append(wait_for_moving_calls)
     app[SERVICE] = service

@@ -28,7 +28,7 @@ from ledgerd.carrier.installation.reconciliation import Reconciliation, Size
 from ledgerd.carrier.installation.service_status import ChainStatus, ServiceStatus, ServiceTask, WaitingStatus
 from ledgerd.carrier.reconciliation.service.reconcile import reconcile
 from ledgerd.carrier.routed_calls.held_calls import AMBIGUOUS
-from ledgerd.carrier.routed_calls.table import HISTORY_MS, HOLD_MS
+from ledgerd.carrier.routed_calls.table import HISTORY_MS
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.destinations import chain_of_each_partner, takes_other_calls
@@ -148,7 +148,7 @@ def _window_left_ms(window_ms: int | None, age_ms: int) -> int:
 
 def _limits_of_unassigned_calls(windows_ms: Iterable[int]) -> set[int]:
     """Return the ages at which to expect the loss of a call that may turn out to belong on any chain."""
-    return {ms if ms > HISTORY_MS else min(ms, HOLD_MS) for ms in windows_ms} or {HISTORY_MS}
+    return set(windows_ms) or {HISTORY_MS}
 
 
 def _service_tasks(service: CarrierService, time_ms: int) -> list[ServiceTask]:

@@ -13,6 +13,7 @@ from msgspec import Meta
 from ledger.errors import ConfigError
 from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
+from ledgerd.base.runtime.clock import describe_held_clock
 from ledgerd.carrier.books.books import CarrierBooks
 from ledgerd.carrier.books.records import Entry, Party
 from ledgerd.rating.currencies import iso_places
@@ -125,7 +126,9 @@ def check_date(day: date, author: Author) -> int:
     number = (day - EPOCH).days
     # East of Greenwich, today may be tomorrow in UTC.
     if number > author.today + 1:
-        raise ConfigError("the date is in the future", where=Setting("date"), actual=day)
+        raise ConfigError(
+            "the date is in the future", where=Setting("date"), actual=day, hint=describe_held_clock() or ""
+        )
     if day < FIRST_DATE:
         raise ConfigError(f"the date is before {FIRST_DATE}", where=Setting("date"), actual=day)
     return number

@@ -47,6 +47,7 @@ from ledgerd.carrier.routed_calls.withdrawn_calls import WithdrawnCall
 from ledgerd.intake.vault.vault import Vault
 
 _INSERT_ROWS: Final = 90
+_IDENTICAL: Final = "identical calls in layout {}"
 _FINGERPRINT: Final = "offset_ms, talk_ms, identity, outcome, content, trunks, origin"
 _SELECTED: Final = f"call.key, {_FINGERPRINT}, encoded"
 _WITH_DELIVERIES: Final = "delivered_call AS call LEFT JOIN delivery ON number IN (first, second)"
@@ -215,6 +216,17 @@ class DeliveredCalls:
         query = "SELECT 1 FROM separate_call WHERE document = ?"
         with self._vault.read_connection() as db:
             return db.execute(query, (self._vault.content_hash(document),)).fetchone() is not None
+
+    def accept_identical_calls(self, layouts: Iterable[int]) -> None:
+        """Remember a person's decision that identical rows in the exports with some layouts are separate calls."""
+        with self._vault.transaction() as db:
+            db.executemany("INSERT OR IGNORE INTO routing VALUES (?, 1)", [(_IDENTICAL.format(n),) for n in layouts])
+
+    def has_identical_calls(self, layout: int) -> bool:
+        """Return whether a layout was passed to ``accept_identical_calls``."""
+        query = "SELECT 1 FROM routing WHERE name = ?"
+        with self._vault.read_connection() as db:
+            return db.execute(query, (_IDENTICAL.format(layout),)).fetchone() is not None
 
     def withdraw(self, sides: Collection[WithdrawnSide]) -> None:
         """Let calls go to another partner if their CDRs are sent again."""

@@ -61,7 +61,7 @@ from ledgerd.carrier.duplicates.call_matcher import CallMatch, CallMatcher
 from ledgerd.carrier.duplicates.chain_vaults import ChainVaults
 from ledgerd.carrier.duplicates.delivered_calls import DeliveredCalls
 from ledgerd.carrier.duplicates.interrupted_steps import InterruptedSteps
-from ledgerd.carrier.duplicates.same_call import Doubt
+from ledgerd.carrier.duplicates.same_call import Doubt, Sameness
 from ledgerd.carrier.duplicates.sightings import Sighting, name_of
 from ledgerd.carrier.duplicates.vault_search import Recover, VaultSearch
 from ledgerd.carrier.routed_calls.examination import ReadCall
@@ -70,6 +70,7 @@ from ledgerd.carrier.routed_calls.held_calls import RoutedCall
 from ledgerd.carrier.routed_calls.table import Delivery, Route, RoutingTable
 from ledgerd.intake.cdr.call_routes import CallRoute, talk_seconds
 from ledgerd.intake.cdr.platforms.leg_direction import INCOMING
+from ledgerd.intake.cdr.rows.export_ids import is_identical_row
 
 
 @dataclass(frozen=True, slots=True)
@@ -219,6 +220,8 @@ class RepeatFinder:
         interrupted = self._earlier.interrupted.deliveries_of(call.cdr)
         may_be_in_vault = index in self.vaults.recorded or index in self.vaults.undecided
         is_new = not (match or interrupted or may_be_in_vault)
+        if is_new and self._is_unconfirmed_copy(call):
+            return Doubt(Sameness.IDENTICAL_ROW, call.cdr, call.cdr)
         if is_new or call.read.call.stream is not None:
             return None
 
@@ -248,6 +251,14 @@ class RepeatFinder:
             route = route or call.read.route
             return route.held_for(_partners_in(route.deliveries))
         return route
+
+    def _is_unconfirmed_copy(self, call: StepCall) -> bool:
+        """Return whether a row is identical to an earlier one of its file, and nobody has said that it is a call."""
+        if not (call.cdr.is_export and is_identical_row(call.read.call.raw)) or call.routed.number:
+            return False
+        delivered = self._earlier.delivered
+        _, document = call.routed.documents[0]
+        return not (delivered.is_separate(document) or delivered.has_identical_calls(call.cdr.layout))
 
     def _history_of(self, index: int, match: CallMatch) -> _History:
         """Sort a call's earlier deliveries into those that its present CDR may repeat, and those that it must avoid."""

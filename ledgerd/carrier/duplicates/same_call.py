@@ -34,6 +34,8 @@ LONG_CALL_MS: Final = NEAR_MS
 INCREMENTS_MS: Final = (6_000, 30_000, MINUTE_MS)
 DOUBT: Final = "possible duplicate"
 """Begins the reason why a doubtful CDR is a dead letter."""
+IDENTICAL_ROWS: Final = f"{DOUBT} of an identical row in the same file"
+"""The cause of the rows that are held because they repeat every cell of another, and have no Call-ID."""
 DOUBT_DETAILS: Final = ". This one "
 """Begins the part of that reason which differs for each call."""
 
@@ -52,6 +54,7 @@ class Sameness(Enum):
     OTHER_LRN = "another LRN"
     OTHER_CLOCK = "another clock or time zone"
     MISSING_NUMBER = "too few numbers to compare"
+    IDENTICAL_ROW = "an identical row of the same file"
 
     @property
     def is_doubt(self) -> bool:
@@ -68,6 +71,8 @@ class Doubt(NamedTuple):
 
     def reason(self) -> str:
         """Return why the CDR is not recorded."""
+        if self.verdict is Sameness.IDENTICAL_ROW:
+            return f"{IDENTICAL_ROWS}{DOUBT_DETAILS}{_describe(self.new)}."
         times = f"{DOUBT_DETAILS}{_describe(self.new)}, and the recorded call {_describe(self.earlier)}."
         return f"{DOUBT} of a call that was recorded with {self.verdict.value}{times}"
 

@@ -61,7 +61,7 @@ from ledgerd.carrier.routed_calls.open_sides import (
     select_open_sides,
 )
 from ledgerd.carrier.routed_calls.router_tables import create_tables
-from ledgerd.carrier.routed_calls.table import HOLD_MS, Delivery, make_slip
+from ledgerd.carrier.routed_calls.table import HISTORY_MS, HOLD_MS, Delivery, make_slip
 from ledgerd.intake.agent import call_counts
 from ledgerd.intake.agent.building.build_results import PreparedRecord
 from ledgerd.intake.agent.building.routed_sides import RoutedSide, SideFate
@@ -91,8 +91,11 @@ DAMAGED: Final = 0
 """The kind of a held call's document if it cannot be decrypted."""
 READ_CALLS: Final = 1_000
 SAMPLED_PER_PROBLEM: Final = 20
+LONGER_HOLD_MS: Final = HISTORY_MS + DAY_MS - HOLD_MS
+"""With HOLD_MS, the record window of the carrier's chain."""
 
 _UNDELIVERED: Final = f"state IN ('{WAITING}', '{UNASSIGNED}')"
+_BILLABLE: Final = f"seconds > 0 AND (state = '{UNASSIGNED}' OR number IN (SELECT call FROM open_side))"  # noqa: S608 - a constant
 _COLUMNS: Final = "number, name, taken_ms, end_ms, state, sent, waits_for, body, setup_ms, seconds, routes"
 _INSERT: Final = """INSERT OR IGNORE INTO held_call
     (state, sent, waits_for, setup_ms, seconds, routes, name, taken_ms, end_ms, body)
@@ -477,19 +480,31 @@ class HeldCalls:
     def expire(self, before_ms: int) -> tuple[int, bool]:
         """Delete some calls that arrived before ``before_ms`` and wait for no chain.
 
+        An answered call with a side that is in no account stays for as long as an account would accept it.
         Returns how many of them never had a partner, and whether more may be due.
         """
-        query = """SELECT number, state, setup_ms, seconds, taken_ms FROM held_call
-            WHERE waits_for = '' ORDER BY number LIMIT ?"""
+        # Calls are numbered in the order of their arrival, so the search ends at the first recent one.
+        query = f"""SELECT number, state, setup_ms, seconds FROM held_call
+            WHERE number < coalesce(
+                    (SELECT number FROM held_call WHERE taken_ms >= :before AND waits_for = '' ORDER BY number LIMIT 1),
+                    1 << 62)
+                AND waits_for = '' AND NOT ({_BILLABLE} AND end_ms >= :ended)
+            ORDER BY number LIMIT :count"""  # noqa: S608 - constants only
+        values = {"before": before_ms, "ended": before_ms - LONGER_HOLD_MS, "count": READ_CALLS}
         with self._vault.read_connection() as db:
-            rows = db.execute(query, (READ_CALLS,)).fetchall()
+            rows = db.execute(query, values).fetchall()
         calls = [
             _DeletedCall(number, state, setup_ms, seconds, partners=_nameless_partner(state))
-            for number, state, setup_ms, seconds, taken_ms in rows
-            if taken_ms < before_ms
+            for number, state, setup_ms, seconds in rows
         ]
         self._delete(calls, call_counts.EXPIRED)
         return sum(len(call.partners) for call in calls), len(calls) == READ_CALLS
+
+    def first_arrival_ms(self) -> int | None:
+        """Return when the first call that waits only for a trunk arrived; None if there is none."""
+        with self._vault.read_connection() as db:
+            row = db.execute("SELECT taken_ms FROM held_call WHERE waits_for = '' ORDER BY number LIMIT 1").fetchone()
+        return row[0] if row else None
 
     def erase(self, calls: Iterable[RoutedCall]) -> list[RoutedCall]:
         """Delete calls at the request of a person who took part in them; return those that were still held."""
@@ -600,14 +615,13 @@ class HeldCalls:
             )
 
     def unassigned_deadline_ms(self, windows_ms: Collection[int], time_ms: int) -> int | None:
-        """Return when the first call without a partner's trunk may be lost; None if there is no such call.
+        """Return when the first answered call without a partner's trunk may be lost; None if there is no such call.
 
         windows_ms: of the chains that it may belong on. One that it is too old for counts only if it is the longest.
         """
-        calls = f"FROM held_call INDEXED BY held_call_unassigned WHERE state = '{UNASSIGNED}'"
-        arrival = f"SELECT taken_ms + ? FROM held_call WHERE number = (SELECT min(number) {calls})"  # noqa: S608 - constants
+        calls = f"FROM held_call INDEXED BY held_call_unassigned WHERE state = '{UNASSIGNED}' AND seconds > 0"
+        rows = list[tuple[int | None]]()
         with self._vault.read_connection() as db:
-            rows = db.execute(arrival, (HOLD_MS,)).fetchall()
             for window_ms in windows_ms:
                 oldest_ms = 0 if window_ms == max(windows_ms) else time_ms - window_ms
                 rows += db.execute(f"SELECT min(end_ms) + ? {calls} AND end_ms >= ?", (window_ms, oldest_ms))

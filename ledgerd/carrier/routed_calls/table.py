@@ -34,7 +34,7 @@ from ledgerd.intake.cdr.trunks.matching import MatchedTrunks
 from ledgerd.intake.cdr.trunks.owners import find_owner
 
 HOLD_MS: Final = 35 * DAY_MS
-"""How long after its arrival a call is held for a trunk that is not assigned."""
+"""How long after its arrival any call is held for a trunk that is not assigned. One that may be billed stays longer."""
 HISTORY_MS: Final = 365 * DAY_MS
 """The greatest age of calls that are read from files: the record window of the carrier's chain, less a day."""
 KEEP_MS: Final = 400 * DAY_MS

@@ -133,7 +133,8 @@ class RouterStore:
 
     def prune(self, table: RoutingTable, now_ms: int, trunks_before_ms: int) -> None:
         """Delete what is too old, other than held calls."""
-        self._seen.prune(trunks_before_ms)
+        # A trunk stays in the list while its calls are held.
+        self._seen.prune(min(trunks_before_ms, self.held.first_arrival_ms() or trunks_before_ms))
         is_new_day = self._pruned_day != now_ms // DAY_MS
         delete_old_rows(self._vault, now_ms, is_new_day=is_new_day)
         if is_new_day:

@@ -15,7 +15,7 @@ from typing import Final, Self
 from ledger.partner_references import ReferenceSecret
 from ledger.state.agreements import pair_of
 from ledger.util.time_units import DAY_MS
-from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.clock import STEP_GUARD, format_time, now_ms, system_ms
 from ledgerd.carrier.billing.formats.account_parts import BillingTerms, StatementDetails, default_billing
 from ledgerd.carrier.billing.formats.statement import StatementWithSecret
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
@@ -50,7 +50,15 @@ EMPTY_PERIOD: Final = "there are no calls or adjustments in this period"
 def find_unfinished(calendar: Calendar, days: Days) -> Iterator[Obstacle]:
     """Yield the obstacle for a period that has not ended. The chain requires that it has ended in UTC as well."""
     zone = calendar.zone_on(days[1])
-    if now_ms() < max(calendar.start_ms(days[1] + 1), (days[1] + 1) * DAY_MS):
+    if STEP_GUARD.is_holding:
+        # A statement would have the earlier date for ever.
+        yield Obstacle(
+            "not-over",
+            f"the clock has jumped to {format_time(system_ms())[:10]}, and that date has not been confirmed",
+            "Correct the clock, or confirm today's date",
+            command="ledgerctl confirm-clock YYYY-MM-DD",
+        )
+    elif now_ms() < max(calendar.start_ms(days[1] + 1), (days[1] + 1) * DAY_MS):
         where = "UTC" if zone == "UTC" else f"{zone} and in UTC"
         yield Obstacle(
             "not-over", f"this period has not ended yet in {where}", "Wait until it ends, or settle individual days"

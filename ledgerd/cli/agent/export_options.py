@@ -26,6 +26,9 @@ class ExportOptions:
         list[str] | None,
         typer.Option(metavar="FIELD=COLUMN", help="Specify a column that is not detected automatically."),
     ] = None
+    encoding: Annotated[
+        str, typer.Option(help="Code page of text that is not Unicode: cp1252, cp1250, cp1251, cp932 or gb18030.")
+    ] = ""
     dates: Annotated[
         str, typer.Option(help="How to read dates such as 10/12/26: day-first, month-first or year-first.")
     ] = ""

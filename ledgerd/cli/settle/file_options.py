@@ -65,6 +65,9 @@ class DeckOptions:
     deck_prefix: Annotated[
         str, typer.Option(metavar="DIGITS", help="Tech prefix to remove from the rate deck's codes, or none.")
     ] = ""
+    encoding: Annotated[
+        str, typer.Option(help="Code page of text that is not Unicode: cp1252, cp1250, cp1251, cp932 or gb18030.")
+    ] = ""
     rate_by: Annotated[str, typer.Option(help="lrn | number: rate ported numbers by LRN or by dialled number.")] = ""
     confirm_note: Annotated[
         list[str] | None,

@@ -38,6 +38,17 @@ const CHOICES = [
     ],
   ],
   ["call_rounding", "Rounding per call", ROUNDINGS],
+  [
+    "encoding",
+    "Text encoding",
+    [
+      ["cp1252", "Western European"],
+      ["cp1250", "Central European"],
+      ["cp1251", "Cyrillic"],
+      ["cp932", "Japanese"],
+      ["gb18030", "Chinese"],
+    ],
+  ],
 ];
 /** The settings that are typed: name, label and example. */
 const TEXTS = [

@@ -35,6 +35,20 @@ async function requestErasure(form, body, signal) {
 
 const total = (report, name) => report.erased.reduce((sum, place) => sum + place[name], 0);
 
+/** Return the sentences about the charges that an erasure loses; empty if there are none. */
+function lostCharges(report) {
+  const unbilled = total(report, "waiting_calls");
+  const held = total(report, "held_calls");
+  return [
+    unbilled ? `${f.plural(unbilled, "call")} will never be billed.` : "",
+    held
+      ? `${f.plural(held, "held call")} will never be billed for any trunk that is still unassigned. To keep the charges, assign the trunks first.`
+      : "",
+  ]
+    .join(" ")
+    .trim();
+}
+
 function verdict(report) {
   const vaults = f.plural(report.searched, "vault");
   if (report.left.length) {
@@ -73,6 +87,7 @@ function reportPanel(report, ...more) {
     `${report.dry_run ? "Data of" : "Erased:"} ${report.subject}`,
     null,
     verdict(report),
+    report.dry_run && lostCharges(report) ? h("p", { class: "banner warn" }, lostCharges(report)) : null,
     rows.length ? listing("Data by place", columns, rows, "") : null,
     notes.length
       ? h(
@@ -90,9 +105,7 @@ export function mountErasure(page, signal) {
   const result = h("div");
 
   async function erase(form, request, found) {
-    const unbilled = total(found, "waiting_calls");
-    const loss = unbilled ? ` ${f.plural(unbilled, "call")} will never be billed.` : "";
-    if (!(await ask(`Erase ${found.subject}? This cannot be undone.${loss}`, "Erase"))) return;
+    if (!(await ask(`Erase ${found.subject}? This cannot be undone. ${lostCharges(found)}`.trim(), "Erase"))) return;
     await runForm(form, async () => {
       setContent(result);
       setContent(result, reportPanel(await requestErasure(form, request, signal)));

@@ -328,5 +328,5 @@ function explanation(held, unknownTrunks) {
   if (!held)
     return `${rule} Assignments apply only to new calls. To settle earlier calls, ask your operator to reassign them.`;
   if (!held.unassigned || !unknownTrunks) return rule;
-  return `${f.plural(held.unassigned, "call")} with no partner ${held.unassigned === 1 ? "is" : "are"} being held, for up to 35 days. Choose the partner of each address to settle them.`;
+  return `${f.plural(held.unassigned, "call")} with no partner ${held.unassigned === 1 ? "is" : "are"} being held, for up to a year if answered. Choose the partner of each address to settle them.`;
 }

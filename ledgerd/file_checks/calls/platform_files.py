@@ -64,7 +64,7 @@ def open_call_table(
     """Open call files as a table, converted if they are a known platform's. Raises ConfigError."""
     platform = _convert(files, choices, folder)
     if platform is None:
-        table = open_table(files, CALL_COLUMNS, folder, list(choices.columns.values()))
+        table = open_table(files, CALL_COLUMNS, folder, list(choices.columns.values()), choices.encoding)
         is_archive = not table.unread_parts and any(file.is_file() and is_zipfile(file) for file in files)
         platform = _convert([part.path for part in (table, *table.others)], choices, folder) if is_archive else None
         if platform is None:

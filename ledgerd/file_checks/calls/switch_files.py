@@ -16,7 +16,7 @@ from ledger.errors import EncodingError, InputError
 from ledger.texts import Setting, Text
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.tables.column_names import normalize_column_name
-from ledgerd.base.tables.files import extract_tables
+from ledgerd.base.tables.files import extract_texts
 from ledgerd.base.tables.table_file import TableFile, open_table
 from ledgerd.file_checks.calls.call_columns import CALL_COLUMNS
 from ledgerd.file_checks.calls.column_contents import FITTING_SHARE, Column
@@ -103,19 +103,19 @@ def open_source(files: Sequence[Path], own: CallFileChoices, where: Sequence[str
     """Open call files with the profile that the user chose, or that they fit. Raises ConfigError."""
     if own.layout is not None:
         profile = Choices(columns=dict(own.columns))
-        return _open_with(Switch("", profile, own.layout), files, folder)
+        return _open_with(Switch("", profile, own.layout), files, folder, own.encoding)
     if own.switch not in {"", NONE}:
-        return _open_with(_included(own.switch), files, folder)
+        return _open_with(_included(own.switch), files, folder, own.encoding)
     switch = _recognise_records(files[0])
     if switch is not None and _may_apply(switch, own, where):
-        return _open_with(switch, files, folder)
+        return _open_with(switch, files, folder, own.encoding)
     sheet, platform = open_call_table(files, own, folder)
     if platform is not None:
         return OpenTable(sheet, platform)
     if switch is None and files[0].is_file() and is_zipfile(files[0]):
         switch = _recognise_records(sheet.path)
         if switch is not None and _may_apply(switch, own, where):
-            return _open_with(switch, files, folder)
+            return _open_with(switch, files, folder, own.encoding)
     switch = switch or next((each for each in map(_included, SWITCHES) if _has_header(each, sheet)), None)
     is_applied = switch is not None and _may_apply(switch, own, where)
     return OpenTable(sheet, switch=switch) if is_applied else OpenTable(sheet, offered=switch)
@@ -160,15 +160,16 @@ def _has_header(switch: Switch, sheet: TableFile) -> bool:
     return bool(switch.layout.required) and not _missing_columns(switch.layout, sheet.names)
 
 
-def _open_with(switch: Switch, files: Sequence[Path], folder: Path) -> OpenTable:
+def _open_with(switch: Switch, files: Sequence[Path], folder: Path, code_page: str) -> OpenTable:
     layout = switch.layout
     name = str(files[0])
     if layout.required:
-        sheet = open_table(files, CALL_COLUMNS, folder, [n for each in layout.required for n in each.split("|")])
+        names = [name for each in layout.required for name in each.split("|")]
+        sheet = open_table(files, CALL_COLUMNS, folder, names, code_page)
         if missing := _missing_columns(layout, sheet.names):
             raise switch.misfit(f"its header lacks {', '.join(missing)}", name)
         return OpenTable(sheet, switch=switch)
-    parts = [path for file in files for _, path in extract_tables(file, Path(tempfile.mkdtemp(dir=folder)))]
+    parts = [part.path for file in files for part in extract_texts(file, Path(tempfile.mkdtemp(dir=folder)), code_page)]
     table = folder / "records.csv"
     called = switch.profile.columns.get("called", "")
     try:

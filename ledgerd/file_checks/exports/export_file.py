@@ -44,7 +44,7 @@ Tests:
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cached_property
 from hashlib import file_digest
 from pathlib import Path
@@ -69,6 +69,8 @@ from ledgerd.file_checks.calls.transaction_rows import bye_row_guesses
 from ledgerd.file_checks.calls.unknown_outcomes import unknown_outcome_sql
 from ledgerd.file_checks.exports.detail_columns import DetailColumns, prefer_incoming_side
 from ledgerd.file_checks.exports.failovers import failed_attempt_rows, failover_columns
+from ledgerd.file_checks.exports.identical_rows import find_identical_rows
+from ledgerd.file_checks.exports.identity_spelling import identity_speller
 from ledgerd.file_checks.exports.paired_legs import SECOND_LEGS_SQL
 from ledgerd.file_checks.exports.prefixed_numbers import prefix_column_guesses
 from ledgerd.file_checks.exports.record_numbers import find_record_numbers
@@ -218,6 +220,11 @@ class ExportFile(PricedFiles):
 
     def guesses(self) -> list[Guess]:
         """Return the choices between plausible readings. Which trunk is whose is decided when calls are routed."""
+        # Trunks and partners are recognised by these names.
+        named = [column.sql for column in trunk_columns(self.file)]
+        if spellings := list(self.file.sheet.spelling_guesses(self.db, named)):
+            # The answers to other questions may contain names.
+            return spellings
         guesses = [*self.file.guesses(), *self.parts.guesses]
         if self.file.switch is not None:
             # The switch's profile declares all that the questions below would ask.
@@ -407,7 +414,8 @@ class ExportFile(PricedFiles):
         always_needs_trunk = source != IMPORTED or not self.side_columns or bool(trunk_column)
         step_ms = time_step_ms(self.db, self.file)
         notes = tuple(self.details.notes)
-        cursor = self._select_rows()
+        spell = identity_speller(self.file.sheet)
+        cursor, identical_rows = self._select_rows()
         side_columns = [tuple(column) for column in self.side_columns.values()]
 
         # This loop runs for every row of an import, so its steps are written inline.
@@ -426,7 +434,7 @@ class ExportFile(PricedFiles):
                 document |= sides
 
                 # Add how the row was read.
-                reading = document[READING_FIELD] = None if fault else _describe_call(call, occurrence)
+                reading = document[READING_FIELD] = None if fault else _describe_call(call, occurrence, spell)
                 called_as_written = document["called_as_written"] = (called_text or "").strip()
                 if reading is None:
                     yield ExportRow(number, f"a row {fault}", msgspec.Raw(_encode(document)))
@@ -438,6 +446,7 @@ class ExportFile(PricedFiles):
                     details.outgoing_callee = ""
                 if guessed_prefixes:
                     details.has_guessed_prefix = called_as_written.lstrip("+").startswith(guessed_prefixes)
+                details.is_identical = number - 1 in identical_rows
                 if part is None:
                     details.is_attempt = is_attempt
                     details.is_repeat = is_repeat
@@ -458,8 +467,8 @@ class ExportFile(PricedFiles):
         two_way = {name for name in ("trunk", fallback, *recognised) if not _ONE_SIDE.search(name)}
         return _TrunkHeaders(recognised, fallback, two_way)
 
-    def _select_rows(self) -> DuckDBPyConnection:
-        """Mark attempts, parts and repeats, and return a cursor over what ``rows`` yields.
+    def _select_rows(self) -> tuple[DuckDBPyConnection, set[int]]:
+        """Mark attempts, parts and repeats, and return a cursor over what ``rows`` yields, and the identical rows.
 
         The rows are in the file's order, except that a call's last part follows its other parts. Any other query on
         the database would discard the rows that have not been fetched.
@@ -470,7 +479,8 @@ class ExportFile(PricedFiles):
         # This reads both tables, and creates ``export_occurrence``.
         number_similar_rows(self.db)
         fields = ", ".join(f"call.{field}" for field in _Call._fields)
-        return self.db.execute(f"""SELECT texts.rowid + 1, why, cells, texts.{self._written_column}, occurrence,
+        identical_rows = find_identical_rows(self.db)
+        cursor = self.db.execute(f"""SELECT texts.rowid + 1, why, cells, texts.{self._written_column}, occurrence,
                 is_attempt, is_repeat,
                 CASE WHEN part.row IS NOT NULL THEN (part.number, has_more, has_earlier) END, {fields}
             FROM ours_text texts LEFT JOIN export_call call ON call.row = texts.rowid
@@ -478,6 +488,7 @@ class ExportFile(PricedFiles):
                 LEFT JOIN ours_excluded excluded ON excluded.row = texts.rowid
             WHERE call.row IS NOT NULL OR (kind = '{UNREADABLE}' AND why <> '{NOT_A_CALL}')
             ORDER BY coalesce(sent_after, texts.rowid), sent_after IS NOT NULL AND NOT has_more::BOOLEAN, 1""")
+        return cursor, identical_rows
 
     def _create_part_table(self) -> None:
         """Create the table ``export_part`` with the rows that may be partial records.
@@ -515,10 +526,12 @@ def cells_of(document: str) -> list[str]:
     return [value for name, value in msgspec.json.decode(document).items() if name not in _ADDED_FIELDS]
 
 
-def _describe_call(call: _Call, occurrence: int) -> RowReading:
+def _describe_call(call: _Call, occurrence: int, spell: Callable[[str], str]) -> RowReading:
     """Return a call with an identity that is the same in every export that has it with these times."""
     setup_ms, answer_ms, end_ms, called, caller, call_id, leg = call
-    identity = row_identity(setup_ms=setup_ms, end_ms=end_ms, called=called, caller=caller, occurrence=occurrence)
+    identity = row_identity(
+        setup_ms=setup_ms, end_ms=end_ms, called=called, caller=spell(caller), occurrence=occurrence
+    )
     return RowReading(
         setup_ms=setup_ms,
         answer_ms=answer_ms,

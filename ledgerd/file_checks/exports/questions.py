@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from ledger.errors import ConfigError
+from ledgerd.base.tables.code_pages import ENCODING
 from ledgerd.base.tables.guesses import Alternative, Guess, OptionValue
 from ledgerd.file_checks.calls.call_labels import OUTBOUND
 from ledgerd.file_checks.exports.export_file import ExportFile
@@ -27,8 +28,8 @@ def open_questions(path: Path, export: ExportFile) -> list[Guess]:
     """Return the guesses that the file does not settle, with those alternatives that give other calls."""
     questions = []
     for guess in (guess for guess in export.guesses() if not guess.evidence):
-        # Only the trunks show whether a tech prefix changes a call, and they may be declared later.
-        if guess.subject == PREFIX_COLUMN or not guess.alternatives:
+        # Only the trunks show whether a tech prefix or a name changes a call, and they may be declared later.
+        if guess.subject in {PREFIX_COLUMN, ENCODING} or not guess.alternatives:
             questions.append(guess)
             continue
         own = _Reading(export.fingerprint(), export.talk_seconds())

@@ -13,6 +13,7 @@ import msgspec
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
+from ledgerd.base.tables.code_pages import CODE_PAGES
 from ledgerd.base.tables.guesses import OptionValue
 from ledgerd.file_checks.verdict.layouts import Layout
 from ledgerd.intake.cdr.platforms.local_times import parse_zone
@@ -25,6 +26,7 @@ ALLOWED_VALUES: Final[Mapping[str, tuple[str, ...]]] = {
     "switch": (*SWITCHES, NONE),
     "post_dial_unit": ("seconds", "centiseconds", "milliseconds"),
     "ringing": ("billed",),
+    "encoding": tuple(CODE_PAGES),
     "dates": ("day-first", "month-first", "year-first"),
     "direction": ("outbound", "inbound", "all"),
     "rate_by": ("lrn", "number"),
@@ -60,6 +62,7 @@ class CallFileChoices(NamedTuple):
     post_dial_unit: str = ""
     switch: str = ""
     layout: Layout | None = None
+    encoding: str = ""
 
 
 class Choices(DeckChoices, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -116,6 +119,7 @@ class Choices(DeckChoices, frozen=True, kw_only=True, omit_defaults=True, forbid
                 post_dial_unit=self.post_dial_unit,
                 switch=self.switch,
                 layout=self.layout,
+                encoding=self.encoding,
             )
         return CallFileChoices(
             # With a layout, ``columns`` are those of its records.
@@ -125,6 +129,7 @@ class Choices(DeckChoices, frozen=True, kw_only=True, omit_defaults=True, forbid
             part_durations=self.theirs_part_durations,
             dates=self.dates,
             switch=NONE if self.switch == NONE else "",
+            encoding=self.encoding,
         )
 
     def checked(self) -> Choices:

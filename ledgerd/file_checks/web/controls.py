@@ -8,6 +8,7 @@ from zoneinfo import available_timezones
 
 from msgspec import Struct
 
+from ledgerd.base.tables.code_pages import CODE_PAGES
 from ledgerd.file_checks.verdict.choices import ALLOWED_VALUES, SWITCHES
 from ledgerd.file_checks.verdict.profiles import switch_profile
 from ledgerd.rating.decks.deck_choices import NONE
@@ -95,6 +96,7 @@ def page_controls() -> list[Control]:
         Control("period", "ours", "Period", "period"),
         Control("switch", "ours", "Switch", values=_switches()),
         Control("timezone", "ours", "Time zone", values=zones),
+        Control("encoding", "ours", "Text encoding", values=list(CODE_PAGES.items())),
         Control("dates", "ours", "Date order", values=_labelled(*ALLOWED_VALUES["dates"])),
         Control("duration_unit", "ours", "Duration unit", values=units),
         Control("part_durations", "ours", "Partial records", values=parts),

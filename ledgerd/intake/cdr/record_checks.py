@@ -20,7 +20,7 @@ from ledger.state.daily_record_digests import AHEAD_SLOTS, CALL_MS_MAX, SINCE_VE
 from ledger.state.validation import Rules
 from ledger.transaction import ITEMS_MAX
 from ledger.util.time_units import MINUTE_MS
-from ledgerd.base.runtime.clock import format_time, parse_time_ms
+from ledgerd.base.runtime.clock import describe_held_clock, format_time, parse_time_ms
 from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
 
 WINDOW_MARGIN_MS: Final = 600_000
@@ -132,7 +132,7 @@ def check_valid(record: CallRecord, *, rules: Rules, parameters: Parameters, now
             where="record.end_ms",
             expected=f"{format_time(newest_ms)} or earlier",
             actual=format_time(record.end_ms + _ROUND_UP_MS) if record.end_ms <= TIME_MS_MAX else "a year after 2099",
-            hint="Check the clocks of the platform and the ledger nodes",
+            hint=describe_held_clock() or "Check the clocks of the platform and the ledger nodes",
         )
         if isinstance(error, EndsInFuture):
             error.due_ms = record.end_ms - AHEAD_SLOTS * parameters.slot_ms

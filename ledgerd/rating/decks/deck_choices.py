@@ -9,6 +9,7 @@ import msgspec
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
+from ledgerd.base.tables.code_pages import CODE_PAGES
 from ledgerd.intake.cdr.platforms.local_times import parse_zone
 from ledgerd.rating.decks.increments import (
     CallRounding,
@@ -45,6 +46,7 @@ class DeckChoices(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True,
     """How to read a rate deck. Each field is named after its option; an empty one leaves the decision to the deck."""
 
     price_columns: dict[str, str] = {}
+    encoding: str = ""
     dates: str = ""
     country: str = ""
     currency: str = ""
@@ -63,6 +65,8 @@ class DeckChoices(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True,
         """Return the terms that the user states for the rate deck. Raises ConfigError."""
         if not re.fullmatch(rf"[0-9]{{0,12}}|{NONE}", self.deck_prefix):
             raise ConfigError("invalid prefix", Setting("deck_prefix"), "digits, e.g. 9901", self.deck_prefix)
+        if self.encoding not in {"", *CODE_PAGES}:
+            raise ConfigError("invalid value", Setting("encoding"), f"one of {', '.join(CODE_PAGES)}", self.encoding)
         return DeckTerms(
             increment=parse_increment_option(self.increment) if self.increment else None,
             unit=parse_rate_unit_option(self.rate_unit) if self.rate_unit else None,

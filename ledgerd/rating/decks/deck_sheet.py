@@ -127,6 +127,7 @@ def load_sheet(
     figures = [*origins, *noted, *doubts.values(), *unreadable, *unused.note_guesses(seconds, comments)]
     on_columns = column_guesses(reader, columns.doubts, choices.price_columns)
     guesses = [*on_columns, *figures, *rounding_guesses(reader, decimals), *times, *codes]
+    guesses += sheet.spelling_guesses(db, [f"c{place}" for place in columns.candidates.get("destination", ())[:1]])
     return DeckSheet(
         reader,
         reading,

@@ -387,6 +387,7 @@ def sizes(alpha):
 
 def forget_seen_trunks(alpha, monkeypatch):
     monkeypatch.setattr("ledgerd.carrier.router.router.HOLD_MS", 1)
+    monkeypatch.setattr("ledgerd.carrier.routed_calls.held_calls.LONGER_HOLD_MS", 0)
     monkeypatch.setattr("ledgerd.carrier.router.router.UPKEEP_S", 5)
     alpha.restart()
     until(lambda: not alpha.request("GET", "/v1/trunks")["seen"])

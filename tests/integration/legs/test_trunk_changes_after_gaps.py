@@ -124,6 +124,7 @@ def test_calls_without_a_partner_are_a_task_after_an_upgrade(alpha):
 def test_a_side_without_a_trunk_is_a_task_after_an_upgrade(alpha, monkeypatch, source):
     with monkeypatch.context() as patch:
         patch.setattr("ledgerd.carrier.router.router.HOLD_MS", 1)
+        patch.setattr("ledgerd.carrier.routed_calls.held_calls.LONGER_HOLD_MS", 0)
         patch.setattr("ledgerd.carrier.router.router.UPKEEP_S", 20)
         post(alpha, CALLS, src_ip=source)
         alpha.restart()
@@ -140,6 +141,7 @@ def test_old_single_sides_are_one_call_only_if_they_have_one_called_number(alpha
     others = CALLS if is_one_call else [call._replace(called=f"{call.called[:-3]}999") for call in CALLS]
     with monkeypatch.context() as patch:
         patch.setattr("ledgerd.carrier.router.router.HOLD_MS", 1)
+        patch.setattr("ledgerd.carrier.routed_calls.held_calls.LONGER_HOLD_MS", 0)
         patch.setattr("ledgerd.carrier.router.router.UPKEEP_S", 20)
         post(alpha, CALLS, dst_ip="192.0.2.77")
         post(

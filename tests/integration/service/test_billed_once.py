@@ -284,6 +284,7 @@ def test_a_side_whose_trunk_is_never_assigned_is_shown_as_expired_and_stays_a_ta
     until_equal(alpha.open_calls, {"no_customer": 1})
     alpha.stop()
     monkeypatch.setattr("ledgerd.carrier.router.router.HOLD_MS", 0)
+    monkeypatch.setattr("ledgerd.carrier.routed_calls.held_calls.LONGER_HOLD_MS", 0)
     monkeypatch.setattr("ledgerd.carrier.router.router.UPKEEP_S", 0.5)
     alpha.start()
     until(lambda: "expired" in alpha.outcomes())

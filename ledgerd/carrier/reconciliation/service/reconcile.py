@@ -28,6 +28,7 @@ from ledgerd.carrier.reconciliation.findings import Finding
 from ledgerd.carrier.reconciliation.open_items import make_notices, make_open_items
 from ledgerd.carrier.reconciliation.service.checks.check_list import View, run_checks
 from ledgerd.carrier.reconciliation.service.checks.facts import Facts
+from ledgerd.carrier.routed_calls.table import HOLD_MS, KEEP_MS
 from ledgerd.carrier.router.router import Router
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_counts import count_chain
@@ -42,6 +43,9 @@ from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING
 from ledgerd.rating.periods import format_day
 
 _ESTIMATED: Final = frozenset({"silent_days", "unread_files", "unfinished_import"})
+_EXPECTED_KINDS: Final = frozenset({"waiting", "number_format", "dead_letters"})
+ROUTING_WAIT_S: Final = 10.0
+"""How long a closing waits for the router to read the CDRs that have been acknowledged."""
 DAYS_MAX: Final = 62
 _UNKNOWN_SIDES: Final = {"no_customer": INCOMING, "no_supplier": OUTGOING}
 _Time = Annotated[int, msgspec.Meta(ge=0, le=TIME_MS_MAX)]
@@ -78,6 +82,36 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
         unmatched_trunks=await service.read_router(partial(_find_unmatched_trunks, scope.partner)),
         notices=make_notices([finding for finding in findings if not finding.stops_closing], describe),
     )
+
+
+async def find_expected_calls(service: CarrierService, partner: str, until_ms: int) -> list[OpenItem]:
+    """Return the calls before a time that should still reach an account, however old they are. Raises LedgerError.
+
+    Those without a partner have not been routed yet, and may be anyone's.
+    """
+    await service.apply_trunks()
+    facts = Facts(service, partner)
+    # An import may have added calls to any day.
+    older_days = (facts.now_ms - KEEP_MS) // DAY_MS, facts.days[0]
+    try:
+        async with asyncio.timeout(ROUTING_WAIT_S):
+            await service.router.route_received()
+    except TimeoutError:
+        unrouted = [Finding("waiting", "", 0, facts.now_ms, Size(service.router.backlog or 1))]
+    else:
+        unrouted = []
+    counts = await service.read_router(lambda router: read_call_counts(router.vault, *older_days))
+    changed_days = (count.day for count in counts if count.changed_ms > facts.now_ms - HOLD_MS)
+    facts.days = min(changed_days, default=facts.days[0]), facts.days[1]
+    findings = [
+        finding
+        for finding in await find_within_scope(facts)
+        if finding.kind in _EXPECTED_KINDS and (finding.partner or finding.kind == "waiting")
+    ]
+    findings = [finding for finding in findings if finding.from_ms < until_ms]
+    if all(finding.partner for finding in findings):
+        findings += unrouted
+    return describe_findings(service, await read_priced(facts, findings), findings)
 
 
 def describe_findings(

@@ -37,7 +37,7 @@ from ledgerd.rating.decks.deck_choices import NONE
 
 _EXPORT_SETTINGS: Final = (
     "switch", "timezone", "dates", "duration_unit", "part_durations", "post_dial_unit", "ringing", "country",
-    "strip_prefix", "direction", "inbound", "where",
+    "strip_prefix", "direction", "inbound", "where", "encoding",
 )  # fmt: skip
 _TWO_ZONES: Final = ("UTC", "Asia/Tokyo")
 

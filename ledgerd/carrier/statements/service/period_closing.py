@@ -38,7 +38,7 @@ from ledgerd.carrier.reconciliation.service.checks.facts import Facts
 from ledgerd.carrier.reconciliation.service.checks.sources import find_unread_watches
 from ledgerd.carrier.reconciliation.service.checks.topics import find_missing_messages
 from ledgerd.carrier.reconciliation.service.closing_causes import AffectedPeriod, CauseCollector, ClosingCause
-from ledgerd.carrier.reconciliation.service.reconcile import Scope, reconcile
+from ledgerd.carrier.reconciliation.service.reconcile import find_expected_calls
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import read_json
 from ledgerd.carrier.statements.account_state import EMPTY_PERIOD, NOT_SYNCED
@@ -48,8 +48,6 @@ from ledgerd.rating.periods import EPOCH, Calendar, Cycle, parse_period_days, pe
 
 T = TypeVar("T")
 _AddCauses = Callable[[AffectedPeriod, Sequence[Obstacle], tuple[int, int] | None], None]
-_EXPECTED_KINDS: Final = frozenset({"waiting", "number_format", "dead_letters"})
-"""The open items whose calls should still reach their partner's account."""
 REVIEWS_MAX: Final = 6
 """A review waits only as long as a page would for the accounts to catch up. After a closing, they may need longer."""
 ARRIVAL_WAIT_MS: Final = 3_000
@@ -276,9 +274,8 @@ async def _read_expected_calls(service: CarrierService, request: ClosingRequest)
     deadline_ms = steady_ms() + ARRIVAL_WAIT_MS
     while True:
         is_last_try = steady_ms() >= deadline_ms
-        items = (await reconcile(service, Scope(request.partner))).items
-        expected = [item for item in items if item.kind in _EXPECTED_KINDS and item.first_ms < end_ms]
-        if is_last_try or not any(item.kind == "waiting" and item.partner for item in expected):
+        expected = await find_expected_calls(service, request.partner, end_ms)
+        if is_last_try or not any(item.kind == "waiting" for item in expected):
             return expected
         await asyncio.sleep(ARRIVAL_POLL_S)
 
@@ -336,9 +333,15 @@ async def _close_all(service: CarrierService, asked: ClosingRequest, actor: str,
             for item in expected
             if item.partner in runner.partners and item.partner not in blocked_partners and run.includes(item.partner)
         )
+    if not any(cause.kind == "waiting" for cause in causes.list_causes(_periods_in(report))):
+        unrouted = (item for item in expected if not item.partner)
+        report.problems.extend(MoneyProblem(service.carrier.name, f"{item.text}. {item.remedy}") for item in unrouted)
     # A period that is only tried for late items is not listed if it is empty.
-    listed = {AffectedPeriod(each.partner, each.chain, each.period) for each in report.periods}
-    return replace(report, causes=causes.list_causes(listed))
+    return replace(report, causes=causes.list_causes(_periods_in(report)))
+
+
+def _periods_in(report: ClosingReport) -> set[AffectedPeriod]:
+    return {AffectedPeriod(each.partner, each.chain, each.period) for each in report.periods}
 
 
 CLOSING_ROUTE: Final = Route(

@@ -45,3 +45,8 @@ def without_export_id(raw: str) -> str:
     """Return a row's document in the form that is equal in every file that has the row."""
     start = raw.find(_MEMBER_START)
     return raw if start < 0 else raw[:start] + _MEMBERS.sub("", raw[start:])
+
+
+def is_identical_row(raw: str) -> bool:
+    """Return whether a row's document has ``RowDetails.is_identical`` set. A cell's quotes would be escaped."""
+    return '"is_identical":true' in raw

@@ -76,7 +76,7 @@ def read_workbook(
     caller_digits: int,
 ) -> WorkbookReading:
     """Add a file to the table ``deck_row``. part: its index among the files of a deck. Raises ConfigError."""
-    opened = open_table(file, DECK_COLUMNS, folder, choices.price_columns.values())
+    opened = open_table(file, DECK_COLUMNS, folder, choices.price_columns.values(), choices.encoding)
     titles = [table.title for table in (opened, *opened.others)]
     if not opened.unread_parts and not any(topic_of(title) or is_local_title(title) for title in titles):
         main = load_sheet(db, prepare_table(opened, folder), part, choices=choices, dates=dates)

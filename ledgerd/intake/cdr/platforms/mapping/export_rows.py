@@ -90,6 +90,8 @@ class RowDetails(msgspec.Struct, gc=False, kw_only=True, omit_defaults=True):
     """The called number lacks a tech prefix that the user did not name, so a trunk's number format overrides it."""
     is_attempt: bool = False
     is_repeat: bool = False
+    is_identical: bool = False
+    """An earlier row of the file has the same cells, and nothing shows that they are two calls."""
     may_be_part: bool = False
     part_number: int = 0
     has_more_parts: bool = False

@@ -69,6 +69,7 @@ def test_a_retail_carrier_is_asked_once(alpha):
 
 def test_the_task_outlasts_the_held_calls(alpha, monkeypatch):
     monkeypatch.setattr("ledgerd.carrier.router.router.HOLD_MS", 1)
+    monkeypatch.setattr("ledgerd.carrier.routed_calls.held_calls.LONGER_HOLD_MS", 0)
     monkeypatch.setattr("ledgerd.carrier.router.router.UPKEEP_S", 20)
     unknown = [cdr(2, 400, src_ip="192.0.2.77", dst_ip=GAMMA), cdr(3, 800, src_ip="10.1.1.1", dst_ip=GAMMA)]
     alpha.post_cdrs([cdr(0, 100, dst_ip=GAMMA), cdr(1, 200, dst_ip=GAMMA), *unknown])
@@ -90,6 +91,7 @@ def test_the_task_outlasts_the_held_calls(alpha, monkeypatch):
 
 def test_calls_that_expired_on_unassigned_trunks_stop_the_closing_until_they_are_resent(alpha, monkeypatch):
     monkeypatch.setattr("ledgerd.carrier.router.router.HOLD_MS", 1)
+    monkeypatch.setattr("ledgerd.carrier.routed_calls.held_calls.LONGER_HOLD_MS", 0)
     monkeypatch.setattr("ledgerd.carrier.router.router.UPKEEP_S", 20)
     known = cdr(0, 100, src_ip=BETA, dst_ip=GAMMA)
     unknown = [cdr(n, 100, after_s=3_600 * (n - 1), src_ip="192.0.2.77", dst_ip="192.0.2.88") for n in (1, 2)]
