@@ -83,6 +83,7 @@ def kamailio_cdr(name, source, target, *, talk_s=60, end_ms=None, **fields):
         "start_time": f"{end_s - talk_s}.000",
         "end_time": f"{end_s}.000",
         "duration": f"{talk_s}.000",
+        "ledger_duration": "talk",
         "sip_code": "200",
         "from": "sip:+442071838750@example.net",
         "to": "sip:+33142685300@example.net",

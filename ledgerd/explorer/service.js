@@ -1,6 +1,7 @@
 // The pages of a carrier's service that do not belong to one chain.
 
 import { mountImport } from "./intake/import.js";
+import { mountRejectedRows } from "./intake/rejected_rows.js";
 import { ApiError, parseHash } from "./lib/api.js";
 import { errorBanner, pageHeading } from "./lib/components.js";
 import { h, setContent } from "./lib/dom.js";
@@ -16,6 +17,7 @@ import { mountPartnerRates } from "./rates/partner_rates.js";
 import { mountSellingDeck } from "./rates/selling_deck.js";
 import { mountAddPartner } from "./settlement/add_partner.js";
 import { mountErasure } from "./settlement/erasure.js";
+import { readOnlyNote } from "./settlement/forms.js";
 import { mountInvitations } from "./settlement/invitations.js";
 import { mountPartnerSettings } from "./settlement/partner_settings.js";
 import { mountPartnerSheet } from "./settlement/partner_sheet.js";
@@ -45,6 +47,7 @@ const TITLES = new Map([
   ["invite", "Invite or join"],
   ["trunks", "Trunks"],
   ["import", "Import"],
+  ["rejected", "Rejected rows"],
   ["reconciliation", "Reconciliation"],
   ["erasure", "Erasure"],
   ["team", "Team"],
@@ -130,10 +133,13 @@ async function show() {
     else if (partner && title === "Terms") await mountPartnerSettings(page, { partner, mayEdit });
     else if (title === "Company details") await mountCompanyDetails(page, { own: status.member, partner, mayEdit });
     else if (title === "Rates") mountNumberRates(page, status);
+    else if (title === "Add partner" && !mayEdit) setContent(page, pageHeading(title), readOnlyNote());
     else if (title === "Add partner") mountAddPartner(page);
     else if (title === "Add partners from a spreadsheet") mountPartnerSheet(page, mayEdit);
     else if (title === "One deck for many customers") await mountSellingDeck(page, status, mayEdit);
     else if (title === "Import") mountImport(page, { own: status.member, partners, mayEdit });
+    else if (title === "Rejected rows")
+      await mountRejectedRows(page, { query, mayRead: session?.roles.includes("private") ?? true });
     else if (title === "Settings") mountSettings(page);
     else if (title === "Team") await mountTeam(page, session);
     else if (title === "Erasure") mountErasure(page, signal);

@@ -129,6 +129,12 @@ class DoubtfulCdrs:
             _set_fate(db, confirmed, Fate.MATCH)
         return again
 
+    def claims_of(self, documents: Iterable[bytes]) -> list[DoubtfulSide]:
+        """Return the valid claims of some doubtful CDRs."""
+        hashes = set(map(self.hash_of, documents))
+        sides = self._select("fate IN (?, ?)", Fate.DROP, Fate.ADD_SIDE)
+        return [side for side in sides if not hashes.isdisjoint(side.hashes)]
+
     def voided(self, documents: Iterable[bytes]) -> set[bytes]:
         """Return those of some doubtful CDRs whose calls have gone to other CDRs, or were undone."""
         hashes = {each for side in self._select("fate = ?", Fate.COMPARE_AGAIN) for each in side.hashes}

@@ -211,7 +211,12 @@ export function mountPartners(page, firstStatus, signal, mayEdit) {
       "div",
       { class: "panel-head" },
       pageHeading("Partners"),
-      h("span", { class: "buttons" }, h("a", { class: "button", href: "#/add-partner" }, "Add partner"), closing),
+      h(
+        "span",
+        { class: "buttons" },
+        mayEdit ? h("a", { class: "button", href: "#/add-partner" }, "Add partner") : null,
+        closing,
+      ),
     ),
     content,
     h("div", { class: "accounts" }, section("Accounts", controls, accounts)),

@@ -56,6 +56,7 @@ EMPTY_ANSWERS_SHARE: Final = 0.05
 WITHOUT_NUMBER: Final = "without a called number"
 CUT_NUMBER: Final = "whose called number Excel has cut to 15 digits or fewer (export the calls as CSV instead)"
 MISTYPED_NUMBER: Final = "with a letter in the called number"
+CUT_OFF: Final = "at which the file is cut off"
 INVALID_TIME: Final = "without a valid time"
 INVALID_DURATION: Final = "with an invalid duration"
 ENDS_TOO_EARLY: Final = "that ends before it is answered"
@@ -187,14 +188,19 @@ def _read_rows(db: DuckDBPyConnection, file: CallFile, kept: Mapping[str, str], 
         values["lrn"] = (
             "try_cast('1' || nullif(regexp_extract(lrn_digits, '^\\+?1?([2-9][0-9]{9})$', 1), '') AS BIGINT)"
         )
-    used = ["c0", *(column.sql for field, column in columns.items() if field in {"start", "answer", "end", "called"})]
     db.execute(f"""
         CREATE OR REPLACE TABLE {file.name}_text AS
         SELECT {", ".join(f"{sql} AS {name}" for name, sql in (*kept.items(), *values.items()))}
         FROM (SELECT *, {", ".join(f"{sql} AS {name}" for name, sql in read.items())} FROM {file.sheet.rows_sql()}
-            WHERE coalesce({", ".join(used)}) IS NOT NULL)
+            WHERE {has_cells_sql(file)})
     """)
     return list(values)
+
+
+def has_cells_sql(file: CallFile) -> str:
+    """Return the SQL condition for the rows that are loaded. The others count as empty."""
+    used = (column.sql for field, column in file.columns.items() if field in {"start", "answer", "end", "called"})
+    return f"coalesce(c0, {', '.join(used)}) IS NOT NULL"
 
 
 def _says_answered_sql(file: CallFile) -> str:
@@ -314,7 +320,7 @@ def _exclude_rows(db: DuckDBPyConnection, file: CallFile, *, has_selection: bool
     has_no_number = f"coalesce(number, 0) < {10**EXTENSION_DIGITS_MAX}"
     # A short last line without a time may be a total.
     is_last_call = f"rowid = (SELECT max(rowid) FROM {name}_text) AND coalesce(start_read, answer_read, end_read) > 0"
-    why = f"""CASE WHEN {is_last_call if file.sheet.ends_within_row() else "FALSE"} THEN 'at which the file is cut off'
+    why = f"""CASE WHEN {is_last_call if file.sheet.ends_within_row() else "FALSE"} THEN '{CUT_OFF}'
         WHEN is_time_invalid AND ({has_no_number}) THEN '{NOT_A_CALL}'
         WHEN is_time_invalid THEN '{INVALID_TIME}' WHEN is_number_cut THEN '{CUT_NUMBER}'
         WHEN is_number_mistyped THEN '{MISTYPED_NUMBER}' WHEN number IS NULL THEN '{WITHOUT_NUMBER}'

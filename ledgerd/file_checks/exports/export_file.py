@@ -74,6 +74,7 @@ from ledgerd.file_checks.exports.identity_spelling import identity_speller
 from ledgerd.file_checks.exports.paired_legs import SECOND_LEGS_SQL
 from ledgerd.file_checks.exports.prefixed_numbers import prefix_column_guesses
 from ledgerd.file_checks.exports.record_numbers import find_record_numbers
+from ledgerd.file_checks.exports.rejections import REJECTION_FIELD, find_rejections
 from ledgerd.file_checks.exports.ringing import explain_ringing, is_talk_time_assumed
 from ledgerd.file_checks.exports.row_occurrences import number_similar_rows
 from ledgerd.file_checks.exports.stated_columns import find_stated_columns
@@ -109,7 +110,14 @@ _ONE_SIDE: Final = re.compile(
     r"ingress|egress|incoming|outgoing|bound|^(?:in|out|src|dst|dest|orig|term|source|channel)", re.IGNORECASE
 )
 """Matches the header of a trunk column that says which side it is for, such as ``egress_trunk``."""
-_ADDED_FIELDS: Final = SIDE_FIELDS | {"trunk", READING_FIELD, "called_as_written", EXPORT_ID_FIELD, DETAILS_FIELD}
+_ADDED_FIELDS: Final = SIDE_FIELDS | {
+    "trunk",
+    READING_FIELD,
+    "called_as_written",
+    EXPORT_ID_FIELD,
+    DETAILS_FIELD,
+    REJECTION_FIELD,
+}
 """These are the keys that a document may have besides the row's own cells."""
 _encode: Final = msgspec.json.Encoder().encode
 
@@ -118,7 +126,8 @@ class ExportRow(msgspec.Struct, array_like=True):
     """A row of an export."""
 
     number: int
-    """The row's position in the file, counted from 1 and without the header."""
+    """The row's position in the file, counted from 1 and without the header. An unreadable one has its number in a
+    spreadsheet instead."""
     fault: str
     """Why it cannot be read as a call; empty if it can."""
     document: msgspec.Raw
@@ -414,6 +423,7 @@ class ExportFile(PricedFiles):
         always_needs_trunk = source != IMPORTED or not self.side_columns or bool(trunk_column)
         step_ms = time_step_ms(self.db, self.file)
         notes = tuple(self.details.notes)
+        rejections = find_rejections(self.db, self.file)
         spell = identity_speller(self.file.sheet)
         cursor, identical_rows = self._select_rows()
         side_columns = [tuple(column) for column in self.side_columns.values()]
@@ -437,7 +447,9 @@ class ExportFile(PricedFiles):
                 reading = document[READING_FIELD] = None if fault else _describe_call(call, occurrence, spell)
                 called_as_written = document["called_as_written"] = (called_text or "").strip()
                 if reading is None:
-                    yield ExportRow(number, f"a row {fault}", msgspec.Raw(_encode(document)))
+                    rejection = rejections[number - 1]
+                    document |= {EXPORT_ID_FIELD: self.export_id, REJECTION_FIELD: rejection}
+                    yield ExportRow(rejection.row or number, f"a row {fault}", msgspec.Raw(_encode(document)))
                     continue
 
                 # Add the details, which are no part of the row's identity.
@@ -523,7 +535,12 @@ class ExportFile(PricedFiles):
 
 def cells_of(document: str) -> list[str]:
     """Return the cells of a row's document, without those that depend on how the file was read."""
-    return [value for name, value in msgspec.json.decode(document).items() if name not in _ADDED_FIELDS]
+    return list(named_cells_of(document).values())
+
+
+def named_cells_of(document: str) -> dict[str, str]:
+    """Return ``cells_of`` by the names of their columns."""
+    return {name: value for name, value in msgspec.json.decode(document).items() if name not in _ADDED_FIELDS}
 
 
 def _describe_call(call: _Call, occurrence: int, spell: Callable[[str], str]) -> RowReading:

@@ -3,10 +3,16 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
-from ledgerd.base.tables.column_names import ColumnVocabulary, name_patterns, parse_column_names, split_column_name
+from ledgerd.base.tables.column_names import (
+    ColumnVocabulary,
+    name_patterns,
+    normalize_column_name,
+    parse_column_names,
+    split_column_name,
+)
 
 _NO_PRICE: Final = r"fee|increment|interval|setup|connect\w*|date|minimum|code|prefix|name|surcharge"
 _NO_RATE: Final = (
@@ -175,3 +181,20 @@ def closest_names(name: str, others: Collection[str]) -> list[str]:
     others_words = {other: set(split_column_name(other).split()) for other in others}
     scores = {other: (len(words & own), -len(own - words) if words & own else 0) for other, own in others_words.items()}
     return [other for other in others if scores[other] == max(scores.values())]
+
+
+def is_billable_unit(name: str) -> bool:
+    """Return whether the name of the increments' column says that the rate is the price of an increment."""
+    return normalize_column_name(name).startswith("billableunit")
+
+
+def with_initial_columns(names: Sequence[str], given: Mapping[str, str]) -> Mapping[str, str]:
+    """Return the user's columns, and those of a Yeastar deck.
+
+    A call there costs the "Initial Cost" for its "Initial Time", and the rate for each unit that it begins after that.
+    """
+    by_plain_name = {normalize_column_name(name).removesuffix("s"): name for name in names}
+    initial = {"fee": by_plain_name.get("initialcost", ""), "included": by_plain_name.get("initialtime", "")}
+    has_layout = any(map(is_billable_unit, names)) and all(initial.values())
+    is_chosen_by_user = given.keys() & initial.keys() or set(given.values()) & set(initial.values())
+    return {**given, **initial} if has_layout and not is_chosen_by_user else given

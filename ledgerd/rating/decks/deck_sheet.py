@@ -14,8 +14,8 @@ from ledgerd.base.tables.column_names import split_column_name
 from ledgerd.base.tables.file_reading import FileReading
 from ledgerd.base.tables.guesses import Guess, with_advice
 from ledgerd.base.tables.table_file import TableFile
-from ledgerd.rating.decks.billable_units import with_initial_columns
 from ledgerd.rating.decks.code_forms import CodeForms
+from ledgerd.rating.decks.column_names import with_initial_columns
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.deck_columns import DeckColumns
 from ledgerd.rating.decks.deck_guesses import (

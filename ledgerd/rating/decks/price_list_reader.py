@@ -49,8 +49,15 @@ from ledgerd.base.tables.amounts import CURRENCY_SIGNS
 from ledgerd.base.tables.column_names import column_hint, normalize_column_name, split_column_name
 from ledgerd.base.tables.file_reading import ColumnReading
 from ledgerd.base.tables.sql import quote_sql
-from ledgerd.rating.decks.billable_units import is_billable_unit
-from ledgerd.rating.decks.column_names import FOLLOW_FIELDS, NEW_WORDS, closest_names, describe_field, is_follow_name
+from ledgerd.rating.decks.code_cells import CodeKind, remove_service_codes, resolve_spaces
+from ledgerd.rating.decks.column_names import (
+    FOLLOW_FIELDS,
+    NEW_WORDS,
+    closest_names,
+    describe_field,
+    is_billable_unit,
+    is_follow_name,
+)
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.deck_rows import has_deck_rows
 from ledgerd.rating.decks.increments import (
@@ -71,8 +78,6 @@ from ledgerd.rating.decks.price_conditions import (
 )
 from ledgerd.rating.decks.row_places import describe_lines
 from ledgerd.rating.decks.row_validity import DateOptions, RowValidity
-from ledgerd.rating.decks.service_codes import remove_service_codes
-from ledgerd.rating.decks.spaced_codes import CodeKind, resolve_spaces
 from ledgerd.rating.decks.stated_terms import StatedTerms
 from ledgerd.rating.decks.thousands_separators import single_prefix_pattern
 from ledgerd.rating.money import RATE_PLACES

@@ -24,6 +24,7 @@ from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.carrier.installation.activity import record_activity
 from ledgerd.carrier.routed_calls.table import HISTORY_MS
+from ledgerd.carrier.router.router import Router
 from ledgerd.carrier.router.step_size import READ_DOCUMENTS
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
@@ -42,6 +43,7 @@ from ledgerd.carrier.sources.service.import_messages import (
     ReadDocument,
 )
 from ledgerd.carrier.sources.service.import_progress import ImportProgress
+from ledgerd.carrier.sources.service.rejected_rows import OpenRejections, with_file_note
 from ledgerd.carrier.sources.service.rereading.imported_rows import ImportedRows
 from ledgerd.carrier.sources.service.running_imports import IMPORTS
 from ledgerd.carrier.sources.service.saved_zones import SavedZones
@@ -98,6 +100,7 @@ async def import_file(
     stored = 0
     reread = 0
     repeated = 0
+    rejections = await asyncio.to_thread(OpenRejections, service.carrier.spool)
     with tempfile.TemporaryDirectory(prefix=progress.folder_prefix if progress else "ledgerd-import-") as folder:
         await asyncio.to_thread((progress or file).copy_to, Path(folder, job.file))
         async with aclosing(_read_file(service, Path(folder), job, file, progress)) as messages:
@@ -108,6 +111,7 @@ async def import_file(
                     if job.request.is_preview:
                         repeated += await _count_repeated(service, message)
                     if progress is not None:
+                        await _note_corrections(service, batch, rejections)
                         await progress.store(message, batch, partial(_store, service), file.state.progress)
                         stored += len(batch.documents)
                 elif isinstance(message, NewTrunks):
@@ -131,6 +135,8 @@ async def import_file(
     report.reread = reread
     report.repeated = repeated
     if stored:
+        # Only now are all noted rows in the spool.
+        await asyncio.to_thread(rejections.settle)
         text = f"Imported {format_count(stored, 'CDR')} from a file"
         await asyncio.to_thread(record_activity, service.carrier, "books", text, job.request.partner or "")
         if report.refusal:
@@ -168,6 +174,21 @@ async def _count_repeated(service: CarrierService, batch: Batch) -> int:
     return await service.read_router(lambda router: ImportedRows(router.vault).count_repeated(rows))
 
 
+async def _note_corrections(service: CarrierService, batch: Batch, rejections: OpenRejections) -> None:
+    """Match the rows of a batch with the rejected rows of earlier files."""
+
+    def note(router: Router) -> None:
+        known = ImportedRows(router.vault).find_known(list(filter(None, batch.rows)))
+        for (data, _, fault, reading), digest in zip(batch.documents, batch.rows, strict=True):
+            if fault:
+                rejections.note_rejected(data)
+            elif reading:
+                rejections.note_call(decode_call(reading, data), is_new=digest not in known)
+
+    if rejections and batch.documents:
+        await service.read_router(note)
+
+
 async def _check_reread(service: CarrierService, batch: Batch, request: ImportRequest) -> tuple[Batch, int]:
     """Return what to store of a batch, and how many of its rows an earlier import read differently."""
     rows = list(filter(None, batch.rows))
@@ -181,8 +202,8 @@ async def _store(service: CarrierService, batch: Batch, file: int) -> None:
     while service.router.backlog - service.router.unjoined_document_count > BACKLOG_MAX:  # noqa: ASYNC110 - no event
         await asyncio.sleep(PAUSE_S)
     # The reader has validated every row. The intake needs only the last calls, to compare their times and durations.
-    documents = [_as_found(document, has_call=False) for document in batch.documents[:-WINDOW_CALLS]]
-    documents += [_as_found(document, has_call=True) for document in batch.documents[-WINDOW_CALLS:]]
+    documents = [_as_found(document, file, has_call=False) for document in batch.documents[:-WINDOW_CALLS]]
+    documents += [_as_found(document, file, has_call=True) for document in batch.documents[-WINDOW_CALLS:]]
     # After a crash between these two steps, the same settings still import the rows.
     rows = list(filter(None, batch.rows))
     await service.read_router(lambda router: ImportedRows(router.vault).save(rows, now_ms(), file))
@@ -191,10 +212,10 @@ async def _store(service: CarrierService, batch: Batch, file: int) -> None:
         router.hurry()
 
 
-def _as_found(document: ReadDocument, *, has_call: bool) -> FoundDocument:
+def _as_found(document: ReadDocument, file: int, *, has_call: bool) -> FoundDocument:
     data, line, fault, reading = document
     call = decode_call(reading, data) if has_call and reading else None
-    return FoundDocument(data, FieldError(fault) if fault else None, line, call, reading)
+    return FoundDocument(data, FieldError(with_file_note(fault, file)) if fault else None, line, call, reading)
 
 
 IMPORT_ROUTE: Final = Route(

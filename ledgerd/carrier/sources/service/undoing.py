@@ -258,7 +258,8 @@ class _UndoSteps:
     def _withdraw(self, router: Router, runners: Mapping[str, ChainRunner]) -> None:
         release = self._release_in(router)
         for chain, partner in release.accounts():
-            _withdraw_from(runners, release.records_in(chain, partner), self._undo)
+            records = release.records_in(chain, partner)
+            withdraw_records(runners, records, reason=self._undo.reason, actor=self._undo.actor)
             release.finish_account(chain, partner)
 
 
@@ -288,7 +289,14 @@ def _end_moves(router: Router, sides: Collection[FoundSide]) -> None:
     )
 
 
-def _withdraw_from(runners: Mapping[str, ChainRunner], records: list[UndoneRecord], undo: Undo) -> None:
+def withdraw_records(
+    runners: Mapping[str, ChainRunner],
+    records: list[UndoneRecord],
+    *,
+    reason: str,
+    actor: str,
+    reason_for_partners: str = REASON_FOR_PARTNERS,
+) -> None:
     """Withdraw records of one account, except those that an interrupted attempt has withdrawn."""
     log = follower_of(runners, records[0].chain).settlement
     partner = records[0].partner
@@ -296,10 +304,10 @@ def _withdraw_from(runners: Mapping[str, ChainRunner], records: list[UndoneRecor
     withdrawn = {name for name, each in amendments.items() if each.talk_ms == 0 and not each.moved_talk_ms}
     changed = [ChangedRecord(each.place, each.setup_ms, 0) for each in records if (True, each.place) not in withdrawn]
     changed.sort(key=lambda record: record.start_ms)
-    reason = undo.reason if log.is_private else REASON_FOR_PARTNERS
+    reason = reason if log.is_private else reason_for_partners
     for first in range(0, len(changed), RECORDS_MAX):
         part = changed[first : first + RECORDS_MAX]
-        send_changed_records(log, partner, part, CorrectionKind.WITHDRAW, reason=reason, actor=undo.actor)
+        send_changed_records(log, partner, part, CorrectionKind.WITHDRAW, reason=reason, actor=actor)
 
 
 def _retry_voided(router: Router) -> None:

@@ -40,6 +40,7 @@ class FoundSide(NamedTuple):
     is_withdrawn: bool = False
     has_moved: bool = False
     """It was withdrawn because of its trunk, and would return with that."""
+    direction: str = ""
 
 
 class _Wanted(NamedTuple):
@@ -115,12 +116,12 @@ class RecordFinder:
                 if record not in self._taken and side.may_begin_at(record.setup_ms) and known.call_id in {None, call_id}
             ]
             if not ranked:
-                yield FoundSide(side.sighting, None)
+                yield FoundSide(side.sighting, None, direction=side.direction)
                 continue
             # An earlier generation of the call has the same Call-ID, and is already withdrawn.
             (is_withdrawn, has_stayed), _, record = min(ranked)
             self._taken.add(record)
-            yield FoundSide(side.sighting, record, is_withdrawn, not has_stayed)
+            yield FoundSide(side.sighting, record, is_withdrawn, not has_stayed, side.direction)
 
     def _read_candidates(self, chain: str, wanted: Sequence[_Wanted]) -> dict[tuple[str, int, int], list[UndoneRecord]]:
         """Return the records that have the partner and about the times of any side, by ``place_in_time``."""

@@ -12,6 +12,7 @@ import msgspec
 from ledger.texts import Setting, Text
 from ledgerd.base.tables.guesses import Alternative, Guess
 from ledgerd.base.tables.table_file import TableFile
+from ledgerd.rating.decks.code_cells import are_countries
 from ledgerd.rating.decks.deck_choices import NONE, DeckChoices
 from ledgerd.rating.decks.deck_columns import NO_COLUMN
 from ledgerd.rating.decks.deck_guesses import stated_currency
@@ -19,7 +20,6 @@ from ledgerd.rating.decks.deck_questions import note_key, note_question
 from ledgerd.rating.decks.deck_rows import has_deck_rows
 from ledgerd.rating.decks.deck_sheet import DeckSheet, load_sheet
 from ledgerd.rating.decks.row_validity import DateOptions
-from ledgerd.rating.decks.spaced_codes import are_countries
 from ledgerd.rating.decks.workbook.sheets import Sheet, UnusableSheetError
 from ledgerd.rating.money import RATE_PLACES
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from ledger.errors import EncodingError
-from ledgerd.base.tables.encodings import decode_file, decode_lenient, detect_encoding, guess_code_page
+from ledgerd.base.tables.code_pages import CODE_PAGES, find_encodings
+from ledgerd.base.tables.encodings import decode_file, decode_lenient, detect_encoding
 
 TEXT = "Call;Name\r\nc-1;Jörg €\r\n"
 
@@ -72,4 +73,4 @@ def test_non_text_file_is_reported_with_the_fix(begin: bytes) -> None:
     ],
 )
 def test_the_code_page_of_a_text_that_is_not_utf8(text, name):
-    assert guess_code_page(text.encode(name)) == name
+    assert find_encodings(text.encode(name), tuple(CODE_PAGES))[0] == name

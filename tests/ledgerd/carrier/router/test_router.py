@@ -165,14 +165,20 @@ async def test_unassigned_calls_expire_but_waiting_ones_do_not(tmp_path):
     async with Installation(tmp_path) as alpha:
         alpha.assign("beta")
         unassigned = cdr("unassigned", "", "gamma")
-        await alpha.post(cdr("waiting", "", "beta"), unassigned, unassigned)
+        attempt = cdr("attempt", "", "gamma", sip_code="486", duration="0")
+        await alpha.post(cdr("waiting", "", "beta"), unassigned, unassigned, attempt)
         await alpha.settle()
         alpha.ahead_ms = 34 * DAY_MS
         await alpha.router.delete_expired()
-        assert alpha.counts() == {"waiting": 1, "unassigned": 1, "repeated": 1}
-        alpha.ahead_ms = 36 * DAY_MS
+        assert alpha.counts() == {"waiting": 1, "unassigned": 2, "repeated": 1}
+        for days in (36, 365):
+            alpha.ahead_ms = days * DAY_MS
+            await alpha.router.delete_expired()
+            assert alpha.counts() == {"waiting": 1, "unassigned": 1, "expired": 1, "repeated": 1}
+            assert alpha.router.seen_trunks()
+        alpha.ahead_ms = 367 * DAY_MS
         await alpha.router.delete_expired()
-        assert alpha.counts() == {"waiting": 1, "expired": 1, "repeated": 1}
+        assert alpha.counts() == {"waiting": 1, "expired": 2, "repeated": 1}
         assert alpha.router.seen_trunks() == []
 
 
@@ -181,8 +187,8 @@ async def test_held_calls_expire_only_by_the_final_block_too(tmp_path):
     async with Installation(tmp_path, final_time_ms=lambda: final_ms) as alpha:
         await alpha.post(cdr("unassigned", "", "gamma"))
         await alpha.settle()
-        alpha.ahead_ms = 365 * DAY_MS
-        for final_ms, state in ((0, "unassigned"), (now_ms(), "unassigned"), (now_ms() + 36 * DAY_MS, "expired")):
+        alpha.ahead_ms = 700 * DAY_MS
+        for final_ms, state in ((0, "unassigned"), (now_ms(), "unassigned"), (now_ms() + 367 * DAY_MS, "expired")):
             await alpha.router.delete_expired()
             assert alpha.counts() == {state: 1}, final_ms
 

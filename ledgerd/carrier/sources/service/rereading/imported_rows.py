@@ -80,6 +80,14 @@ class ImportedRows:
             if cells in readings and reading not in readings[cells]
         }
 
+    def find_known(self, rows: Sequence[RowDigest]) -> set[RowDigest]:
+        """Return the rows that were imported before, however they were read."""
+        keys = [cells for cells, _ in self._keys(rows)]
+        query = "SELECT cells FROM imported_row WHERE cells IN (SELECT value FROM json_each(?))"
+        with self._vault.read_connection() as db:
+            known = {cells for (cells,) in db.execute(query, (str(keys),))}
+        return {row for row, cells in zip(rows, keys, strict=True) if cells in known}
+
     def count_repeated(self, rows: Sequence[RowDigest]) -> int:
         """Return how many of the rows were imported before as the same call."""
         query = """SELECT count(*) FROM json_each(?) CROSS JOIN imported_row

@@ -6,12 +6,13 @@ Source: docs/connect/import.md, "Import a file again".
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.routed_calls.manifests import RowSource
 from ledgerd.carrier.router.router import Router
+from ledgerd.carrier.sources.service.rejected_rows import OpenRejections
 from ledgerd.carrier.sources.service.rereading.imported_rows import ImportedRows, RowDigest, skipped_as_reread
 from ledgerd.carrier.sources.source_counts import source_name
 from ledgerd.carrier.sources.source_log import source_in
@@ -19,6 +20,7 @@ from ledgerd.intake.agent.call_counts import DUPLICATE, RECEIVED, CountChanges
 from ledgerd.intake.cdr.call_routes import talk_seconds
 from ledgerd.intake.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.intake.cdr.rows.export_ids import export_number
 
 
 class RereadRowFilter:
@@ -40,9 +42,10 @@ class RereadRowFilter:
         time_ms = now_ms()
         calls = {index: call for index, row in enumerate(rows) if (call := self._billed_call(adapter, row))}
         digests = {index: RowDigest.of(call, adapter) for index, call in calls.items()}
+        stored = ImportedRows(self._router.vault)
+        self._settle_rejections(rows, digests, stored)
         if not digests:
             return [True] * len(rows)
-        stored = ImportedRows(self._router.vault)
         reread = stored.find_reread(list(digests.values()))
         # After a crash before the rows are in the spool, the same settings still store them.
         source = source_in(adapter.kind, rows[min(calls)].document)
@@ -50,6 +53,21 @@ class RereadRowFilter:
         if reread:
             self._count_skipped(source, [call for index, call in calls.items() if digests[index] in reread], time_ms)
         return [digests.get(index) not in reread for index in range(len(rows))]
+
+    def _settle_rejections(
+        self, rows: Sequence[FoundDocument], digests: Mapping[int, RowDigest], stored: ImportedRows
+    ) -> None:
+        """Close the dead letters that these rows correct. After a crash, the watch reads its file again."""
+        is_export = bool(rows) and export_number(rows[0].document.decode(errors="replace")) is not None
+        if not (is_export and (rejections := OpenRejections(self._router.directory))):
+            return
+        known = stored.find_known(list(digests.values()))
+        for index, row in enumerate(rows):
+            if row.fault:
+                rejections.note_rejected(row.document)
+            elif isinstance(row.source, SourceCall):
+                rejections.note_call(row.source, is_new=digests.get(index) not in known)
+        rejections.settle()
 
     def _billed_call(self, adapter: Adapter, row: FoundDocument) -> SourceCall | None:
         """Return None for a row that bills nothing, or whose parties must leave no trace."""

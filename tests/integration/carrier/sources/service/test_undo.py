@@ -107,7 +107,7 @@ def test_a_closed_period_gets_an_adjustment_for_the_calls_that_only_the_file_had
         alpha.audit()
 
 
-@pytest.mark.parametrize("step", ["_end_moves", "_withdraw_from", "_retry_voided"])
+@pytest.mark.parametrize("step", ["_end_moves", "withdraw_records", "_retry_voided"])
 def test_an_undo_that_is_cut_off_stops_the_closing_and_continues_after_a_restart(tmp_path, monkeypatch, step):
     real = getattr(undoing, step)
 
