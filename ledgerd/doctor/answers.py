@@ -30,6 +30,7 @@ from ledgerd.base.schemas.governance import (
     RankedCandidate,
 )
 from ledgerd.base.schemas.levels import Breach
+from ledgerd.intake.agent.dead_letters.waiting_cdrs import OpenQuestion
 from ledgerd.intake.agent.inputs.source_states import SourceState
 from ledgerd.node.core.monitoring.node_status import ArchiveStatus, BackfillStatus, ScrubStatus, SyncState
 from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
@@ -196,6 +197,7 @@ class HealthAnswer(msgspec.Struct, frozen=True):
     watches: dict[str, CdrSourceAnswer] = {}
     watch_states: list[SourceState] = []
     """Release 1.7 and earlier have none."""
+    open_questions: list[OpenQuestion] = []
     unread_numbers: int = 0
     sources_in_doubt: dict[str, dict[str, int]] = {}
     """Sources whose times and durations disagree, with the number of ``calls`` and of ``disagreeing`` ones."""

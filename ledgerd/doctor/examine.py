@@ -11,7 +11,7 @@ from typing import Final
 from ledgerd.base.runtime.clock import format_time
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.spool_gap import SpoolGap
-from ledgerd.doctor.answers import AgentAnswers, Answers, SettlementAnswers
+from ledgerd.doctor.answers import AgentAnswers, Answers, HealthAnswer, SettlementAnswers
 from ledgerd.doctor.chain_findings import findings_of_chain
 from ledgerd.doctor.connection_causes import with_known_causes
 from ledgerd.doctor.findings import DoctorFinding, Level, bad, bytes_text, duration_text, good, sort_findings, warn
@@ -28,6 +28,7 @@ from ledgerd.doctor.time_left import (
 )
 from ledgerd.doctor.vote_findings import findings_of_votes
 from ledgerd.intake.agent.inputs.source_states import BEHIND_MS
+from ledgerd.intake.cdr.platforms.questions import QUESTIONS
 from ledgerd.intake.cdr.redundant_figures import ADVICE, DISAGREE
 from ledgerd.node.core.monitoring.node_status import CALL_LATE_MS, CALL_STUCK_MS
 
@@ -104,6 +105,20 @@ def findings_of_agent(agent: AgentAnswers) -> Iterator[DoctorFinding]:
     yield from _check_storage_and_delivery(agent)
 
 
+def _check_dead_letters(health: HealthAnswer, about: str) -> Iterator[DoctorFinding]:
+    """Yield each question for which CDRs wait, and the number of the other dead letters."""
+    others = health.dead_letters
+    for waiting in health.open_questions:
+        if (question := QUESTIONS.get(waiting.question)) is not None:
+            others -= waiting.cdrs
+            cdrs = format_count(waiting.cdrs, "CDR")
+            what = f"{cdrs} from {waiting.platform} waiting for an answer: {question.doubt}"
+            yield warn("agent", about, what, question.describe_commands(waiting.platform))
+    if others > 0:
+        todo = "Run ledgerctl dead list to see the reason for each"
+        yield warn("agent", about, format_count(others, "dead letter"), todo)
+
+
 def _check_sources(agent: AgentAnswers) -> Iterator[DoctorFinding]:
     """Yield the state of each configured source."""
     about = f"agent {agent.url}"
@@ -178,9 +193,7 @@ def _check_storage_and_delivery(agent: AgentAnswers) -> Iterator[DoctorFinding]:
     if health.nodes_failing:
         todo = "Check the agent's log for the affected nodes and the cause. Undelivered records stay on its disk"
         yield warn("agent", about, f"delivery to {format_count(health.nodes_failing, 'node')} is failing", todo)
-    if health.dead_letters:
-        todo = "Run ledgerctl dead list to see the reason for each"
-        yield warn("agent", about, f"{format_count(health.dead_letters, 'dead letter')}", todo)
+    yield from _check_dead_letters(health, about)
     if health.unread_numbers:
         what = f"{format_count(health.unread_numbers, 'call')} with a national number whose country is unknown"
         todo = (

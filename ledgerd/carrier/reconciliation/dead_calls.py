@@ -21,7 +21,7 @@ from ledgerd.intake.agent.dead_letters.waiting_cdrs import read_waiting_call
 from ledgerd.intake.cdr.call_routes import RoutingSlip, decode_slip, talk_seconds
 from ledgerd.intake.cdr.platforms.base import Adapter
 from ledgerd.intake.cdr.platforms.parsed_calls import Source
-from ledgerd.intake.cdr.platforms.questions import LOST_CALL
+from ledgerd.intake.cdr.platforms.questions import LOST_CALL, platform_to_ask
 from ledgerd.intake.cdr.trunks.call_sides import CallSides
 
 
@@ -99,7 +99,8 @@ def calls_in(letter: QueueEvent, adapters: Mapping[int, Adapter], table: Routing
     if not may_be_call(letter, adapters):
         return
     if (call := read_waiting_call(letter, adapters)) is not None:
-        waiting = WaitingLetter(letter.id, call.platform, call.question, call.call_id, call.setup_ms < call.end_ms)
+        platform = platform_to_ask(call.platform)
+        waiting = WaitingLetter(letter.id, platform, call.question, call.call_id, call.setup_ms < call.end_ms)
         if call.question == LOST_CALL:
             partners = sorted(partners_of_lost_call(call, table))
             yield from (DeadCall(partner, call.setup_ms, Size(1), waiting=waiting) for partner in partners)

@@ -70,7 +70,7 @@ from ledgerd.intake.config.options import Address, AgentConfig, NodeConfig
 from ledgerd.intake.vault.call_destinations import CallDestinations, DestinationQuery
 from ledgerd.intake.vault.key_files import derive_key
 from ledgerd.intake.vault.vault import RoutedRecords, Vault
-from ledgerd.node.api.context import CDR_INTAKE, CONTEXT
+from ledgerd.node.api.context import CDR_INTAKE, CONTEXT, ROUTER
 from ledgerd.node.programs.extensions import Extensions
 from ledgerd.node.programs.ledgerd import FOR_CLIENTS, STOP_SECONDS, RunningNode, running_node, serve_app
 from ledgerd.node.service.node import Node
@@ -534,6 +534,7 @@ class ChainRunner:
             )
         if CONTEXT in app and (reader := app[CONTEXT].vault_reader) is not None:
             app[CDR_INTAKE] = lambda partner: RoutedIntake(self.chain.name, reader, lambda: self._host.router, partner)
+            app[ROUTER] = lambda: self._host.router
         drain_on_shutdown(app, STOP_SECONDS)
         runner = web.AppRunner(app, shutdown_timeout=STOP_SECONDS)
         await runner.setup()

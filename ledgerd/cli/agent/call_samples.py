@@ -49,6 +49,7 @@ from ledgerd.intake.agent.inputs.radius_server import parse_radius_settings, sam
 from ledgerd.intake.cdr.captures.capture_file import is_capture
 from ledgerd.intake.cdr.databases.address import parse_database_address
 from ledgerd.intake.cdr.platforms.base import Adapter, FoundDocument
+from ledgerd.intake.cdr.platforms.kamailio.system_log import is_system_log
 from ledgerd.intake.cdr.platforms.mapping.adapter import MappedAdapter
 from ledgerd.intake.cdr.platforms.mapping.mapping_file import preset_names
 from ledgerd.intake.cdr.platforms.registry import Adapters
@@ -284,7 +285,7 @@ def _detect_platform(
 def _convert_newest_calls(file: Path, begin: bytes, adapter: Adapter, trial: TrialSettings) -> list[TrialResult]:
     """Convert the newest CDRs of a file as an agent would, and return the results."""
     with file.open("rb") as stream:
-        has_rows = adapter.table is not None or begin[:1] == b"{"
+        has_rows = adapter.table is not None or begin[:1] == b"{" or is_system_log(begin)
         if not has_rows or file.stat().st_size <= 2 * TAIL_BYTES or begin.startswith(GZIP_MAGIC):
             with reading_progress(stream, file.name) as read:
                 return list(islice(convert_file(adapter, gunzip_reader(read), trial), SAMPLE_DOCUMENTS_MAX))

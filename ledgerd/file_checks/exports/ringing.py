@@ -47,7 +47,10 @@ def is_talk_time_assumed(db: DuckDBPyConnection, file: CallFile) -> bool:
     is_shorter = (
         f"talk_ms + {CLOCK_STEP_MS} < rang_ms" if "answer" in file.columns else f"rang_ms > {2 * CLOCK_STEP_MS}"
     )
-    calls, unanswered, shorter = db.execute(f"""SELECT count(*), count(*) FILTER (talk_ms = 0),
+    # Kamailio's acc_cdrs ends a failed call at its start, even if the durations of the others include ringing.
+    has_only_span = "end" in file.columns and "answer" not in file.columns
+    is_evidence = "rang_ms > 0" if has_only_span else "true"
+    calls, unanswered, shorter = db.execute(f"""SELECT count(*), count(*) FILTER (talk_ms = 0 AND {is_evidence}),
         count(*) FILTER (talk_ms > 0 AND {is_shorter}) FROM {file.name}""").fetchall()[0]
     has_unanswered = unanswered > (0 if {"status", "answer"} & file.columns.keys() else UNANSWERED_SHARE * calls)
     return not (has_unanswered or shorter > (0 if "answer" in file.columns else calls / 2))

@@ -15,23 +15,26 @@ from itertools import groupby
 from operator import itemgetter
 from typing import Final
 
-from ledger.errors import StoreError
+from ledger.errors import EncodingError, StoreError
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.spool_files import SpoolPosition
 from ledgerd.base.runtime.tasks import wait_for_event
 from ledgerd.intake.agent.agent_service import VaultLocation
 from ledgerd.intake.agent.building.emergency_documents import EmergencyDocuments
 from ledgerd.intake.agent.chain_agent import IDLE_S, PACING_MS_MAX, RESUME_POLL_S, AgentSettings, ChainAgent
+from ledgerd.intake.agent.dead_letters.waiting_cdrs import call_in
 from ledgerd.intake.agent.delivery.node_selection import BACKOFF_MS_MAX
 from ledgerd.intake.agent.delivery.record_window import WaitingCallScanner
 from ledgerd.intake.agent.signing_pace import SigningPace
 from ledgerd.intake.agent.spool.frames import PREPARED
 from ledgerd.intake.agent.spool_processor import IntakePriority, SpoolProcessor
 from ledgerd.intake.agent.spool_service import SpoolService
+from ledgerd.intake.cdr.joining import first_document
+from ledgerd.intake.cdr.platforms.mapping.adapter import MappedAdapter
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.intake.cdr.platforms.questions import LOST_CALL
 from ledgerd.intake.cdr.platforms.registry import Adapters
-from ledgerd.intake.cdr.sensitive_calls import SensitiveCallDetector
+from ledgerd.intake.cdr.sensitive_calls import SensitiveCallDetector, is_reduced, parse_stored
 from ledgerd.intake.vault.vault import Vault
 
 CROWDED_POLL_S: Final = 0.05
@@ -73,15 +76,31 @@ class Agent(SpoolService, ChainAgent):
         self._scanner = WaitingCallScanner(self._spool, self._waiting, self._outbox, self._recorder.parse)
         self._busy_ms = steady_ms()
         self._intake_priority = IntakePriority(steady_ms(), self.intake.counters.posts, self._unbuilt_count)
-        self._letter_handler.waiting.is_needless = self._has_record_of_lost_call
+        self._letter_handler.waiting.is_needless = self._is_recorded
 
     @property
     def history_ms(self) -> int:
         """Return the chain's record window."""
         return self.record_window_ms
 
-    def _has_record_of_lost_call(self, call: SourceCall) -> bool:
-        return call.question == LOST_CALL and bool(self.vault.records_with_call_id(call.call_id.encode()))
+    def _is_recorded(self, call: SourceCall) -> bool:
+        """Return whether a waiting call has a record. That of a failed attempt counts only for a lost call."""
+        records = self.vault.records_with_call_id(call.call_id.encode()) or ()
+        if call.question == LOST_CALL:
+            return bool(records)
+        if (adapter := self.adapters.by_name.get(call.platform)) is None:
+            return False
+        for record in records:
+            private = self.vault.private_part(record.record_key)
+            raw = next((field.value for field in private.fields if field.name == "raw"), b"") if private else b""
+            with contextlib.suppress(EncodingError):
+                document = first_document(raw)
+                if isinstance(adapter, MappedAdapter) and not is_reduced(document):
+                    document = adapter.document_of(document)
+                other = call_in(parse_stored(adapter, document))
+                if other is not None and (other.from_tag, other.answer_ms) == (call.from_tag, call.answer_ms):
+                    return True
+        return False
 
     def _building_tasks(self) -> dict[str, Coroutine[object, object, None]]:
         return {"builder": self._build_transactions(), "emergency calls": self._build_emergency_calls()}

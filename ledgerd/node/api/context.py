@@ -15,6 +15,7 @@ from ledgerd.audit.transparency_log.signed_notes import LogKey, NoteKey
 from ledgerd.base.http.access import Tokens
 from ledgerd.base.runtime import clock
 from ledgerd.base.runtime.keyfile import Token
+from ledgerd.intake.agent.spool_service import SpoolService
 from ledgerd.intake.cdr.builder import CarrierProfile
 from ledgerd.intake.cdr.platforms.kamailio.adapter import KamailioAdapter
 from ledgerd.intake.vault.vault import Vault
@@ -100,6 +101,8 @@ class Context:
 CONTEXT: web.AppKey[Context] = web.AppKey("context", Context)
 CDR_INTAKE: web.AppKey[Callable[[str], RecordStore]] = web.AppKey("cdr intake")
 """If the application has it, it returns for a ``VIEWED_PARTNER`` what takes posted CDRs in place of the node."""
+ROUTER: web.AppKey[Callable[[], SpoolService]] = web.AppKey("router")
+"""Comes with ``CDR_INTAKE``, and returns the owner of the spool behind it."""
 VIEWED_PARTNER: Final = (
     web.RequestKey("view", str) if hasattr(web, "RequestKey") else cast("web.RequestKey[str]", "view")
 )

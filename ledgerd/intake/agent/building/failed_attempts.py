@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final, Literal
 
-from ledger.cdr import Leg
+from ledger.cdr import Leg, ReleasedBy
 from ledgerd.intake.agent.building.build_results import BuiltRecord, RejectedDocument, content_hash_input
 from ledgerd.intake.agent.building.call_assembly import AssembledCall, JoinTimeouts, assemble_calls, document_role
 from ledgerd.intake.agent.building.pending_documents import DocumentRole, PendingDocument
@@ -20,6 +20,7 @@ from ledgerd.intake.agent.building.record_drafter import CallToBuild
 from ledgerd.intake.agent.spool.frames import Frame
 from ledgerd.intake.cdr.joining import first_document, is_failed_attempt, with_second_identity
 from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX, DocumentKind
+from ledgerd.intake.cdr.platforms.hangup_causes import TIMER_EXPIRED
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.intake.cdr.platforms.row_documents import encode_row
 from ledgerd.intake.cdr.sensitive_calls import is_reduced
@@ -28,6 +29,12 @@ from ledgerd.intake.vault.vault import Vault
 SUPERSEDED: Final = "superseded"
 
 Documents = Sequence[Frame | PendingDocument]
+
+
+def _is_revived(new: SourceCall, recorded: SourceCall) -> bool:
+    """Return whether a proxy has loaded an ended dialog after a crash, and has now timed it out."""
+    is_timed_out = new.q850_cause == TIMER_EXPIRED and new.released_by is ReleasedBy.NETWORK
+    return is_timed_out and 0 < new.answer_ms == recorded.answer_ms
 
 
 class AttemptConflicts:
@@ -64,7 +71,7 @@ class AttemptConflicts:
             (built,) = self._builder.build_records([CallToBuild.of_documents(call, bare, documents)], now_ms)
             return built if isinstance(built, BuiltRecord) else None
         is_attempt = is_failed_attempt(new.bare, recorded) or is_failed_attempt(recorded, new.bare)
-        return SUPERSEDED if is_attempt else None
+        return SUPERSEDED if is_attempt or _is_revived(new.bare, recorded) else None
 
     def _assemble(self, documents: Documents) -> AssembledCall | None:
         """Return the call in the documents of one record."""

@@ -23,7 +23,7 @@ from ledger.storage.durable_files import disk_errors, replace_file
 from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, QueueEvent
 from ledgerd.intake.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.intake.cdr.platforms.parsed_calls import Source, SourceCall
-from ledgerd.intake.cdr.platforms.questions import LOST_CALL, QUESTIONS, with_answer
+from ledgerd.intake.cdr.platforms.questions import LOST_CALL, QUESTIONS, platform_to_ask, with_answer
 from ledgerd.intake.cdr.sensitive_calls import SensitiveCallDetector
 
 WAITING: Final = "waiting for an answer"
@@ -66,7 +66,7 @@ class Answers:
 
     def find(self, adapter: Adapter, question: str) -> str:
         """Return a stored answer, or else the one in the adapter's options; empty if there is none."""
-        answer = self.read().get(adapter.name, {}).get(question) or adapter.answers.get(question, "")
+        answer = self.read().get(platform_to_ask(adapter.name), {}).get(question) or adapter.answers.get(question, "")
         return answer if question in QUESTIONS and answer in QUESTIONS[question].answers else ""
 
     def add(self, platform: str, question: str, answer: str) -> None:
@@ -94,7 +94,7 @@ class Answers:
             if not answer and sensitive.may_occur_in(one.document) and sensitive.is_sensitive(source):
                 answer = question.cautious_answer
             if not answer:
-                hint = question.describe_commands(adapter.name)
+                hint = question.describe_commands(platform_to_ask(adapter.name))
                 return one._replace(fault=Waiting(f"{WAITING}: {question.doubt}", hint=hint))
             document = with_answer(one.document, question, answer)
             one = FoundDocument(document, line=one.line)
@@ -151,7 +151,7 @@ class WaitingCdrs:
                 if find_answer(letter.adapter, letter.question):
                     events.append(QueueEvent("retry", id_, now_ms))
                 else:
-                    counts[letter.adapter.name, letter.question] += 1
+                    counts[platform_to_ask(letter.adapter.name), letter.question] += 1
         if events:
             self._letters.add(events)
         self.open_questions = [OpenQuestion(*key, count) for key, count in counts.items()]

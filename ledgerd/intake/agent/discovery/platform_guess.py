@@ -12,6 +12,8 @@ from ledgerd.base.tables.column_names import normalize_name
 from ledgerd.intake.agent.inputs.document_reader import read_documents
 from ledgerd.intake.cdr.captures.capture_file import is_capture
 from ledgerd.intake.cdr.platforms.base import Adapter, FoundDocument
+from ledgerd.intake.cdr.platforms.kamailio import acc
+from ledgerd.intake.cdr.platforms.kamailio.system_log import is_system_log
 from ledgerd.intake.cdr.platforms.mapping.adapter import MappedAdapter, decode_document
 from ledgerd.intake.cdr.platforms.mapping.named_row import NamedRow, decode_exact
 from ledgerd.intake.cdr.platforms.parsed_calls import Source, SourceCall
@@ -30,6 +32,9 @@ def guess_platforms(begin: bytes, adapters: Mapping[str, Adapter]) -> list[str]:
         return [CAPTURES]
     whole_lines = begin[: begin.rfind(b"\n") + 1] or begin
     platforms = _rank_platforms(whole_lines, adapters)
+    if not platforms and is_system_log(whole_lines):
+        # Its calls may come later.
+        return [acc.NAME]
     # The last line is usually cut off, but it may also end a short file, such as indented JSON.
     return platforms if platforms or whole_lines == begin else _rank_platforms(begin, adapters)
 

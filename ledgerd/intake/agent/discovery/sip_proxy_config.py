@@ -19,6 +19,7 @@ from ledgerd.intake.agent.discovery.proxy_script import ProxyScript
 from ledgerd.intake.agent.discovery.source import CallSource, Posting, ProxyFiles, database_source, read_config
 from ledgerd.intake.cdr.platforms.questions import DURATION, TALK, ringing_in_configuration
 
+_LOG_ACCOUNTING: Final = re.compile(r'do_accounting\(\s*"[^"]*\blog\b')
 _FLATSTORE: Final = re.compile(r'"flatstore:([^"]+)"')
 _HEP: Final = re.compile(r"(?:sip:|\]\s*)([0-9a-zA-Z.:\[\]-]+):([0-9]{1,5})")
 _DATABASE_ACCOUNTING: Final = re.compile(
@@ -80,6 +81,9 @@ def read_sip_proxy_config(path: Path, timezone: str) -> CallSource:
         f". To lose no calls while the agent is down, include ledger.cfg instead: see docs/connect/{name.lower()}.md"
     )
     hint += "".join(f"\n- {conflict}" for conflict in conflicts)
+    if ("acc", "log_flag") in params or _LOG_ACCOUNTING.search(text):
+        hint = f"Name that file, as in ledgerctl connect /var/log/syslog, or change the proxy. {hint}"
+        raise ConfigError(f"{name} writes its calls only to the system log", where=str(path), hint=hint)
     raise ConfigError(f"{name} is not configured to write CDRs", where=str(path), hint=hint)
 
 

@@ -28,6 +28,7 @@ from ledgerd.intake.cdr.platforms.base import (
 )
 from ledgerd.intake.cdr.platforms.json_documents import JsonDocumentReader
 from ledgerd.intake.cdr.platforms.json_text import has_object_per_line
+from ledgerd.intake.cdr.platforms.kamailio.system_log import SystemLogReader, is_system_log
 from ledgerd.intake.cdr.platforms.masked_errors import mask_values
 from ledgerd.intake.cdr.platforms.table_header import open_table
 
@@ -89,6 +90,8 @@ def detect_format(adapter: Adapter, begin: bytes) -> TextFormat | None:
             raise mask_values(error) from None
         start = encoding.mark_bytes + encoding.encoded_size(text[: found.start])
         return TextFormat(found.sheet, encoding, start, found.line, found.head, found.is_head_whole)
+    if adapter.kind is DocumentKind.KAMAILIO_ACC and is_system_log(text):
+        return TextFormat(SystemLogReader(adapter), encoding, encoding.mark_bytes)
     return _json_lines(adapter, encoding) if adapter.has_json and has_object_per_line(text) else None
 
 
@@ -106,7 +109,13 @@ def check_supports_growing_files(adapter: Adapter) -> None:
 
 def detect_growing_format(adapter: Adapter, begin: bytes) -> TextFormat:
     """Return the format of a file that grows row by row. Raises EncodingError like ``detect_format``."""
-    return detect_format(adapter, begin) or _json_lines(adapter, detect_encoding(begin))
+    if (opened := detect_format(adapter, begin)) is not None:
+        return opened
+    encoding = detect_encoding(begin)
+    # Any program may have written the first lines of a new log.
+    if adapter.kind is DocumentKind.KAMAILIO_ACC and begin[encoding.mark_bytes :].lstrip()[:1] not in {b"", b"{", b"["}:
+        return TextFormat(SystemLogReader(adapter), encoding, encoding.mark_bytes)
+    return _json_lines(adapter, encoding)
 
 
 def read_documents(adapter: Adapter, read: Read) -> Iterator[DocumentChunk]:

@@ -357,8 +357,12 @@ class Intake:
     async def _store_batch(
         self, adapter: Adapter, found: Sequence[FoundDocument], sender: str, result: IntakeResult
     ) -> None:
-        found = [self._answers.apply(adapter, one, self.sensitive) for one in found]
+        found = [self.with_answer(adapter, one) for one in found]
         result.add_results(found, await self.keep(adapter, found, sender=sender))
+
+    def with_answer(self, adapter: Adapter, one: FoundDocument) -> FoundDocument:
+        """Return a document with the standing answer that it needs, or else with ``Waiting`` as its fault."""
+        return self._answers.apply(adapter, one, self.sensitive)
 
     async def keep(
         self,
@@ -376,7 +380,7 @@ class Intake:
         """
         kind = int(adapter.kind)
         validated = found if are_good else await _validate_all(adapter, found)
-        validated = [self._answers.apply(adapter, one, self.sensitive) for one in validated]
+        validated = [self.with_answer(adapter, one) for one in validated]
         are_kept = [True] * len(found)
         if not are_filtered and (row_filter := self._filter_for(adapter)) is not None:
             are_kept = await row_filter(adapter, validated)

@@ -231,8 +231,10 @@ class Adapter:
         except EncodingError as error:
             raise mask_values(error) from None
 
-    def may_have_question(self, _document: bytes) -> bool:
+    def may_have_question(self, document: bytes) -> bool:
         """Return whether a document that was not parsed has to be, because its call may have a ``question``."""
+        if self.kind is DocumentKind.MAPPED:
+            return b"MEDIA_TIMEOUT" in document
         return self.kind in {DocumentKind.OPENSIPS, DocumentKind.FREESWITCH_JSON, DocumentKind.FREESWITCH_XML}
 
     def skip_reason(self, _document: bytes) -> str:

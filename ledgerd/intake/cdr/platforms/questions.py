@@ -23,6 +23,8 @@ LAST_SEEN_FIELD: Final = "last_seen"
 """When the proxy last knew that a call without a BYE was going on, in seconds since 1970."""
 ALIVE_MS: Final = 2_000
 """A call that was seen this shortly before its end was ended on purpose."""
+MEDIA_TIMEOUT: Final = "MEDIA_TIMEOUT"
+"""FreeSWITCH's cause for a call without a BYE."""
 LOST_CALL: Final = "lost-call"
 """The ``SourceCall.question`` of a proxy's report about a call that it has no record of. It has no standing answer."""
 STARTED_FIELD: Final = "proxy_started"
@@ -54,7 +56,7 @@ class Question(NamedTuple):
 TIMED_OUT: Final = Question(
     name="timed-out",
     field="ledger_timed_out",
-    platforms=("kamailio", "opensips", "freeswitch", "freeswitch-xml"),
+    platforms=("kamailio", "opensips", "freeswitch"),
     doubt="a timer ended the call without a BYE, so it may have ended much earlier",
     answers={LAST_SIGN: "such calls end at their last sign of life", FULL: "such calls are billed in full"},
     cautious_answer=LAST_SIGN,
@@ -70,7 +72,14 @@ DURATION: Final = Question(
 QUESTIONS: Final = {question.name: question for question in (TIMED_OUT, DURATION)}
 
 _FIELDS_BEGIN: Final = re.compile(rb'"(?:params|variables)"\s*:\s*\{')
+_ANSWER_FIELDS: Final = "|".join(question.field for question in QUESTIONS.values())
+_ANSWER: Final = re.compile(rf'"(?:{_ANSWER_FIELDS})":"[a-z-]+",|<({_ANSWER_FIELDS})>[a-z-]+</\1>')
 _XML_FIELDS_BEGIN: Final = b"<variables>"
+
+
+def platform_to_ask(source: str) -> str:
+    """Return the platform of a source with a question. FreeSWITCH's XML and its mapped tables share its answer."""
+    return source if source in TIMED_OUT.platforms else "freeswitch"
 
 
 def with_answer(document: bytes, question: Question, answer: str) -> bytes:
@@ -81,6 +90,11 @@ def with_answer(document: bytes, question: Question, answer: str) -> bytes:
     nested = _FIELDS_BEGIN.search(document)
     start = nested.end() if nested else document.index(b"{") + 1
     return document[:start] + f'"{question.field}":"{answer}",'.encode() + document[start:]
+
+
+def without_answer(raw: str) -> str:
+    """Return a CDR as its platform sent it, so that it is recognised whichever answer applies when it comes again."""
+    return _ANSWER.sub("", raw) if "ledger_" in raw else raw
 
 
 def end_without_bye(answer_ms: int, end_ms: int, last_seen_ms: int, answer: str) -> tuple[int, str]:

@@ -83,6 +83,7 @@ class _DocumentResults:
     refused_count: int = 0
     skipped_count: int = 0
     is_any_new: bool = False
+    is_any_waiting: bool = False
     first_error: LedgerError | None = None
 
     def add(self, outcome: Outcome, line: int) -> None:
@@ -97,6 +98,7 @@ class _DocumentResults:
         else:
             self.kept_count += 1
             self.is_any_new |= outcome.is_new
+            self.is_any_waiting |= outcome.is_waiting
         if len(self.outcomes) <= RESULTS_MAX:
             self.outcomes.append(outcome)
 
@@ -210,7 +212,7 @@ async def _store(ingest: RecordStore, incoming: Sequence[IncomingRecord], *, is_
 
 def _batch_response(batch: _DocumentResults, *, is_array: bool) -> web.Response:
     """Return the response to a request. Its status is a success only if all documents are on disk."""
-    status = 201 if batch.is_any_new else 200
+    status = 202 if batch.is_any_waiting else 201 if batch.is_any_new else 200
     error = batch.first_error
     if not is_array:
         if error is not None:

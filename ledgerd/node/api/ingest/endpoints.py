@@ -16,8 +16,9 @@ from ledgerd.base.http.access import count_body_memory, read_body
 from ledgerd.base.http.errors import NotConfigured, NotFound, Overloaded, SomeRecordsRefused, status_of
 from ledgerd.base.http.json_responses import json_response, problem_response
 from ledgerd.base.schemas.submissions import Refused, TransactionResult, TransactionResults
+from ledgerd.intake.agent.spool_service import SpoolService
 from ledgerd.intake.cdr.platforms.base import BODY_BYTES_MAX as CDR_BODY_BYTES_MAX
-from ledgerd.node.api.context import CDR_INTAKE, CONTEXT, VIEWED_PARTNER, Context
+from ledgerd.node.api.context import CDR_INTAKE, CONTEXT, ROUTER, VIEWED_PARTNER, Context
 from ledgerd.node.api.ingest.batch import (
     Parsed,
     ParseRecords,
@@ -29,7 +30,8 @@ from ledgerd.node.api.ingest.batch import (
 )
 from ledgerd.node.api.ingest.kamailio_cdrs import CDR_PARSER
 from ledgerd.node.api.ingest.record_parsing import parse_json_record
-from ledgerd.node.api.ingest.spooled_posts import prefers_async, spool_post
+from ledgerd.node.api.ingest.spooled_posts import prefers_async, spool_body, spool_post
+from ledgerd.node.api.ingest.waiting_cdrs import QuestioningIntake
 from ledgerd.node.api.record_intake import IncomingRecord, RecordIntake
 from ledgerd.node.api.vault_reader import VaultReader
 from ledgerd.node.core.submissions import SubmissionResult
@@ -95,6 +97,10 @@ async def post_kamailio(request: web.Request) -> web.Response:
     await wait_while_busy(request)
     body = await read_body(request, content_type="application/json", bytes_max=CDR_BODY_BYTES_MAX)
     ingest, _ = await require_intake(context)
+    agent = request.app[ROUTER]() if intake_for is not None else context.agent_link.agent
+    assert isinstance(agent, SpoolService)
+    if prefers_async(request):
+        return await spool_body(request, agent, body)
     parser = request.app.get(CDR_PARSER)
     if parser is None:
         raise NotConfigured("this node has no member secret for computing call commitments", where="member_secret")
@@ -105,7 +111,8 @@ async def post_kamailio(request: web.Request) -> web.Response:
     with count_body_memory(request, body):
         entries, is_array = split_kamailio_cdrs(body)
         store = ingest if intake_for is None else intake_for(request.get(VIEWED_PARTNER, ""))
-        return await store_documents(store, entries, parse, is_array=is_array)
+        intake = QuestioningIntake(agent, parse, store)
+        return await store_documents(intake, entries, intake.parse, is_array=is_array)
 
 
 async def post_cdrs(request: web.Request) -> web.Response:

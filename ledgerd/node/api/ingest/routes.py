@@ -18,6 +18,7 @@ from ledgerd.base.schemas.submissions import (
 from ledgerd.node.api.ingest import endpoints
 
 _ERRORS: Final = (409, 422, 429, 503, 507)
+_UNRECORDED: Final = RecordResult | RecordResults | RecordCounts | SpooledCdrs
 EXAMPLE_RECORD: Final = {
     "version": 1, "service": "voice", "leg": "originating",
     "party_commitment": "0" * 64, "call_commitment": "7b1f8a4e0f5f4c0f9d6d4c1b2a39e8d7",
@@ -72,7 +73,7 @@ ROUTES: Final = (
         ),
         body=Content(Cdr | list[Cdr], example=_EXAMPLE_CDR),
         responses=stored_responses(RecordResult | RecordResults | RecordCounts)
-        | {202: Content(RecordResult | SpooledCdrs, "Stored on disk, but not recorded on this chain yet.")},
+        | {202: Content(_UNRECORDED, "Stored on disk, but not recorded on this chain yet.")},
         roles=["cdr"],
         errors=[404, *_ERRORS],
     ),

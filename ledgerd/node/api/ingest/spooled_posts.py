@@ -12,7 +12,10 @@ from aiohttp import web
 from ledger.errors import LedgerError
 from ledgerd.base.http.access import count_body_memory, read_any_body
 from ledgerd.base.http.messages import Head, Reply
-from ledgerd.intake.agent.http_api import AgentHttpApi
+from ledgerd.intake.agent.http_api import AgentHttpApi, reply_to_post
+from ledgerd.intake.agent.inputs.intake import IntakeResult
+from ledgerd.intake.agent.spool_service import SpoolService
+from ledgerd.intake.cdr.platforms.base import DocumentKind
 
 
 def prefers_async(request: web.Request) -> bool:
@@ -37,6 +40,18 @@ async def spool_post(request: web.Request, agent: AgentHttpApi) -> web.Response:
         agent.handle(head, body, reply.set_result, request.remote or "")
         # The agent sets the result even if the sender has disconnected.
         return _response_of(await asyncio.shield(reply))
+
+
+async def spool_body(request: web.Request, router: SpoolService, body: bytes) -> web.Response:
+    """Return a router's answer to Kamailio's CDRs, whose request has been checked. Raises LedgerError."""
+    stored: asyncio.Future[IntakeResult | Exception] = asyncio.get_running_loop().create_future()
+    with count_body_memory(request, body):
+        adapter = router.adapters.by_kind[DocumentKind.KAMAILIO]
+        router.intake.post(adapter, body, stored.set_result, request.remote or "")
+        result = await asyncio.shield(stored)
+    if isinstance(result, Exception):
+        raise result
+    return _response_of(reply_to_post(result))
 
 
 def _response_of(reply: Reply) -> web.Response:

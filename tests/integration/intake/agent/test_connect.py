@@ -10,6 +10,7 @@ import socket
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from harness.warm_start import run_program, start_speaking
@@ -18,6 +19,7 @@ from typer.testing import CliRunner
 from ledger.errors import ConfigError
 from ledgerd.cli import ledgerctl
 from ledgerd.cli.common.extensions import read_export
+from ledgerd.intake.cdr.platforms.registry import Adapters
 from ledgerd.intake.config.options import load_agent_config, read_toml
 from ledgerd.node.programs.ledger_agent import running_agent
 from ledgerd.setup.free_ports import free_ports
@@ -148,3 +150,28 @@ def test_a_hep_port_in_use_is_explained(tmp_path):
         )
     assert isinstance(result.exception, ConfigError)
     assert "the port is in use" in str(result.exception)
+
+
+@pytest.mark.parametrize("typed", ["y", "n", None])
+def test_a_sample_of_the_acc_modules_cdrs_asks_about_ringing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, typed: str | None
+) -> None:
+    """Its parties have the names of Kamailio's example configuration. None: there is no terminal."""
+    times = {"start_time": f"{NOW_S - 90:.3f}", "end_time": f"{NOW_S - 60:.3f}", "duration": "30.000"}
+    parties = {"src_user": "+442079460101", "src_domain": "a.test", "dst_ouser": "+12125550142"}
+    (tmp_path / "cdrs.jsonl").write_text(json.dumps(times | parties | {"callid": "a", "from_tag": "b"}) + "\n")
+    terminal = SimpleNamespace(isatty=lambda: typed is not None)
+    monkeypatch.setattr("ledgerd.cli.agent.connect.sys", SimpleNamespace(stdin=terminal, stdout=terminal))
+    config = tmp_path / "agent.toml"
+    words = ["connect", str(tmp_path / "cdrs.jsonl"), "--config", str(config)]
+    result = CliRunner().invoke(ledgerctl.app, words, input=f"{typed}\n")
+    assert "missing in" not in result.output
+    if typed == "n":
+        assert "cdr_start_on_confirmed" in result.exception.hint
+        assert not config.exists()
+    elif typed == "y":
+        assert "+12125550142" in result.output
+        assert Adapters(read_toml(config)["sources"]).by_name["kamailio"].answers == {"duration": "talk"}
+    else:
+        assert "ledgerctl sources answer kamailio talk" in result.output
+        assert "sources" not in read_toml(config)

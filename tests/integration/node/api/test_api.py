@@ -898,5 +898,5 @@ def test_no_body_makes_the_program_fail(tmp_path_factory, raw, values, mutation,
         return answers
 
     for status, answer in asyncio.run(post_all()):
-        assert status in {200, 201, 400, 409, 422}
+        assert status in {200, 201, 202, 400, 409, 422}
         assert isinstance(answer, dict)

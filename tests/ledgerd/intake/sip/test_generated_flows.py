@@ -12,6 +12,9 @@ from ledgerd.intake.sip.calls import Call
 from ledgerd.intake.sip.messages import number_in
 from ledgerd.intake.sip.tracker import CallTracker
 from tests.ledgerd.intake.sip.flows import (
+    CUSTOMER,
+    GATEWAYS,
+    PBX,
     SCENARIOS,
     START_MS,
     Flow,
@@ -136,3 +139,24 @@ def test_many_calls_between_the_same_numbers_stay_apart(scenario: Scenario) -> N
     calls = track((packet.time_ms, packet) for packet in sorted(packet for flow in flows for packet in flow.packets))
     answered = [truth for flow in flows for truth in flow.truths if truth.answer_ms]
     assert_exact([call for call in calls if call.answer_ms], answered, 0)
+
+
+@pytest.mark.parametrize("is_by_callee", [False, True])
+def test_a_call_ends_with_its_other_leg_if_its_own_bye_was_missed(is_by_callee: bool) -> None:
+    def scenario(flow: Flow) -> None:
+        inbound = flow.invite(CUSTOMER, PBX)
+        behind, _ = flow.answer(flow.invite(PBX, GATEWAYS[0], headers=f"X-cid: {inbound[0].call_id}\r\n"))
+        _, answer_ms = flow.answer(inbound)
+        flow.wait(10, 600)
+        end_ms = flow.within(behind, "BYE", step=1, back=is_by_callee)
+        flow.truths.append(Truth(flow.caller, flow.callee, 200, answer_ms, end_ms))
+
+    for seed in SEEDS:
+        flow = generate(scenario, seed)
+        tracker = CallTracker(is_server=is_server)
+        for packet in flow.packets:
+            tracker.add_datagram(
+                packet.payload, packet.source, packet.destination, time_ms=packet.time_ms, now_ms=packet.time_ms
+            )
+        (call,) = [call for second in range(60) for call in tracker.pop_ended(flow.now_ms + 1000 * second)]
+        assert is_true(call, flow.truths[0]), seed

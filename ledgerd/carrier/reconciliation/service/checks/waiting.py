@@ -41,7 +41,7 @@ def find_unanswered_questions(facts: Facts) -> Iterator[Finding]:
         advice = Advice(
             f"{{size}} from {platform} waiting for an answer: {asked.doubt}",
             "Answer once for this platform, and they are recorded",
-            f"ledgerctl sources answer {platform} {'|'.join(asked.answers)}",
+            "ledgerctl sources list",
         )
         question = Question(question_id("answer", platform, asked.name), platform, text)
         span_ms = call.time_ms, call.time_ms + 1

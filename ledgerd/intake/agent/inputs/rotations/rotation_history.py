@@ -66,6 +66,8 @@ class Backlog(NamedTuple):
     """The oldest one in the directory, with or without text."""
     missing: str
     """Describes the gap in the numbers just before ``rotation``; empty if there is none."""
+    empty: list[Rotation]
+    """Those without text, unless there is unread text."""
 
 
 class RotationHistory:
@@ -133,6 +135,7 @@ class RotationHistory:
         self._heads = {rotation: self._heads[rotation] for rotation in rotations if rotation in self._heads}
         unread: list[tuple[Rotation, int]] = []
         unreadable = []
+        empty = []
         has_old_rotation = False
         for rotation in rotations:
             is_old = not self.is_new(rotation)
@@ -149,6 +152,7 @@ class RotationHistory:
                 unreadable.append(rotation)
             elif not head:
                 has_old_rotation |= is_old
+                empty.append(rotation)
             else:
                 offset = self._count_read(head)
                 has_old_rotation |= offset > 0
@@ -165,12 +169,15 @@ class RotationHistory:
             has_old_rotation=has_old_rotation,
             first=rotations[0] if rotations else None,
             missing="" if oldest is None or offset else describe_missing_rotation(oldest, since_start),
+            empty=[] if unread else empty,
         )
 
     def note_look(self, backlog: Backlog) -> None:
-        """Pass the unreadable rotations of a backlog, once its losses are recorded."""
-        newest_ns = max([self._history.newest_ns, *(rotation.modified_ns for rotation in backlog.unreadable)])
-        history = replace(self._history, newest_ns=newest_ns, has_old_rotation=backlog.has_old_rotation)
+        """Pass the unreadable and the empty rotations of a backlog, once its losses are recorded."""
+        passed = [*backlog.unreadable, *backlog.empty]
+        newest_ns = max([self._history.newest_ns, *(rotation.modified_ns for rotation in passed)])
+        has_old_rotation = backlog.has_old_rotation or bool(backlog.empty)
+        history = replace(self._history, newest_ns=newest_ns, has_old_rotation=has_old_rotation)
         if history != self._history:
             self._save(history)
 

@@ -28,7 +28,7 @@ from ledgerd.intake.cdr.platforms.freeswitch.hangup import failure_code, q850_of
 from ledgerd.intake.cdr.platforms.ip_addresses import parse_ip_address
 from ledgerd.intake.cdr.platforms.leg_direction import OUTGOING, is_b_leg, leg_direction, reported_direction
 from ledgerd.intake.cdr.platforms.parsed_calls import Source, SourceCall, SourceQuality, SourceQualityReading
-from ledgerd.intake.cdr.platforms.questions import TIMED_OUT, end_without_bye
+from ledgerd.intake.cdr.platforms.questions import MEDIA_TIMEOUT, TIMED_OUT, end_without_bye
 from ledgerd.intake.cdr.redundant_figures import compare_durations
 from ledgerd.intake.sip.messages import number_in
 
@@ -206,7 +206,7 @@ def _read_cdr(
     variables = channel.variables
     setup_ms, answer_ms, end_ms = _times(channel)
     question = ""
-    if answer_ms and variables.text("hangup_cause") == "MEDIA_TIMEOUT":
+    if answer_ms and variables.text("hangup_cause") == MEDIA_TIMEOUT:
         end_ms, question = _end_of_silent_call(channel, answer_ms, end_ms)
     if not answer_ms and variables.text("hangup_cause") in LOST_CAUSES:
         notes.append(ANSWERED_ELSEWHERE)

@@ -151,6 +151,10 @@ def _read_invite(fields: Fields, code: int, raw: str) -> Source:
     )
     if not answered:
         return as_attempt(call, fields.optional_number(ATTEMPT_FIELD, ATTEMPTS_MAX))
+    # With its flag ``cdr``, OpenSIPS logs one line when the call has ended.
+    is_logged_cdr = {"setuptime", "setup_time"} <= set(fields.names())
+    if is_logged_cdr and (talk_ms := fields.optional_number("ms_duration", U32_MAX)) is not None:
+        return msgspec.structs.replace(call, end_ms=time_ms + talk_ms)
     return SourcePart(
         platform=NAME,
         join=("call-id", call.call_id),

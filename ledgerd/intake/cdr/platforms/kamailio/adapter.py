@@ -160,11 +160,15 @@ _BESIDE_MEAN: Final = frozenset(
 
 
 _has_no_bye: Final = re.compile(rb'"bye_from"\s*:\s*""').search
+_has_setup: Final = re.compile(rb'"setup_t(?:ime|s)"\s*:\s*"?[0-9]').search
 _has_success: Final = re.compile(rb'"sip_code"\s*:\s*"2').search
 
 
-def _may_have_timed_out(document: bytes) -> bool:
-    return bool(_has_no_bye(document) and _has_success(document))
+def _may_have_question(document: bytes) -> bool:
+    """Return whether a timer may have ended a call, or the CDR may be acc's own, or is the report of a lost call."""
+    if _has_no_bye(document) and _has_success(document):
+        return True
+    return not _has_setup(document) and (b'"duration"' in document or LOST_FIELD.encode() in document)
 
 
 class _Checker:
@@ -208,18 +212,18 @@ class KamailioAdapter(Adapter):
 
     def is_ordinary(self, body: bytes) -> bool:
         """Return whether a post is a single valid CDR with the usual fields; always False without the C module."""
-        return _CHECKER.is_ordinary(body) and not _may_have_timed_out(body)
+        return _CHECKER.is_ordinary(body) and not _may_have_question(body)
 
     def split_ordinary(self, body: bytes) -> list[bytes] | None:
         """Return the documents of an array of ordinary CDRs, None for any other post."""
         documents = _CHECKER.split_array(body)
-        if not documents or len(documents) > DOCUMENTS_PER_BODY_MAX or any(map(_may_have_timed_out, documents)):
+        if not documents or len(documents) > DOCUMENTS_PER_BODY_MAX or any(map(_may_have_question, documents)):
             return None
         return documents
 
     def may_have_question(self, document: bytes) -> bool:
         """Return whether a CDR may be of a call that a timer ended, or may not be from ledger.cfg."""
-        return b'"setup_time"' not in document or _may_have_timed_out(document)
+        return _may_have_question(document)
 
     def validate_or_parse(self, document: bytes) -> Source | None:
         """Check whether ``parse`` would accept a CDR; an ordinary one is not parsed, because the proxy is waiting."""

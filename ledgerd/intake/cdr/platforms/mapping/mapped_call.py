@@ -45,6 +45,7 @@ from ledgerd.intake.cdr.platforms.parsed_calls import (
     SourceQualityReading,
     has_mos_or_inputs,
 )
+from ledgerd.intake.cdr.platforms.questions import MEDIA_TIMEOUT, TIMED_OUT, end_without_bye
 
 MOS_MILLI_MIN: Final = 1000
 R_MILLI_MAX: Final = 148_000
@@ -115,6 +116,9 @@ def make_mapped_call(mapping: CdrMapping, row: object, raw: str) -> SourceCall:
         outgoing=_outgoing_side(mapping, values),
         notes=tuple(notes),
     )
+    if call.answer_ms and added.raw_text("hangup_cause") == MEDIA_TIMEOUT:
+        # FreeSWITCH's tables do not say how long it waited for a packet.
+        call.end_ms, call.question = end_without_bye(call.answer_ms, call.end_ms, 0, added.text(TIMED_OUT.field))
     return _with_place_in_call(call, sources, values)
 
 

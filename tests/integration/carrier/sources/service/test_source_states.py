@@ -6,6 +6,7 @@ import re
 import pytest
 
 from ledgerd.intake.agent.inputs.followed_file import FileFollower
+from ledgerd.intake.agent.inputs.source_states import list_former_sources
 from tests.integration.carrier.sources.service.sources_kit import carrier, list_sources, review
 from tests.integration.legs.kit import amounts_of, make_calls
 from tests.integration.service.whole_way_kit import RefusedError, until
@@ -62,8 +63,10 @@ def test_a_source_stops_the_closing_while_it_fails_and_until_its_gap_is_closed(t
         alpha.deliver(CALLS[5:10], "live")
         alpha.command("resent")
         assert any("'pbx' is no longer configured" in notice for notice in review(alpha)["notices"])
+        assert list_former_sources(alpha.carrier.spool / "watch", []) == ["pbx"]
         alpha.command("sources", "confirm", list_sources(alpha)["questions"][0]["id"])
         assert "pbx" not in str(review(alpha)["notices"])
+        assert list_former_sources(alpha.carrier.spool / "watch", []) == []
         assert alpha.close_day() == amounts_of(CALLS)
 
 

@@ -215,6 +215,7 @@ def talk_time(draw):
         pytest.param("Start,Duration", lambda draw: 6 * (talk_time(draw) // 6 + 1), "note", id="increments"),
         pytest.param("Start,Billsec", lambda draw: talk_time(draw) + draw.randint(4, 25), "", id="named as talk time"),
         pytest.param("Start,Duration", lambda draw: draw.randrange(2) * talk_time(draw), "", id="unanswered calls"),
+        pytest.param("Start,End,Duration", lambda draw: draw.randrange(2) * talk_time(draw), "note", id="acc_cdrs"),
         pytest.param("Setup Time,Release,Duration", talk_time, "", id="shorter than the call"),
         pytest.param("Start,Answer,Duration", talk_time, "", id="shorter than the ringing"),
         pytest.param("Answer,Duration", talk_time, "", id="from the answer"),

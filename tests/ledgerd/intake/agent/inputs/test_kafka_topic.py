@@ -12,6 +12,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 from types import SimpleNamespace
+from typing import Any
 
 import pytest
 from aiokafka.errors import GroupAuthorizationFailedError, KafkaConnectionError
@@ -384,3 +385,21 @@ async def test_restored_spool_rereads_what_the_group_has_committed_since(offsets
         await read_all(topic)
         await topic.close()
         assert sorted(restored.kept) == [cdr(name) for name in ("abcde" if offsets == "damaged" else "cde")]
+
+
+async def test_rebalance_during_a_poll_causes_no_further_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster, disk = Cluster(2), Disk()
+    topic = await joined(cluster, disk)
+    cluster.put(0, cdr(0))
+    cluster.put(1, cdr(1))
+    await read_all(topic)
+    (member,) = cluster.members
+    position = member.position
+
+    async def lose_the_others(partition: Any) -> int:
+        member.positions = {partition: member.positions[partition]}
+        return await position(partition)
+
+    monkeypatch.setattr(member, "position", lose_the_others)
+    await read_all(topic)
+    assert (len(member.positions), cluster.members, topic.counters.error) == (1, [member], "")

@@ -55,6 +55,9 @@ class Switch(Log):
         config.chmod(0o644)
         subprocess.run([LOGROTATE, "--force", "--state", self.directory / "status", config], check=True)
 
+    def savelog(self, options: list[str]) -> None:
+        subprocess.run(["savelog", "-q", "-c", "3", *options, self.file.name], cwd=self.file.parent, check=True)
+
     async def catch_up(self) -> str:
         """Return the state once there is nothing more to read."""
         rests = 0
@@ -278,3 +281,15 @@ async def test_a_position_of_an_earlier_release_continues_through_rotations(swit
         switch.logrotate("manual")
     switch.call()
     assert (await switch.catch_up(), switch.kept) == ("current", switch.written)
+
+
+@pytest.mark.skipif(not shutil.which("savelog"), reason="not installed: savelog")
+@pytest.mark.parametrize("options", [[], ["-t"]])
+async def test_a_quiet_file_that_savelog_rotates_has_no_gap(switch: Switch, options: list[str]) -> None:
+    switch.call()
+    for _ in range(7):
+        assert await switch.catch_up() == "current"
+        switch.savelog(options)
+    switch.call()
+    assert await switch.catch_up() == "current"
+    assert switch.kept == switch.written

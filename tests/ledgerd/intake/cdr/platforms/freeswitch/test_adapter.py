@@ -656,3 +656,32 @@ def test_times_fall_back_to_whole_seconds():
         del document["variables"][f"{name}_uepoch"]
     call = call_of(json.dumps(document).encode())
     assert (call.setup_ms, call.answer_ms, call.end_ms) == (1795514880000, 1795514884000, 1795514944000)
+
+
+@pytest.mark.parametrize(
+    ("variables", "waited_ms"),
+    [
+        ({"media_timeout_audio": "20000", "media_timeout": "30000"}, 20_000),
+        ({"rtp_timeout_sec": "25"}, 25_000),
+        ({"media_timeout": "30000", "media_hold_timeout": "40000", "hold_events": "{{1795264210000000,0}}"}, 40_000),
+        ({"media_timeout": "30000", "media_hold_timeout": "40000", "hold_events": "{{1,1795264215000000}}"}, 30_000),
+        ({"ledger_timed_out": "full"}, 0),
+    ],
+)
+def test_the_timeout_that_applied_is_subtracted(variables, waited_ms):
+    call = call_of(changed(hangup_cause="MEDIA_TIMEOUT", **variables))
+    assert (call_of(changed()).end_ms - call.end_ms, call.question) == (waited_ms, "")
+
+
+def test_the_timeout_of_a_sip_profile_is_a_question():
+    """The CDR shows a minute of audio, but not how long FreeSWITCH then waited."""
+    whole = call_of(changed())
+    silent = {
+        "hangup_cause": "MEDIA_TIMEOUT",
+        "end_uepoch": f"{whole.answer_ms + 360_000}000",
+        "progress_media_uepoch": f"{whole.answer_ms}000",
+        "rtp_audio_in_media_packet_count": "3000",
+    }
+    assert call_of(changed(**silent)).question == "timed-out"
+    call = call_of(changed(**silent, ledger_timed_out="last-sign"))
+    assert (call.end_ms - call.answer_ms, call.question) == (60_000, "")

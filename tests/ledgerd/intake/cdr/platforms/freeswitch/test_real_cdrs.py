@@ -5,16 +5,22 @@ from __future__ import annotations
 import base64
 import io
 import json
+from itertools import permutations
 from pathlib import Path
 from urllib.parse import quote_from_bytes
 
 import pytest
 
+from ledgerd.cli.agent.cdr_trial import convert_file
+from ledgerd.cli.agent.check import trial_settings
+from ledgerd.intake.agent.dead_letters.waiting_cdrs import Answers
 from ledgerd.intake.agent.inputs.document_reader import DocumentChunk, read_documents
 from ledgerd.intake.cdr.builder import private_fields
 from ledgerd.intake.cdr.platforms.freeswitch.hangup import CAUSES, SIP_OF_CAUSE
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.intake.cdr.platforms.registry import Adapters
+from ledgerd.intake.cdr.sensitive_calls import NO_LIST
+from ledgerd.intake.config.options import load_agent_config
 
 FIXTURES = Path(__file__).parents[4] / "fixtures" / "freeswitch-1.10.12"
 ADAPTERS = Adapters({"mapped": {"csv": {"preset": "freeswitch-csv"}}}).by_name
@@ -110,3 +116,26 @@ def test_incoming_user_name_gives_way_to_remote_party_id(user, caller):
     cdr["variables"] |= {"sip_from_uri": f"{user}%40example.com", "sip_Remote-Party-ID": header}
     (call,) = calls_of("changed.json", json.dumps(cdr).encode())
     assert private_fields(call)["caller"] == caller
+
+
+def master_row(uuid: str, other: str = "", cause: str = "NORMAL_CLEARING") -> bytes:
+    times = "2026-11-21 10:00:00,2026-11-21 10:00:05,2026-11-21 10:06:05,365,360"
+    return f"Desk,+442079460101,+12025550141,default,{times},{cause},{uuid},{other},,PCMA,PCMA\n".encode()
+
+
+@pytest.mark.parametrize("order", list(permutations(range(3))))
+def test_master_csv_with_both_legs_has_each_call_once(order):
+    rows = [master_row("leg-a", "leg-b"), master_row("leg-b"), master_row("unbridged")]
+    trial = trial_settings(load_agent_config({}, {}, None)).accept_old_calls()
+    results = convert_file(ADAPTERS["csv"], io.BytesIO(b"".join(rows[at] for at in order)).read, trial)
+    assert sorted(call.private["call_id"] for call in results) == ["leg-a", "unbridged"]
+
+
+@pytest.mark.parametrize(("answer", "talk_ms"), [("last-sign", 0), ("full", 360_000)])
+def test_a_media_timeout_in_master_csv_waits_for_the_answer_for_freeswitch(tmp_path, answer, talk_ms):
+    ((found,),) = (chunk.found for chunk in read("Master.csv", master_row("silent", cause="MEDIA_TIMEOUT")))
+    answers = Answers(tmp_path)
+    assert "sources answer freeswitch last-sign" in answers.apply(ADAPTERS["csv"], found, NO_LIST).fault.hint
+    answers.add("freeswitch", "timed-out", answer)
+    call = answers.apply(ADAPTERS["csv"], found, NO_LIST).source
+    assert call.end_ms - call.answer_ms == talk_ms

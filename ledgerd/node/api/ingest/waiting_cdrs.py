@@ -1,0 +1,60 @@
+"""Diverts the CDRs of a direct post that need a person's answer to the agent, where they wait for it.
+
+Source: docs/connect/agent.md, "Questions".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+from msgspec.structs import replace
+
+from ledgerd.intake.agent.dead_letters.waiting_cdrs import Waiting
+from ledgerd.intake.agent.spool_service import SpoolService
+from ledgerd.intake.cdr.platforms.base import DocumentKind, FoundDocument
+from ledgerd.node.api.ingest.batch import Parsed, ParseRecords
+from ledgerd.node.api.record_intake import IncomingRecord, Outcome, RecordStore, StoredRecordResult
+
+
+class QuestioningIntake:
+    """Parses and stores the Kamailio CDRs of one request, with the standing answers of an agent or a router."""
+
+    def __init__(self, agent: SpoolService, parse: ParseRecords, store: RecordStore) -> None:
+        self._intake = agent.intake
+        self._adapter = agent.adapters.by_kind[DocumentKind.KAMAILIO]
+        self._parse = parse
+        self._store = store
+
+    def parse(self, documents: Sequence[object]) -> list[Parsed]:
+        """Return the record of each CDR, which is marked if it has to wait."""
+        answered = list(map(self._with_answer, documents))
+        records = self._parse([document for document, _ in answered])
+        return [
+            replace(record, waits_for=question) if question and isinstance(record, IncomingRecord) else record
+            for record, (_, question) in zip(records, answered, strict=True)
+        ]
+
+    async def store(self, incoming: Sequence[IncomingRecord]) -> list[Outcome]:
+        """Store records durably, and the CDRs of those that wait; return the result of each, in order."""
+        if waiting := [FoundDocument(record.cdr) for record in incoming if record.waits_for]:
+            await self._intake.keep(self._adapter, waiting)
+        others = [record for record in incoming if not record.waits_for]
+        stored = iter(await self._store.store(others) if others else ())
+        return [
+            StoredRecordResult(record.record_key, b"", 0, is_new=True, warnings=(record.waits_for,), is_waiting=True)
+            if record.waits_for
+            else next(stored)
+            for record in incoming
+        ]
+
+    def _with_answer(self, document: object) -> tuple[object, str]:
+        """Return a CDR with the answer that it needs, and what it waits for if there is none yet."""
+        try:
+            text = msgspec.json.encode(document)
+        except (UnicodeError, RecursionError):
+            return document, ""
+        one = self._intake.with_answer(self._adapter, FoundDocument(text))
+        if isinstance(one.fault, Waiting):
+            return document, one.fault.sentence()
+        return (document if one.document is text else msgspec.json.decode(one.document)), ""
