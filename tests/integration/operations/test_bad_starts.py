@@ -315,8 +315,12 @@ def test_port_in_use_is_reported(start: Start, place: ClusterNode, tmp_path: Pat
 
 @pytest.mark.parametrize("option", ["--api", "--listen"])
 def test_non_local_listen_address_is_reported(start: Start, place: ClusterNode, tmp_path: Path, option: str) -> None:
-    done = start(*alone(place, tmp_path), option, "192.0.2.1:1234")
+    done = start(*alone(place, tmp_path), option, "192.0.2.1:1234", "--api-allow-plaintext")
     assert_refused(done, f"{option} 192.0.2.1:1234: cannot listen", "one of this machine's addresses")
+
+
+def test_api_on_a_network_address_needs_tls(start: Start, place: ClusterNode, tmp_path: Path) -> None:
+    assert_refused(start(*alone(place, tmp_path), "--api", "192.0.2.1:1234"), "unencrypted", "api_allow_plaintext")
 
 
 @pytest.mark.parametrize(

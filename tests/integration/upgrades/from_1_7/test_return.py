@@ -111,7 +111,8 @@ def test_a_carrier_and_its_standby_return_and_upgrade_again(program, tmp_path):
         until(lambda: alpha.send_statement("beta", EVE) is None)
         check = alpha.dispute_rental()
         assert alpha.in_doubt() == "225.00"
-        assert "nothing is left" in party.run("ledgerctl", "erase", CALLS[0].called, "--reason", "letter")
+        erasure = party.run("ledgerctl", "erase", CALLS[0].called, "--reason", "letter", status=1)
+        assert ("Erased for" in erasure, f"{alpha.cdrs} has the data" in erasure) == (True, True)
 
         # The file is lost during an outage, which leaves a gap.
         party.stop()

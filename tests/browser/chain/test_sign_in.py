@@ -1,0 +1,45 @@
+"""The explorer of a standalone node, which needs a token for reading."""
+
+import pytest
+from harness.local_processes import stop_all
+from playwright.async_api import expect
+
+from ledgerd.base.runtime.keyfile import edit_tokens, new_token
+from ledgerd.setup.cluster import make_cluster
+from tests.browser.kit import BROWSER
+from tests.integration.cluster_kit import Feeder, WarmNode, is_final, wall_ms
+from tests.waiting import wait_until
+
+pytestmark = [*BROWSER, pytest.mark.usefixtures("token_for_reading")]
+
+
+async def test_calls_are_shown_only_to_a_token_that_may_read(page, faults, tmp_path):
+    cluster = make_cluster(tmp_path / "net", ["solo"], genesis_time_ms=wall_ms())
+    node = WarmNode(cluster.nodes[0])
+    (proxy, proxy_entry), (reader, reader_entry) = new_token("proxy", ["cdr"]), new_token("reader", ["read"])
+    with edit_tokens(node.place.home / "tokens.json") as tokens:
+        tokens += [proxy_entry, reader_entry]
+    form = page.get_by_role("form", name="Sign in")
+
+    async def sign_in(token):
+        await form.get_by_label("Token").fill(token)
+        await form.get_by_role("button", name="Sign in").click()
+
+    node.start()
+    try:
+        node.wait_ready()
+        tx_id = Feeder(cluster).send(node)
+        wait_until("the calls are final", lambda: is_final(node, tx_id))
+        await page.goto(node.url)
+        await sign_in(proxy)
+        await expect(form.get_by_role("alert")).to_contain_text("role")
+        await sign_in(reader)
+        await expect(form).to_have_count(0)
+        await expect(page.get_by_role("main").get_by_text("solo").first).to_be_visible()
+        assert [fault for fault in faults if "status of 401" not in fault and "status of 403" not in fault] == []
+        faults.clear()
+        await page.reload()
+        await expect(page.get_by_role("main").get_by_text("solo").first).to_be_visible()
+        await page.goto("about:blank")
+    finally:
+        stop_all([node])
