@@ -41,7 +41,7 @@ from ledgerd.intake.agent.inputs.document_reader import (
     gunzip_reader,
     read_beginning,
 )
-from ledgerd.intake.agent.inputs.followed_table import find_start_day
+from ledgerd.intake.agent.inputs.followed_table import USUAL_HISTORY_MS, find_start_day
 from ledgerd.intake.agent.inputs.hep_options import parse_hep_settings
 from ledgerd.intake.agent.inputs.hep_receiver import sample_calls
 from ledgerd.intake.agent.inputs.kafka_messages import MessageReader
@@ -87,17 +87,24 @@ class CallSample(NamedTuple):
 
 
 def read_sample(
-    call_source: CallSource, options: AgentConfig, timezone: str, trial: TrialSettings, wait_s: int
+    call_source: CallSource,
+    options: AgentConfig,
+    timezone: str,
+    trial: TrialSettings,
+    wait_s: int,
+    *,
+    history_ms: int = USUAL_HISTORY_MS,
 ) -> CallSample:
     """Read some calls of a source, and detect the settings for reading it. Raises ConfigError or EncodingError.
 
     timezone: the time zone of CDRs that name none. wait_s: how long to wait for calls if the source is a port.
+    history_ms: how far back a database is read.
     """
     name, table = next(iter(call_source.watch.items()), ("", {}))
     configured = Adapters({**options.sources, **call_source.sources})
     adapters = configured.by_name
     if "database" in table:
-        return _sample_database(call_source, name, adapters, timezone, trial)
+        return _sample_database(call_source, name, adapters, timezone, trial, history_ms)
     if "hep" in table:
         sample = _listen(
             table["hep"],
@@ -131,7 +138,12 @@ def _listen(address: str, sampling: Coroutine[object, object, T]) -> T:
 
 
 def _sample_database(
-    call_source: CallSource, name: str, adapters: Mapping[str, Adapter], timezone: str, trial: TrialSettings
+    call_source: CallSource,
+    name: str,
+    adapters: Mapping[str, Adapter],
+    timezone: str,
+    trial: TrialSettings,
+    history_ms: int,
 ) -> CallSample:
     address = parse_database_address(call_source.watch[name]["database"], where=name)
     source = call_source.watch[name].get("source", "")
@@ -148,7 +160,7 @@ def _sample_database(
     ]
     watch = {name: {**call_source.watch[name], "database": str(address)}}
     found = replace(call_source, watch=watch, found=f"the table {calls.table}, {calls.platform or source}")
-    start_day = "" if address.begin == "end" else find_start_day(address.begin, trial.now_ms // 1000)
+    start_day = "" if address.begin == "end" else find_start_day(address.begin, trial.now_ms // 1000, history_ms)
     return _without_history(CallSample(found, results), start_day)
 
 

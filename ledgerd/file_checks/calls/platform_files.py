@@ -6,6 +6,7 @@ They know what the columns do not show: that hold time is billed, or that severa
 from __future__ import annotations
 
 import csv
+import io
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -45,9 +46,11 @@ COLUMNS: Final = {
     "called": "number called", "caller": "number calling", "call_id": "call identity", "status": "call outcome",
 }  # fmt: skip
 _ADAPTERS: Final = ("kamailio", "opensips", "freeswitch", "cucm-cdr")
-_OTHER_PRESETS: Final = frozenset({"asterisk", "freeswitch-csv", "kamailio-cdrs", "cucm", EXPORT})
-"""The layouts of Asterisk and FreeSWITCH are in ``call_columns``, which is much faster. CUCM has its adapter.
-Kamailio's table has the number as it was sent, whereas its preset takes the dialled one, with any access code."""
+_MASTER_CSV: Final = "freeswitch-csv"
+_OTHER_PRESETS: Final = frozenset({"asterisk", _MASTER_CSV, "kamailio-cdrs", "cucm", EXPORT})
+"""The layouts of Asterisk and FreeSWITCH are in ``call_columns``, which is much faster, but cannot join the legs of a
+call. CUCM has its adapter. Kamailio's table has the number as it was sent, whereas its preset takes the dialled one,
+with any access code."""
 
 
 class PlatformFile(NamedTuple):
@@ -77,7 +80,9 @@ def _convert(files: Sequence[Path], choices: CallFileChoices, folder: Path) -> P
     """Convert the files of a known platform; None for others, or if the user chooses columns. Raises InputError."""
     if choices.duration_unit or choices.columns.keys() & COLUMNS.keys():
         return None
-    platform, *others = {_platform_of(file) for file in files}
+    platforms = {_platform_of(file) for file in files}
+    # Of several files from FreeSWITCH, some may begin without a bridged call.
+    platform, *others = platforms - {""} if _MASTER_CSV in platforms else platforms
     if others or not platform:
         return None
     adapter = _adapter(platform, choices.timezone)
@@ -136,7 +141,18 @@ def _guess_platform(begin: bytes) -> str:
     is_json = begin.lstrip()[:1] in {b"{", b"["}
     adapters = {name: _adapter(name, "") for name in _platforms() if is_json == (_adapter(name, "").table is None)}
     sample = begin + b"\n" if is_json else b"".join(begin.splitlines(keepends=True)[:SAMPLE_LINES])
-    return next((name for name in guess_platforms(sample, adapters) if name in adapters), "")
+    platform = next((name for name in guess_platforms(sample, adapters) if name in adapters), "")
+    return _MASTER_CSV if not (platform or is_json) and _has_both_legs(sample, begin) else platform
+
+
+def _has_both_legs(sample: bytes, begin: bytes) -> bool:
+    """Return whether a file is FreeSWITCH's, and a row at its beginning is the leg that another one names."""
+    adapter = _adapter(_MASTER_CSV, "")
+    if not guess_platforms(sample, {_MASTER_CSV: adapter}):
+        return False
+    documents = (found.document for chunk in read_documents(adapter, io.BytesIO(begin).read) for found in chunk.found)
+    calls = [call for document in documents if (call := _parse_call(adapter, document)) is not None]
+    return sum(1 for _ in merge_groups(calls)) < len(calls)
 
 
 def _read_calls(adapter: Adapter, files: Sequence[Path], counts: Counter[str]) -> Iterator[SourceCall]:

@@ -140,6 +140,7 @@ def test_the_token_may_be_in_a_file(node: LocalNode, records: list[dict[str, Any
 def test_submit_takes_kamailios_cdrs(node: LocalNode) -> None:
     now = time.time()
     cdr = {"start_time": f"{now - 10:.3f}", "end_time": f"{now - 5:.3f}", "duration": "5.000", "sip_code": "200"}
+    cdr["setup_time"] = f"{now - 12:.3f}"
     cdr |= {"call_id": "a@b", "from_tag": "t1", "to_tag": "t2", "src_uri": "sip:+442071838750@x", "dst_uri": "sip:b@x"}
     done = run(node, "submit", "-", "--kamailio", stdin=json.dumps(cdr))
     assert (done.stdout.startswith("1 stored "), done.returncode) == (True, 0)

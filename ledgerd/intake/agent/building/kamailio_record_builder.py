@@ -38,7 +38,7 @@ from ledgerd.intake.cdr.trunks.call_sides import CallSides
 from ledgerd.intake.vault.entries import encode_new_entries
 from ledgerd.intake.vault.keyed_hashes import KeyedHashes
 
-_read_cdr: Final = KamailioAdapter().read_document
+_read_cdr: Final = KamailioAdapter().read_call
 _Variant = tuple[Leg | None, bool]
 """The leg that a call's trunks show, and whether another of its records has its energy."""
 _UNROUTED: Final[_Variant] = None, False

@@ -22,7 +22,7 @@ class _Table(NamedTuple):
     integers: str
     texts: str
     others: tuple[str, ...] = ()
-    index: str = ""
+    indexed: str = ""
 
 
 _KAMAILIO_KEY: Final = "id INTEGER PRIMARY KEY"
@@ -37,14 +37,14 @@ _TABLES: Final[Mapping[str, Mapping[str, _Table]]] = {
             key=_KAMAILIO_KEY,
             integers="hash_entry hash_id state start_time timeout sflags iflags",
             texts=f"{_SIDES} toroute_name req_uri xdata",
-            index="hash_entry, hash_id",
+            indexed="hash_entry, hash_id",
         ),
         "dialog_vars": _Table(
             version=1,
             key=_KAMAILIO_KEY,
             integers="hash_entry hash_id",
             texts="dialog_key dialog_value",
-            index="hash_entry, hash_id",
+            indexed="hash_entry, hash_id",
         ),
     },
     "opensips": {
@@ -70,6 +70,6 @@ def create_dialog_store(path: Path, platform: str) -> None:
             integers = (f"{column} INTEGER DEFAULT 0" for column in table.integers.split())
             texts = (f"{column} CHAR(255)" for column in table.texts.split())
             db.execute(f"CREATE TABLE {name} ({', '.join([table.key, *integers, *texts, *table.others])})")
-            if table.index:
-                db.execute(f"CREATE INDEX {name}_by_hash ON {name} ({table.index})")
+            if table.indexed:
+                db.execute(f"CREATE INDEX {name}_by_hash ON {name} ({table.indexed})")
             db.execute("INSERT INTO version VALUES (?, ?)", (name, table.version))

@@ -20,6 +20,7 @@ from datetime import UTC, date, datetime, timedelta
 from types import MappingProxyType
 from typing import Final
 
+from ledger.util.time_units import DAY_MS
 from ledgerd.intake.agent.inputs.table_progress import MARK_INTERVAL_S, History, ReadPosition, RowTally, TableProgress
 from ledgerd.intake.agent.inputs.table_reconciliation import Reconciliation, TableReconciler, segment_of
 from ledgerd.intake.cdr.databases.call_table import PAGE_ROWS, CallTable, KeyedRow, TableReader
@@ -46,19 +47,22 @@ ZONE_OFFSET_MAX: Final = timedelta(hours=14)
 a position."""
 RECENT_ROWS: Final = 10_000
 """When reading begins, open transactions of the database may still add rows among this many of the newest ones."""
-BEGIN_DAYS: Final = 34
-"""The whole days within the usual record window, for a reader that is not told its agent's."""
+USUAL_HISTORY_MS: Final = 35 * DAY_MS
+"""The record window of a chain, unless its members have chosen another."""
 
 
-def find_start_day(begin: str, now_s: int) -> str:
-    """Return the first day whose calls are wanted; empty if all are. begin: as in ``DatabaseAddress``."""
+def find_start_day(begin: str, now_s: int, history_ms: int = USUAL_HISTORY_MS) -> str:
+    """Return the first day whose calls are wanted; empty if all are.
+
+    begin: as in ``DatabaseAddress``. history_ms: the age of the oldest calls that can be recorded.
+    """
     if begin == "start":
         return ""
     if begin not in {"", "end"}:
         return date.fromisoformat(begin).isoformat()
     today = datetime.fromtimestamp(now_s, UTC).date()
     # With ``end``, the day is only needed if the table is empty or was replaced.
-    day = today - timedelta(days=1 if begin == "end" else BEGIN_DAYS)
+    day = today - timedelta(days=1 if begin == "end" else history_ms // DAY_MS - 1)
     return day.isoformat()
 
 

@@ -21,11 +21,11 @@ from typing import Any, Final, TypeVar
 import structlog
 
 from ledger.errors import LedgerError, StoreError
-from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.base.runtime.clock import format_time, now_ms
+from ledger.util.time_units import HOUR_MS
+from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.threads import run_in_thread
 from ledgerd.intake.agent.inputs.database_cdrs import adapter_for_mapping, rows_to_documents
-from ledgerd.intake.agent.inputs.followed_table import RowBatch, TableFollower
+from ledgerd.intake.agent.inputs.followed_table import USUAL_HISTORY_MS, RowBatch, TableFollower, find_start_day
 from ledgerd.intake.agent.inputs.table_progress import RowTally, open_progress
 from ledgerd.intake.agent.inputs.table_reconciliation import segment_of
 from ledgerd.intake.agent.inputs.watches import StoreDocuments, WatchCounters, check_options
@@ -85,7 +85,7 @@ class DatabaseWatch:
         keep: StoreDocuments,
         *,
         directory: Path,
-        history_ms: int = 35 * DAY_MS,
+        history_ms: int = USUAL_HISTORY_MS,
     ) -> None:
         """Raises ConfigError for an unknown mapping.
 
@@ -106,10 +106,6 @@ class DatabaseWatch:
         self._log = structlog.get_logger().bind(part="watch", watch=settings.name)
         self._at_work = threading.Lock()
         """Held by the thread that uses the connection, even if the caller has stopped waiting for it."""
-
-    def _first_day(self) -> str:
-        """Return the first day of which all calls can still be recorded."""
-        return format_time(now_ms() - self._history_ms + DAY_MS)[:10]
 
     async def poll(self) -> bool:
         """Store the next rows; return whether there are more. Raises LedgerError if database or disk fails."""
@@ -186,14 +182,14 @@ class DatabaseWatch:
         )
         place = self._directory / f"{self.name}.{table.name}.sqlite"
         progress, is_lost = open_progress(place, str(known_by))
+        begin = self._address.begin
+        # Starting at the end again would skip the rows that were added meanwhile.
+        starts_at_window = not begin or (is_lost and begin == "end")
         return TableFollower(
             TableReader(session, table),
             table,
             progress,
-            # Starting at the end again would skip the rows that were added meanwhile.
-            begin=self._first_day()
-            if self._address.begin == "" or (is_lost and self._address.begin == "end")
-            else self._address.begin,
+            begin=find_start_day("", now_ms() // 1000, self._history_ms) if starts_at_window else begin,
             delay_s=0 if calls_table is None else FAILED_CALL_DELAY_S,
             choose=list if calls_table is None else partial(final_failures, session, calls_table, table),
         )

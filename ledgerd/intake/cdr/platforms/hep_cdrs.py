@@ -45,7 +45,7 @@ _OBSERVERS: Final = {True: Observer.CALLER, False: Observer.CALLEE, None: Observ
 
 _decode = msgspec.json.Decoder(dict[str, Any]).decode
 _encode = msgspec.json.Encoder().encode
-_read_cdr = KamailioAdapter().read_document
+_read_cdr = KamailioAdapter().read_call
 
 
 def make_hep(options: Mapping[str, Any]) -> Adapter:
@@ -64,7 +64,8 @@ def read_call(document: bytes) -> SourceCall:
         qualities += rated.qualities
     if b'"uncertain"' in document:
         notes += _describe_doubts(Values(_decode(call.raw), notes), call.answer_ms)
-    return replace(call, platform=NAME, qualities=qualities, notes=tuple(notes))
+    # A mirrored call without a BYE already ends at its last sign of life.
+    return replace(call, platform=NAME, qualities=qualities, notes=tuple(notes), question="")
 
 
 def rate_call(call: SourceCall) -> RatedAudio | None:

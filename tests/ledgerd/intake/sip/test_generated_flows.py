@@ -51,6 +51,7 @@ def track(arrivals: Iterable[tuple[int, Packet]], *, is_tcp: bool = False, is_ca
     assert not any(index for name, index in vars(tracker._open).items() if name != "_last_number")
     parsed = [read_call(make_cdr(call)) for call in calls]
     assert len({(call.call_id, call.from_tag, call.invite_cseq) for call in parsed}) == len(calls)
+    assert not any(call.question for call in parsed)
     return calls
 
 

@@ -159,6 +159,7 @@ _BESIDE_MEAN: Final = frozenset(
 """Fields that may be missing beside a mean MOS."""
 
 
+_LOST_MARK: Final = LOST_FIELD.encode()
 _has_no_bye: Final = re.compile(rb'"bye_from"\s*:\s*""').search
 _has_setup: Final = re.compile(rb'"setup_t(?:ime|s)"\s*:\s*"?[0-9]').search
 _has_success: Final = re.compile(rb'"sip_code"\s*:\s*"2').search
@@ -168,7 +169,7 @@ def _may_have_question(document: bytes) -> bool:
     """Return whether a timer may have ended a call, or the CDR may be acc's own, or is the report of a lost call."""
     if _has_no_bye(document) and _has_success(document):
         return True
-    return not _has_setup(document) and (b'"duration"' in document or LOST_FIELD.encode() in document)
+    return not _has_setup(document) and (b'"duration"' in document or _LOST_MARK in document)
 
 
 class _Checker:
@@ -235,16 +236,20 @@ class KamailioAdapter(Adapter):
 
     def read_document(self, document: bytes) -> Source:
         """Parse a CDR into a call, or the report of a lost call into its end."""
+        if _LOST_MARK in document and (values := decode_or_none(document, dict[str, str])) and values.get(LOST_FIELD):
+            raw = _encode_sorted(values).decode()
+            if len(raw) <= PRIVATE_TEXT_MAX and (lost := read_lost_call(NAME, lambda key: values.get(key, ""), raw)):
+                return lost
+        return self.read_call(document)
+
+    def read_call(self, document: bytes) -> SourceCall:
+        """Parse a CDR into a call."""
         if len(document) <= PRIVATE_TEXT_MAX:
             try:
                 values = _decode_text(document)
                 raw = _encode_sorted(values)
                 may_misname_mos = not values.get("mos_avg") and any(map(is_like_mos, values.keys() - _KNOWN))
                 is_whole = bool(values.get("from") and values.get("to")) and not may_misname_mos
-                if values.get(LOST_FIELD) and (
-                    lost := read_lost_call(NAME, lambda name: values.get(name, ""), raw.decode())
-                ):
-                    return lost
                 if is_whole and _NOT_TEXT not in raw and _NULL not in raw and _C_NULL not in raw:
                     return _make_call(values, raw, self.method)
             except (msgspec.MsgspecError, UnicodeError, RecursionError, FieldError):

@@ -244,3 +244,16 @@ def test_a_tech_prefix_is_removed_whole(tmp_path, written, country):
     (file := tmp_path / "calls.csv").write_text(f"Start,Called,Billsec\n{rows}")
     report, _, _ = read(file, Choices(timezone="UTC", country=country), partner="beta")
     assert [call.called for call in report.sample] == [f"+{number}" for number in numbers]
+
+
+@pytest.mark.parametrize("legs", ["a", "ab", "ba"])
+def test_master_csv_of_freeswitch_has_each_call_once_with_either_or_both_legs(tmp_path, legs):
+    def row(serial, leg):
+        times = ",".join(f"2025-03-20 10:{serial:02}:{second}" for second in ("00", "05", "45"))
+        caller, callee = (f"11111111-0000-4000-8000-0000000{serial:04}{side}" for side in "ab")
+        ids = f"{caller},{callee}" if leg == "a" else f"{callee},"
+        return f"Desk,+442079460101,+1202555{serial:04},default,{times},45,40,NORMAL_CLEARING,{ids},,PCMA,PCMA\n"
+
+    (file := tmp_path / "Master.csv").write_text("".join(row(serial, leg) for serial in range(30) for leg in legs))
+    report, rows, _ = read(file, Choices(timezone="UTC"), partner="beta")
+    assert (report.is_imported, report.doubts, len(rows)) == (True, [], 30)
