@@ -56,6 +56,7 @@ CI_TESTS = (
     "tests/integration/node/api/test_expired_records.py",
     "tests/integration/node/api/test_connection_limits.py",
     "tests/integration/node/test_one_writer.py",
+    "tests/integration/node/test_questions.py",
     "tests/integration/node/test_node_commands.py",
     "tests/integration/sip/test_connect_to_node.py",
     "tests/integration/keys/test_route_roles.py",
@@ -81,6 +82,7 @@ CI_TESTS = (
     # Kamailio.
     "tests/integration/sip/test_both_proxies.py::test_supplied_configuration_rates_every_call[kamailio]",
     "tests/integration/sip/test_existing_proxy.py",
+    "tests/integration/sip/test_proxy_outages.py::test_each_call_is_billed_right_or_reported[kamailio-existing]",
     "tests/integration/sip/test_heard_quality.py::test_each_way_records_what_the_phones_heard[1]",
     "tests/integration/sip/test_wholesale.py",
     # Money.
@@ -89,6 +91,7 @@ CI_TESTS = (
     "tests/integration/carrier/reconciliation/service/checks/test_honest_months.py",
     "tests/integration/carrier/reconciliation/service/checks/test_repeating_sources.py",
     "tests/integration/carrier/sources/service/test_stopped_calls.py",
+    "tests/integration/carrier/sources/service/test_waiting_cdrs.py",
     "tests/integration/service/test_whole_way.py::test_every_call_of_a_history_is_signed_for_once",
     "tests/integration/carrier/statements/test_every_amount.py",
     "tests/integration/carrier/statements/test_closing_job.py",

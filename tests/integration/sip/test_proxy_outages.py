@@ -238,6 +238,8 @@ async def test_each_call_is_billed_right_or_reported(platform: str, kind: str, t
     files = find_call_source(str(config), "UTC").proxy_files
     assert files is not None
     assert set(create_proxy_files(files)) == {files.spool, tmp_path / "dialogs.db"}
+    # The agent is in the proxy's group, and deletes what it has stored.
+    assert files.spool.stat().st_mode & 0o777 == 0o660
 
     async with AsyncExitStack() as stack:
         proxy = OpenSips(tmp_path, (), text, is_own=True) if platform == "opensips" else Proxy(tmp_path, {}, config)

@@ -62,7 +62,7 @@ async def test_connect_sets_up_asterisk_from_its_configuration_directory(
         assert (found.returncode, "2 calls, 0 refused" in found.stdout) == (0, True), found.stdout + found.stderr
         assert "quality: 2 of 2 answered calls have no MOS" in found.stdout
         assert "region:" not in found.stdout
-        again = await asyncio.to_thread(run_program, *CONNECT, etc, folder=tmp_path)
+        again = await asyncio.to_thread(run_program, *CONNECT, etc, "--region", "IE", folder=tmp_path)
         assert (again.returncode, "--yes to update it" in again.stderr) == (1, True)
         config = load_agent_config(
             {"listen": "127.0.0.1:0", "nodes": url, "reserve_mib": "0", "spool": str(tmp_path / "spool")},

@@ -98,6 +98,7 @@ def test_attempts_and_delivery_are_the_same_in_both_configurations():
     )
     different = {name for name, body in acc.items() if body != include[name]}
     assert len(acc) > 10
+    assert "Prefer: respond-async" in INCLUDE
     assert different == {"QUEUE_ATTEMPT", "CDR_WORKER", "CDR_BATCH", "CDR_KEEP"}
 
 
