@@ -38,7 +38,7 @@ def review_and_close(
     complete: Callable[[StatementReview], StatementReview],
     request: WebPageRequest,
 ) -> ClosingAttempt:
-    """Close a period that needs no attention. complete: adds the fees and notes to a review. Raises LedgerError."""
+    """Close a period that needs no attention. complete: adds the accepted invoices to a review. Raises LedgerError."""
     partner = request.partner
     days = request.days
     log.check_member(partner)

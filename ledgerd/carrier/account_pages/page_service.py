@@ -40,6 +40,7 @@ from ledgerd.carrier.account_pages.page_signing import RATE_CHANGES_MAX, SIGNERS
 from ledgerd.carrier.account_pages.stated_balances import find_digests, read_stated_balances
 from ledgerd.carrier.accounts.account_reader import AccountReader
 from ledgerd.carrier.accounts.agent_trunks import assign_trunks, list_trunks
+from ledgerd.carrier.billing.journal.own_journal import OwnJournal
 from ledgerd.carrier.billing.legs.agent_queries import AgentQueries
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.legs.call_quality import read_call_quality
@@ -91,7 +92,6 @@ from ledgerd.carrier.statements.account_views import (
     read_history,
     review_statement,
 )
-from ledgerd.carrier.statements.booked_amounts import with_total
 from ledgerd.carrier.statements.closed_charges import DestinationCharge
 from ledgerd.carrier.statements.closed_periods import ClosedPeriod, list_closed_periods, with_open_adjustments
 from ledgerd.carrier.statements.files.balance_pdf import normalize_name_and_address
@@ -223,7 +223,7 @@ class PageService:
         self._signers: dict[str, Callable[[WebPageRequest], object]] = {
             **{view: partial(sign, settlement, tables) for view, sign in SIGNERS.items()},
             "reroute": partial(reroute, settlement, tables, self._agents),
-            "close": partial(review_and_close, settlement, tables, self._with_booked_amounts),
+            "close": partial(review_and_close, settlement, tables, self._with_invoices),
             **self._agreements.signers,
         }
         self._readers: dict[str, Callable[[WebPageRequest], object]] = {
@@ -276,6 +276,10 @@ class PageService:
         disputes = self._list_disputes().disputes
         return ChainOverview(accounts.accounts, accounts.problems, disputes, list_agreements(self._settlement))
 
+    def journal_of(self, partner: str) -> OwnJournal | None:
+        """Return the journal of an own account; None for a partner on a chain. Raises LedgerError."""
+        return self._settlement.journal_of(partner)
+
     def _sign_change(self, request: WebPageRequest) -> WebPageResponse:
         """Sign a change; return its result, or the id of the task if that takes longer."""
 
@@ -322,10 +326,9 @@ class PageService:
             return error
 
     def _read_review(self, request: WebPageRequest) -> StatementReview:
-        return self._with_booked_amounts(self._review(request))
+        return self._with_invoices(self._review(request))
 
-    def _with_booked_amounts(self, review: StatementReview) -> StatementReview:
-        review = with_total(review, self._settlement.journal_of(review.partner))
+    def _with_invoices(self, review: StatementReview) -> StatementReview:
         return AcceptedInvoices(self._folder).add_to_review(review)
 
     def _review(self, request: WebPageRequest) -> StatementReview:

@@ -96,9 +96,9 @@ def billed_periods(account: AccountState) -> list[BilledPeriod]:
                     superseded_day=superseded_day,
                     actor=signers.get(account.members[account.own], ""),
                     earlier_costs=find_earlier_costs(lines, statement.days, account.partner, currency),
-                    entry_ids=tuple(entry.id for entry in sent.fees_and_notes),
                     other_months=tuple(sum_other_months(lines, statement.days, account.partner, currency)),
                     split_months=_split_months(account, statement, currency, places),
+                    **sent.mark._asdict(),
                 )
                 periods.append(period)
     return periods

@@ -6,13 +6,12 @@ from collections.abc import Iterable, Iterator
 from decimal import Decimal
 from typing import Final, NamedTuple
 
-from msgspec.structs import replace
-
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.alarms.findings import AlarmFinding, Money
-from ledgerd.carrier.books.balances import AccountKey, compute_balances
+from ledgerd.carrier.books.balances import compute_balances
 from ledgerd.carrier.books.books import CarrierBooks
-from ledgerd.carrier.books.records import CreditLimit, Entry
+from ledgerd.carrier.books.records import CreditLimit, Entry, Record
+from ledgerd.carrier.books.replay import AccountKey
 from ledgerd.carrier.books.views import Position
 from ledgerd.rating.money import to_call_units
 
@@ -57,9 +56,13 @@ def read_allowances(books: CarrierBooks, today: int) -> dict[AccountKey, Allowan
 
 def _paid_in_advance(books: CarrierBooks, payment: Entry) -> int:
     """Return what was on account after a payment, before later periods used it up."""
-    periods = (each for each in books.periods if each.partner == payment.partner and each.days[1] < payment.day)
-    entries = (each for each in books.entries_in_force if each.partner == payment.partner and each.day <= payment.day)
-    on_that_day = replace(books, periods=tuple(periods), log=tuple(entries))
+
+    def counts(record: Record) -> bool:
+        if not isinstance(record, Entry) or record.id in books.reversals:
+            return False
+        return record.partner == payment.partner and record.day <= payment.day
+
+    on_that_day = books.only(counts, lambda each: each.partner == payment.partner and each.days[1] < payment.day)
     return -compute_balances(on_that_day, payment.day).on_account.get(AccountKey(payment.partner, payment.currency), 0)
 
 

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ledgerd.audit.unchecked import Unchecked
+from ledgerd.carrier.audit.bills import check_bills
 from ledgerd.carrier.audit.books import (
     Books,
     check_contacts,
@@ -207,6 +208,7 @@ class _CarrierAudit:
         check_steps(books, on_own_chain, own_chain.account_folders if own_chain else (), findings)
         check_periods(books, self._files.name, accounts, self._agreed, findings)
         check_postings(books, findings)
+        check_bills(books, accounts, findings)
         if own_chain is None or self._own_summary is not None:
             check_books(self._checkpoints, books, self._files, findings)
         check_contacts(books, self._files, findings)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from enum import IntEnum, IntFlag
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -172,6 +172,31 @@ class Statement(Array, frozen=True):
     charges: tuple[_Charge, _Charge]
 
 
+class BillRow(msgspec.Struct, frozen=True):
+    """A change of the balance on a bill."""
+
+    key: str
+    """The ID of its entry, if it has one."""
+    amount: int
+    creditor: str | None = None
+    """Set for a fee or note."""
+
+
+class Bill(msgspec.Struct, frozen=True, kw_only=True):
+    """What a closing asks for in one currency."""
+
+    currency: str
+    brought_forward: int
+    rows: list[BillRow]
+    total: int
+    amount_to_pay: int
+    earlier_unpaid: int
+    on_account: int
+    balance: int
+    awaiting_ids: frozenset[str] = frozenset()
+    """The fees and notes that it leaves for later statements."""
+
+
 class Closing(msgspec.Struct, frozen=True):
     """The statement that closed a period."""
 
@@ -180,6 +205,12 @@ class Closing(msgspec.Struct, frozen=True):
     details: Details
     actor: str = ""
     overrides: list[str] = []
+    books_position: int | None = None
+    """How many records the books had."""
+    fees_and_notes: list[Any] = []
+    """The entries in its total, as the books have them."""
+    bills: list[Bill] | None = None
+    """None if release 1.8 or earlier closed it."""
 
     @property
     def days(self) -> Days:
@@ -220,6 +251,8 @@ class Step(msgspec.Struct, frozen=True):
     corrections: list[RecordedCorrection] = []
     shift: RecordedShift | None = None
     closing: Closing | None = None
+    earlier_bills: dict[str, list[Bill]] = {}
+    """By digest, those of closings that were stored without them."""
     rate_steps: int = 0
     """If not 0, how many steps of the rate schedule count from now on."""
     has_empty_schedule: bool = False

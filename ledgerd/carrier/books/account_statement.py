@@ -59,6 +59,7 @@ def _make_line(books: CarrierBooks, movement: Movement, balance: int, numbers: M
         recorded_by=movement.actor,
         is_reversible=is_in_force and movement.type != "invoice_offset",
         statement=numbers.get(movement.reference, ""),
+        is_reversed=movement.id in books.reversals,
     )
 
 

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from datetime import date
 from operator import attrgetter
 from typing import Final, NamedTuple
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
-from ledgerd.carrier.books.balances import AccountKey, Balances, compute_balances
+from ledgerd.carrier.books.balances import Balances, compute_balances
 from ledgerd.carrier.books.books import CarrierBooks
 from ledgerd.carrier.books.records import FEES_AND_NOTES, Entry, Party, Reversal, Share
+from ledgerd.carrier.books.replay import AccountKey
 from ledgerd.carrier.books.requests import (
     FIRST_DATE,
     Author,
@@ -38,6 +40,7 @@ from ledgerd.rating.periods import (
 )
 
 _HOLD_BACK: Final = Setting("hold_back")
+_RETURNED_ON: Final = Setting("returned_on")
 _CREDITOR: Final = Setting("creditor")
 _CHARGES: Final = frozenset({"debit_note", "fee", "opening_balance"})
 
@@ -294,8 +297,13 @@ def _invoice_that_replaced(books: CarrierBooks, entry: Entry) -> Entry | None:
     return next((invoice for invoice in invoices if is_within((fee_day, fee_day), invoice.periods[0])), None)
 
 
-def make_reversal(books: CarrierBooks, entry: Entry, reason: str, author: Author) -> list[Reversal]:
-    """Return the reversal of an entry, or nothing if it was reversed before. Raises ConfigError."""
+def make_reversal(
+    books: CarrierBooks, entry: Entry, reason: str, author: Author, returned_on: date | None = None
+) -> list[Reversal]:
+    """Return the reversal of an entry, or nothing if it was reversed before. Raises ConfigError.
+
+    returned_on: the day on which the bank returned a payment; None if the entry was a mistake.
+    """
     if entry.id in books.reversals:
         return []
     if entry.kind == "invoice_offset":
@@ -307,6 +315,23 @@ def make_reversal(books: CarrierBooks, entry: Entry, reason: str, author: Author
     if (invoice := _invoice_that_replaced(books, entry)) is not None:
         problem = f"the accepted invoice for {format_period(invoice.periods[0])} has replaced this fee"
         raise ConfigError(problem, hint="Reverse the invoice first, or enter the supplier's credit note")
-    day = max(author.today, entry.day)
-    reason = require_text(reason, "reason")
-    return [Reversal(entry_id=entry.id, day=day, reason=reason, actor=author.actor, time_ms=author.time_ms)]
+    reversal = Reversal(
+        entry_id=entry.id,
+        day=_reversal_day(entry, author, returned_on),
+        reason=require_text(reason, "reason"),
+        is_mistake=entry.kind == "payment" and returned_on is None,
+        actor=author.actor,
+        time_ms=author.time_ms,
+    )
+    return [reversal]
+
+
+def _reversal_day(entry: Entry, author: Author, returned_on: date | None) -> int:
+    if returned_on is None:
+        return entry.day if entry.kind == "payment" else max(author.today, entry.day)
+    if entry.kind != "payment":
+        raise ConfigError("only a payment can be returned by the bank", where=_RETURNED_ON)
+    day = check_date(returned_on, author, _RETURNED_ON)
+    if day < entry.day:
+        raise ConfigError(f"the payment was made later, on {format_day(entry.day)}", where=_RETURNED_ON)
+    return day

@@ -12,12 +12,10 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from typing import Final
 
-from msgspec.structs import replace
-
-from ledgerd.carrier.books.balances import AccountKey, find_awaiting, settle_debts
+from ledgerd.carrier.books.balances import find_awaiting, settle_debts
 from ledgerd.carrier.books.books import CarrierBooks
-from ledgerd.carrier.books.movements import entry_movement
 from ledgerd.carrier.books.records import Entry, Record, Reversal
+from ledgerd.carrier.books.replay import AccountKey
 from ledgerd.carrier.books.views import AgedBalance, AgedBalances
 from ledgerd.rating.currencies import format_money
 from ledgerd.rating.periods import Days
@@ -57,12 +55,12 @@ def _books_on(books: CarrierBooks, day: int) -> CarrierBooks:
 
     def counts(record: Record) -> bool:
         if isinstance(record, Reversal):
-            # A payment counts until the bank returns it, whereas anything else was wrong from the start.
-            return record.day <= day or books.entries[record.entry_id].kind != "payment"
-        return not isinstance(record, Entry) or entry_movement(books, record).effective_day <= day
+            # A payment counts until the bank returns it, whereas a mistake was wrong from the start.
+            is_due = record.day <= day or books.is_mistake(record.entry_id)
+            return is_due and counts(books.entries[record.entry_id])
+        return not isinstance(record, Entry) or record.effective_day <= day
 
-    periods = tuple(period for period in books.periods if period.days[1] <= day)
-    return replace(books, periods=periods, log=tuple(filter(counts, books.log)))
+    return books.only(counts, lambda period: period.days[1] <= day)
 
 
 def _describe(parts: Mapping[AccountKey, Counter[str]]) -> list[AgedBalance]:

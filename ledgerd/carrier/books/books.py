@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import cached_property
 from typing import Final, Literal, TypeVar
 
 import msgspec
+from msgspec.structs import replace
 
-from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.books.facts import BilledPeriod
-from ledgerd.carrier.books.records import Entry, PaymentTerm, Record, Reversal
+from ledgerd.carrier.books.records import FEES_AND_NOTES, Entry, FeeEnd, MonthlyFee, PaymentTerm, Record, Reversal
 from ledgerd.rating.periods import Days
 
 DEFAULT_TERM_DAYS: Final = 30
@@ -60,7 +61,8 @@ class CarrierBooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True, dict
         return dict(terms)
 
     @cached_property
-    def _statements_by_entry(self) -> dict[str, BilledPeriod]:
+    def statements_by_entry(self) -> dict[str, BilledPeriod]:
+        """By the ID of a fee or note, the period in whose total it is."""
         return {entry_id: period for period in self.periods_in_force for entry_id in period.entry_ids}
 
     @cached_property
@@ -68,38 +70,65 @@ class CarrierBooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True, dict
         return {(period.partner, period.days): period.booked_day for period in self.periods_in_force}
 
     @cached_property
-    def _write_off_days(self) -> dict[tuple[str, Days], list[int]]:
-        dates = defaultdict(list)
-        for entry in self.entries_in_force:
-            for days in entry.periods if entry.kind == "write_off" else ():
-                dates[entry.partner, days].append(entry.day)
-        return dict(dates)
+    def _separate_ids(self) -> set[str]:
+        return {entry_id for period in self.periods_in_force for entry_id in period.separate_ids}
+
+    @cached_property
+    def _periods_by_partner(self) -> dict[str, list[BilledPeriod]]:
+        periods = defaultdict(list)
+        for period in self.periods_in_force:
+            periods[period.partner].append(period)
+        return dict(periods)
+
+    def only(self, has_record: Callable[[Record], bool], has_period: Callable[[BilledPeriod], bool]) -> CarrierBooks:
+        """Return a part of the books, in the same order."""
+        places = [place for place, record in enumerate(self.log) if has_record(record)]
+        periods = (
+            replace(period, position=bisect_left(places, period.position or 0))
+            for period in self.periods
+            if has_period(period)
+        )
+        return CarrierBooks(periods=tuple(periods), log=tuple(self.log[place] for place in places))
+
+    def partner_of(self, record: Record) -> str:
+        """Return the partner that a record concerns."""
+        if isinstance(record, Reversal):
+            return self.entries[record.entry_id].partner
+        return self._fee_partners[record.fee_id] if isinstance(record, FeeEnd) else record.partner
+
+    @cached_property
+    def _fee_partners(self) -> dict[str, str]:
+        return {fee.id: fee.partner for fee in self.records(MonthlyFee)}
 
     def lacking(self, entries: Iterable[Entry]) -> list[Entry]:
         """Return those of some entries that are not in the log."""
         return [entry for entry in entries if entry.id not in self.entries]
 
+    def is_mistake(self, entry_id: str) -> bool:
+        """Return whether an entry was undone because it was wrong from the start, unlike a returned payment."""
+        reversal = self.reversals.get(entry_id)
+        return reversal is not None and (reversal.is_mistake or self.entries[entry_id].kind != "payment")
+
     def due_period(self, entry: Entry, days: Days) -> Days:
-        """Return the period with which an entry for some days is paid: that of the statement which lists it, if any.
+        """Return the period with which an entry for some days is paid: that of the statement which lists it, if any."""
+        statement = self.statements_by_entry.get(entry.id)
+        return days if statement is None else statement.days
 
-        An entry whose period was written off before it was listed stays with that period.
-        """
-        statement = self._statements_by_entry.get(entry.id)
-        if statement is None or statement.days == days:
-            return days
-        key = entry.partner, days
-        is_written_off = any(day <= statement.booked_day for day in self._write_off_days.get(key, ()))
-        return days if is_written_off else statement.days
-
-    def awaits_statement(self, entry: Entry) -> bool:
-        """Return whether a fee or note of ours will be on a later statement. A late credit note counts at once."""
-        if entry.id in self._statements_by_entry or not entry.periods:
+    def awaits_statement(self, entry: Entry, open_periods: Sequence[Days]) -> bool:
+        """Return whether a fee or note will be in the total of a later statement. open_periods: those with calls."""
+        is_stated = entry.id in self.statements_by_entry or entry.id in self._separate_ids
+        if entry.kind not in FEES_AND_NOTES or not entry.periods or is_stated:
             return False
-        day = min(entry.day, entry.periods[0][1])
-        closed = [each for each in self.periods_in_force if each.partner == entry.partner and each.days[1] >= day]
-        if entry.kind == "credit_note":
-            return entry.creditor == "us" and not closed
-        return entry.is_our_charge and all(each.booked_day <= entry.time_ms // DAY_MS for each in closed)
+        day = entry.effective_day
+        closed_since = [period for period in self._periods_by_partner.get(entry.partner, ()) if period.days[1] >= day]
+        if any(0 < entry.time_ms <= period.listed_until_ms for period in closed_since):
+            return False
+        if entry.is_our_charge:
+            return True
+        # Late documents of any other kind count at once, and the partner's never cause a statement.
+        if any(period.days[0] <= day for period in closed_since):
+            return False
+        return any(first <= day <= last for first, last in open_periods) or (entry.is_our_credit and not closed_since)
 
     def currencies(self, partner: str) -> set[str]:
         """Return the currencies in which anything is booked with a partner."""

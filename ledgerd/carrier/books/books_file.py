@@ -55,12 +55,20 @@ def _key_of(period: BilledPeriod) -> tuple[str, str, str]:
 
 def _with_entries(books: CarrierBooks, entries: Sequence[LogEntry]) -> CarrierBooks:
     """Return the books after some entries. A later entry for a period replaces the earlier one."""
-    records = [_RECORD_DECODER.decode(entry.data) for entry in entries if entry.kind == "record"]
-    periods = [entry.decode(BilledPeriod) for entry in entries if entry.kind == "period"]
-    if not records and not periods:
+    if not any(entry.kind in {"record", "period"} for entry in entries):
         return books
-    latest = {_key_of(period): period for period in (*books.periods, *periods)}
-    return CarrierBooks(periods=tuple(latest.values()), log=(*books.log, *records))
+    log = list(books.log)
+    periods = {_key_of(period): period for period in books.periods}
+    for entry in entries:
+        if entry.kind == "record":
+            log.append(_RECORD_DECODER.decode(entry.data))
+        elif entry.kind == "period":
+            period = entry.decode(BilledPeriod)
+            position = periods.get(_key_of(period), period).position
+            # Restored books may have fewer records than the closing saw.
+            position = len(log) if position is None else min(position, len(log))
+            periods[_key_of(period)] = replace(period, position=position)
+    return CarrierBooks(periods=tuple(periods.values()), log=tuple(log))
 
 
 def _entries_of(books: CarrierBooks) -> Iterator[LogEntry]:
@@ -140,6 +148,8 @@ class BooksFile:
                 if period.actor and not first.actor:
                     # The message with the signer's name may be read after the signature.
                     known[key] = replace(known[key], actor=period.actor)
+                if period.listed_until_ms and not first.listed_until_ms:
+                    known[key] = replace(known[key], listed_until_ms=period.listed_until_ms)
                 if first.split_months is None:
                     known[key] = replace(known[key], split_months=period.split_months)
             if changed := tuple(period for key, period in known.items() if period != before.get(key)):

@@ -61,6 +61,12 @@ class BilledPeriod(msgspec.Struct, frozen=True):
 
     None until the calls have been read.
     """
+    position: int | None = None
+    """How many records the books had when it was closed. By default, those that they have when it is added."""
+    separate_ids: tuple[str, ...] = ()
+    """The fees and notes that its bill has as rows. No later statement asks for them."""
+    listed_until_ms: int = 0
+    """When it was closed, if its release stored no ``entry_ids``. It has all that was entered for its days before."""
 
 
 class OpenAmount(msgspec.Struct, frozen=True):

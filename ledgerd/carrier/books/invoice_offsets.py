@@ -16,11 +16,11 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.carrier.books.balances import AccountKey, usable_part
 from ledgerd.carrier.books.books import CarrierBooks
 from ledgerd.carrier.books.facts import AccountFacts, BilledPeriod, OpenAmount
 from ledgerd.carrier.books.movements import REVERSAL_SUFFIX
 from ledgerd.carrier.books.records import Entry, Reversal, Share
+from ledgerd.carrier.books.replay import AccountKey, usable_part
 from ledgerd.rating.periods import Days, format_period, is_within
 
 UNBILLED: Final[Days] = (2**20, 2**20)

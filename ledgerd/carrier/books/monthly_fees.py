@@ -12,10 +12,10 @@ from msgspec.structs import replace
 from ledger.errors import ConfigError
 from ledger.texts import Setting
 from ledgerd.carrier.books.adjustments import accepted_invoices, charge_by, make_reversal
-from ledgerd.carrier.books.balances import AccountKey
 from ledgerd.carrier.books.books import CarrierBooks
 from ledgerd.carrier.books.facts import AccountFacts
 from ledgerd.carrier.books.records import Entry, FeeEnd, MonthlyFee, Record, Share
+from ledgerd.carrier.books.replay import AccountKey
 from ledgerd.carrier.books.requests import Author, MonthlyFeeRequest, choose_currency, parse_money, require_text
 from ledgerd.rating.periods import EPOCH, Days, format_period, parse_period, period_of
 
@@ -108,6 +108,11 @@ def due_fees(books: CarrierBooks, today: int) -> list[Entry]:
                 ):
                     entries.append(entry)
     return entries
+
+
+def with_due_fees(books: CarrierBooks, last_day: int) -> CarrierBooks:
+    """Add the monthly fees up to a day that the service has not booked yet."""
+    return replace(books, log=(*books.log, *due_fees(books, last_day + 1)))
 
 
 def find_upcoming_fees(books: CarrierBooks, accounts: Iterable[AccountFacts], today: int) -> Iterator[Entry]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from types import MappingProxyType
 from typing import Final, Literal, NamedTuple
@@ -63,6 +64,25 @@ def describe_with_number(movement: Movement, numbers: Mapping[str, str]) -> str:
     return f"{movement.text}, statement {number}" if number else movement.text
 
 
+def describe_for_partner(movement: Movement, title: str = "", *, is_cancelled: bool = False) -> str:
+    """Return what the partner reads. The reasons for write-offs and reversals are internal.
+
+    title: the partner's display name, if it has one. is_cancelled: the movement was a mistake.
+    """
+    text = movement.text
+    if title:
+        # With a function as the replacement, a backslash in the title stays text.
+        pattern = rf"\b(to|from|by) {re.escape(movement.partner)}(?= for |$)"
+        text = re.sub(pattern, lambda match: f"{match[1]} {title}", text)
+    # A payment that was entered by mistake may be another customer's.
+    is_foreign = is_cancelled and movement.group == "payments"
+    if movement.contra in {"write_offs", "bank_charges"}:
+        text = "Adjustment"
+    elif movement.reference and not is_foreign and not movement.type.endswith(("_reversal", "revenue", "cost")):
+        text = f"{text}: {movement.reference}"
+    return f"Cancelled: {text}" if is_cancelled else text
+
+
 def list_movements(books: CarrierBooks) -> list[Movement]:
     """Return those of the periods, and then those of the entries."""
     movements = [movement for period in books.periods for movement in _period_movements(books, period)]
@@ -122,7 +142,7 @@ def entry_movement(books: CarrierBooks, entry: Entry) -> Movement:
         amount=entry.amount,
         contra=_contra_of(entry),
         booked_day=entry.day,
-        effective_day=entry.day if period is None else min(entry.day, period[1]),
+        effective_day=entry.effective_day,
         due_day=None if period is None else books.due_day(entry.partner, books.due_period(entry, period)),
         reference=entry.shown_reference,
         actor=entry.actor,
@@ -148,7 +168,7 @@ def _describe(entry: Entry, kind: str) -> str:
 
 
 def _reversed(movement: Movement, day: int, reference: str, actor: str) -> Movement:
-    # A payment may have been returned by the bank, whereas anything else was wrong from the start.
+    # The reversal of a payment has the day of its return, or its own. Anything else was wrong from the start.
     is_payment = movement.group == "payments"
     return movement._replace(
         id=movement.id + REVERSAL_SUFFIX,

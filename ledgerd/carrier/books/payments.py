@@ -7,9 +7,10 @@ from collections.abc import Collection, Mapping, Sequence
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
-from ledgerd.carrier.books.balances import AccountKey, Balances, compute_balances, usable_part
+from ledgerd.carrier.books.balances import Balances, compute_balances
 from ledgerd.carrier.books.books import CarrierBooks
 from ledgerd.carrier.books.records import Entry, Share
+from ledgerd.carrier.books.replay import AccountKey, usable_part
 from ledgerd.carrier.books.requests import (
     PERIODS_MAX,
     Author,
@@ -83,7 +84,11 @@ def _parse_periods(text: str) -> list[Days]:
 def _shared_currencies(balances: Balances, partner: str, periods: Sequence[Days]) -> set[str]:
     by_period = []
     for days in periods:
-        currencies = {debt.currency for debt in balances.debts if (debt.partner, debt.days) == (partner, days)}
+        debts = [debt for debt in balances.debts if (debt.partner, debt.days) == (partner, days)]
+        currencies = {debt.currency for debt in debts if not debt.awaits_statement}
+        if debts and not currencies:
+            problem = f"the fees and notes for {format_period(days)} are on no statement yet"
+            raise ConfigError(problem, where=PERIOD, hint="Record the payment without a period")
         if not currencies:
             raise ConfigError(f"there is no agreed or closed period {format_period(days)} with {partner}", where=PERIOD)
         by_period.append(currencies)

@@ -7,11 +7,13 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from typing import Final
 
-from ledgerd.carrier.books.balances import AccountKey, Balances, Debt, PeriodKey
+from ledger.util.time_units import DAY_MS
+from ledgerd.carrier.books.balances import Balances, Debt
 from ledgerd.carrier.books.books import CarrierBooks
 from ledgerd.carrier.books.facts import AccountFacts, OpenAmount
 from ledgerd.carrier.books.movements import format_periods
-from ledgerd.carrier.books.records import Entry
+from ledgerd.carrier.books.records import Entry, Reversal
+from ledgerd.carrier.books.replay import AccountKey
 from ledgerd.carrier.books.views import (
     DayTotal,
     Direction,
@@ -23,6 +25,7 @@ from ledgerd.carrier.books.views import (
     Position,
     TaskKind,
     TaskTotal,
+    UnstatedAmount,
 )
 from ledgerd.rating.currencies import format_money, iso_places
 from ledgerd.rating.money import format_total, round_to_total
@@ -186,36 +189,40 @@ def _direction_of(amount: int) -> Direction:
 
 
 def describe_periods(debts: Iterable[Debt]) -> list[PeriodBalance]:
-    """Return one row for each period and currency. It includes the fees and notes that await a statement."""
-    parts = defaultdict[PeriodKey, list[Debt]](list)
-    for debt in debts:
-        parts[AccountKey(debt.partner, debt.currency), debt.days].append(debt)
-    return [_describe_period(period_parts) for period_parts in parts.values()]
+    """Return one row for each period and currency that can be paid."""
+    return [
+        PeriodBalance(
+            partner=debt.partner,
+            period=format_period(debt.days),
+            currency=debt.currency,
+            direction=_direction_of(debt.outstanding or debt.billed),
+            amount=format_money(abs(debt.billed), debt.currency),
+            paid=format_money(abs(debt.billed - debt.outstanding), debt.currency),
+            outstanding=format_money(abs(debt.outstanding), debt.currency),
+            due_date=format_day(debt.due_day),
+            state="overdue" if debt.is_overdue else "unpaid" if debt.outstanding else "paid",
+            awaiting_amount=format_money(0, debt.currency),
+            first_day=format_day(debt.days[0]),
+            last_day=format_day(debt.days[1]),
+        )
+        for debt in debts
+        if not debt.awaits_statement
+    ]
 
 
-def _describe_period(parts: Sequence[Debt]) -> PeriodBalance:
-    period = parts[0]
-    billed = sum(part.billed for part in parts)
-    outstanding = sum(part.outstanding for part in parts)
-    awaiting = sum(part.billed for part in parts if part.awaits_statement)
-    direction = _direction_of(outstanding or billed)
-    # A note that awaits its statement may cancel what is overdue, or exceed it.
-    is_overdue = any(part.is_overdue and part.outstanding * outstanding > 0 for part in parts)
-    return PeriodBalance(
-        partner=period.partner,
-        period=format_period(period.days),
-        currency=period.currency,
-        direction=direction,
-        amount=format_money(abs(billed), period.currency),
-        paid=format_money(abs(billed - outstanding), period.currency),
-        outstanding=format_money(abs(outstanding), period.currency),
-        due_date=format_day(period.due_day),
-        state="overdue" if is_overdue else "unpaid" if outstanding else "paid",
-        awaiting_amount=format_money(awaiting if direction == "receivable" else -awaiting, period.currency),
-        awaits_statement=all(part.awaits_statement for part in parts),
-        first_day=format_day(period.days[0]),
-        last_day=format_day(period.days[1]),
-    )
+def list_unstated(balances: Balances) -> list[UnstatedAmount]:
+    """Return the fees and notes that await a statement, by period."""
+    return [
+        UnstatedAmount(
+            partner=debt.partner,
+            period=format_period(debt.days),
+            currency=debt.currency,
+            direction=_direction_of(debt.billed),
+            amount=format_money(abs(debt.billed), debt.currency),
+        )
+        for debt in balances.debts
+        if debt.awaits_statement
+    ]
 
 
 def list_on_account(balances: Balances) -> list[OnAccount]:
@@ -243,6 +250,11 @@ def describe_payment(books: CarrierBooks, payment: Entry) -> PaymentEntry:
         recorded_by=payment.actor,
         recorded_ms=payment.time_ms,
         reversed_by=reversal.actor if reversal else "",
-        reversed_on=format_day(reversal.day) if reversal else "",
+        reversed_on=format_day(_undone_day(reversal)) if reversal else "",
+        reversal_kind="" if reversal is None else "mistake" if reversal.is_mistake else "returned",
         reversal_reason=reversal.shown_reason if reversal else "",
     )
+
+
+def _undone_day(reversal: Reversal) -> int:
+    return reversal.time_ms // DAY_MS if reversal.is_mistake else reversal.day

@@ -76,6 +76,16 @@ class Entry(_Record, frozen=True, kw_only=True, tag="entry"):
         return self.kind in {"fee", "debit_note"} and self.creditor == "us"
 
     @property
+    def is_our_credit(self) -> bool:
+        """Whether it is a credit note that we have issued."""
+        return self.kind == "credit_note" and self.creditor == "us"
+
+    @property
+    def effective_day(self) -> int:
+        """When it changes the balance. A late note, fee or invoice does so at the end of its period."""
+        return min(self.day, self.periods[0][1]) if self.creditor is not None and self.periods else self.day
+
+    @property
     def periods(self) -> list[Days]:
         """The periods that it belongs to, the earliest first."""
         return sorted(share.days for share in self.shares if share.days is not None)
@@ -86,7 +96,10 @@ class Reversal(_Record, frozen=True, kw_only=True, tag="reversal"):
 
     entry_id: str
     day: int
+    """For a payment, when the bank returned it, or else its own date."""
     reason: str
+    is_mistake: bool = False
+    """Set for a payment that was never made. Any other entry that is reversed was a mistake too."""
 
     @property
     def shown_reason(self) -> str:

@@ -23,6 +23,7 @@ from ledgerd.rating.periods import EPOCH
 FIRST_DATE: Final = date(2000, 1, 1)
 PERIODS_MAX: Final = 100
 ShortText = Annotated[str, Meta(max_length=140, pattern=r"^[^\x00-\x1f\x7f]*$(?!\n)")]
+_DATE: Final = Setting("date")
 _PLACES_IN_WORDS: Final = {0: "no", 2: "at most two", 3: "at most three", 4: "at most four"}
 
 
@@ -39,7 +40,7 @@ class Author(NamedTuple):
 
 
 class PaymentRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A payment. Whatever its periods do not need stays on account, and settles the periods that are due first."""
+    """A payment. Whatever its periods do not need stays on account, and settles the periods that were closed first."""
 
     partner: str
     period: str = ""
@@ -121,16 +122,14 @@ def parse_money(text: str, currency: str, *, settles: int = 0, where: Setting = 
     return amount
 
 
-def check_date(day: date, author: Author) -> int:
+def check_date(day: date, author: Author, where: Setting = _DATE) -> int:
     """Return the date of an entry as days since 1970."""
     number = (day - EPOCH).days
     # East of Greenwich, today may be tomorrow in UTC.
     if number > author.today + 1:
-        raise ConfigError(
-            "the date is in the future", where=Setting("date"), actual=day, hint=describe_held_clock() or ""
-        )
+        raise ConfigError("the date is in the future", where=where, actual=day, hint=describe_held_clock() or "")
     if day < FIRST_DATE:
-        raise ConfigError(f"the date is before {FIRST_DATE}", where=Setting("date"), actual=day)
+        raise ConfigError(f"the date is before {FIRST_DATE}", where=where, actual=day)
     return number
 
 

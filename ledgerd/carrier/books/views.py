@@ -120,9 +120,9 @@ class PeriodBalance(msgspec.Struct, frozen=True):
     due_date: str
     state: Literal["paid", "unpaid", "overdue"]
     awaiting_amount: str
-    """The part of ``amount`` that is fees and notes which no statement lists yet. Negative if they reduce it."""
+    """Always zero. Fees and notes that no statement lists yet are in ``unstated``, and cannot be paid by period."""
     awaits_statement: bool = False
-    """It has only fees and notes, which will be due with the statement that lists them."""
+    """Always false."""
     statement: str = ""
     """The number of its statement, which the PDF gives as the payment reference."""
     first_day: str = ""
@@ -146,9 +146,21 @@ class PaymentEntry(msgspec.Struct, frozen=True):
     reversed_by: str
     """Empty unless the payment was reversed."""
     reversed_on: str
+    """The day on which the bank returned it, or on which the mistake was undone."""
     reversal_reason: str
     on_account: str
     """The part that its periods did not need."""
+    reversal_kind: Literal["", "mistake", "returned"] = ""
+
+
+class UnstatedAmount(msgspec.Struct, frozen=True):
+    """The fees and notes for a period that will be due with a later statement."""
+
+    partner: str
+    period: str
+    currency: str
+    direction: Direction
+    amount: str
 
 
 class OnAccount(msgspec.Struct, frozen=True):
@@ -172,6 +184,7 @@ class PaymentList(msgspec.Struct, frozen=True):
     """By partner, the day from which they count."""
     problems: list[MoneyProblem]
     on_account: list[OnAccount]
+    unstated: list[UnstatedAmount] = []
 
 
 class AccountLine(msgspec.Struct, frozen=True):
@@ -192,6 +205,8 @@ class AccountLine(msgspec.Struct, frozen=True):
     is_reversible: bool
     statement: str = ""
     """For calls, the number of their statement, as on its PDF."""
+    is_reversed: bool = False
+    """Whether a later line undoes it."""
 
 
 class CurrencyStatement(msgspec.Struct, frozen=True):
@@ -267,6 +282,8 @@ class StatementOfAccount(msgspec.Struct, frozen=True):
     monthly_fees: list[MonthlyFeeView]
     problems: list[MoneyProblem]
     disputed_invoices: list[DisputedInvoice] = []
+    open_periods: list[str] = []
+    """The periods without a statement for which a fee or note can be entered, the latest first."""
 
 
 class AgedBalance(msgspec.Struct, frozen=True):

@@ -30,6 +30,7 @@ from ledgerd.carrier.billing.legs.rereading import find_unapplied
 from ledgerd.carrier.billing.sums.account_calls import require_calls
 from ledgerd.carrier.billing.terms.partner_terms import PartnerTerms
 from ledgerd.carrier.books.books_file import BooksFile
+from ledgerd.carrier.books.monthly_fees import with_due_fees
 from ledgerd.carrier.installation.invoice_checks import FINDINGS, PACKAGE, CheckSummary, FileKind, StoredChecks
 from ledgerd.carrier.invoices import worker
 from ledgerd.carrier.invoices.account_files import (
@@ -54,7 +55,6 @@ from ledgerd.carrier.partners.partner_profiles import PartnerProfile
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.uploads.job_process import ShowProgress, run_in_process
-from ledgerd.carrier.statements.billed_entries import with_due_fees
 from ledgerd.carrier.statements.letterhead import read_addresses
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.web.controls import page_controls

@@ -9,7 +9,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Sequence
 from copy import copy
 from dataclasses import replace
-from functools import cached_property
+from functools import cache, cached_property
 from typing import Final, Self
 
 from ledger.partner_references import ReferenceSecret
@@ -21,7 +21,7 @@ from ledgerd.carrier.billing.formats.statement import StatementWithSecret
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.legs.rereading import find_unapplied
 from ledgerd.carrier.billing.member_client import MemberClient
-from ledgerd.carrier.billing.postings.books import Basis, Books, RateChange
+from ledgerd.carrier.billing.postings.books import Basis, Books, CallGroup, RateChange
 from ledgerd.carrier.billing.postings.entries import SIDES, Cause, Entry, make_entry, member_index
 from ledgerd.carrier.billing.postings.obstacles import (
     Threshold,
@@ -29,7 +29,7 @@ from ledgerd.carrier.billing.postings.obstacles import (
     find_overlap,
 )
 from ledgerd.carrier.billing.postings.posting import Draft, deviation, draft_statement
-from ledgerd.carrier.billing.postings.views import Account, Gap, Obstacle
+from ledgerd.carrier.billing.postings.views import Account, Gap, Obstacle, StatementReview
 from ledgerd.carrier.billing.sums.account_calls import read_calendar
 from ledgerd.carrier.billing.sums.call_sums import Breakdown, CallSums, make_call_groups, read_call_sums
 from ledgerd.carrier.billing.terms.partner_terms import PartnerTerms
@@ -39,7 +39,7 @@ from ledgerd.carrier.statements.missing_calls import find_missing_calls
 from ledgerd.carrier.statements.statement_history import SentStatement, StatementHistory
 from ledgerd.node.backup.books_gap import gap_of_settlement
 from ledgerd.rating.currencies import PlacesOf, iso_places, two_places
-from ledgerd.rating.periods import Calendar, Days
+from ledgerd.rating.periods import Calendar, Days, period_of
 
 NO_CURRENCY: Final = "XXX"
 """The code that ISO 4217 has for no currency."""
@@ -194,6 +194,21 @@ class AccountState(ABC):
             lines = [entry for entry in draft.entries if (entry.causes, entry.charged_by) == (Cause.CALLS, side)]
             charged += [line for line in lines if line.calls] or [make_entry(days, Cause.CALLS, side, currency)]
         return draft._replace(entries=[*charged, *(entry for entry in draft.entries if entry.causes != Cause.CALLS)])
+
+    def group_unbilled(self, pending: Sequence[Days]) -> dict[Days, list[CallGroup]]:
+        """Return the calls of each period that has no statement. pending: the periods that await a signature."""
+        books = self.books
+        unbilled = dict[Days, list[CallGroup]]()
+        open_parts = cache(books.open_parts)
+        for group in books.groups:
+            if group.day not in books.closed_by and not any(first <= group.day <= last for first, last in pending):
+                parts = open_parts(period_of(group.day, self.billing_on(group.day).cycle))
+                unbilled.setdefault(next(part for part in parts if part[0] <= group.day <= part[1]), []).append(group)
+        return unbilled
+
+    def with_bill(self, review: StatementReview) -> StatementReview:
+        """Return a draft with its bill, if the account has bills."""
+        return review
 
     def find_timing_obstacles(self, days: Days) -> Iterator[Obstacle]:
         """Yield the reasons why the calls of a period are not all known yet."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from functools import cache, lru_cache
+from functools import lru_cache
 from itertools import chain, takewhile
 from typing import Any, Final, Literal
 
@@ -45,10 +45,11 @@ from ledgerd.carrier.billing.sums.account_calls import iter_calls, read_events, 
 from ledgerd.carrier.billing.sums.call_sums import make_gaps
 from ledgerd.carrier.statements.account_log import AccountLog, open_account, open_period
 from ledgerd.carrier.statements.account_state import AccountState, find_unfinished
+from ledgerd.carrier.statements.statement_bills import with_closed_bill
 from ledgerd.carrier.statements.statement_history import SentStatement, StatementHistory
 from ledgerd.carrier.statements.statements import draft_digest
 from ledgerd.rating.money import format_price, to_call_units
-from ledgerd.rating.periods import Days, format_day, format_period, overlaps, parse_period_days, period_of
+from ledgerd.rating.periods import Days, format_day, format_period, overlaps, parse_period_days
 
 VIEW_WAIT_S: Final = 3.0
 """Time to wait for the service to read the latest final block, before an account is shown with that gap."""
@@ -103,7 +104,7 @@ def list_periods(account: AccountState) -> Iterator[AccountPeriod]:
         sent = latest[days]
         state: PeriodState = "sent" if sent.basis.sender == account.own else "received"
         yield make(days, state, sent.digest, statement_payments(sent.statement, sent.details))
-    unbilled = _group_unbilled(account, pending)
+    unbilled = account.group_unbilled(pending)
     next_days = min([*pending, *unbilled], default=None)
     for days, groups in unbilled.items():
         ours = _draft_calls(books, groups, days, Basis(account.own, is_one_sided=True))
@@ -118,7 +119,7 @@ def list_adjustments(account: AccountState) -> list[Line]:
     """Return the open adjustments, rounded as on the next statement: together with the calls of its period."""
     if not account.adjustments:
         return []
-    unbilled = _group_unbilled(account, pending := _find_pending(account))
+    unbilled = account.group_unbilled(pending := _find_pending(account))
     days = min([*pending, *unbilled], default=None)
     calls = _draft_calls(account.books, unbilled[days], days, Basis(account.own)) if days and days in unbilled else []
     return make_lines([*calls, *account.adjustments], account.members, account.places_of)[len(calls) :]
@@ -127,18 +128,6 @@ def list_adjustments(account: AccountState) -> list[Line]:
 def _find_pending(account: AccountState) -> list[Days]:
     """Return the periods whose statements await a signature."""
     return [days for days in account.history.latest_pending() if account.books.open_parts(days) == [days]]
-
-
-def _group_unbilled(account: AccountState, pending: Sequence[Days]) -> dict[Days, list[CallGroup]]:
-    """Return the calls of each period that has no statement."""
-    books = account.books
-    unbilled = dict[Days, list[CallGroup]]()
-    open_parts = cache(books.open_parts)
-    for group in books.groups:
-        if group.day not in books.closed_by and not any(first <= group.day <= last for first, last in pending):
-            parts = open_parts(period_of(group.day, account.billing_on(group.day).cycle))
-            unbilled.setdefault(next(part for part in parts if part[0] <= group.day <= part[1]), []).append(group)
-    return unbilled
 
 
 def _draft_calls(books: Books, groups: Sequence[CallGroup], days: Days, basis: Basis) -> list[Entry]:
@@ -171,7 +160,7 @@ def review_period(account: AccountState, days: Days, *, ours: bool = False, in_o
     partner = account.partner
     left_out = read_left_out(account.tables, days)
     if (agreed := _review_agreed(account.history, account.closed, partner, days, left_out)) is not None:
-        return agreed
+        return _with_stored_bill(agreed, account.history)
     if not account.terms:
         raise ConfigError("there is no agreement with this partner", where=partner)
     sent = None if ours else account.history.latest_pending().get(days)
@@ -193,7 +182,7 @@ def review_period(account: AccountState, days: Days, *, ours: bool = False, in_o
     if not is_received and our_payments == make_payments(draft.entries, account.members, places_of):
         compared = []
         our_payments = []
-    return msgspec.structs.replace(
+    review = msgspec.structs.replace(
         review,
         our_lines=make_lines(compared, account.members, places_of),
         our_payments=our_payments,
@@ -204,6 +193,19 @@ def review_period(account: AccountState, days: Days, *, ours: bool = False, in_o
         earlier_drafts=earlier,
         notices=account.notices.get(days, []),
     )
+    return account.with_bill(review)
+
+
+def _with_stored_bill(review: StatementReview, history: StatementHistory) -> StatementReview:
+    # Only a closing of an earlier release can still need the books. Its documents report their damage.
+    with suppress(StoreError):
+        return with_closed_bill(review, history.journal)
+    return review
+
+
+def follows_open_period(review: StatementReview) -> bool:
+    """Return whether a draft leaves the adjustments and late fees to an earlier period."""
+    return any(obstacle.code == "order" for obstacle in review.obstacles)
 
 
 def _of_period(entries: Sequence[Entry], days: Days) -> list[Entry]:
@@ -213,7 +215,7 @@ def _of_period(entries: Sequence[Entry], days: Days) -> list[Entry]:
 
 def _list_earlier_drafts(account: AccountState, days: Days) -> Iterator[EarlierDraft]:
     """Yield the open periods before some days, with the lines that they will have if they are closed in order."""
-    unbilled = _group_unbilled(account, pending := _find_pending(account))
+    unbilled = account.group_unbilled(pending := _find_pending(account))
     periods = [*pending, *unbilled]
     latest = account.history.latest_pending()
     # Damaged books are an obstacle of their own.
@@ -343,7 +345,8 @@ def find_agreed(
     """
     history = read_history(log, partner, tables)
     closed = Books(member_index(log.member_id, partner), statements=history.agreed)
-    return _review_agreed(history, closed, partner, days, [] if tables is None else read_left_out(tables, days))
+    agreed = _review_agreed(history, closed, partner, days, [] if tables is None else read_left_out(tables, days))
+    return None if agreed is None else _with_stored_bill(agreed, history)
 
 
 def iter_posted_calls(

@@ -28,8 +28,8 @@ from ledgerd.carrier.billing.journal.own_journal import TOTALS, OwnJournal
 from ledgerd.carrier.billing.journal.own_steps import Closing
 from ledgerd.carrier.billing.postings.entries import Cause, Entry
 from ledgerd.carrier.billing.postings.lines import ID_DIGITS_SHOWN
+from ledgerd.carrier.statements.account_books import read_payment_term
 from ledgerd.carrier.statements.account_state import AccountState
-from ledgerd.carrier.statements.booked_amounts import read_payment_term
 from ledgerd.carrier.statements.issuer_keys import issuer_chain_id
 from ledgerd.carrier.statements.tables.sorted_leaves import SortedLeaves
 from ledgerd.carrier.statements.tables.statement_lines import PRICE_COLUMNS, RECORD_COLUMNS, StatementLines, format_csv

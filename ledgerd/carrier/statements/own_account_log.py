@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from pathlib import Path
 
-from ledger.errors import LedgerError, StoreDamaged
+from ledger.errors import LedgerError, StoreDamaged, StoreError
 from ledger.partner_references import ReferenceSecret
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.billing.formats.account_parts import Correction, TimeShift
@@ -27,6 +27,7 @@ from ledgerd.carrier.statements.account_log import AccountLog
 from ledgerd.carrier.statements.account_state import AccountState
 from ledgerd.carrier.statements.final_records import FinalRecords
 from ledgerd.carrier.statements.own_state import OwnAccountState
+from ledgerd.carrier.statements.statement_bills import store_earlier_bills
 from ledgerd.carrier.statements.statement_history import ClosingHistory, StatementHistory
 from ledgerd.carrier.statements.unshifted_calls import may_arrive_later
 from ledgerd.remote.governance import TransactionSubmitter
@@ -67,6 +68,9 @@ class OwnAccountLog(AccountLog):
             if (damage := self.find_damage(partner)) is None:
                 account.schedule.publish()
                 account.journal.enter_in_log()
+                # Until this succeeds, the bills are computed whenever they are read.
+                with suppress(StoreError):
+                    store_earlier_bills(account.journal)
             elif not isinstance(damage, StoreDamaged) and account.revision and not account.journal.rate_steps:
                 # The rates of release 1.2.0 cannot be converted yet, e.g. on a full disk. Reading the account's calls
                 # now would show them without prices, and it is the only one on its chain.

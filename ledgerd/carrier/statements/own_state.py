@@ -6,12 +6,15 @@ Source: docs/settle/own-records.md.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from functools import cached_property
 
 from msgspec.structs import replace
 
 from ledger.errors import ConfigError, StoreDamaged, StoreError
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.billing.formats.account_parts import StatementDetails, clean_actor
+from ledgerd.carrier.billing.formats.balance import statement_places
 from ledgerd.carrier.billing.formats.comments import normalize_comment
 from ledgerd.carrier.billing.formats.statement import StatementWithSecret, statement_digest
 from ledgerd.carrier.billing.journal.logged_steps import home_of_account, log_of_account
@@ -20,28 +23,29 @@ from ledgerd.carrier.billing.journal.own_journal import JournalEntry
 from ledgerd.carrier.billing.journal.own_steps import Closing
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.member_client import MemberClient
+from ledgerd.carrier.billing.postings.lines import make_lines
 from ledgerd.carrier.billing.postings.posting import Draft
-from ledgerd.carrier.billing.postings.views import Account, Gap, Obstacle
+from ledgerd.carrier.billing.postings.views import Account, Gap, Obstacle, StatementReview
 from ledgerd.carrier.billing.sums.period_quality import describe_period_quality
 from ledgerd.carrier.billing.terms.own_account_terms import read_account_terms, read_own_corrections
-from ledgerd.carrier.books.movements import Movement
+from ledgerd.carrier.books.biller import list_late_entries, list_stated_entries
 from ledgerd.carrier.installation.books_log import BooksChanged
 from ledgerd.carrier.installation.checkpoints import BooksBehind, next_books_range, read_anchor
 from ledgerd.carrier.installation.reconciliation import OpenItem
+from ledgerd.carrier.statements.account_books import (
+    find_fee_days,
+    find_periods_of,
+    make_periods,
+    read_account_books,
+    read_books_of,
+)
 from ledgerd.carrier.statements.account_doubts import find_assumed_directions, find_missing_lrns
 from ledgerd.carrier.statements.account_state import AccountState, first_day_after_deletion
-from ledgerd.carrier.statements.billed_entries import (
-    find_billed_entries,
-    find_periods_of,
-    list_closings,
-    list_fees_and_notes,
-    with_due_fees,
-)
-from ledgerd.carrier.statements.booked_amounts import find_fee_days, is_ours, read_books_of
 from ledgerd.carrier.statements.chain_comparison import compare_with_chain
 from ledgerd.carrier.statements.closed_files import store_closed_files
 from ledgerd.carrier.statements.final_records import FinalRecords
 from ledgerd.carrier.statements.letterhead import read_addresses
+from ledgerd.carrier.statements.statement_bills import has_books, open_biller, store_earlier_bills, with_draft_bill
 from ledgerd.carrier.statements.statement_history import ClosingHistory
 from ledgerd.carrier.statements.unshifted_calls import find_unshifted
 from ledgerd.rating.periods import Days
@@ -94,11 +98,18 @@ class OwnAccountState(AccountState):
         return find_unshifted(self._journal, self.tables, self.partner, span_ms)
 
     def _has_fees(self, days: Days) -> bool:
-        return any(map(is_ours, self._find_entries(days)))
+        entries = list_stated_entries(read_account_books(self._journal), self.partner, days, self._open_periods)
+        return any(entry.creditor == "us" for entry in entries)
 
-    def _find_entries(self, days: Days) -> list[Movement]:
-        books = with_due_fees(read_books_of(self._journal), days[1])
-        return find_billed_entries(books, self.partner, days, list_closings(self._journal))
+    @cached_property
+    def _open_periods(self) -> list[Days]:
+        return sorted(self.group_unbilled(()))
+
+    def with_bill(self, review: StatementReview) -> StatementReview:
+        """Return a draft with its bill. Damaged books are among its obstacles."""
+        with suppress(StoreError):
+            return with_draft_bill(review, self._journal, self._open_periods, review.earlier_drafts)
+        return review
 
     def list_fee_periods(self, with_calls: Sequence[Days]) -> list[Days]:
         """Return the open periods that have fees but no calls. Raises StoreError."""
@@ -108,7 +119,7 @@ class OwnAccountState(AccountState):
 
     def has_late_fees(self, days: Days) -> bool:
         """Return whether the document for a period would have a fee for days that are closed. Raises StoreError."""
-        return any(each.effective_day < days[0] for each in self._find_entries(days))
+        return bool(list_late_entries(read_account_books(self._journal), self.partner, days, self._open_periods))
 
     def find_damage(self) -> Iterator[Obstacle]:
         """Yield an obstacle if the journal, the rates, the log of the books or the company details are damaged."""
@@ -148,19 +159,23 @@ class OwnAccountState(AccountState):
         """Store the files of a statement, and then close its period in one step. Raises LedgerError."""
         days = (stated.statement.period.first_day, stated.statement.period.last_day)
         books = read_books_of(self._journal)
-        position = len(books.log)
-        books = with_due_fees(books, days[1])
-        entries = find_billed_entries(books, self.partner, days, list_closings(self._journal))
+        digest = statement_digest(stated.statement)
+        time_ms = now_ms()
+        store_earlier_bills(self._journal, is_closing=True)
+        lines = make_lines(details.entries, self.members, statement_places(details))
+        biller = open_biller(self._journal, self._open_periods, books)
+        billing = biller.close(days, digest.hex(), list(make_periods(lines, days, self.partner)), time_ms)
         closing = Closing(
-            digest=statement_digest(stated.statement),
+            digest=digest,
             statement=stated.statement,
             secret=stated.secret,
             details=details,
             actor=clean_actor(actor),
-            time_ms=now_ms(),
+            time_ms=time_ms,
             overrides=list(map(normalize_comment, overrides)),
-            books_position=position,
-            fees_and_notes=list_fees_and_notes(books, entries),
+            books_position=len(books.log),
+            fees_and_notes=billing.entries,
+            bills=billing.bills if has_books(self._journal) else None,
             takes_credit_in_turn=True,
             addresses=read_addresses(home_of_account(self._journal.path.parent), self.members),
             quality=describe_period_quality(self.tables, self.partner, days),

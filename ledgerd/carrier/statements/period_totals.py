@@ -1,12 +1,11 @@
-"""Adds the fees and notes in the books to the periods of an own account, so that lists agree with the documents.
+"""Adds the bills to the periods of an own account, so that lists agree with the documents.
 
-Source: docs/settle/own-statements.md, "The PDF".
+Source: docs/settle/own-statements.md, "The bill".
 """
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
@@ -19,22 +18,24 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.billing.journal.own_journal import OwnJournal
 from ledgerd.carrier.billing.postings.earlier_costs import find_earlier_costs
-from ledgerd.carrier.billing.postings.views import Account, AccountPeriod, Payment
+from ledgerd.carrier.billing.postings.views import Account, AccountPeriod
+from ledgerd.carrier.books.biller import Biller
+from ledgerd.carrier.books.bills import Bill
 from ledgerd.carrier.books.books import CarrierBooks
 from ledgerd.carrier.books.facts import AccountFacts, BilledPeriod, EarlierCost, OpenAmount
 from ledgerd.carrier.books.invoice_offsets import UNBILLED
-from ledgerd.carrier.books.movements import Movement
-from ledgerd.carrier.books.records import Entry, FeeEnd, MonthlyFee, Reversal
-from ledgerd.carrier.statements.account_log import AccountLog
-from ledgerd.carrier.statements.billed_entries import find_billed_entries, find_periods_of, list_closings
-from ledgerd.carrier.statements.booked_amounts import (
-    books_at,
+from ledgerd.carrier.books.records import Entry, MonthlyFee
+from ledgerd.carrier.statements.account_books import (
     find_fee_days,
-    find_stated_entries,
+    find_periods_of,
+    make_payment,
+    owed_by,
+    read_account_books,
     read_books_of,
-    with_closings,
 )
-from ledgerd.rating.currencies import format_money
+from ledgerd.carrier.statements.account_log import AccountLog
+from ledgerd.carrier.statements.account_state import NO_CURRENCY
+from ledgerd.carrier.statements.statement_bills import describe_bills, has_books, list_totals, read_bills
 from ledgerd.rating.money import to_call_units
 from ledgerd.rating.periods import Cycle, Days, format_day, format_period, parse_period_days, period_of
 
@@ -42,79 +43,35 @@ EarlierCosts = Mapping[str, tuple[EarlierCost, ...]]
 """By currency, those that the next statement will have."""
 
 
-class _PartnerBooks:
-    """One partner's part of the books. It is small enough to be restored to its state at every closing."""
+def _has_charges(books: CarrierBooks) -> bool:
+    return any(isinstance(each, MonthlyFee) or (isinstance(each, Entry) and each.creditor) for each in books.log)
 
-    def __init__(self, books: CarrierBooks, journal: OwnJournal, own: str, partner: str) -> None:
-        """Raises StoreError."""
-        places = _find_records(books, partner)
-        periods = tuple(period for period in books.periods if period.partner == partner)
-        part = CarrierBooks(periods=periods, log=tuple(books.log[place] for place in places))
-        self._partner = partner
-        self.books = with_closings(part, journal, own, partner)
-        self._closings = [
-            each if each.position is None else each._replace(position=bisect_left(places, each.position))
-            for each in list_closings(journal)
-        ]
-        self.has_charges = any(
-            isinstance(record, MonthlyFee) or (isinstance(record, Entry) and record.creditor is not None)
-            for record in self.books.log
-        )
 
-    def list_closed_entries(self) -> dict[Days, list[Movement]]:
-        """Return the entries on each closed statement."""
-        entries = {}
-        for place, closing in enumerate(self._closings):
-            books = books_at(self.books, self._closings, place, closing.days[1])
-            entries[closing.days] = find_stated_entries(books, self._closings, place, self._partner, closing.days)
-        return entries
-
-    def list_open_entries(self, periods: Sequence[Days], earlier_costs: EarlierCosts) -> dict[Days, list[Movement]]:
-        """Return the entries that each open period will have if they are closed in order, the earliest first."""
-        entries = defaultdict[Days, list[Movement]](list)
-        if not periods:
-            return entries
-        drafts = (
+def _bill_in_order(
+    biller: Biller, partner: str, calls: Mapping[Days, Mapping[str, int]], earlier_costs: EarlierCosts
+) -> Iterator[tuple[Days, list[Bill]]]:
+    """Yield the bills of open periods, as if they were closed now. calls: what the partner owes in each currency."""
+    for days in sorted(calls):
+        periods = [
             BilledPeriod(
-                partner=self._partner,
-                days=periods[0],
+                partner=partner,
+                days=days,
                 digest="",
                 currency=currency,
-                revenue=0,
-                cost=0,
-                booked_day=now_ms() // DAY_MS,
-                earlier_costs=costs,
+                revenue=max(amount, 0),
+                cost=max(-amount, 0),
+                booked_day=0,
+                earlier_costs=earlier_costs.get(currency, ()),
             )
-            for currency, costs in earlier_costs.items()
-        )
-        span = (periods[0][0], periods[-1][1])
-        books = replace(self.books, periods=(*self.books.periods, *drafts))
-        books = books_at(books, self._closings, len(self._closings), span[1])
-        for each in find_billed_entries(books, self._partner, span, self._closings):
-            days = next(days for days in periods if each.effective_day <= days[1])
-            if each.effective_day >= days[0] or books.entries[each.id].is_our_charge:
-                entries[days].append(each)
-        return entries
-
-
-def _find_records(books: CarrierBooks, partner: str) -> list[int]:
-    """Return the positions of a partner's records in the log."""
-    places = []
-    ids = set[str]()
-    for place, record in enumerate(books.log):
-        if isinstance(record, Reversal):
-            is_included = record.entry_id in ids
-        elif isinstance(record, FeeEnd):
-            is_included = record.fee_id in ids
-        elif (is_included := record.partner == partner) and isinstance(record, Entry | MonthlyFee):
-            ids.add(record.id)
-        if is_included:
-            places.append(place)
-    return places
+            for currency, amount in (dict.fromkeys(earlier_costs, 0) | dict(calls[days])).items()
+            if currency != NO_CURRENCY
+        ]
+        yield days, biller.close(days, format_period(days), periods, now_ms()).bills
+        earlier_costs = {}
 
 
 def with_period_totals(accounts: Iterable[Account], log: AccountLog) -> Iterator[Account]:
-    """Yield accounts whose totals include the entries, with the periods that have only these.
+    """Yield accounts with their bills, and with the periods that have only fees and notes.
 
     Damaged books leave the accounts as they are. Each statement then has them among its obstacles.
     """
@@ -122,7 +79,7 @@ def with_period_totals(accounts: Iterable[Account], log: AccountLog) -> Iterator
     for account in accounts:
         complete = account
         with suppress(StoreError):
-            if (journal := log.journal_of(account.partner)) is not None:
+            if (journal := log.journal_of(account.partner)) is not None and has_books(journal):
                 books = books or read_books_of(journal)
                 complete = _with_totals(account, books, journal, log.member_id)
         yield complete
@@ -130,24 +87,32 @@ def with_period_totals(accounts: Iterable[Account], log: AccountLog) -> Iterator
 
 def _with_totals(account: Account, books: CarrierBooks, journal: OwnJournal, own: str) -> Account:
     partner = account.partner
-    part = _PartnerBooks(books, journal, own, partner)
-    if not part.has_charges:
-        return account
-    fee_days = find_fee_days(part.books, partner, cast("Cycle", account.cycle))
-    periods = [*account.periods, *find_further_periods(account, fee_days)]
-    periods.sort(key=lambda each: (each.last_day, each.first_day), reverse=True)
-    open_days = sorted(parse_period_days(each.period) for each in periods if not each.digest)
-    periods = _move_adjustments(account, periods, own)
+    part = read_account_books(journal, books)
+    periods = list(account.periods)
+    if _has_charges(part):
+        periods += find_further_periods(account, find_fee_days(part, partner, cast("Cycle", account.cycle)))
+        periods.sort(key=lambda each: (each.last_day, each.first_day), reverse=True)
+        periods = _move_adjustments(account, periods, own)
     currencies = {line.currency for line in account.adjustments}
     costs = {name: find_earlier_costs(account.adjustments, UNBILLED, partner, name) for name in currencies}
-    entries = part.list_closed_entries() | part.list_open_entries(open_days, costs)
+    closed = read_bills(journal)
+    with_calls = [parse_period_days(each.period) for each in account.periods if not each.digest]
+    calls = {
+        parse_period_days(each.period): owed_by(partner, each.total or each.payments)
+        for each in periods
+        if not each.digest
+    }
+    drafts = dict(
+        _bill_in_order(Biller(part, partner, closed, with_calls, journal.listing.title), partner, calls, costs)
+    )
 
-    def add_entries(period: AccountPeriod) -> AccountPeriod:
-        if not (movements := entries.get(parse_period_days(period.period))):
-            return period
-        return replace(period, total=_add_up(period.total or period.payments, movements, own, partner))
+    def add_bill(period: AccountPeriod) -> AccountPeriod:
+        bills = closed.get(period.digest, []) if period.digest else drafts[parse_period_days(period.period)]
+        has_fees = any(bill.fees for bill in bills)
+        total = list_totals(bills, period.total or period.payments, own, partner) if has_fees else period.total
+        return replace(period, total=total, bill=describe_bills(bills, own, partner))
 
-    return replace(account, periods=list(map(add_entries, periods)))
+    return replace(account, periods=list(map(add_bill, periods)))
 
 
 def _move_adjustments(account: Account, periods: list[AccountPeriod], own: str) -> list[AccountPeriod]:
@@ -158,19 +123,19 @@ def _move_adjustments(account: Account, periods: list[AccountPeriod], own: str) 
     owed = Counter[str]()
     for line in account.adjustments:
         owed[line.currency] += to_call_units(Decimal(line.amount)) * (1 if line.charged_by == own else -1)
-    total = _make_payments(owed, own, account.partner)
+    total = [make_payment(amount, currency, own, account.partner) for currency, amount in owed.items()]
     return [replace(each, total=total if each is earliest else []) for each in periods]
 
 
-def with_due_totals(account: AccountFacts, books: CarrierBooks, journal: OwnJournal, own: str) -> AccountFacts:
+def with_due_totals(account: AccountFacts, books: CarrierBooks, journal: OwnJournal) -> AccountFacts:
     """Return an account whose ended periods have their entries and adjustments in their totals, even without calls.
 
     Raises StoreError.
     """
     if account.problem:
         return account
-    part = _PartnerBooks(books, journal, own, account.partner)
-    if not (part.has_charges or account.has_adjustments):
+    part = read_account_books(journal, books)
+    if not (_has_charges(part) or account.has_adjustments):
         return account
     with_calls = account.list_periods("running", "due")
     periods = sorted([*account.list_periods("due"), *_find_periods_without_calls(account, part, with_calls)])
@@ -181,9 +146,11 @@ def with_due_totals(account: AccountFacts, books: CarrierBooks, journal: OwnJour
         items = [replace(item, additions=0) for item in items]
         for item in (item for item in items if item.state == "adjustments"):
             amounts[format_period(periods[0]), item.currency] += item.amount
-    for days, movements in part.list_open_entries(periods, account.earlier_costs).items():
-        for each in movements:
-            amounts[format_period(days), each.currency] += each.amount
+    biller = Biller(part, account.partner, read_bills(journal), with_calls)
+    no_calls = {days: dict.fromkeys(account.currencies, 0) for days in periods}
+    for days, bills in _bill_in_order(biller, account.partner, no_calls, account.earlier_costs):
+        for bill in (bill for bill in bills if bill.fees):
+            amounts[format_period(days), bill.currency] += bill.total
     items = [
         replace(item, additions=item.additions + amounts.pop((item.period, item.currency), 0))
         if item.state == "due"
@@ -197,13 +164,13 @@ def with_due_totals(account: AccountFacts, books: CarrierBooks, journal: OwnJour
     return replace(account, open=items)
 
 
-def _find_periods_without_calls(account: AccountFacts, part: _PartnerBooks, with_calls: Sequence[Days]) -> list[Days]:
+def _find_periods_without_calls(account: AccountFacts, part: CarrierBooks, with_calls: Sequence[Days]) -> list[Days]:
     """Return the ended periods that bill fees. Late fees and adjustments need one only if no other period is open."""
     today = now_ms() // DAY_MS
-    closed = [each.days for each in part.books.periods_in_force]
-    fee_days = find_fee_days(part.books, account.partner, account.cycle)
+    closed = [each.days for each in part.periods_in_force]
+    fee_days = find_fee_days(part, account.partner, account.cycle)
     periods = find_periods_of(fee_days, account.cycle, with_calls, closed)
-    has_late_items = account.has_adjustments or any(map(part.books.awaits_statement, part.books.entries_in_force))
+    has_late_items = account.has_adjustments or any(part.awaits_statement(each, ()) for each in part.entries_in_force)
     if has_late_items and not (periods or with_calls):
         return _find_last_ended(account.cycle, closed)
     return [days for days in periods if days[1] < today]
@@ -225,22 +192,6 @@ def with_due_adjustments(account: AccountFacts) -> AccountFacts:
         if item.state == "adjustments"
     )
     return replace(account, open=[*account.open, *due])
-
-
-def _add_up(payments: Sequence[Payment], entries: Sequence[Movement], own: str, partner: str) -> list[Payment]:
-    owed = Counter[str]()
-    for payment in payments:
-        owed[payment.currency] += to_call_units(Decimal(payment.amount)) * (1 if payment.pays == partner else -1)
-    for entry in entries:
-        owed[entry.currency] += entry.amount
-    return _make_payments(owed, own, partner)
-
-
-def _make_payments(owed: Mapping[str, int], own: str, partner: str) -> list[Payment]:
-    return [
-        Payment(*((partner, own) if amount >= 0 else (own, partner)), format_money(abs(amount), currency), currency)
-        for currency, amount in owed.items()
-    ]
 
 
 def find_further_periods(account: Account, days: Iterable[int]) -> list[AccountPeriod]:

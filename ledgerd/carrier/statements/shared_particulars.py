@@ -21,7 +21,6 @@ from ledgerd.carrier.billing.sums.period_quality import describe_period_quality
 from ledgerd.carrier.books.books_file import BooksFile
 from ledgerd.carrier.statements.account_log import AccountLog
 from ledgerd.carrier.statements.account_state import AccountState
-from ledgerd.carrier.statements.billed_entries import ClosedAt
 from ledgerd.carrier.statements.closed_charges import (
     DestinationCharge,
     read_closed_charges,
@@ -29,6 +28,7 @@ from ledgerd.carrier.statements.closed_charges import (
     sum_by_destination,
     sum_shared_calls,
 )
+from ledgerd.carrier.statements.dated_account import ClosedAt
 from ledgerd.carrier.statements.letterhead import read_addresses
 from ledgerd.carrier.statements.statement_history import SentStatement, StatementHistory
 from ledgerd.carrier.statements.tables.statement_totals import ChargeKey, ChargeSums
@@ -40,9 +40,11 @@ class _Moment(msgspec.Struct, frozen=True):
     time_ms: int
     books_position: int | None
     """The number of records in the books; None if there were none to read."""
+    is_asked_in_full: bool = False
+    """False if release 1.8 or earlier stored it."""
 
 
-class Particulars(_Moment, frozen=True):
+class Particulars(_Moment, frozen=True, kw_only=True):
     """The unsigned parts of a statement's PDF."""
 
     addresses: dict[str, str]
@@ -72,6 +74,7 @@ def store_particulars(folder: Path, account: AccountState, sent: SentStatement) 
     particulars = Particulars(
         time_ms=now_ms(),
         books_position=position,
+        is_asked_in_full=True,
         addresses=addresses,
         quality=describe_period_quality(account.tables, account.partner, sent.days),
         charges=sorted(sum_shared_calls(account, sent).items()),
@@ -107,7 +110,8 @@ def list_signings(folder: Path, history: StatementHistory) -> list[ClosedAt]:
             moment = _Moment(max(sent.time_ms, *times), None)
         # The partner may approve our statements in another order than we sent them.
         latest = max(moment, latest, key=lambda each: each.time_ms)
-        signings.append(ClosedAt(sent.digest.hex(), sent.days, latest.time_ms, latest.books_position, frozenset()))
+        signing = ClosedAt(sent.digest.hex(), sent.days, latest.time_ms, latest.books_position, frozenset())
+        signings.append(signing._replace(deducts_credit=not moment.is_asked_in_full))
     return signings
 
 

@@ -15,11 +15,32 @@ from ledgerd.carrier.billing.formats.balance import statement_entries
 from ledgerd.carrier.billing.formats.comments import comment_text
 from ledgerd.carrier.billing.formats.statement import Statement
 from ledgerd.carrier.billing.journal.own_journal import OwnJournal
+from ledgerd.carrier.billing.journal.own_steps import Closing
 from ledgerd.carrier.billing.postings.books import Basis, BilledStatement
 from ledgerd.carrier.billing.postings.entries import SIDES, Entry, Side
 from ledgerd.carrier.billing.postings.views import Signature
 from ledgerd.carrier.books import records
+from ledgerd.carrier.books.bills import list_separate_ids
 from ledgerd.rating.periods import Days
+
+
+class ClosingMark(NamedTuple):
+    """The fields of a ``BilledPeriod`` that relate a closing to the records of the books."""
+
+    position: int | None = None
+    entry_ids: tuple[str, ...] = ()
+    separate_ids: tuple[str, ...] = ()
+    listed_until_ms: int = 0
+
+
+def mark_closing(closing: Closing, time_ms: int) -> ClosingMark:
+    """Return the mark of a closing. time_ms: that of its step."""
+    return ClosingMark(
+        position=closing.books_position,
+        entry_ids=tuple(entry.id for entry in closing.fees_and_notes),
+        separate_ids=list_separate_ids(closing.bills or ()),
+        listed_until_ms=time_ms if closing.books_position is None else 0,
+    )
 
 
 class SentStatement(NamedTuple):
@@ -34,6 +55,7 @@ class SentStatement(NamedTuple):
     time_ms: int = 0
     fees_and_notes: tuple[records.Entry, ...] = ()
     """As in ``Closing``."""
+    mark: ClosingMark = ClosingMark()
 
     @property
     def days(self) -> Days:
@@ -67,11 +89,13 @@ class StatementHistory(ABC):
     Attributes:
         agreed: those that have closed their periods, in that order.
         periods: the digests that each party has signed.
+        journal: has the bills of an own account.
     """
 
     agreed: list[BilledStatement]
     periods: Sequence[PeriodStatementDigests]
     is_own_records: ClassVar[bool] = False
+    journal: OwnJournal | None = None
 
     @abstractmethod
     def find(self, digest: bytes | None) -> SentStatement | None:
@@ -102,6 +126,7 @@ class ClosingHistory(StatementHistory):
 
     def __init__(self, own: str, journal: OwnJournal) -> None:
         """Raises StoreError."""
+        self.journal = journal
         self._statements = dict[bytes | None, SentStatement]()
         self._signatures = dict[bytes, Signature]()
         for entry in journal.entries():
@@ -115,6 +140,7 @@ class ClosingHistory(StatementHistory):
                     height=entry.height,
                     time_ms=closing.time_ms,
                     fees_and_notes=tuple(closing.fees_and_notes),
+                    mark=mark_closing(closing, entry.time_ms),
                 )
                 self._signatures[digest] = Signature(own, "close", closing.actor, closing.time_ms, overrides)
         self.agreed = [sent.billed for sent in self._statements.values()]

@@ -18,6 +18,7 @@ from ledger.errors import ConfigError
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.cli.carrier.closing_job import run_closing
 from ledgerd.cli.carrier.partner_days import resolve_partner_days
+from ledgerd.cli.carrier.payments import ReturnedOn, parse_returned_on
 from ledgerd.cli.common.books_client import (
     connect,
     parse_day,
@@ -310,13 +311,15 @@ def end_fee(
 def reverse(
     entry_id: Annotated[str, typer.Argument(metavar="ID", help="The entry's ID.")],
     reason: Annotated[str, typer.Option(help="Why the entry is reversed.")],
+    returned_on: ReturnedOn = "",
     home: Home = None,
 ) -> None:
     """Reverse an entry. The entry and its reversal both stay in the books.
 
     Example: ledgerctl books reverse 7be01c44a2f0 --reason "Wrong partner"
     """
-    entry = post(home, f"/v1/books/entries/{quote(entry_id, safe='')}/reversal", reason=reason)
+    path = f"/v1/books/entries/{quote(entry_id, safe='')}/reversal"
+    entry = post(home, path, reason=reason, returned_on=parse_returned_on(returned_on))
     print_line(f"{'Reversed' if entry['is_new'] else 'Already reversed'} entry {entry['id']}: {entry['description']}.")
     print_warnings(entry)
 
@@ -368,7 +371,8 @@ def close(
         print_json(report)
     else:
         for row in report["periods"]:
-            due = row.get("total") or row["payments"]
+            asked = {bill["currency"]: bill["payment"] for bill in row["bill"]}
+            due = [asked.get(total["currency"], total) for total in row["total"] or row["payments"]]
             payments = ["{pays} pays {to} {amount} {currency}".format(**payment) for payment in due]
             details = "; ".join(payments)
             print_line(f"{row['partner']} {row['period']} {row['state']}: {details or 'nothing to pay'}")

@@ -5,6 +5,7 @@ Source: docs/settle/books.md.
 
 from __future__ import annotations
 
+from datetime import date
 from decimal import Decimal
 from pathlib import Path
 from typing import Annotated, Any, Literal
@@ -22,6 +23,17 @@ from ledgerd.cli.common.output import print_json, print_line, print_rows
 payments_app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Record payments, and export the journal.")
 
 Partner = Annotated[str, typer.Argument(help="Partner name.")]
+ReturnedOn = Annotated[
+    str,
+    typer.Option(
+        metavar="DATE", help="The day on which the bank returned the payment. [default: it was entered by mistake]"
+    ),
+]
+
+
+def parse_returned_on(text: str) -> date | None:
+    """Return the value of ``--returned-on``. Raises ConfigError."""
+    return parse_day(text, "--returned-on") if text else None
 
 
 def _describe(payment: dict[str, Any]) -> str:
@@ -53,6 +65,8 @@ def list_payments(
     print_rows(rows, empty="no payments have been recorded yet")
     for credit in books["on_account"]:
         print_line("On account with {partner}: {amount} {currency} {direction}".format(**credit))
+    for fees in books["unstated"]:
+        print_line("For the next statement of {partner}: {amount} {currency} {direction}, for {period}".format(**fees))
     warn_of(books["problems"])
 
 
@@ -86,14 +100,19 @@ def record(
 def reverse(
     payment_id: Annotated[str, typer.Argument(metavar="ID", help="The payment's ID.")],
     reason: Annotated[str, typer.Option(help="Why the payment is reversed.")],
+    returned_on: ReturnedOn = "",
     home: Home = None,
 ) -> None:
     """Reverse a payment. The payment and its reversal both stay in the journal.
 
-    Example: ledgerctl payments reverse 3 --reason "Returned by the bank"
+    Example: ledgerctl payments reverse 3 --reason "Wrong partner"
+
+    Example: ledgerctl payments reverse 3 --reason "No funds" --returned-on 2027-02-24
     """
-    payment = post(home, f"/v1/payments/{quote(payment_id, safe='')}/reversal", reason=reason)
-    print_line(f"Reversed payment {payment['id']}: {_describe(payment)}.")
+    path = f"/v1/payments/{quote(payment_id, safe='')}/reversal"
+    payment = post(home, path, reason=reason, returned_on=parse_returned_on(returned_on))
+    how = "entered by mistake" if payment["reversal_kind"] == "mistake" else f"returned on {payment['reversed_on']}"
+    print_line(f"Reversed payment {payment['id']}: {_describe(payment)}. It counts as {how}.")
 
 
 @payments_app.command()

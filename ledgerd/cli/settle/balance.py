@@ -19,7 +19,7 @@ from ledgerd.rating.periods import parse_period_days
 
 if TYPE_CHECKING:
     from ledgerd.carrier.billing.legs.call_database import DatabaseReader
-    from ledgerd.carrier.billing.postings.views import Line, Obstacle, StatementReview
+    from ledgerd.carrier.billing.postings.views import Line, Obstacle, Payment, StatementReview
     from ledgerd.carrier.settlement.statements.shared_accounts import Accounts
 
 app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Review, send and agree to the statement for a period.")
@@ -85,11 +85,13 @@ def _print_account(partner: str, at: SettlementOptionsWithJson) -> None:
     typer.echo(f"Account with {partner}: billed by {found.cycle}, time zone {found.time_zone}")
     if found.is_own_records:
         typer.echo("It is based on your records alone.")
+    has_credit = any(bill.amount_to_pay != bill.total for one in found.periods for bill in one.bill)
     rows = [
         {
             "period": one.period,
             "state": _state_name(settlement, one.state),
             "balance": describe_payments(one.total or one.payments).rstrip("."),
+            **({"to pay": _format_amounts(one.amounts_to_pay)} if has_credit else {}),
         }
         for one in found.periods[:PERIODS_SHOWN]
     ]
@@ -102,6 +104,10 @@ def _print_account(partner: str, at: SettlementOptionsWithJson) -> None:
     for gap in found.gaps:
         typer.echo(f"{gap.text}.")
     _warn_if_stalled(settlement)
+
+
+def _format_amounts(payments: Sequence[Payment]) -> str:
+    return ", ".join(f"{payment.amount} {payment.currency}" for payment in payments)
 
 
 def _state_name(settlement: Accounts, state: str) -> str:
@@ -143,7 +149,7 @@ def review(partner: Partner, period: PastPeriod, at: SettlementOptionsWithJson) 
     typer.echo(f"Statement for {found.period} ({found.time_zone}) from {found.made_by}: {state}, {found.digest[:16]}")
     if found.is_own_records:
         typer.echo("It is based on your records alone.")
-    typer.echo(describe_payments(found.payments))
+    typer.echo(describe_payments(found.amounts_to_pay))
     _print_review(found)
     _print_differences(found)
 
@@ -177,6 +183,7 @@ def send(
     Example: ledgerctl statement send beta 2027-01
     """
     from ledgerd.carrier.billing.formats.balance import describe_balance, statement_gaps, statement_lines
+    from ledgerd.carrier.billing.postings.lines import describe_payments
     from ledgerd.carrier.billing.postings.views import DOUBT_KINDS, Approval
     from ledgerd.carrier.billing.sums.account_calls import read_left_out
     from ledgerd.carrier.statements.account_log import read_notices
@@ -201,8 +208,10 @@ def send(
     else:
         done = "Closed with"
         next_step = f"Write the statement with:\n  ledgerctl statement export {partner} {period} FILE"
-    typer.echo(f"{done} {partner}: {describe_balance(sent.statement, sent.details)}")
-    _print_lines(statement_lines(sent.statement, sent.details))
+    asked = describe_payments(found.amounts_to_pay) if found.bill else describe_balance(sent.statement, sent.details)
+    typer.echo(f"{done} {partner}: {asked}")
+    _print_lines([*statement_lines(sent.statement, sent.details), *found.entry_lines])
+    _print_bills(found)
     for gap in gaps:
         typer.echo(f"{gap.text}.")
     _print_notices(notices)
@@ -309,10 +318,11 @@ def show(
         sent = settlement.read_statements(partner).find(bytes.fromhex(found.digest))
         assert sent is not None
         document = balance_document(sent.statement, sent.details)
-        print_json(document | msgspec.to_builtins({"signatures": found.signatures, "warnings": found.obstacles}))
+        unsigned = {"signatures": found.signatures, "warnings": found.obstacles, "bill": found.bill}
+        print_json(document | msgspec.to_builtins(unsigned))
     else:
         done = _state_name(settlement, "agreed").capitalize()
-        typer.echo(f"{done} with {partner}: {describe_payments(found.payments)}")
+        typer.echo(f"{done} with {partner}: {describe_payments(found.amounts_to_pay)}")
         _print_review(found)
 
 
@@ -320,7 +330,8 @@ def _print_review(found: StatementReview) -> None:
     from ledgerd.cli.common.formatting import format_time
     from ledgerd.cli.common.output import escape_unprintable, print_line
 
-    _print_lines(found.lines)
+    _print_lines([*found.lines, *found.entry_lines])
+    _print_bills(found)
     for gap in found.gaps:
         typer.echo(f"{gap.text}.")
     _print_notices(found.notices)
@@ -330,6 +341,17 @@ def _print_review(found: StatementReview) -> None:
         print_line(escape_unprintable(f"{done} by {', '.join(filter(None, facts))}."))
     for obstacle in found.obstacles:
         typer.echo(f"Warning: {obstacle.text}. {_hint_for(obstacle)}".rstrip(". ") + ".")
+
+
+def _print_bills(review: StatementReview) -> None:
+    """Print how each amount to pay follows from the lines, and the account's balance."""
+    for bill in review.bill:
+        currency = bill.currency
+        asked = f"Total: {bill.total.lstrip('-')} {currency}."
+        if bill.amount_to_pay != bill.total:
+            asked += f" After the credit on the account, {bill.payment.amount} {currency} are left to pay."
+        due = f" Due by {bill.due_date}." if float(bill.amount_to_pay) else ""
+        typer.echo(f"{asked}{due} Balance of the account: {bill.balance} {currency}.")
 
 
 def _print_notices(notices: Sequence[str]) -> None:

@@ -5,8 +5,8 @@ import { emptyCell, field, pageHeading, save } from "../lib/components.js";
 import { dateInput } from "../lib/controls.js";
 import { h, setContent } from "../lib/dom.js";
 import { displayName, withDisplayNames } from "../lib/service_menu.js";
-import { readOnlyNote, runForm, signingForm } from "../settlement/forms.js";
-import { amountText, listing, section } from "../settlement/parts.js";
+import { readOnlyNote, runForm, showProblem, signingForm } from "../settlement/forms.js";
+import { amountText, listing, section, tag } from "../settlement/parts.js";
 import { headlineAmount, headlineMoney, isZero, periodName } from "../settlement/settlement_api.js";
 import { buttons, doneBanner, grid, note, openForm, reversalButton, rowButton } from "./book_forms.js";
 import * as forms from "./entry_forms.js";
@@ -21,6 +21,9 @@ const ACTIONS = {
   "Opening balance": forms.openingForm,
 };
 
+const REVERSED_RANGE = "The last day is before the first day.";
+const isReversed = ({ first_day: first = "", last_day: last = "" }) => Boolean(first && last && last < first);
+
 /**
  * Show a partner's statement of account in `page`.
  * @param {HTMLElement} page
@@ -34,12 +37,22 @@ export async function mountAccount(page, { query, mayEdit }, signal) {
   const editor = h("div");
   const action = (label, makeForm) => (mayEdit ? rowButton(label, () => openForm(editor, makeForm())) : null);
   async function draw(message = "") {
-    const statement = await fetchJson(`${path}${queryString(range)}`, { signal });
+    const statement = await fetchJson(`${path}${queryString(isReversed(range) ? {} : range)}`, { signal });
     const { periods, on_account: onAccount } = await fetchJson(`v1/payments${queryString({ partner })}`, { signal });
     const currencies = statement.currencies.map((each) => each.currency);
-    const account = { partner, periods, currencies, disputed: statement.disputed_invoices };
-    const reverse = (line) =>
-      mayEdit && reversalButton({ id: line.id, noun: "entry", text: `${line.description}, ${line.reference}` }, draw);
+    const account = {
+      partner,
+      periods,
+      currencies,
+      disputed: statement.disputed_invoices,
+      open: statement.open_periods,
+    };
+    const reverse = (line, currency) => {
+      const amount = headlineMoney(isZero(line.debit) ? line.credit : line.debit, currency);
+      const text = `${withDisplayNames(line.description)}, ${line.reference}, ${amount}`;
+      const paidOn = line.type.startsWith("payment") ? line.date : "";
+      return mayEdit && reversalButton({ id: line.id, noun: "entry", text, paidOn }, draw);
+    };
     setContent(
       editor,
       query.invoice && mayEdit && !message
@@ -48,6 +61,7 @@ export async function mountAccount(page, { query, mayEdit }, signal) {
             currency: query.currency,
             amount: query.amount,
             days: query.invoice_days,
+            number: query.invoice_number,
           })
         : null,
     );
@@ -55,6 +69,9 @@ export async function mountAccount(page, { query, mayEdit }, signal) {
       page,
       pageHeading("Statement of account", ` with ${displayName(partner)}`),
       missingBanners(statement.problems),
+      isReversed(range)
+        ? h("p", { class: "banner warn", role: "alert" }, `${REVERSED_RANGE} All days are shown.`)
+        : null,
       doneBanner(message),
       mayEdit
         ? section(
@@ -92,13 +109,16 @@ function currencyPanels(partner, sums, onAccount, reverse) {
   const referenceOf = ({ statement, reference }) => (statement ? `Statement ${statement}` : reference);
   const rows = sums.lines.map((line) => [
     line.date,
-    [withDisplayNames(line.description), h("span", { class: "second" }, referenceOf(line))],
+    [
+      h(line.is_reversed ? "s" : "span", null, withDisplayNames(line.description)),
+      h("span", { class: "second" }, referenceOf(line)),
+    ],
     periodNames(line.period) || emptyCell(),
     side(line.debit),
     side(line.credit),
     figure(line.balance),
     line.recorded_by,
-    (line.is_reversible && reverse(line)) || emptyCell(),
+    line.is_reversed ? tag("undone") : (line.is_reversible && reverse(line, currency)) || emptyCell(),
   ]);
   if (!isZero(sums.brought_forward))
     rows.unshift([
@@ -214,7 +234,8 @@ function rangeForm(partner, path, range) {
   const form = signingForm(
     "Range and download",
     (values) => {
-      location.hash = viewUrl("account", { partner, ...values });
+      if (isReversed(values)) showProblem(form, REVERSED_RANGE);
+      else location.hash = viewUrl("account", { partner, ...values });
     },
     grid(
       field("First day (optional)", dateInput("first_day", { value: range.first_day })),

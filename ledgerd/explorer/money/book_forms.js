@@ -4,7 +4,7 @@ import { fetchJson } from "../lib/api.js";
 import { field } from "../lib/components.js";
 import { dateInput, undoButton } from "../lib/controls.js";
 import { h, setContent } from "../lib/dom.js";
-import { textInput } from "../settlement/forms.js";
+import { select, textInput } from "../settlement/forms.js";
 
 const TEXT_LENGTH_MAX = 140;
 /** Seven digits after a plus, or else nine that are not a document's number or a date. The service decides what is masked. */
@@ -31,10 +31,10 @@ export const amountField = (label, attributes = {}) =>
   field(label, textInput("amount", { inputmode: "decimal", required: true, ...attributes }));
 
 /** Return the field for a text that the books keep for good, with a warning while it has a telephone number. */
-export function textField(label, name) {
+export function textField(label, name, value = "") {
   const warning = h("p", { class: "warn", role: "alert", hidden: true }, NUMBER_WARNING);
   const oninput = ({ target }) => warning.toggleAttribute("hidden", !TELEPHONE_NUMBER.test(target.value));
-  return [field(label, textInput(name, { required: true, maxlength: TEXT_LENGTH_MAX, oninput })), warning];
+  return [field(label, textInput(name, { value, required: true, maxlength: TEXT_LENGTH_MAX, oninput })), warning];
 }
 
 /** A second click, or a retry after a lost response, repeats a form's id. */
@@ -46,12 +46,36 @@ export function openForm(editor, form) {
   form.querySelector("input, select, a").focus();
 }
 
-/** Return the button that undoes an entry by reversing it. `noun` is its kind, and `text` describes it. */
-export const reversalButton = ({ id, noun, text }, done) =>
+/** Return the fields that say why a payment is undone. A payment that the bank returned counts until that day. */
+function undoneFields(paidOn) {
+  const day = dateInput("returned_on", { value: localToday(), min: paidOn, max: localToday(), required: true });
+  const dayField = field("Returned on", day);
+  const why = select(
+    "",
+    [
+      ["mistake", "Entered by mistake"],
+      ["returned", "Returned by the bank"],
+    ],
+    "mistake",
+  );
+  const showDay = () => {
+    day.disabled = why.value !== "returned";
+    dayField.hidden = day.disabled;
+  };
+  why.addEventListener("change", showDay);
+  showDay();
+  return [field("The payment was", why), dayField];
+}
+
+/**
+ * Return the button that undoes an entry by reversing it. `noun` is its kind, `text` describes it, and `paidOn` is the
+ * date of a payment.
+ */
+export const reversalButton = ({ id, noun, text, paidOn = "" }, done) =>
   undoButton({
     subject: `the ${noun}`,
     effect: `${text}. A reversal is booked, and both stay in the books.`,
-    fields: () => textField("Reason", "reason"),
+    fields: () => [paidOn ? undoneFields(paidOn) : null, textField("Reason", "reason")],
     undo: (body) => fetchJson(`v1/books/entries/${id}/reversal`, { body }),
     onDone: () => done(`Reversed: ${text}.`),
   });

@@ -7,7 +7,7 @@ import { h, link, resumeFocus, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { displayName } from "../lib/service_menu.js";
 import { readOnlyNote, runForm, signingForm, statusArea } from "../settlement/forms.js";
-import { listing, section, statementPath, tag, totalOf } from "../settlement/parts.js";
+import { amountsToPay, creditNotes, listing, section, statementPath, tag } from "../settlement/parts.js";
 import { readProposals } from "../settlement/reconciliation.js";
 import { headlineMoney, periodName, sumAmounts } from "../settlement/settlement_api.js";
 import { itemList } from "../settlement/todo.js";
@@ -240,12 +240,13 @@ function amountTable(reports, own, numbers) {
   const rows = periods.map((row) => [
     displayName(row.partner),
     h("a", { href: `chains/${row.chain}/#/${statementPath(row.partner, row.period)}` }, periodName(row.period)),
-    tag(STATES[row.state][0], STATES[row.state][1]),
+    [tag(STATES[row.state][0], STATES[row.state][1]), creditNotes(row)],
     numbers.get(`${row.partner} ${row.period}`),
-    ...cells(totalOf(row)),
+    ...cells(amountsToPay(row)),
   ]);
-  const totals = [...Map.groupBy(periods.flatMap(totalOf), (payment) => payment.currency)].map(([currency, payments]) =>
-    [`Total in ${currency}`, "", "", "", ...cells(payments)].map((cell) => h("strong", null, cell)),
+  const totals = [...Map.groupBy(periods.flatMap(amountsToPay), (payment) => payment.currency)].map(
+    ([currency, payments]) =>
+      [`Total in ${currency}`, "", "", "", ...cells(payments)].map((cell) => h("strong", null, cell)),
   );
   return listing(
     "Periods",

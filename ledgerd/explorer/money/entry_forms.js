@@ -1,5 +1,5 @@
 // The forms that add to the account with one partner.
-// `account` has the partner, its currencies, its periods and its disputed invoices.
+// `account` has the partner, its currencies, its periods, its open periods and its disputed invoices.
 // `done` takes a sentence about the result.
 
 import { fetchJson, queryString, viewUrl } from "../lib/api.js";
@@ -59,10 +59,14 @@ function closedMonths(periods) {
     .filter((month) => isClosed(periods, `${month}-01`, lastDayOf(month)));
 }
 
-function periodField({ periods }, none, value = "") {
+/** `open` has the periods without a statement that can be chosen too. */
+function periodField({ periods }, none, value = "", open = []) {
   const known = (none ? periods : closedPeriods(periods)).map((row) => row.period);
-  const names = [value, ...known, ...(none ? [] : closedMonths(periods))];
-  const pairs = [...new Set(names.filter(Boolean))].map((name) => [name, periodName(name)]);
+  const names = [value, ...open, ...known, ...(none ? [] : closedMonths(periods))];
+  const pairs = [...new Set(names.filter(Boolean))].map((name) => [
+    name,
+    periodName(name) + (open.includes(name) ? " (open)" : ""),
+  ]);
   return field(
     "Period",
     none ? select("period", [["", none], ...pairs], value) : requiredSelect("period", pairs, value),
@@ -81,7 +85,7 @@ async function bookCreditedInvoice({ period, currency, total }, values, partner,
 }
 
 function entryForm(
-  { title, fixed, fields, remark, summary = /** @type {Node | null} */ (null) },
+  { title, fixed, fields, remark, reference = "", summary = /** @type {Node | null} */ (null) },
   { partner, disputed = [] },
   done,
 ) {
@@ -103,7 +107,7 @@ function entryForm(
   return signingForm(
     title,
     submit,
-    grid(...fields, dateField(), textField("Reference", "reference")),
+    grid(...fields, dateField(), textField("Reference", "reference", reference)),
     summary,
     note(remark),
     saveOrCancel("Save the entry"),
@@ -119,7 +123,7 @@ export function noteForm(account, done) {
     ["none", "Something else"],
   ]);
   const creditedField = field("The note is for", credited);
-  const period = periodField(account, "None");
+  const period = periodField(account, "None", "", account.open);
   const form = entryForm(
     {
       title: "Note or one-off fee",
@@ -144,7 +148,7 @@ export function noteForm(account, done) {
         period,
       ],
       remark:
-        "Enter the amount without tax. It is not sent to the partner. Do not enter a note that is already a line on a statement. With a period, the account and the journal show it in that period.",
+        "Enter the amount without tax. It is not sent to the partner. Do not enter a note that is already a line on a statement. With a period, the account and the journal show it in that period, whatever its date.",
     },
     account,
     done,
@@ -249,7 +253,7 @@ function showOwnFigure(form, summary, partner) {
   load();
 }
 
-/** `given` may have the period, days, currency and total of an invoice that was checked. */
+/** `given` may have the period, days, currency, total and number of an invoice that was checked. */
 export function invoiceForm(account, done, given = {}) {
   const [first, last] = given.days?.split("..") ?? [];
   if (last && !isClosed(account.periods, first, last))
@@ -269,6 +273,7 @@ export function invoiceForm(account, done, given = {}) {
     {
       title: "Supplier's invoice",
       summary,
+      reference: given.number,
       fixed: { kind: "invoice" },
       fields: [
         periodField(account, "", given.period),
@@ -404,7 +409,7 @@ export function transferForm(account, done) {
       ),
     ),
     note(
-      "Select any periods that the payment is for. The rest stays on account, and settles the periods that are due first.",
+      "Select any periods that the payment is for. The rest stays on account, and settles the periods that were closed first.",
     ),
     saveOrCancel("Save the payment"),
   );

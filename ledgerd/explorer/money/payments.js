@@ -63,11 +63,17 @@ export async function mountPayments(page, { partner, mayEdit }, signal) {
       doneBanner(message),
       editor,
       periodsPanel(books.periods, mayEdit && ((period) => edit(paymentForm(period, draw)))),
+      unstatedPanel(books.unstated),
       onAccountPanel(books.on_account),
       creditPanel(credit.accounts.filter((account) => !partner || account.partner === partner)),
       paymentsPanel(
         books.payments,
-        mayEdit && ((payment) => reversalButton({ id: payment.id, noun: "payment", text: paymentText(payment) }, draw)),
+        mayEdit &&
+          ((payment) =>
+            reversalButton(
+              { id: payment.id, noun: "payment", text: paymentText(payment), paidOn: payment.date },
+              draw,
+            )),
       ),
       balancesForm(),
       journalForm(books.problems.length > 0, mayEdit && (async () => edit(await accountNamesForm(partner, draw)))),
@@ -77,17 +83,6 @@ export async function mountPayments(page, { partner, mayEdit }, signal) {
   }
   await draw();
 }
-
-const awaitingNote = (row) =>
-  row.awaits_statement || !Number(row.awaiting_amount)
-    ? null
-    : h(
-        "span",
-        { class: "second" },
-        "including ",
-        headlineMoney(row.awaiting_amount, row.currency),
-        " on the next statement",
-      );
 
 function periodsPanel(periods, onRecord) {
   const unpaidFirst = [
@@ -103,8 +98,8 @@ function periodsPanel(periods, onRecord) {
       unpaidFirst.map((row) => [
         h("a", { href: viewUrl("payments", { partner: row.partner }) }, displayName(row.partner)),
         [periodName(row.period), h("span", { class: "second" }, row.statement)],
-        [row.awaits_statement ? "With the next statement" : row.due_date, " ", tag(row.state, STATES[row.state])],
-        [headlineMoney(row.amount, row.currency), awaitingNote(row)],
+        [row.due_date, " ", tag(row.state, STATES[row.state])],
+        headlineMoney(row.amount, row.currency),
         headlineMoney(row.paid, row.currency),
         row.state === "paid"
           ? emptyCell()
@@ -115,6 +110,24 @@ function periodsPanel(periods, onRecord) {
     ),
   );
 }
+
+const unstatedPanel = (amounts) =>
+  amounts.length
+    ? section(
+        "On the next statement",
+        null,
+        longListing(
+          "Fees and notes on no statement yet",
+          [["Partner"], ["Period", "long"], ["Fees and notes", "long"]],
+          amounts.map((row) => [
+            h("a", { href: viewUrl("account", { partner: row.partner }) }, displayName(row.partner)),
+            periodName(row.period),
+            owingText(row.direction, row.partner, row.amount, row.currency),
+          ]),
+          "",
+        ),
+      )
+    : null;
 
 const onAccountPanel = (credits) =>
   credits.length
@@ -148,7 +161,7 @@ const paymentsPanel = (payments, undoButtonOf) =>
         [row.recorded_by, h("span", { class: "second" }, utcMinute(row.recorded_ms))],
         row.reversed_by
           ? [
-              tag("reversed"),
+              tag(row.reversal_kind === "mistake" ? "entered by mistake" : "returned"),
               h("span", { class: "second" }, `by ${row.reversed_by} on ${row.reversed_on}: ${row.reversal_reason}`),
             ]
           : undoButtonOf

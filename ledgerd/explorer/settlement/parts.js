@@ -78,8 +78,20 @@ export const asSentence = (text) => text.replace(/^(?:you pay|nothing to) /, cap
 export const paymentsText = (payments, own) =>
   payments.map((payment) => paymentText(payment, own)).join(" and ") || "nothing to pay";
 
-/** Return the amount to pay of a period or statement, with its adjustments, fees and notes. */
+/** Return the total of a period or statement, with its adjustments, fees and notes. */
 export const totalOf = ({ total, payments }) => (total?.length ? total : payments);
+
+/** Return what the PDF of a period or statement asks for: its total, less any credit on the account. */
+export const amountsToPay = (row) =>
+  totalOf(row).map((total) => row.bill?.find(({ currency }) => currency === total.currency)?.payment ?? total);
+
+/** Return a remark for each total of which credit on the account covers a part. */
+export const creditNotes = ({ bill = [] }) =>
+  bill
+    .filter(({ total, amount_to_pay: due }) => total !== due)
+    .map(({ total, currency }) =>
+      h("span", { class: "second" }, `Total before credit: ${headlineMoney(total.replace("-", ""), currency)}`),
+    );
 
 /** Return a sentence for each accepted invoice that is owed instead of the partner's charges on a statement. */
 export const invoiceTexts = ({ period: own, invoices = [] }) =>

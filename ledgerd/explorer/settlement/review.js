@@ -24,6 +24,7 @@ import { readOnlyNote, runForm, signingForm, submitStep } from "./forms.js";
 import { settlementPage } from "./frame.js";
 import {
   amountText,
+  amountsToPay,
   capitalised,
   doubtBanners,
   invoiceTexts,
@@ -34,7 +35,6 @@ import {
   section,
   signatureList,
   statementPath,
-  totalOf,
 } from "./parts.js";
 import { lacksTrunk, operatorCommand, readProposals, remedyLink, unknownTrunks } from "./reconciliation.js";
 import { gapList } from "./statements.js";
@@ -134,6 +134,7 @@ function reviewView(review, disputes, session, onSigned) {
         )
       : null,
     linesPanel(withEntries(review), own),
+    review.bill.map((bill) => accountPanel(bill, review)),
     doubtsPanel(review),
     related.length ? section("Disputes", null, disputesTable(related)) : null,
     review.notices.map((text) => h("p", { class: "banner" }, h("strong", null, "Notice:"), " ", text)),
@@ -173,8 +174,38 @@ function owedTo(member, payments, currency) {
   return !payment ? "0.00" : payment.pays === member ? negated(payment.amount) : payment.amount;
 }
 
-function amountsPanel({ partner, state, total, payments: ofCalls, our_payments: ours }, own) {
-  const payments = total.length ? total : ofCalls;
+/** Return how an amount to pay differs from its total, if it does. */
+function creditText({ bill }, currency) {
+  const found = bill.find((each) => each.currency === currency);
+  if (!found || found.total === found.amount_to_pay) return null;
+  return ` The total is ${money(found.total.replace("-", ""), currency)}, before the credit on the account.`;
+}
+
+/** Return the account of a bill, from the previous statement's balance to the new one. */
+function accountPanel(bill, { partner }) {
+  const row = (date, text, amount) => [date || emptyCell(), text, amountText(amount, bill.currency)];
+  const parts = [
+    ["Of which unpaid from earlier", bill.earlier_unpaid],
+    ["Of which on account", bill.on_account],
+  ].filter(([, amount]) => amount && !isZero(amount));
+  if (!bill.rows.length && isZero(bill.brought_forward) && !parts.length) return null;
+  const rows = [
+    row("", "Balance brought forward", bill.brought_forward),
+    ...bill.rows.map(({ date, text, amount }) => row(date, text, amount)),
+    row("", "This statement", bill.total),
+    row("", "Balance", bill.balance).map((cell) => h("strong", null, cell)),
+    ...parts.map(([text, amount]) => row("", text, amount)),
+  ];
+  return section(
+    `Account in ${bill.currency}`,
+    h("span", { class: "soft" }, `A negative amount is in favour of ${displayName(partner)}`),
+    table(`Account in ${bill.currency}`, [["Date"], ["Entry", "long"], ["Amount", "n"]], rows, { hidden: true }),
+  );
+}
+
+function amountsPanel(review, own) {
+  const { partner, state, total, payments: ofCalls, our_payments: ours } = review;
+  const payments = amountsToPay(review);
   const currencies = [...new Set([...payments, ...ours].map((payment) => payment.currency))];
   const figure = (title, amount, currency, note, kind) =>
     h(
@@ -204,9 +235,11 @@ function amountsPanel({ partner, state, total, payments: ofCalls, our_payments: 
       { class: `panel bill ${isCompared ? "" : "single"}`, "aria-label": `Amount to pay in ${currency}` },
       figure(state === "received" ? `${displayName(partner)}'s statement` : "Amount to pay", stated, currency, [
         payer(stated),
+        total.length || creditText(review, currency) ? "." : null,
+        creditText(review, currency),
         total.length
           ? [
-              ". This includes ",
+              " This includes ",
               h("a", { href: serviceUrl() + viewUrl("account", { partner }) }, "fees and notes"),
               `. For the calls alone, ${paymentsText(ofCalls, own)}.`,
             ]
@@ -254,7 +287,7 @@ function pairLines({ lines, our_lines: ourLines }) {
 const withEntries = (review) =>
   review.total.length ? { ...review, lines: [...review.lines, ...review.entry_lines], payments: review.total } : review;
 
-/** Return the lines with the signs of the PDF and the workbook: they add up to the amount to pay. */
+/** Return the lines with the signs of the PDF and the workbook: they add up to the total. */
 function linesPanel(review, own) {
   const isCompared = review.our_lines.length > 0;
   const payments = new Map([...review.our_payments, ...review.payments].map((payment) => [payment.currency, payment]));
@@ -506,7 +539,7 @@ function approvalForm(review, own, onSigned) {
       h(
         "button",
         { class: obstacles.length ? null : "primary", disabled: isBlocked(review) },
-        `${verb}: ${paymentsText(totalOf(review), own)}`,
+        `${verb}: ${paymentsText(amountsToPay(review), own)}`,
       ),
       isOurs
         ? null

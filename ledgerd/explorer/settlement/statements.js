@@ -27,7 +27,8 @@ import {
   problemBanners,
   section,
   statementPath,
-  totalOf,
+  amountsToPay,
+  creditNotes,
 } from "./parts.js";
 
 const DAY_MS = 86_400_000;
@@ -65,7 +66,12 @@ function accountPanel(
         link(statementPath(partner, row.period), periodName(row.period)),
         row.last_day,
         periodTag(row.state),
-        [asSentence(paymentsText(totalOf(row), own)), row.digest ? null : muted(" (draft)"), invoiceNotes(row)],
+        [
+          asSentence(paymentsText(amountsToPay(row), own)),
+          row.digest ? null : muted(" (draft)"),
+          creditNotes(row),
+          invoiceNotes(row),
+        ],
         (row.state === "agreed" && numbers.get(`${partner} ${row.period}`)) ||
           (row.digest ? h("code", null, row.digest.slice(0, 12)) : emptyCell()),
       ]),

@@ -26,6 +26,7 @@ import {
   statementPath,
   tag,
   totalOf,
+  amountsToPay,
   utcMinute,
 } from "./parts.js";
 
@@ -242,7 +243,7 @@ function dueItems(account, own) {
           kind: "Statement",
           stake: stakeOf(totalOf(oldest)),
           title: `The account with ${displayName(account.partner)} has no statement for ${periodName(oldest.period)} yet`,
-          detail: `According to the draft, ${paymentsText(totalOf(oldest), own)}.${later.length ? ` ${f.plural(later.length, "later period")} also ${later.length === 1 ? "needs" : "need"} a statement.` : ""}`,
+          detail: `According to the draft, ${paymentsText(amountsToPay(oldest), own)}.${later.length ? ` ${f.plural(later.length, "later period")} also ${later.length === 1 ? "needs" : "need"} a statement.` : ""}`,
           href: `#/${statementPath(account.partner, oldest.period)}`,
           action: "Prepare",
         },
@@ -358,7 +359,7 @@ function accountsPanel(accounts, own) {
     return row
       ? [
           link(statementPath(account.partner, row.period), periodName(row.period)),
-          h("span", { class: "second" }, paymentsText(totalOf(row), own), doubtTag(account, row)),
+          h("span", { class: "second" }, paymentsText(amountsToPay(row), own), doubtTag(account, row)),
           invoiceNotes(row),
         ]
       : emptyCell();

@@ -88,4 +88,4 @@ async def test_notices_are_shown_before_and_at_the_closing(alpha, page, faults):
         alpha.request, "POST", "/v1/books/entries", fee | {"period": str(REAL_DAY), "date": str(REAL_DAY)}
     )
     await page.goto(f"{url}/#/payments")
-    await expect(page.get_by_role("row").filter(has_text="on the next statement")).to_contain_text("including 4.00")
+    await expect(page.get_by_role("table", name="Fees and notes on no statement yet")).to_contain_text("4.00")

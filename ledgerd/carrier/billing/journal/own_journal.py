@@ -65,6 +65,7 @@ from ledgerd.carrier.billing.journal.logged_steps import (
 )
 from ledgerd.carrier.billing.journal.own_steps import Closing, RecordedCorrection, RecordedShift, TermsVersion
 from ledgerd.carrier.billing.link_keys import NONCE_BYTES, lock_directory
+from ledgerd.carrier.books.bills import Bill
 from ledgerd.carrier.installation.activity import present_actor
 from ledgerd.carrier.installation.books_log import LogContents, LogEntry, make_entry
 from ledgerd.carrier.installation.own_chains import JOURNAL_DIRECTORY, MOVED_FILE, PARTNER_FILE, Standing
@@ -120,6 +121,8 @@ class JournalEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     corrections: list[RecordedCorrection] = []
     shift: RecordedShift | None = None
     closing: Closing | None = None
+    earlier_bills: dict[str, list[Bill]] = {}
+    """By digest, the bills of closings that were stored without them."""
     payment_days: int | None = None
     handover: Handover | None = None
     rate_steps: int = 0
@@ -155,6 +158,7 @@ class JournalEntry(msgspec.Struct, frozen=True, omit_defaults=True):
             "time shift": self.shift,
             "statement": earlier_journals.has_statement(self.messages),
             "closing": self.closing,
+            "bills": self.earlier_bills,
             "handover": self.handover,
             "move": self.move,
             "settings": self.listing,
@@ -173,7 +177,7 @@ class OwnJournal:
         self._key = derive_key(member_secret, "own-records")
         self._cipher = AESGCM(self._key)
         self._log = log_of_account(folder)
-        self._partner = folder.name
+        self.partner = folder.name
         self.rates = ScheduleStore(self.path / SCHEDULE_FILE, derive_key(member_secret, "rate-steps"))
         self._steps: tuple[list[JournalEntry], list[str]] = [], []
         """The steps that have been read, and their hashes."""
@@ -310,7 +314,7 @@ class OwnJournal:
             self.read_file(min(missing))
         stored = self.rates.hash_uploads(uploads) if uploads else {}
         if changed := [number for number in uploads if stored[number] != uploads[number]]:
-            what = f"the rates of upload {min(changed)} for {self._partner} were changed outside ledgerd"
+            what = f"the rates of upload {min(changed)} for {self.partner} were changed outside ledgerd"
             hint = f"Restore the account's {SCHEDULE_FILE} from a backup with all its uploads, or else its directory"
             raise StoreDamaged(what, where=str(self.rates.path), hint=hint)
 
@@ -342,14 +346,14 @@ class OwnJournal:
         return logged[count_matching(logged, hashes) :]
 
     def _logged_steps(self) -> list[LogEntry]:
-        return [] if self._log is None else self._log.read().steps.get(self._partner, [])
+        return [] if self._log is None else self._log.read().steps.get(self.partner, [])
 
     def _enter_in_log(self) -> None:
         entries, hashes = self._read_steps()
 
         def missing(contents: LogContents) -> list[LogEntry]:
-            indexes = range(len(contents.steps.get(self._partner, [])), len(entries))
-            return [entries[index].to_log(self._partner, index + 1, hashes[index]) for index in indexes]
+            indexes = range(len(contents.steps.get(self.partner, [])), len(entries))
+            return [entries[index].to_log(self.partner, index + 1, hashes[index]) for index in indexes]
 
         if self._log is not None and len(self._logged_steps()) < len(entries):
             self._log.append(missing)
@@ -370,7 +374,7 @@ class OwnJournal:
         matching = count_matching(logged, hashes)
         has_foreign_step = bool(logged) and not all(entry.previous for entry in entries[len(logged) :])
         if matching < len(logged) or has_foreign_step:
-            raise lost_step(self._partner, matching + 1, self.path / f"{matching + 1:08}")
+            raise lost_step(self.partner, matching + 1, self.path / f"{matching + 1:08}")
         return entries, hashes
 
     def _read_files(self, entries: list[JournalEntry], hashes: list[str]) -> tuple[list[JournalEntry], list[str]]:

@@ -18,9 +18,10 @@ from ledgerd.carrier.billing.formats.account_parts import (
     TimeShift,
 )
 from ledgerd.carrier.billing.formats.statement import Statement
+from ledgerd.carrier.books.bills import Bill
 from ledgerd.carrier.books.records import Entry
 from ledgerd.rating.decks.increments import CallRounding
-from ledgerd.rating.periods import Cycle
+from ledgerd.rating.periods import Cycle, Days
 
 ID_BYTES: Final = 32
 
@@ -105,7 +106,14 @@ class Closing(msgspec.Struct, frozen=True):
     quality: list[str] | None = None
     """The PDF's sentences on quality and emissions. None in the closings of earlier releases."""
     takes_credit_in_turn: bool = False
-    """Whether it takes credit after earlier statements, and before entries that await one. Up to 1.7: by due date."""
+    """Set from release 1.8 on, whose statements took credit after earlier ones, and not by due date."""
+    bills: list[Bill] | None = None
+    """One for each currency. None in the closings of earlier releases, whose bills are in a later step."""
+
+    @property
+    def days(self) -> Days:
+        """The first and the last day of its period."""
+        return self.statement.period.first_day, self.statement.period.last_day
 
 
 def in_name_order(own: str, partner: str, currencies: list[str]) -> list[str]:

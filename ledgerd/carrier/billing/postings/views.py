@@ -7,6 +7,7 @@ Source: docs/settle/balances.md.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final, Literal, NamedTuple
 
 import msgspec
@@ -170,6 +171,46 @@ class AcceptedInvoice(msgspec.Struct, frozen=True):
     """The total, less what was held back and has not been released."""
 
 
+class AccountRow(msgspec.Struct, frozen=True):
+    """A row of the account on a statement. Its amount is positive if the partner owes it."""
+
+    date: str
+    text: str
+    amount: str
+
+
+class BillView(msgspec.Struct, frozen=True, kw_only=True):
+    """What a statement asks for in one currency. Each amount is negative if it is in the partner's favour.
+
+    Balance = brought forward + rows + total = earlier unpaid + amount to pay + on account.
+    """
+
+    currency: str
+    brought_forward: str
+    """The balance of the previous closing."""
+    rows: list[AccountRow]
+    """The payments and other entries that were recorded since, whatever their dates."""
+    fees: list[AccountRow]
+    """The fees and notes in ``total``."""
+    total: str
+    """The calls, adjustments, fees and notes."""
+    amount_to_pay: str
+    """What is left of ``total`` after the money on account."""
+    payment: Payment
+    """``amount_to_pay``, with its payer."""
+    earlier_unpaid: str | None
+    """Null, like ``on_account``, if release 1.8 or earlier closed the statement."""
+    on_account: str | None
+    balance: str
+    due_date: str
+
+
+def amounts_to_pay(bills: Sequence[BillView], totals: Sequence[Payment]) -> list[Payment]:
+    """Return what a statement asks for in each currency of its totals."""
+    asked = {bill.currency: bill.payment for bill in bills}
+    return [asked.get(total.currency, total) for total in totals]
+
+
 class EarlierDraft(msgspec.Struct, frozen=True):
     """An open period that a later draft treats as closed."""
 
@@ -215,6 +256,13 @@ class StatementReview(msgspec.Struct, frozen=True):
     """The partner's accepted invoices that cover this period."""
     notices: list[str] = []
     """What to check about the sources of an open period's calls. This does not stop a signature."""
+    bill: list[BillView] = []
+    """For a partner without ledgerd, one for each currency. Closing the period fixes it."""
+
+    @property
+    def amounts_to_pay(self) -> list[Payment]:
+        """What the PDF asks for."""
+        return amounts_to_pay(self.bill, self.total or self.payments)
 
     @property
     def form(self) -> StatementForm:
@@ -235,12 +283,19 @@ class AccountPeriod(msgspec.Struct, frozen=True):
     payments: list[Payment]
     """The payments in this statement or, if there is none, according to your records without adjustments."""
     total: list[Payment] = []
-    """The amount to pay on its PDF, with adjustments, fees and notes; empty if that equals ``payments``.
+    """The total on its PDF, with adjustments, fees and notes; empty if that equals ``payments``.
 
     Of several open periods, the earliest has the adjustments and the late fees.
     """
     invoices: list[AcceptedInvoice] = []
     """The partner's accepted invoices that cover this period."""
+    bill: list[BillView] = []
+    """For a partner without ledgerd, one for each currency. Open periods count as closed in order."""
+
+    @property
+    def amounts_to_pay(self) -> list[Payment]:
+        """What the PDF asks for."""
+        return amounts_to_pay(self.bill, self.total or self.payments)
 
 
 class NoteView(msgspec.Struct, frozen=True):

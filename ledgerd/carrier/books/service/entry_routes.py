@@ -26,11 +26,12 @@ from ledgerd.carrier.books.adjustments import (
     warn_of_number,
     warn_of_unbooked_invoice,
 )
-from ledgerd.carrier.books.balances import AccountKey, compute_balances
+from ledgerd.carrier.books.balances import compute_balances
 from ledgerd.carrier.books.books import CarrierBooks
 from ledgerd.carrier.books.monthly_fees import end_fee, last_days, start_fee
 from ledgerd.carrier.books.movements import entry_movement
 from ledgerd.carrier.books.records import Entry, MonthlyFee
+from ledgerd.carrier.books.replay import AccountKey
 from ledgerd.carrier.books.requests import EntryRequest, MonthlyFeeRequest, ShortText, choose_currency
 from ledgerd.carrier.books.service.journal_routes import WORKBOOK, check_range, download
 from ledgerd.carrier.books.service.money_routes import MONEY, ReversalRequest, author_of, check_partner, reverse_entry
@@ -145,6 +146,7 @@ async def _read_statement(request: web.Request, query: _Range) -> StatementOfAcc
         monthly_fees=_list_fees(books, partner),
         problems=[problem for problem in problems if problem.chain not in unrelated],
         disputed_invoices=keeper.disputed_invoices(partner),
+        open_periods=list(map(format_period, keeper.list_unclosed(partner))),
     )
 
 
@@ -198,7 +200,7 @@ async def post_entry(request: web.Request) -> RecordedEntry:
         entry, is_new = keeper.books.enter(
             lambda books: make_adjustment(books, asked, author, currencies, open_periods)
         )
-    recorded = _describe_entry(keeper.books.read(), entry, is_new=is_new)
+    recorded = _describe_entry(keeper.book_due_entries(), entry, is_new=is_new)
     warnings = warn_of_unbooked_invoice(entry, keeper.disputed_invoices(asked.partner))
     return msgspec.structs.replace(recorded, warnings=[*recorded.warnings, *warnings])
 

@@ -19,22 +19,24 @@ from ledger.errors import LedgerError, StoreError
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.accounts.follower import AccountFollower
-from ledgerd.carrier.books.balances import AccountKey, Balances, compute_balances
+from ledgerd.carrier.books.balances import Balances, compute_balances
 from ledgerd.carrier.books.books import CarrierBooks
 from ledgerd.carrier.books.books_file import BooksFile
 from ledgerd.carrier.books.facts import FINAL_PERIODS_FILE, AccountFacts, BilledPeriod, OpenAmount, UnbilledCharge
 from ledgerd.carrier.books.invoice_offsets import due_offsets, with_expected_offsets
 from ledgerd.carrier.books.monthly_fees import due_fees, find_upcoming_fees
 from ledgerd.carrier.books.positions import find_tasks, sum_days, sum_positions
+from ledgerd.carrier.books.replay import AccountKey
 from ledgerd.carrier.books.unbilled import sum_unbilled
 from ledgerd.carrier.books.views import DisputedInvoice, MoneyOverview, MoneyProblem, UnbilledAmounts
 from ledgerd.carrier.installation.directory import Chain
 from ledgerd.carrier.installation.invoice_checks import CheckSummary, StoredChecks, open_disputes
 from ledgerd.carrier.service.carrier_service import CarrierService
+from ledgerd.carrier.statements.account_books import find_periods_of
 from ledgerd.carrier.statements.closed_files import closed_digests, format_agreed_number, format_own_number
 from ledgerd.carrier.statements.period_totals import with_due_adjustments, with_due_totals
 from ledgerd.rating.money import to_call_units
-from ledgerd.rating.periods import EPOCH, Days, format_day, format_period
+from ledgerd.rating.periods import EPOCH, Days, format_day, format_period, period_of
 
 PAGE_WAIT_S: Final = 0.2
 """How long the overview waits for changed chains, before it answers with their previous amounts."""
@@ -78,6 +80,19 @@ class MoneyKeeper:
     def open_periods(self) -> dict[str, list[Days]]:
         """Return the open periods with calls, for each partner whose statements list fees and notes."""
         return {account.partner: account.list_periods("running", "due") for account in self._list_own_accounts()}
+
+    def list_unclosed(self, partner: str) -> list[Days]:
+        """Return a partner's open periods with calls, and the current and the last one, the latest first."""
+        closed = [period.days for period in self.books.read().periods_in_force if period.partner == partner]
+        periods = set[Days]()
+        for account in (each for reading in self._readings.values() for each in reading.accounts):
+            if account.partner == partner:
+                with_calls = account.list_periods("running", "due", "sent", "received")
+                first_day, _ = period_of(now_ms() // DAY_MS, account.cycle)
+                periods.update(
+                    with_calls, find_periods_of([first_day - 1, first_day], account.cycle, with_calls, closed)
+                )
+        return sorted(periods, reverse=True)
 
     def _list_own_accounts(self) -> list[AccountFacts]:
         """Return the accounts whose statements list fees and notes. Those that have not been read yet are empty."""
@@ -128,7 +143,7 @@ class MoneyKeeper:
         # The next reading reports a damaged account.
         with suppress(LedgerError):
             journal = runner.accounts.of(account.partner).journal
-            return with_due_totals(account, books, journal, self._service.carrier.name)
+            return with_due_totals(account, books, journal)
         return account
 
     def _read_disputes(self, name: str, problems: list[MoneyProblem]) -> list[AccountFacts]:

@@ -21,7 +21,7 @@ from ledgerd.base.schemas.types import MemberName
 from ledgerd.carrier.books.adjustments import make_reversal
 from ledgerd.carrier.books.books import TERM_DAYS_MAX, CarrierBooks
 from ledgerd.carrier.books.payments import make_payment
-from ledgerd.carrier.books.positions import describe_payment, describe_periods, list_on_account
+from ledgerd.carrier.books.positions import describe_payment, describe_periods, list_on_account, list_unstated
 from ledgerd.carrier.books.records import Entry, PaymentTerm, TermStart
 from ledgerd.carrier.books.requests import Author, PaymentRequest, ShortText
 from ledgerd.carrier.books.service.money import MoneyKeeper
@@ -48,6 +48,8 @@ class ReversalRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     reason: ShortText
     person: ShortText = ""
     """Who reverses it, if the token is shared."""
+    returned_on: date | None = None
+    """The day on which the bank returned the payment. Without it, the payment was entered by mistake."""
 
 
 class TermsRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -113,6 +115,7 @@ async def get_payments(request: web.Request) -> PaymentList:
         term_starts={name: term.counts_from for name, term in terms.items()},
         problems=problems,
         on_account=[credit for credit in list_on_account(balances) if partner in {"", credit.partner}],
+        unstated=[amount for amount in list_unstated(balances) if partner in {"", amount.partner}],
     )
 
 
@@ -144,8 +147,12 @@ async def reverse_entry(request: web.Request, entry: Entry, token: str) -> Carri
     """Reverse an entry for the reason in a request's body, and return the books."""
     asked = await read_json(request, ReversalRequest)
     author = author_of(token, asked.person)
+    keeper = request.app[MONEY]
+    # A closing that the books do not have yet comes before this reversal.
+    await keeper.refresh()
     with as_invalid_input():
-        return request.app[MONEY].books.append(lambda books: make_reversal(books, entry, asked.reason, author))
+        keeper.books.append(lambda books: make_reversal(books, entry, asked.reason, author, asked.returned_on))
+    return keeper.book_due_entries()
 
 
 async def post_reversal(request: web.Request) -> PaymentEntry:

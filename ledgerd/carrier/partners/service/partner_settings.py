@@ -44,7 +44,7 @@ from ledgerd.carrier.partners.rate_drafts import DIRECTIONS
 from ledgerd.carrier.partners.service.rate_review.routes import PARTNER
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
-from ledgerd.carrier.statements.booked_amounts import read_payment_term
+from ledgerd.carrier.statements.account_books import read_payment_term
 from ledgerd.carrier.trunks.trunks_file import delete_trunks, read_declared_trunks, write_trunks
 from ledgerd.rating.decks.increments import CallRounding, parse_rounding_option
 from ledgerd.rating.periods import Calendar, Cycle, format_day

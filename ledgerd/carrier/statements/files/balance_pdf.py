@@ -17,8 +17,15 @@ from msgspec.structs import replace
 
 from ledger.errors import ConfigError
 from ledgerd.base.runtime.pdf_page import GOOD, INK, SOFT, WARN, WIDTH_MM, Column, Page, open_page
-from ledgerd.carrier.billing.postings.views import DOUBT_KINDS, MISSING_CALLS, Payment, StatementReview
-from ledgerd.carrier.statements.booked_amounts import ENTRY, AccountRow, BookedStatement
+from ledgerd.carrier.billing.postings.views import (
+    DOUBT_KINDS,
+    MISSING_CALLS,
+    AccountRow,
+    BillView,
+    Payment,
+    StatementReview,
+)
+from ledgerd.carrier.statements.booked_amounts import BookedStatement
 from ledgerd.carrier.statements.closed_charges import NOT_ITEMISED, Charge
 from ledgerd.carrier.statements.files.statement_rows import (
     SignedRow,
@@ -27,6 +34,7 @@ from ledgerd.carrier.statements.files.statement_rows import (
     line_rows,
     minutes_of,
 )
+from ledgerd.carrier.statements.statement_bills import ENTRY
 
 NAME_CHARACTERS: Final = 1_000
 """Largest length of a carrier's name, address and account."""
@@ -107,6 +115,7 @@ def _write_summary(page: Page, review: StatementReview, details: PdfDetails) -> 
         page.row([f"{text}."], colour=WARN)
     for currency, rows in booked.accounts.items():
         _write_account(page, booked.title_of(review.partner), currency, rows)
+        _write_balance_parts(page, _find_bill(booked, currency))
     _write_gaps(page, review)
     if details.quality:
         page.heading("Quality and emissions")
@@ -179,6 +188,20 @@ def _write_account(page: Page, partner: str, currency: str, rows: Sequence[Accou
     for row in rows:
         is_last = row is rows[-1]
         page.row([row.date, row.text, f"{Decimal(row.amount):,}"], _ACCOUNT, is_bold=is_last, has_rule=not is_last)
+
+
+def _find_bill(booked: BookedStatement, currency: str) -> BillView | None:
+    return next((bill for bill in booked.review.bill if bill.currency == currency), None)
+
+
+def _write_balance_parts(page: Page, bill: BillView | None) -> None:
+    """Explain a balance that is not the amount to pay."""
+    if bill is None:
+        return
+    others = {"unpaid from earlier": bill.earlier_unpaid, "on account": bill.on_account}
+    parts = {text: amount for text, amount in others.items() if amount and Decimal(amount)}
+    for text, amount in ({"asked for above": bill.amount_to_pay} | parts).items() if parts else ():
+        page.row(["", f"Of which {text}", f"{Decimal(amount):,}"], _ACCOUNT, size=8, colour=SOFT)
 
 
 def _write_charges(page: Page, charged_by: str, charges: Sequence[Charge]) -> None:
@@ -254,15 +277,29 @@ def _write_gaps(page: Page, review: StatementReview) -> None:
         page.row([text[:1].upper() + text[1:]], colour=WARN if left_out else INK)
 
 
+def _is_excess_credit(booked: BookedStatement, payment: Payment) -> bool:
+    """Return whether our credit notes exceed what the statement charges."""
+    review = booked.review
+    bill = _find_bill(booked, payment.currency)
+    if bill is None or bill.on_account is None:
+        return False
+    ours = (line for line in review.entry_lines if (line.charged_by, line.currency) == (review.made_by, bill.currency))
+    credited = sum(min(Decimal(line.amount), Decimal(0)) for line in ours)
+    return credited <= Decimal(bill.total) < 0
+
+
 def _write_payment(page: Page, booked: BookedStatement, payment: Payment, number: str) -> None:
     """Write the amount to pay in one currency, and the lines that add up to it."""
     total = Decimal(payment.amount)
     due = Decimal(booked.amounts_due.get(payment.currency, payment.amount))
+    is_credited = bool(total) and not due and _is_excess_credit(booked, payment)
     page.heading(f"{booked.title_of(payment.pays)} pays {booked.title_of(payment.to)}" if due else "Nothing to pay")
     page.row([f"{due:,} {payment.currency}"], size=20, is_bold=True)
     if due and booked.due_date:
         reference = f", with the reference {number}" if number else ""
         page.row([f"Payment is due by {booked.due_date}{reference}."], size=10)
+    elif is_credited:
+        page.row(["No payment is due: the total is a credit on the account."], size=10)
     elif total and not due:
         page.row(["No payment is due: the total has been deducted from the credit on the account."], size=10)
     page.file.ln(2)
@@ -273,7 +310,8 @@ def _write_payment(page: Page, booked: BookedStatement, payment: Payment, number
         page.row([line.text, booked.title_of(line.charged_by), *counts, f"{signed:,}"], _LINES, has_rule=True)
     page.row(["Total", "", "", "", f"{total:,}"], _LINES, is_bold=total == due)
     if total != due:
-        page.row(["Less credit on the account", "", "", "", f"{due - total:,}"], _LINES, has_rule=True)
+        text = "Credited to the account" if is_credited else "Less credit on the account"
+        page.row([text, "", "", "", f"{due - total:,}"], _LINES, has_rule=True)
         page.row(["Amount to pay", "", "", "", f"{due:,}"], _LINES, is_bold=True)
 
 

@@ -45,7 +45,7 @@ from msgspec.structs import replace
 from ledgerd.base.tables.workbooks import TEXT_STAYS_TEXT, write_sheet
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.postings.lines import count_calls
-from ledgerd.carrier.billing.postings.views import DOUBT_KINDS, StatementReview
+from ledgerd.carrier.billing.postings.views import DOUBT_KINDS, Payment, StatementReview
 from ledgerd.carrier.billing.sums.billing_totals import line_amounts, read_destination_lines
 from ledgerd.carrier.billing.sums.difference_totals import PeriodBalance, read_balances_by_partner
 from ledgerd.carrier.billing.sums.overview import CallQuery, read_differences
@@ -216,11 +216,21 @@ def _line_rows(booked: BookedStatement) -> Iterable[Sequence[Any]]:
             Decimal(payment.amount),
             payment.currency,
         )
+        yield from ((*names, *row) for row in _amount_to_pay_rows(review, payment))
     for text in comparison_texts(review):
         yield *names, text
     for gap in review.gaps:
         text = gap.text if gap.kind in DOUBT_KINDS else f"Not included: {gap.text}"
         yield *names, text, None, gap.calls, float(minutes_of(gap.seconds))
+
+
+def _amount_to_pay_rows(review: StatementReview, total: Payment) -> Iterable[Sequence[Any]]:
+    """Yield the rows from a total to a lower amount to pay. The workbooks of earlier releases' closings had none."""
+    for bill in review.bill:
+        if bill.currency == total.currency and bill.on_account is not None and bill.amount_to_pay != bill.total:
+            due = Decimal(bill.payment.amount)
+            yield "Less credit on the account", None, None, None, due - Decimal(total.amount), bill.currency
+            yield "Amount to pay", None, None, None, due, bill.currency
 
 
 def _signature_rows(statements: Sequence[SignedStatement]) -> Iterable[Sequence[Any]]:

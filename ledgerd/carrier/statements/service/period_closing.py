@@ -25,7 +25,15 @@ from ledgerd.carrier.account_pages.page_requests import BalanceRequest, RequestE
 from ledgerd.carrier.account_pages.page_service import PageService
 from ledgerd.carrier.account_pages.stated_balances import StatedBalance
 from ledgerd.carrier.billing.postings.lines import UNREAD_GAP
-from ledgerd.carrier.billing.postings.views import Account, AccountPeriod, Obstacle, Payment, StatementReview
+from ledgerd.carrier.billing.postings.views import (
+    Account,
+    AccountPeriod,
+    BillView,
+    EarlierDraft,
+    Obstacle,
+    Payment,
+    StatementReview,
+)
 from ledgerd.carrier.books.books import CarrierBooks
 from ledgerd.carrier.books.books_file import BooksFile
 from ledgerd.carrier.books.requests import ShortText
@@ -41,9 +49,11 @@ from ledgerd.carrier.reconciliation.service.closing_causes import AffectedPeriod
 from ledgerd.carrier.reconciliation.service.reconcile import find_expected_calls
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import read_json
+from ledgerd.carrier.statements.account_books import make_payment, make_periods
 from ledgerd.carrier.statements.account_state import EMPTY_PERIOD, NOT_SYNCED
-from ledgerd.carrier.statements.booked_amounts import after_drafts, follows_open_period
+from ledgerd.carrier.statements.account_views import follows_open_period
 from ledgerd.carrier.statements.period_totals import find_further_periods
+from ledgerd.carrier.statements.statement_bills import with_closed_bill, with_draft_bill
 from ledgerd.rating.periods import EPOCH, Calendar, Cycle, parse_period_days, period_of
 
 T = TypeVar("T")
@@ -82,6 +92,8 @@ class PeriodOutcome(msgspec.Struct, frozen=True):
     """``payments`` with the period's fees and notes, as on the PDF; empty if it has none."""
     notices: list[str] = []
     """What to check about the period, each with its value. Notices never stop a closing."""
+    bill: list[BillView] = []
+    """For a partner without ledgerd, what the statement asks for in each currency."""
 
 
 class ClosingReport(msgspec.Struct, frozen=True):
@@ -149,16 +161,14 @@ class _ChainCloser:
             for period in due or _find_period_for_late_items(account, books, last_day):
                 if run.is_stopped:
                     return
-                outcome = self._close(account, period, books, is_awaiting_partner=is_awaiting_partner)
+                outcome = self._close(account, period, is_awaiting_partner=is_awaiting_partner)
                 would_be_sent = outcome.state == "ready" and account.form.needs_approval
                 is_awaiting_partner |= outcome.state == "sent" or would_be_sent
                 if due or outcome.obstacles != [EMPTY_PERIOD]:
                     report.periods.append(outcome)
             run.done.add(account.partner)
 
-    def _close(
-        self, account: Account, period: AccountPeriod, books: CarrierBooks, *, is_awaiting_partner: bool
-    ) -> PeriodOutcome:
+    def _close(self, account: Account, period: AccountPeriod, *, is_awaiting_partner: bool) -> PeriodOutcome:
         partner = account.partner
         blocked = PeriodOutcome(
             partner=partner,
@@ -172,11 +182,11 @@ class _ChainCloser:
         try:
             attempt = self._try_at_once(account, period)
             review = attempt.review
-            blocked = replace(blocked, total=review.total, notices=review.notices)
+            blocked = replace(blocked, total=review.total, notices=review.notices, bill=review.bill)
             if follows_open_period(review):
                 # If the earlier period is blocked, this one bills the adjustments.
                 review = self._review(partner, period)
-            review = after_drafts(review, self._previewed[partner], books)
+            review = self._after_previewed(account, review)
             obstacles = _list_obstacles(review, is_awaiting_partner=is_awaiting_partner)
             has_findings = review.notices or any(each.kind for each in obstacles)
             self._add_causes(name, obstacles, _span_of(review) if has_findings else None)
@@ -184,16 +194,48 @@ class _ChainCloser:
                 # Other obstacles have their remedy on the statement's page. Damage is repaired elsewhere.
                 texts = [f"{each.text}. {each.hint}" if each.code == "damaged" else each.text for each in obstacles]
                 return replace(blocked, obstacles=texts)
-            blocked = replace(blocked, total=review.total)
+            blocked = replace(blocked, total=review.total, bill=review.bill)
             if review.state == "draft":
                 if self._request.is_preview:
                     self._previewed[partner].append(review)
                     return replace(blocked, state="ready", payments=review.payments)
                 self._finish_signing(attempt, BalanceRequest(partner, period.period, "send", review.digest))
+                blocked = replace(blocked, bill=self._read_closed_bill(review))
         except LedgerError as error:
             self._add_causes(name, [Obstacle("damaged", error.what)], None)
             return replace(blocked, obstacles=[error.what])
         return replace(blocked, state="sent" if review.form.needs_approval else "closed", payments=review.payments)
+
+    def _after_previewed(self, account: Account, review: StatementReview) -> StatementReview:
+        """Return an own account's draft as it will be once the periods that this run has found ready are closed.
+
+        Those bill the adjustments, and take the credit first. A period that is blocked does neither.
+        """
+        earlier = [EarlierDraft(draft.period, "", draft.lines) for draft in self._previewed[account.partner]]
+        if not (review.bill and review.state == "draft" and (earlier or review.earlier_drafts)):
+            return review
+        journal = self._pages.journal_of(account.partner)
+        assert journal is not None
+        if earlier:
+            lines = [line for line in review.lines if line.period == review.period]
+            periods = make_periods(lines, parse_period_days(review.period), account.partner)
+            owed = {period.currency: period.revenue - period.cost for period in periods}
+            payments = [
+                make_payment(owed.get(each.currency, 0), each.currency, review.made_by, account.partner)
+                for each in review.payments
+            ]
+            review = replace(review, lines=lines, payments=payments)
+        closed = {closing.days for closing in journal.closings}
+        with_calls = (parse_period_days(period.period) for period in account.periods if period.payments)
+        return with_draft_bill(review, journal, [days for days in with_calls if days not in closed], earlier)
+
+    def _read_closed_bill(self, draft: StatementReview) -> list[BillView]:
+        """Return the bill that the closing of a draft has stored. A payment may have been recorded in between."""
+        if (journal := self._pages.journal_of(draft.partner)) is None:
+            return []
+        days = parse_period_days(draft.period)
+        digest = next(closing.digest for closing in journal.closings if closing.days == days)
+        return with_closed_bill(replace(draft, digest=digest.hex()), journal).bill
 
     def _try_at_once(self, account: Account, period: AccountPeriod) -> ClosingAttempt:
         """Review a period. A closing also signs that of an own account, unless it has obstacles or notices."""

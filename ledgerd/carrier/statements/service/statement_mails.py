@@ -65,7 +65,7 @@ class StatementMail(msgspec.Struct, frozen=True, kw_only=True):
     period: str
     last_day: str
     payments: list[Payment]
-    """The amount to pay on the PDF, with adjustments, fees and notes."""
+    """The amount to pay on the PDF, with adjustments, fees and notes, and less any credit."""
     state: Literal["open", "no_address", "ready", "waiting", "refused", "sent"]
     """``open``: the period is not closed. ``waiting``: the mail server has not accepted the message yet.
 
@@ -122,7 +122,7 @@ class _Mailer:
             partner=partner,
             period=period.period,
             last_day=period.last_day,
-            payments=period.total or period.payments,
+            payments=period.amounts_to_pay,
             state="open",
             recipients=recipients,
         )

@@ -101,11 +101,13 @@ def test_a_statement_of_release_1_7_asks_for_what_it_did(alpha, monkeypatch):
         for day in DAYS[:2]:
             alpha.enter("fee", partner, 50, f"Port {day}", day, creditor="us")
     with monkeypatch.context() as patch:
-        patch.setattr(own_state, "Closing", lambda **fields: replace(Closing(**fields), takes_credit_in_turn=False))
+        patch.setattr(
+            own_state, "Closing", lambda **fields: replace(Closing(**fields), takes_credit_in_turn=False, bills=None)
+        )
         alpha.send_statement(earlier, DAYS[0])
     alpha.send_statement(present, DAYS[0])
     periods = alpha.request("GET", f"/v1/payments?partner={present}")["periods"]
-    assert {row["period"]: row["outstanding"] for row in periods} == {str(DAYS[0]): "30.00", str(DAYS[1]): "50.00"}
+    assert {row["period"]: row["outstanding"] for row in periods} == {str(DAYS[0]): "30.00"}
     alpha.close(DAYS[1])
     alpha.enter("fee", present, 7, "Later", DAYS[2], creditor="us")
     assert alpha.enter("write_off", present, "", "Goodwill", DAYS[0])["amount"] == "-30.00"

@@ -99,7 +99,9 @@ def check_statements(alpha):
         with ZipFile(io.BytesIO(alpha.download("beta", f"{path}/proof"))) as archive:
             assert add_up(rows_of(archive.read("calls.csv")), "price") == amount
         sheets = alpha.sheets("beta", week)
-        assert sheets["Amount to pay"][-1][7] == sheets["Balance"][-1][3] == float(amount + fee)
+        (total,) = (row[7] for row in sheets["Amount to pay"] if row[3].startswith("Total"))
+        assert total == sheets["Balance"][-1][3] == float(amount + fee)
+        assert sheets["Amount to pay"][-1][7] == float(review["bill"][0]["amount_to_pay"])
         for each in review, periods[week]:
             assert add_up(each["total"] or each["payments"], "amount") == amount + fee
         assert Decimal(alpha.due_dates("beta")[week][0]) == amount + fee

@@ -222,11 +222,11 @@ def test_entries_after_a_closing_leave_its_statement_unchanged_and_are_on_the_ne
     balance = first + second - 5 - 150 - 1
     account = {
         f"{NEXT_DAY} Balance brought forward {first}",
-        f"{DAY} Not on the previous statement: Credit note to beta: Outage -5.00",
+        f"{DAY} Credit note to beta: Outage -5.00",
         f"Debit note to beta: Porting, for {DAY} alpha 200.00",
         f"{DAY} Cancelled: Fee to beta: Rental -150.00",
         f"Total {second:.2f}",
-        f"{DAY} Not on the previous statement: Payment received: Bank 1 -1.00",
+        f"{DAY} Payment received: Bank 1 -1.00",
         f"{NEXT_DAY} This statement {second:.2f}",
         f"{NEXT_DAY} Balance {balance:.2f}",
     }
@@ -252,12 +252,12 @@ def test_the_payments_page_follows_the_statements_through_a_late_fee_and_credit_
     alpha.deliver(calls, "live")
     alpha.close(DAY)
     alpha.enter("fee", "beta", 100, "Porting", creditor="us")
-    assert rows() == {(str(DAY), first + 100, first + 100, "overdue")}
+    assert rows() == {(str(DAY), first, first, "overdue")}
     (position,) = (row for row in alpha.request("GET", "/v1/money")["partners"] if row["partner"] == "beta")
     assert Decimal(position["overdue"]["receivable"]) == first
     payment = {"partner": "beta", "period": str(DAY), "date": str(NEXT_DAY), "reference": "Bank", "amount": str(first)}
     alpha.request("POST", "/v1/payments", payment)
-    assert rows() == {(str(DAY), first + 100, 100, "unpaid")}
+    assert rows() == {(str(DAY), first, 0, "paid")}
     alpha.enter("credit_note", "beta", credit, "Outage", creditor="us")
     alpha.close(NEXT_DAY)
     assert rows() == {
@@ -276,14 +276,15 @@ def test_the_payments_page_follows_the_statements_through_a_late_fee_and_credit_
         assert "Alpha Carrier GmbH" in text_of(archive.read("statement.pdf"))
 
 
-def test_a_payment_without_an_amount_settles_a_period_with_its_late_fee(alpha):
+def test_a_payment_without_an_amount_settles_a_period_without_its_late_fee(alpha):
     calls = make_calls(4)
-    total = amounts_of(calls)["beta"] + 4
+    total = amounts_of(calls)["beta"]
     alpha.deliver(calls, "live")
     alpha.close(DAY)
     alpha.enter("fee", "beta", 4, "Porting", creditor="us")
-    (row,) = alpha.request("GET", "/v1/payments?partner=beta")["periods"]
-    assert (Decimal(row["outstanding"]), row["awaiting_amount"], row["awaits_statement"]) == (total, "4.00", False)
+    listed = alpha.request("GET", "/v1/payments?partner=beta")
+    assert [Decimal(row["outstanding"]) for row in listed["periods"]] == [total]
+    assert [(row["period"], row["amount"]) for row in listed["unstated"]] == [(str(DAY), "4.00")]
 
     payment = {"partner": "beta", "period": str(DAY), "date": str(NEXT_DAY), "reference": "Bank"}
     assert Decimal(alpha.request("POST", "/v1/payments", payment)["payment"]["amount"]) == total

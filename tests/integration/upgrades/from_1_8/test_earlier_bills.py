@@ -1,6 +1,7 @@
 """Statements that release 1.8 closed keep their documents, and the first new bill continues from them."""
 
 import json
+import re
 import shutil
 import subprocess
 from decimal import Decimal
@@ -10,6 +11,7 @@ from harness.earlier_releases import RELEASES, python_of
 
 from tests.integration.carrier.statements import account_histories
 from tests.integration.carrier.statements.account_histories import DAYS, Accountant, read_documents
+from tests.integration.carrier.statements.test_bills import check_bill
 from tests.unpacking import install_release, unpack_commit
 from tests.virtual.machine import virtual_machine
 
@@ -76,3 +78,20 @@ def test_closed_statements_and_balances_are_unchanged(upgraded):
     assert {partner: alpha.balance(partner) for partner in shown} == {
         partner: Decimal(earlier["balance"]) for partner, earlier in shown.items()
     }
+
+
+@pytest.mark.timeout(600)
+def test_the_first_new_bill_starts_from_the_last_printed_balance(upgraded):
+    """It lists what that balance left out, the audit passes, and the earlier documents stay as they are."""
+    alpha, shown = upgraded
+    for partner, earlier in shown.items():
+        _, last = earlier["documents"][-1]
+        (printed,) = (match[1] for line in last["pdf"] if (match := re.fullmatch(r"\S+ Balance (\S+)", line)))
+        (day,) = set(map(str, DAYS)) - {day for day, _ in earlier["documents"]}
+        alpha.send_statement(partner, day)
+        bill = check_bill(alpha, partner, day, Decimal(printed.replace(",", "")))
+        assert not [row for row in bill["rows"] if "an entry on an earlier statement" in row["text"]]
+    alpha.restart()
+    alpha.wait_until_idle()
+    check_documents(alpha, shown)
+    alpha.audit()

@@ -140,6 +140,7 @@ class History:
     def _reverse(self, _month):
         if self._reversible:
             fact = self._reversible.pop(entry_id := self.draw.choice(list(self._reversible)))
-            self.books.reverse(entry_id)
-            day = self.books.today if fact.group == "payments" else fact.day
+            returned_on = self.books.today if fact.group == "payments" and self.draw.random() < 0.5 else None
+            self.books.reverse(entry_id, returned_on=returned_on)
+            day = returned_on or fact.day
             self.facts.append(fact._replace(day=day, amount=-fact.amount))

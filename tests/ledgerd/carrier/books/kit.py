@@ -47,9 +47,9 @@ class Books(BooksFile):
         request = EntryRequest(kind=kind, amount=amount, period=period, **self._with_defaults(fields))
         return self.enter(lambda books: make_adjustment(books, request, self.author, self.currencies))[0]
 
-    def reverse(self, entry_id, reason="mistake", *author):
+    def reverse(self, entry_id, reason="mistake", *author, returned_on=None):
         author = Author(*author) if author else self.author
-        books = self.append(lambda books: make_reversal(books, books.entries[entry_id], reason, author))
+        books = self.append(lambda books: make_reversal(books, books.entries[entry_id], reason, author, returned_on))
         return books.reversals[entry_id]
 
     def add_monthly_fee(self, amount, first_month, **fields):

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import asdict
 
 from ledgerd.carrier.books.ageing import age_balances
-from ledgerd.carrier.books.balances import AccountKey
+from ledgerd.carrier.books.replay import AccountKey
 from tests.ledgerd.carrier.books.history import ACCOUNTS, History
 from tests.ledgerd.carrier.books.kit import Books, day_of
 
@@ -42,7 +42,7 @@ def test_an_amount_ages_from_its_due_date_until_it_is_paid(tmp_path):
     books.close("2026-09", 100)
     due = date(2026, 10, 30)
     payment = books.pay("2026-09", "130", date=date(2027, 3, 1))
-    books.reverse(payment.id)
+    books.reverse(payment.id, returned_on=books.today)
     ages = {
         "not_due": (-30, 0),
         "overdue_1_30": (1, 30),

@@ -39,14 +39,14 @@ def test_overpayment_stays_on_account_until_it_is_written_off(books):
     assert (books.balances().on_account, books.column("balance")) == ({}, 0)
 
 
-def test_prepayment_settles_later_periods_in_order(books):
+def test_prepayment_settles_later_periods_in_the_order_of_their_closings(books):
     books.pay(amount="30", direction="received")
     books.pay(amount="5", direction="sent")
     books.close("2027-03", 20)
     books.close("2027-02", cost=4)
     books.close("2027-01", 10)
-    assert books.outstanding() == {"2027-02": "-4.00", "2027-03": "5.00"}
-    books.add("bank_charge", period="2027-03")
+    assert books.outstanding() == {"2027-02": "-4.00", "2027-01": "5.00"}
+    books.add("bank_charge", period="2027-01")
     assert books.outstanding() == {"2027-02": "-4.00"}
 
 

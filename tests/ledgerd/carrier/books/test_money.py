@@ -263,7 +263,7 @@ def test_invalid_payment_is_refused(file, fields, message):
 
 def test_reversed_payment_can_be_entered_again_but_not_replayed(file):
     first, _ = file.record(payment(request_id="1"), "ann", NOW_MS)
-    file.reverse(first.id, "bounced", "bob", NOW_MS + DAY_MS)
+    file.reverse(first.id, "bounced", "bob", NOW_MS + DAY_MS, returned_on=date(2027, 2, 4))
     assert not file.record(payment(request_id="1"), "ann", NOW_MS)[1]
     with pytest.raises(ConfigError, match="different payment"):
         file.record(payment(request_id="1", amount="3"), "ann", NOW_MS)

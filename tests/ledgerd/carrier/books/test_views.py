@@ -31,7 +31,7 @@ def test_entries_are_dated_in_their_period_and_posted_to_their_accounts(books):
     books.add("credit_note", "8", "2027-01", creditor="us")
     books.add("debit_note", "1", "2027-01", creditor="partner")
     books.add("write_off", "3", "2027-01")
-    books.reverse(books.pay("2027-01", "50", date=MONTH_END).id)
+    books.reverse(books.pay("2027-01", "50", date=MONTH_END).id, returned_on=books.today)
 
     shown = books.statement(first=MONTH_END, last=MONTH_END)
     sums = shown.brought_forward, shown.opening_balance, shown.charges, shown.notes, shown.payments
@@ -96,14 +96,14 @@ def test_periods_become_tasks_a_week_before_we_must_pay_or_once_they_are_overdue
 @pytest.mark.parametrize(
     ("revenue", "creditor", "amount", "expected"),
     [
-        (72, "us", "4", ("receivable", "76.00", "4.00", "overdue", False)),
-        (72, "partner", "4", ("receivable", "68.00", "-4.00", "overdue", False)),
-        (72, "partner", "80", ("payable", "8.00", "80.00", "unpaid", False)),
-        (0, "us", "4", ("receivable", "4.00", "4.00", "unpaid", True)),
+        (72, "us", "4", ("receivable", "72.00", "overdue")),
+        (72, "partner", "4", ("receivable", "68.00", "overdue")),
+        (72, "partner", "80", ("payable", "8.00", "overdue")),
     ],
 )
-def test_a_period_has_one_row_with_the_entries_that_await_a_statement(books, revenue, creditor, amount, expected):
-    open_periods = {"beta": [(day_of(date(2027, 1, 25)), day_of(date(2027, 1, 31)))]}
+def test_a_late_fee_changes_a_closed_period_only_if_it_is_the_partners(books, revenue, creditor, amount, expected):
+    """Ours awaits the next statement, and cannot be paid with the period."""
+    open_periods = {"beta": []}
 
     def rows():
         return describe_periods(compute_balances(books.read(), TODAY, open_periods).debts)
@@ -111,7 +111,7 @@ def test_a_period_has_one_row_with_the_entries_that_await_a_statement(books, rev
     books.close("2027-01", revenue)
     books.add("fee", amount, "2027-01", creditor=creditor)
     (row,) = rows()
-    assert (row.direction, row.amount, row.awaiting_amount, row.state, row.awaits_statement) == expected
+    assert (row.direction, row.amount, row.state) == expected
 
     request = PaymentRequest(partner="beta", period="2027-01", date=books.today, reference="Bank")
     books.enter(lambda entries: make_payment(entries, request, books.author, books.currencies, open_periods))

@@ -16,10 +16,11 @@ from ledgerd.carrier.billing.formats.balance import balance_document, statement_
 from ledgerd.carrier.billing.postings.entries import Cause
 from ledgerd.carrier.billing.postings.lines import make_lines
 from ledgerd.carrier.billing.postings.views import Line, Obstacle, Payment, Signature
-from ledgerd.carrier.statements.booked_amounts import ENTRY, BookedStatement
+from ledgerd.carrier.statements.booked_amounts import BookedStatement
 from ledgerd.carrier.statements.closed_charges import Charge
 from ledgerd.carrier.statements.files.balance_pdf import PdfDetails, render_balance_pdf
 from ledgerd.carrier.statements.files.statement_rows import statement_signatures
+from ledgerd.carrier.statements.statement_bills import ENTRY
 from ledgerd.carrier.statements.tables.statement_totals import ChargeKey
 from tests.ledgerd.carrier.statements.kit import REVIEW, STATEMENT
 
