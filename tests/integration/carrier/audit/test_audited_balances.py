@@ -27,7 +27,8 @@ def alpha(tmp_path_factory):
         carrier.close(DROPPED_DAY)
         carrier.close(CLOSED_DAY)
         payment = carrier.pay("1", PAID)
-        carrier.request("POST", f"/v1/payments/{payment['id']}/reversal", {"reason": "Returned"})
+        returned = {"reason": "Returned", "returned_on": str(DAY + timedelta(3))}
+        carrier.request("POST", f"/v1/payments/{payment['id']}/reversal", returned)
         for kind, amount, day in ("credit-note", CREDIT, DROPPED_DAY), ("fee", FEE, CLOSED_DAY):
             carrier.run("books", kind, "beta", amount, "--issued-by", "us", "--period", day, "--reference", kind)
         carrier.advance(30)
