@@ -36,7 +36,7 @@ if TYPE_CHECKING:
         WaitTimeout,
         WrongArgument,
     )
-    from ledgerd.client.found_records import Filters, FoundRecord
+    from ledgerd.client.found_records import Filters, FollowedRecord, FoundRecord
     from ledgerd.client.outcome import Handed, SubmitResult
     from ledgerd.client.receipt import Receipt, check_receipt
 
@@ -49,6 +49,7 @@ __all__ = [
     "Client",
     "Energy",
     "Filters",
+    "FollowedRecord",
     "FoundRecord",
     "Handed",
     "InvalidReceipt",
@@ -81,7 +82,7 @@ _MODULES = {
         *("Shown", "Stalls", "Stream", "StreamQuality"),
     ),
     "client": ("Client",),
-    "found_records": ("Filters", "FoundRecord"),
+    "found_records": ("Filters", "FollowedRecord", "FoundRecord"),
     "outcome": ("Handed", "SubmitResult"),
     "receipt": ("Receipt", "check_receipt"),
 }

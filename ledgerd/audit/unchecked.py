@@ -37,3 +37,9 @@ def name_unchecked(items: Iterable[Unchecked]) -> str:
     """Return the end of a verdict's line; empty if everything was examined."""
     subjects = "; ".join(dict.fromkeys(item.subject for item in items))
     return f"; not checked: {subjects}" if subjects else ""
+
+
+def add_unchecked(verdict: str, item: Unchecked) -> str:
+    """Return a verdict whose first line also names ``item``."""
+    line, newline, rest = verdict.partition("\n")
+    return line + (f"; {item.subject}" if "; not checked: " in line else name_unchecked([item])) + newline + rest

@@ -1,4 +1,4 @@
-"""``ledgerctl``: sets up and runs a carrier, settles with its partners, and shows and changes a chain.
+"""``ledgerctl``: sets up a node or carrier, shows and changes a chain, and bills partners.
 
 Source: docs/operate/operations.md, "Commands".
 """
@@ -32,22 +32,15 @@ class LedgerctlCommands(Program):
 
     sections = {  # noqa: RUF012 - nothing changes it
         "Everyday commands": {
-            "init": ("carrier.init:init", "Create your carrier's keys, tokens and configuration."),
+            "node": ("ctl.node:node_app", "Create a standalone node, and join it to a chain."),
             "connect": ("agent.connect:connect", "Locate your platform's CDRs, and configure them as a source."),
-            "status": ("ctl.show:status", "Show whether nodes are in sync."),
+            "status": ("ctl.status:status", "Show whether nodes are in sync."),
             "doctor": ("ctl.doctor:doctor", "Diagnose problems, and suggest fixes."),
-            "records": ("ctl.records:records", "Search calls by number, time, quality and more."),
+            "records": ("ctl.records:records", "Search calls by number, time and quality, or follow them."),
             "receipt": ("ctl.show:receipt", "Fetch the proof that a record is on the chain."),
             "proposals": ("ctl.members:proposals", "Show every open vote."),
             "approve": ("ctl.govern:approve", "Approve a proposal, a rule, a level or an upgrade."),
             "report": ("ctl.rules.report:report", "Write your monthly report on calls, service levels and energy."),
-            "partner": ("carrier.partner:partner_app", "Add a supplier or customer that does not run ledgerd."),
-            "trunks": ("ctl.trunks:trunks_app", "List, assign and remove the trunks of your partners."),
-            "rates": ("carrier.rates:rates_app", "Change, list and look up rates."),
-            "sources": ("carrier.sources:sources_app", "List the sources of calls, import a file, or undo an import."),
-            "account": ("settle.balance:account_command", "Show who owes what, by period or by destination."),
-            "books": ("carrier.books:books_app", "Close a month, enter fees, and show a statement of account."),
-            "payments": ("carrier.payments:payments_app", "Record and list payments, and export the journal."),
             "backup": ("ctl.backup:backup", "Back up chains, vaults, keys and configuration."),
         },
         "Calls": {
@@ -55,19 +48,26 @@ class LedgerctlCommands(Program):
             "export": ("ctl.export:export", "Write final records to Parquet, CSV or JSON files."),
             "numbers": ("ctl.numbers:numbers_app", "Show and change which member serves which phone numbers."),
             "mos": ("ctl.mos:mos", "Calculate the MOS of a call from delay, jitter and loss."),
-            "energy": (
-                "ctl.energy:energy_app",
-                "Report the energy of calls, and compare locations by emissions.",
-            ),
-            "erase": ("carrier.erase:erase", "Erase a person from all your chains, and verify the result."),
+            "energy": ("ctl.energy:energy_app", "Report the energy of calls, and compare locations by emissions."),
+            "erase": ("carrier.erase:erase", "Erase a person from your node or carrier, and verify the result."),
             "erasures": ("ctl.erasures:erasures", "Show which private fields members have erased."),
             "vault": ("agent.vault:app", "Show, disclose or delete private fields, or place them on hold."),
-            "copy-database": ("settle.run:copy_database", "Copy the settlement database for your own queries."),
+        },
+        "Sources of CDRs": {
+            "sources": ("carrier.sources:sources_app", "List the sources of calls; with billing, also import a file."),
+            "feed": ("agent.run:feed", "Send CDRs in a platform's own format from standard input."),
+            "dead": ("agent.dead_letters:dead_app", "Inspect, correct, retry or drop undeliverable CDRs."),
+            "resent": ("ctl.backup:resent", "Confirm that missing CDRs were resent after a restore."),
+            "check": ("agent.check:check", "Preview the records for a CDR file. Nothing is sent or stored."),
+            "map": ("agent.mapping:map_app", "Test a mapping for a custom platform."),
         },
         "Blocks": {
             "show": ("ctl.show:show_app", "Show blocks, transactions, records and peers."),
             "tail": ("ctl.show:tail", "Print blocks as they become final."),
             "follow": ("ctl.follow:follow", "Print blocks as they are proven final, without trusting a node."),
+            "chain-export": ("ctl.chain_export:chain_export", "Write the whole chain to a file for an auditor."),
+            "archive": ("ctl.archive:archive", "Write final blocks to compressed files that can be verified."),
+            "witness": ("ctl.witness:witness_app", "Have witnesses cosign a node's checkpoints."),
         },
         "Governance": {
             "members": ("ctl.members:members", "Show the members, their weights and seats."),
@@ -83,44 +83,45 @@ class LedgerctlCommands(Program):
             "level": ("ctl.rules.level:level_app", "Vote on service levels, and see which members meet them."),
             "submit-transaction": ("ctl.govern:submit_transaction", "Submit a transaction that was signed elsewhere."),
         },
-        "Node files": {
-            "node": ("ctl.node:node_app", "Create a standalone node, and join it to a chain."),
+        "Keys and files": {
+            "token": ("ctl.tokens:token_app", "Create, list and revoke access tokens."),
             "keygen": ("ctl.keys:keygen", "Generate a key pair or a member secret."),
             "passphrase": ("ctl.passphrase:passphrase", "Encrypt keys and secrets, or change their passphrase."),
             "key": ("ctl.keys:key_app", "Show, add, rotate or revoke member keys."),
             "genesis": ("ctl.genesis:genesis_app", "Create or inspect a genesis file."),
             "network": ("ctl.genesis:network_app", "Create a test network on this machine."),
             "template": ("ctl.template:template", "Print a systemd unit or a proxy configuration."),
-            "archive": ("ctl.archive:archive", "Write final blocks to compressed files that can be verified."),
-            "witness": ("ctl.witness:witness_app", "Have witnesses cosign a node's checkpoints."),
+            "restore": ("ctl.backup:restore", "Restore a backup."),
         },
-        "Sources of CDRs": {
-            "feed": ("agent.run:feed", "Send CDRs in a platform's own format from standard input."),
-            "dead": ("agent.dead_letters:dead_app", "Inspect, correct, retry or drop undeliverable CDRs."),
-            "check": ("agent.check:check", "Preview the records for a CDR file. Nothing is sent or stored."),
-            "map": ("agent.mapping:map_app", "Test a mapping for a custom platform."),
+        "Billing": {
+            "init": ("carrier.init:init", "Create a carrier, which bills calls. For a node alone, use node init."),
+            "partner": ("carrier.partner:partner_app", "Add a supplier or customer that does not run ledgerd."),
+            "trunks": ("ctl.trunks:trunks_app", "List, assign and remove the trunks of your partners."),
+            "rates": ("carrier.rates:rates_app", "Change, list and look up rates."),
+            "account": ("settle.balance:account_command", "Show who owes what, by period or by destination."),
+            "books": ("carrier.books:books_app", "Close a month, enter fees, and show a statement of account."),
+            "payments": ("carrier.payments:payments_app", "Record and list payments, and export the journal."),
+            "traffic": ("carrier.traffic:traffic", "Show quality, margin and energy across all partners."),
+            "statement": ("carrier.statement:statement_app", "Review, send, agree to and export a statement."),
+            "note": ("settle.note:app", "Issue, enter and answer credit and debit notes."),
+            "correction": ("settle.correction:app", "Correct, withdraw, shift or reroute your recorded calls."),
         },
         "Running a carrier": {
-            "token": ("ctl.tokens:token_app", "Create, list and revoke access tokens."),
-            "restore": ("ctl.backup:restore", "Restore a backup."),
-            "audit-export": ("ctl.audit_export:audit_export", "Export the books for an auditor, without keys."),
-            "resent": ("ctl.backup:resent", "Confirm that missing CDRs were resent after a restore."),
+            "audit-export": (
+                "ctl.audit_export:audit_export",
+                "Export the books for an auditor. For a node alone, use chain-export.",
+            ),
             "standby": ("carrier.standby:standby_app", "Set up a standby machine, or promote it."),
             "worker": ("carrier.worker:worker_app", "Add or remove workers on other machines."),
             "address": ("carrier.address:address", "Show or change the network address of a partner."),
             "confirm-clock": ("carrier.confirm_clock:confirm_clock", "Confirm today's date after a long stop."),
             "mail": ("carrier.mail:mail_app", "Test e-mail notifications."),
             "adopt": ("carrier.adopt:adopt", "Move a separate node, agent and settlement service to ledgerd serve."),
-        },
-        "Billing": {
-            "traffic": ("carrier.traffic:traffic", "Show quality, margin and energy across all partners."),
-            "statement": ("carrier.statement:statement_app", "Review, send, agree to and export a statement."),
-            "note": ("settle.note:app", "Issue, enter and answer credit and debit notes."),
-            "correction": ("settle.correction:app", "Correct, withdraw, shift or reroute your recorded calls."),
+            "copy-database": ("settle.run:copy_database", "Copy the settlement database for your own queries."),
         },
         "Partners that run ledgerd": {
             "invite": ("carrier.invite:invite", "Invite a partner that runs ledgerd to a chain with you."),
-            "join": ("carrier.join:join", "Accept a partner's invitation."),
+            "join": ("carrier.join:join", "Accept a partner's invitation. For a node alone, use node join."),
             "agreement": ("settle.agreement:app", "Agree with a partner on rates and terms."),
             "differences": ("settle.run:differences", "List the calls that the two sides recorded differently."),
             "dispute": ("settle.dispute:app", "Claim an amount from a partner, and respond to its claims."),
@@ -140,9 +141,10 @@ class LedgerctlCommands(Program):
 
 app = make_program(
     LedgerctlCommands,
-    "Set up and run a carrier, bill its partners, search call records, and govern a chain.",
+    "Run a node of a ledger of call records: connect your platform, search its calls, and govern the chain. "
+    "The groups from Billing on are for carriers that also bill their calls.",
     RENAMED_OPTIONS,
-    "Start the service with ledgerd serve. To audit it, see ledger-verify --help.",
+    "Start a node with ledgerd --config FILE, or a carrier with ledgerd serve. To audit, see ledger-verify --help.",
 )
 
 

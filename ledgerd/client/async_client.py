@@ -16,12 +16,13 @@ from ledgerd.client.answers import RecordAnswer
 from ledgerd.client.asyncio_http import AsyncioHttp
 from ledgerd.client.base_client import RETRY_S, BaseClient
 from ledgerd.client.errors import Busy, LedgerdError, NoAnswer
-from ledgerd.client.found_records import Filters, FoundRecord, Moment, RecordPages
+from ledgerd.client.found_records import Filters, FollowedRecord, FoundRecord, Moment, RecordPages
 from ledgerd.client.live_events import EVENTS, SILENCE_S, EventFollower
 from ledgerd.client.node_requests import RESPONSE_BYTES_MAX, Steps, Wait
 from ledgerd.client.outcome import State, SubmitResult
 from ledgerd.client.progress_line import ProgressLine
 from ledgerd.client.record_encoding import RECORDS_PATH, encode_records
+from ledgerd.client.record_stream import RecordStream
 from ledgerd.client.submission import TIMEOUT_S, split_batches, submit_batch, wait_for
 
 if TYPE_CHECKING:
@@ -194,6 +195,27 @@ class AsyncClient(BaseClient):
     async def _iterate(self, pages: RecordPages) -> AsyncIterator[FoundRecord]:
         while not pages.is_over:
             for record in await self._run(pages.next_page()):
+                yield record
+
+    async def follow_records(self, *, after: str | int | None = None) -> AsyncIterator[FollowedRecord]:
+        """Follow the final records that count indefinitely, in the chain's order. Duplicates are left out.
+
+        Each record arrives once, even across lost connections, node restarts and changes of node.
+
+        Args:
+            after: The ``cursor`` of the last record already processed, the height of a block, or ``"now"``. By default,
+                start with the chain's first record.
+
+        Yields:
+            Records, each with its ``cursor``. A user's own record of a call has ``is_user_record``.
+
+        Raises:
+            NotFound: No node has the next block, because they joined from later snapshots.
+            NodeError: The request was rejected, or no node responded at the start.
+        """
+        stream = RecordStream(self._nodes, after, self._timeout_s)
+        while True:
+            for record in await self._run(stream.next_page()):
                 yield record
 
     async def find(

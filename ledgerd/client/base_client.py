@@ -73,6 +73,7 @@ class BaseClient:
         if not isinstance(url, Iterable):
             raise WrongArgument("invalid URL", where="url", expected="http://HOST:PORT or a list of URLs", actual=url)
         self._token = token or ""
+        self._timeout_s = timeout_s
         self._nodes = Nodes([url] if isinstance(url, str) else url, retry_s=retry_s, now_s=time.monotonic)
         self.url = self._nodes.urls[0]
         if not (isinstance(self._token, str) and self._token.isascii() and self._token.isprintable()):

@@ -15,12 +15,13 @@ from ledgerd.client.answers import RecordAnswer
 from ledgerd.client.base_client import RETRY_S, BaseClient
 from ledgerd.client.blocking_http import BlockingHttp
 from ledgerd.client.errors import Busy, LedgerdError, NoAnswer
-from ledgerd.client.found_records import Filters, FoundRecord, Moment, RecordPages
+from ledgerd.client.found_records import Filters, FollowedRecord, FoundRecord, Moment, RecordPages
 from ledgerd.client.live_events import EVENTS, SILENCE_S, EventFollower
 from ledgerd.client.node_requests import RESPONSE_BYTES_MAX, Answer, Request, Steps, Wait
 from ledgerd.client.outcome import State, SubmitResult
 from ledgerd.client.progress_line import ProgressLine
 from ledgerd.client.record_encoding import RECORDS_PATH, encode_records
+from ledgerd.client.record_stream import RecordStream
 from ledgerd.client.submission import TIMEOUT_S, split_batches, submit_batch, wait_for
 
 if TYPE_CHECKING:
@@ -203,6 +204,26 @@ class Client(BaseClient):
     def _iterate(self, pages: RecordPages) -> Iterator[FoundRecord]:
         while not pages.is_over:
             yield from self._run(pages.next_page())
+
+    def follow_records(self, *, after: str | int | None = None) -> Iterator[FollowedRecord]:
+        """Follow the final records that count indefinitely, in the chain's order. Duplicates are left out.
+
+        Each record arrives once, even across lost connections, node restarts and changes of node.
+
+        Args:
+            after: The ``cursor`` of the last record already processed, the height of a block, or ``"now"``. By default,
+                start with the chain's first record.
+
+        Yields:
+            Records, each with its ``cursor``. A user's own record of a call has ``is_user_record``.
+
+        Raises:
+            NotFound: No node has the next block, because they joined from later snapshots.
+            NodeError: The request was rejected, or no node responded at the start.
+        """
+        stream = RecordStream(self._nodes, after, self._timeout_s)
+        while True:
+            yield from self._run(stream.next_page())
 
     def find(
         self, *, number: str = "", call_id: str = "", from_: Moment | None = None, until: Moment | None = None

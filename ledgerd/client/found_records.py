@@ -166,6 +166,12 @@ class FoundRecord(dict[str, Any]):
         return None if None in parts else sum(part or 0 for part in parts) / MJ_PER_WH
 
 
+class FollowedRecord(FoundRecord):
+    """A record from ``follow_records``. Store its ``cursor`` together with it, to resume after it."""
+
+    cursor = _KeyAttribute[str]()
+
+
 class _Page(msgspec.Struct):
     records: list[dict[str, Any]]
     next_page: str | None

@@ -72,13 +72,18 @@ class Nodes:
         return self._preferred
 
     def ask(
-        self, request: Request, *, is_own: bool = False, is_behind: Callable[[Answer], bool] = lambda _answer: False
+        self,
+        request: Request,
+        *,
+        is_own: bool = False,
+        is_behind: Callable[[Answer], bool] = lambda _answer: False,
+        is_lacking: Callable[[Answer], bool] = lambda _answer: False,
     ) -> Steps[Answer]:
         """Send a request to one node after the other until one gives a definite answer, which may be an error.
 
         is_own: ask only nodes of the carrier that has accepted this client's records. is_behind: returns whether an
-        answer means that the node lacks recent blocks, so that another one is asked. Raises NodeError if all nodes have
-        had temporary problems for ``retry_s``.
+        answer means that the node lacks recent blocks, so that another one is asked. is_lacking: the same for blocks
+        that it will never have. Raises NodeError if all nodes have had temporary problems for ``retry_s``.
         """
         until_s = self._now_s() + self.retry_s
         usual_s = FIRST_PAUSE_S
@@ -101,7 +106,7 @@ class Nodes:
                     fault = response_error(answer.status, answer.body, url + request.path)
                     is_passing = True
                     wanted_s = max(wanted_s, _retry_after_s(answer.retry_after))
-                elif answer.status >= 500 or (is_own and answer.status in {401, 403}):
+                elif answer.status >= 500 or is_lacking(answer) or (is_own and answer.status in {401, 403}):
                     # This node needs repair, or belongs to another carrier than the token: the next one may work.
                     lasting = lasting or answer
                 else:
@@ -117,6 +122,10 @@ class Nodes:
                 raise fault
             self.log_retry(fault)
             yield Wait(pause_s)
+
+    def prefer_next(self) -> None:
+        """Begin the next request with another node, if there is one."""
+        self._preferred = self.urls[(self.urls.index(self._preferred) + 1) % len(self.urls)]
 
     def log_retry(self, fault: NodeError) -> None:
         """Log that the client repeats a request, but only once until a node answers."""

@@ -16,10 +16,12 @@ from ledger.texts import Command, Text
 from ledgerd.client import node_requests
 from ledgerd.client.base_client import DEFAULT_URL
 from ledgerd.client.errors import on_one_line
+from ledgerd.client.found_records import FollowedRecord
 from ledgerd.client.live_events import EVENTS, SILENCE_S, read_events
 from ledgerd.client.node_requests import Request, Steps
 from ledgerd.client.outcome import SubmitResult
 from ledgerd.client.record_encoding import RECORDS_PATH
+from ledgerd.client.record_stream import RecordStream
 from ledgerd.client.submission import TIMEOUT_S
 
 T = TypeVar("T")
@@ -109,6 +111,12 @@ class Client(ledgerd.Client):
         """
         with self._convert_errors():
             yield from super().submit_each(records, path=path)
+
+    def follow_pages(self, after: str) -> Iterator[list[FollowedRecord]]:
+        """Yield the records of ``follow_records`` as they arrive together. Raises ApiFault."""
+        stream = RecordStream(self._nodes, after, self._timeout_s)
+        while True:
+            yield self._run(stream.next_page())
 
     def events(self, *, after: int | None = None) -> Iterator[dict[str, Any]]:  # noqa: ARG002 - always new events
         """Yield new events until the node ends the stream. Raises ApiFault.

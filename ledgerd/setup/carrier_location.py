@@ -120,7 +120,7 @@ def find_plain_node_home(option: Path | None = None) -> Path | None:
     return home if is_named or any(map(os.path.exists, signs_of_use)) else None
 
 
-def needs_billing_error(node_home: Path) -> ConfigError:
+def needs_billing_error(node_home: Path, hint: str = "") -> ConfigError:
     """Return the error for a command that only a carrier can run."""
-    hint = "For billing, move the node into a carrier with ledgerctl adopt; see docs/operate/separate-services.md"
+    hint = hint or "For billing, move the node with ledgerctl adopt; see docs/operate/separate-services.md"
     return ConfigError("this command needs billing, which a standalone node lacks", where=str(node_home), hint=hint)

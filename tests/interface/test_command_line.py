@@ -59,11 +59,11 @@ def test_every_example_parses(helps, parse):
 
 
 def test_the_help_of_every_everyday_command_ends_with_an_example(commands, helps):
-    for_experts = {"Calls", "Blocks", "Governance", "Node files", "Ending a chain"}
+    for_experts = {"Calls", "Blocks", "Governance", "Keys and files", "Ending a chain"}
     names = [
         name for title, section in LedgerctlCommands.sections.items() if title not in for_experts for name in section
     ]
-    names.append("copy-database")
+    names += ["token", "restore"]
     everyday = ("ledger-settle ", "ledger-verify ", "ledgerd serve", *(f"ledgerctl {name} " for name in names))
     leaves = [words for words in helps if f"{words} ".startswith(everyday) and not hasattr(commands[words], "commands")]
     assert [words for words in leaves if not helps[words].splitlines()[-1].startswith(f"  {words}")] == []
@@ -78,7 +78,7 @@ def test_the_separate_services_list_only_their_run_command(helps, program):
 def test_the_first_screen_of_the_help_has_the_everyday_commands(helps):
     first_screen = helps["ledgerctl"].splitlines()[:24]
     listed = {line.split()[0] for line in first_screen if line.startswith("  ")}
-    assert listed >= LedgerctlCommands.sections["Everyday commands"].keys() >= {"init", "status", "books"}
+    assert listed >= LedgerctlCommands.sections["Everyday commands"].keys() >= {"node", "status", "records"}
 
 
 def test_ledgerctl_lists_each_of_its_commands_once(helps):

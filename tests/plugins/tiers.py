@@ -58,6 +58,7 @@ CI_TESTS = (
     "tests/integration/node/test_one_writer.py",
     "tests/integration/node/test_questions.py",
     "tests/integration/node/test_node_commands.py",
+    "tests/integration/node/test_daily_work.py",
     "tests/integration/sip/test_connect_to_node.py",
     "tests/integration/keys/test_route_roles.py",
     "tests/integration/keys/test_plaintext.py",

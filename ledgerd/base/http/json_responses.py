@@ -50,6 +50,13 @@ def json_response(
     return raw_response(msgspec.json.encode(value), status=status, content_type=content_type, headers=headers)
 
 
+def compressed_json_response(value: Any) -> web.Response:
+    """Return JSON that is compressed if the client asks for it. Never use it for secrets, which its size may reveal."""
+    response = json_response(value, headers={"Vary": "Accept-Encoding"})
+    response.enable_compression()
+    return response
+
+
 def raw_response(
     body: bytes, *, status: int = 200, content_type: str = "application/json", headers: dict[str, str] | None = None
 ) -> web.Response:

@@ -87,6 +87,23 @@ class FoundRecord(Struct, gc=False):
     """True for a user's own record of a call that its carrier has recorded too. Figures leave it out."""
 
 
+class FollowedRecord(FoundRecord, gc=False):
+    """A final record that counts, with its place in the chain's order."""
+
+    cursor: str = ""
+    """Pass it as `after` to any node of the chain, to continue with the next record."""
+
+
+class FollowedRecords(Struct):
+    """The records that follow a cursor."""
+
+    records: list[FollowedRecord]
+    cursor: str
+    """Where this page ends, which may be after its last record. Pass it as `after` for the next page."""
+    final_height: Count
+    """The node's latest final block."""
+
+
 class SearchedBlocks(Struct, kw_only=True):
     """The blocks that a result covers."""
 

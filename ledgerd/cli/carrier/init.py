@@ -69,6 +69,8 @@ def init(
 ) -> None:
     """Create your carrier's keys, TLS certificate, tokens and configuration in one directory.
 
+    A carrier runs ledgerd serve, and bills its calls. For a node without billing, use ledgerctl node init.
+
     Example: ledgerctl init alpha --country GB --endpoint ledger.alpha.example
     """
     check_member_name(name, where="NAME")

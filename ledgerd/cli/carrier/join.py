@@ -32,7 +32,8 @@ def join(
 ) -> None:
     """Join the chain to which a partner has invited you, after comparing a fingerprint by telephone.
 
-    You can interrupt the command. Run it again with the same code to continue.
+    You can interrupt the command. Run it again with the same code to continue. A node without billing joins from a
+    genesis file instead, with ledgerctl node join.
 
     Example: ledgerctl join ledgerd1... --trunk 198.51.100.0/24
     """

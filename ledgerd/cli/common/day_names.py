@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
-from datetime import datetime
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -15,6 +16,9 @@ if TYPE_CHECKING:
     from ledgerd.carrier.statements.account_log import AccountLog
 
 DAYS_AGO: Final = {"today": 0, "yesterday": 1}
+_TIME_OF_DAY: Final = re.compile(
+    r"(?:(today|yesterday)[ T])?(\d\d?)(:\d\d(?::\d\d)?) ?(Z|[+-][01]\d:?[0-5]\d)?", re.IGNORECASE | re.ASCII
+)
 
 
 def today_in(zone: str = "", setting: str = "timezone") -> int:
@@ -34,6 +38,18 @@ def resolve_days(text: str, find_today: Callable[[], int] = today_in) -> str:
         return text
     today = find_today()
     return "..".join(format_day(today - DAYS_AGO[end.lower()]) if end.lower() in DAYS_AGO else end for end in ends)
+
+
+def resolve_time(text: str) -> str:
+    """Return a time such as ``10:15`` or ``yesterday 9:05+01:00`` with its date. Other texts go to ``resolve_days``."""
+    match = _TIME_OF_DAY.fullmatch(text.strip())
+    if match is None:
+        return resolve_days(text)
+    day, hour, rest, zone = match.groups(default="")
+    # The day is that of the time's own zone.
+    offset = datetime.strptime(zone, "%z").tzinfo if zone.strip("Zz") else UTC
+    today = (datetime.fromtimestamp(now_ms() // 1000, offset).date() - EPOCH).days
+    return f"{resolve_days(day or 'today', lambda: today)}T{hour:0>2}{rest}{zone.upper() or 'Z'}"
 
 
 def billing_today(settlement: AccountLog, partner: str) -> int:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any, Final
 
@@ -34,7 +35,7 @@ def add_readable_times(facts: dict[str, Any]) -> dict[str, Any]:
     return told
 
 
-def mos_of_record(record: dict[str, Any]) -> tuple[str, int] | None:
+def mos_of_record(record: Mapping[str, Any]) -> tuple[str, int] | None:
     """Return method and MOS x 1000 of a record, None if it has no MOS."""
     # A call has a MOS for each direction and their mean, a streaming session only one MOS.
     quality = record.get("quality") or (record.get("stream") or {}).get("quality")

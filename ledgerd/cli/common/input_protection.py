@@ -73,7 +73,7 @@ def _check_outputs(options: Mapping[str, Any], outputs: frozenset[str]) -> None:
             raise OutputRefused(
                 "the output would overwrite an input file", where=path, hint="Choose another name for the output"
             )
-        if other_name in outputs and (is_same_file(path, other_path) or _is_same_new_file(path, other_path)):
+        if other_name in outputs and (is_same_file(path, other_path) or is_same_new_file(path, other_path)):
             raise OutputRefused(
                 "two outputs refer to the same file", where=path, hint="Choose a different name for each output"
             )
@@ -94,5 +94,6 @@ def is_same_file(first: str, second: str) -> bool:
     return os.path.isfile(first) and os.path.isfile(second) and os.path.samefile(first, second)  # noqa: PTH113, PTH121
 
 
-def _is_same_new_file(first: str, second: str) -> bool:
+def is_same_new_file(first: str, second: str) -> bool:
+    """Return whether two texts name one file that does not exist yet."""
     return not os.path.lexists(first) and os.path.realpath(first) == os.path.realpath(second)

@@ -14,7 +14,7 @@ from ledger.storage.durable_files import disk_errors
 from ledgerd.audit.unchecked import Unchecked, name_unchecked
 from ledgerd.cli.common.audit_progress import audit_progress
 from ledgerd.cli.common.carrier_defaults import Home
-from ledgerd.setup.carrier_location import home_path
+from ledgerd.setup.carrier_location import find_plain_node_home, home_path, needs_billing_error
 
 
 def audit_export(
@@ -31,12 +31,15 @@ def audit_export(
     """Write the chains, calls, rates, statements and books for ledger-verify carrier.
 
     The export has no keys and no telephone numbers, but it shows all rates, amounts and partners. The source is
-    audited first, and is not exported if its calls differ from the chain or the vault.
+    audited first, and is not exported if its calls differ from the chain or the vault. For a node without billing, use
+    ledgerctl chain-export.
 
     Example: ledgerctl audit-export for-auditor --backup carrier.backup
     """
     from ledgerd.carrier.audit.export import write_export
 
+    if backup is None and (node_home := find_plain_node_home(home)) is not None:
+        raise needs_billing_error(node_home, "To export a node's chain, run: ledgerctl chain-export FILE")
     with disk_errors(directory, names_file=True), audit_progress() as show:
         info = write_export(backup or home_path(home), directory, uses_vault=vault, jobs=None, show=show)
     if count := info.exporter_problems:

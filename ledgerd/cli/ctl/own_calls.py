@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 import sys
+from collections.abc import Mapping
 from typing import Any
+from urllib.parse import urlencode
 
 import typer
 
@@ -13,7 +15,8 @@ from ledgerd.cli.common.formatting import format_time, mos_of_record
 from ledgerd.cli.common.output import print_json, print_rows, write_new_file
 from ledgerd.remote import Client
 
-SUPPORTED_FILTERS = ("number", "call_id", "from", "until")
+BODY_FIELDS = ("number", "call_id", "from", "until")
+"""The terms that a search has in its body. The other filters are in its query."""
 RECORDS_MAX = 50
 """Maximum number of records to show: as many as a node returns at once."""
 SHOWN_FIELDS = ("caller", "callee", "call_id")
@@ -35,19 +38,15 @@ def print_own_calls(
     receipt: path of the file for the receipt; empty: none. agent: the agent whose vault has the calls; without it, the
     node is searched.
     """
-    for name in query:
-        if name not in SUPPORTED_FILTERS:
-            option = f"--{name.replace('_', '-')}"
-            raise ConfigError(
-                "cannot be combined with --number or --call-id",
-                where=option,
-                hint="Only --from and --until can narrow this search",
-            )
+    if "page" in query:
+        raise ConfigError("cannot be combined with --number or --call-id", where="--page", hint="Use --until instead")
     if order not in ORDERS:
         raise ConfigError("invalid sort order", where="--order", expected=" | ".join(ORDERS), actual=order)
     # All users of the machine can see the command line, so "-" reads a line of standard input.
-    search = {name: sys.stdin.readline().strip() if value == "-" else value for name, value in query.items()}
-    answer = _search_node(client, search) if agent is None else _search_agent(client, agent, search)
+    terms = {name: value for name, value in query.items() if name in BODY_FIELDS}
+    search = {name: sys.stdin.readline().strip() if value == "-" else value for name, value in terms.items()}
+    filters = urlencode({name: value for name, value in query.items() if name not in BODY_FIELDS})
+    answer = _search_node(client, search, filters) if agent is None else _search_agent(client, agent, search, filters)
     # A Call-ID belongs to one call, so the order does not matter.
     if answer["has_more"] and order != "newest" and "number" in search:
         raise ConfigError(
@@ -91,16 +90,16 @@ def sort_records(records: list[dict[str, Any]], order: str) -> list[dict[str, An
     return sorted(records, key=lambda found: found["record"]["setup_ms"], reverse=order == "newest")
 
 
-def _post_search(client: Client, search: dict[str, str]) -> dict[str, Any]:
+def _post_search(client: Client, search: dict[str, str], filters: str = "") -> dict[str, Any]:
     body = json.dumps(search).encode()
-    answer: dict[str, Any] = client.post("/v1/records/find", body, content_type="application/json")
+    answer: dict[str, Any] = client.post(f"/v1/records/find?{filters}".removesuffix("?"), body)
     return answer
 
 
-def _search_node(client: Client, search: dict[str, str]) -> dict[str, Any]:
+def _search_node(client: Client, search: dict[str, str], filters: str) -> dict[str, Any]:
     """Search a node's calls, further back with each request until some are found. Raises ApiFault."""
     while True:
-        answer = _post_search(client, search)
+        answer = _post_search(client, search, filters)
         back_to_ms = answer["looked_back_to_ms"]
         if answer["records"] or back_to_ms is None:
             return answer
@@ -108,7 +107,7 @@ def _search_node(client: Client, search: dict[str, str]) -> dict[str, Any]:
         search = {**search, "until": str(back_to_ms)}
 
 
-def _search_agent(client: Client, agent: Client, search: dict[str, str]) -> dict[str, Any]:
+def _search_agent(client: Client, agent: Client, search: dict[str, str], filters: str) -> dict[str, Any]:
     """Search an agent's calls, and fetch their records from the node. Raises ApiFault."""
     from ledgerd.node.api.records.filters import read_time_ms
 
@@ -122,7 +121,8 @@ def _search_agent(client: Client, agent: Client, search: dict[str, str]) -> dict
                 continue
             record = client.record(call["tx_id"], call["index"])
             setup_ms = record["record"]["setup_ms"]
-            if (from_ms is None or setup_ms >= from_ms) and (until_ms is None or setup_ms < until_ms):
+            is_in_period = (from_ms is None or setup_ms >= from_ms) and (until_ms is None or setup_ms < until_ms)
+            if is_in_period and (not filters or _meets_filters(client, record, filters)):
                 records.append({**record, "private": call["private"]})
         if answer["calls"] and "number" not in search:
             # A Call-ID belongs to one call.
@@ -132,6 +132,13 @@ def _search_agent(client: Client, agent: Client, search: dict[str, str]) -> dict
         if not records and "after" not in search:
             typer.echo("no matches among the newest calls; searching further back ...", err=True)
         search = {**search, "after": answer["after"]}
+
+
+def _meets_filters(client: Client, document: Mapping[str, Any], filters: str) -> bool:
+    """Return whether a record is among those of its millisecond that meet the filters. Raises ApiFault."""
+    setup_ms = document["record"]["setup_ms"]
+    page = client.get(f"/v1/records?{filters}&from={setup_ms}&until={setup_ms + 1}&limit=1000")
+    return any((each["tx_id"], each["index"]) == (document["tx_id"], document["index"]) for each in page["records"])
 
 
 def _table_row(document: dict[str, Any]) -> dict[str, Any]:

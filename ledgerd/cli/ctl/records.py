@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
+import sys
 from dataclasses import dataclass, fields, replace
 from typing import Annotated, Any, Final
 from urllib.parse import urlencode
 
+import msgspec
 import typer
 
 from ledger.errors import ConfigError
-from ledgerd.cli.common.day_names import resolve_days
+from ledgerd.cli.common.day_names import resolve_time
 from ledgerd.cli.common.formatting import format_significant, format_time
 from ledgerd.cli.common.options import PrivateQueryOptions, expand_option_classes
 from ledgerd.cli.common.output import print_rows, warn_if_incomplete
 from ledgerd.cli.ctl.own_calls import print_own_calls
 from ledgerd.remote import Client
 
+LIMIT: Final = 100
 PAGE_RECORDS: Final = 1_000
 """Maximum number of records in a node's answer."""
 
@@ -29,7 +32,7 @@ class Filters:
         typer.Option(
             "--from",
             metavar="TIME",
-            help="Only calls from this time onwards (UTC), e.g. yesterday, 2026-11-21 or 2026-11-21T18:30Z.",
+            help="Only calls from this time on (UTC), e.g. 10:15 for today, yesterday, or 2026-11-21T18:30+01:00.",
         ),
     ] = ""
     until: Annotated[str, typer.Option(metavar="TIME", help="Only calls before this time.")] = ""
@@ -80,7 +83,7 @@ class Filters:
     def query(self, **more: str) -> dict[str, str]:
         """Return these filters as parameters of the API, with ``more`` added."""
         given = {each.name.rstrip("_"): getattr(self, each.name) for each in fields(self)}
-        given |= {name: resolve_days(given[name]) for name in ("from", "until")}
+        given |= {name: resolve_time(given[name]) for name in ("from", "until")}
         return {name: value for name, value in (given | more).items() if value}
 
 
@@ -105,14 +108,24 @@ def records(
     order: Annotated[
         str, typer.Option(metavar="ORDER", help="Sort order: newest, oldest, or worst (lowest MOS first).")
     ] = "newest",
-    limit: Annotated[int, typer.Option(min=1, help="Maximum number of records.")] = 100,
+    limit: Annotated[int, typer.Option(min=1, help="Maximum number of records.")] = LIMIT,
     page: Annotated[
         str, typer.Option(metavar="PAGE", help="Continue a previous search, using the page value that it printed.")
+    ] = "",
+    *,
+    follow: Annotated[
+        bool, typer.Option("--follow", help="Print every record that counts, in the chain's order, and wait for more.")
+    ] = False,
+    after: Annotated[
+        str,
+        typer.Option(
+            metavar="CURSOR", help="With --follow: the last record's cursor, a block's height, or now. [default: 0]"
+        ),
     ] = "",
 ) -> None:
     """Search final records by time, carrier, SIP response, quality, energy and more.
 
-    Example: ledgerctl records --number +442071838750 --from yesterday
+    Example: ledgerctl records --number +442071838750 --from 10:00 --until 10:30
 
     Example: ledgerctl records --from 2026-11-21 --sip 4xx --order worst
 
@@ -120,6 +133,14 @@ def records(
     require a token with the private role.
     """
     query = filters.query(page=page, number=number, call_id=call_id)
+    if follow:
+        given = [*query, *(["agent"] if agent else []), *(["receipt"] if receipt else [])]
+        given += [name for name, is_set in {"order": order != "newest", "limit": limit != LIMIT}.items() if is_set]
+        if given:
+            raise ConfigError("cannot be combined with --follow", where=f"--{given[0].replace('_', '-')}")
+        _follow(node.client(), after, as_json=node.as_json)
+    elif after:
+        raise ConfigError("requires --follow", where="--after", hint="For calls after a time, use --from")
     if number or call_id:
         # The token is for the agent. The node gets that of its directory, or of LEDGERCTL_URL.
         vault = replace(node, url=agent).client() if agent else None
@@ -140,6 +161,19 @@ def records(
         warn_if_incomplete(answer)
 
 
+def _follow(client: Client, after: str, *, as_json: bool) -> None:
+    """Print a line for each record, until the command is interrupted. Raises ApiFault."""
+    for page in client.follow_pages(after):
+        if as_json:
+            sys.stdout.buffer.write(msgspec.json.Encoder().encode_lines(page))
+        else:
+            rows = ({**_table_row(record), "cursor": record.cursor} for record in page)
+            sys.stdout.writelines(
+                "  ".join(f"{name} {value}" for name, value in row.items() if value is not None) + "\n" for row in rows
+            )
+        sys.stdout.flush()
+
+
 def fetch_records(client: Client, query: dict[str, str], limit: int) -> dict[str, Any]:
     """Return up to ``limit`` records as one page. Raises ApiFault."""
     found: list[Any] = []
@@ -155,8 +189,7 @@ def fetch_records(client: Client, query: dict[str, str], limit: int) -> dict[str
 def _table_row(record: dict[str, Any]) -> dict[str, Any]:
     """Return the fields of a record that fit into a table row."""
     talk_ms = record["end_ms"] - record["answer_ms"] if record["answer_ms"] else 0
-    # Older nodes do not know streaming sessions, and lack this column.
-    mos_milli = record["mos_milli"] or record.get("stream_mos_milli")
+    mos_milli = record["mos_milli"] or record["stream_mos_milli"]
     energy_mj = (
         None if record["device_mj"] is None else sum(record[f"{part}_mj"] for part in ("device", "network", "server"))
     )

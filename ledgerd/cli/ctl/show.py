@@ -1,4 +1,4 @@
-"""``ledgerctl status``, ``show``, ``receipt`` and ``tail``: show a node's state, blocks, records and events."""
+"""``ledgerctl show``, ``receipt`` and ``tail``: show blocks, records and events."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ from typing import Annotated, Any
 
 import typer
 
-from ledger.errors import ConfigError, LedgerError
+from ledger.errors import ConfigError
+from ledgerd.cli.common.call_summary import summarise_call
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.formatting import (
     add_readable_times,
@@ -18,20 +19,13 @@ from ledgerd.cli.common.formatting import (
     mos_of_record,
 )
 from ledgerd.cli.common.options import (
-    LOCAL_URL,
-    Json,
     NodeAccessOptions,
     NodeQueryOptions,
     PrivateQueryOptions,
-    Urls,
-    choose_urls,
     escape_path_part,
     expand_option_classes,
 )
 from ledgerd.cli.common.output import (
-    escape_unprintable,
-    print_columns,
-    print_error,
     print_facts,
     print_json,
     print_line,
@@ -42,59 +36,6 @@ from ledgerd.cli.ctl import members
 from ledgerd.remote import Client
 
 show_app = command_group("Show blocks, transactions, records and peers.")
-
-
-def status(
-    urls: Annotated[
-        list[str] | None,
-        typer.Argument(
-            help=f"API addresses of the nodes. [default: LEDGERCTL_URL, else {LOCAL_URL}]", show_default=False
-        ),
-    ] = None,
-    url: Urls = None,
-    as_json: Json = False,
-) -> None:
-    """Show each node's sync state, latest blocks, peers, pending records, clock and votes.
-
-    The output ends with a verdict for each node. The exit status is 1 only if a node does not respond.
-
-    Example: ledgerctl status
-    """
-    found: dict[str, dict[str, Any]] = {}
-    asked = choose_urls(urls, url)
-    for one in asked:
-        try:
-            found[one] = Client(one).get("/v1/status")
-        except LedgerError as error:
-            print_error(error)
-    if as_json:
-        # Without addresses on the command line, the JSON has the one node's status itself, as with other commands.
-        print_json(found if urls or len(asked) > 1 else found.get(asked[0]))
-    elif found:
-        print_columns({one: add_readable_times(facts) for one, facts in found.items()})
-        print_line("")
-        for address in dict.fromkeys(asked):
-            verdict = _verdict(found[address]) if address in found else "Needs attention: the status request failed."
-            print_line(escape_unprintable(f"{address}: {verdict}" if len(asked) > 1 else verdict))
-    if len(found) < len(set(asked)):
-        raise typer.Exit(1)
-
-
-def _verdict(facts: dict[str, Any]) -> str:
-    """Summarise a node's status in one line. Earlier releases lack some of its fields."""
-    sync = facts.get("sync", {}).get("state", "unknown")
-    signing = facts.get("signing", {}).get("state", "clear")
-    checks = {
-        "stored data is corrupt": facts.get("is_store_damaged"),
-        "the disk is full": facts.get("is_disk_full"),
-        f"the node is not in sync ({sync})": sync != "in-step",
-        f"the node is not sealing blocks ({signing})": facts.get("is_producer") and signing != "clear",
-        "protection against forged calls is reduced": facts.get("call_impairments"),
-        "a background job has failed": facts.get("failed_jobs"),
-    }
-    if problems := [problem for problem, applies in checks.items() if applies]:
-        return f"Needs attention: {'; '.join(problems)}. For advice, run ledgerctl doctor."
-    return "OK: the node is in sync."
 
 
 @show_app.command()
@@ -147,23 +88,36 @@ def record(
         typer.Option(min=0, help="Distance between caller and callee, used to flag implausibly short delays."),
     ] = None,
 ) -> None:
-    """Show a record, its status and any anomalies. Private fields are shown if the token has the private role.
+    """Show a call's times, outcome and quality, and then all its fields.
 
-    A flagged record is still valid. Its flags suggest where to look first when two carriers' figures differ.
+    Private fields are shown if the token has the private role. A flagged record is still valid. Its flags suggest
+    where to look first when two carriers' figures differ.
     """
     from ledger.models.tables import CODECS
 
     path = f"/v1/records/{parse_record_place(place)}"
     answer = node.get(path if distance_km is None else f"{path}?distance_km={distance_km}")
     flags = answer.pop("flags", [])
+    private = answer.get("private") or {}
+    parties = {name: private[name].get("value", "erased") for name in ("caller", "callee") if name in private}
+    origin = f"{answer['member_id']}, {answer['record']['leg']} leg; {answer['promise']['state']}"
+    print_facts({**parties, **summarise_call(answer["record"]), "recorded by": origin})
+    for flag in flags:
+        print_line(f"\n{describe_flag(flag)}")
+
+    print_line("\nAll fields:")
+    quality = answer["record"]["quality"]
+    if quality is not None and not quality["packets_expected"]:
+        # Zeros would contradict the loss that was measured.
+        quality |= dict.fromkeys(
+            ("packets_expected", "packets_lost", "packets_discarded", "loss_events"), "not counted"
+        )
     if codec := CODECS.get(answer["record"].get("codec")):
         answer["record"]["codec"] = codec.name
     if stream := answer["record"].get("stream"):
         # Print each version of the video separately, numbered from 0.
         stream["video"] = {str(place): version for place, version in enumerate(stream["video"])}
     print_facts(add_readable_times(answer))
-    for flag in flags:
-        print_line(f"\n{describe_flag(flag)}")
 
 
 show_app.command(hidden=True)(members.producers)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+from codecs import BOM_UTF8
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Annotated, Any, Final
@@ -102,12 +103,21 @@ def _parse_lines(data: bytes, where: str) -> Iterator[Any]:
         try:
             yield json.loads(line)
         except (ValueError, RecursionError) as error:
+            if _is_table(data):
+                hint = "For a table of calls, run ledgerctl connect FILE, or with billing ledgerctl sources import FILE"
+                raise EncodingError("expected JSON, got CSV or a workbook", where=where, hint=hint) from None
             reason = "nested too deeply" if isinstance(error, RecursionError) else error
             raise EncodingError(
                 f"invalid JSON: {reason}",
                 where=f"{where}, line {number}",
                 expected="an object, an array, or one object per line",
             ) from None
+
+
+def _is_table(data: bytes) -> bool:
+    start = data[:4096].removeprefix(BOM_UTF8).lstrip()
+    has_separator = any(separator in start for separator in b",;\t|")
+    return start.startswith(b"PK") or (has_separator and not start.startswith((b"{", b"[")))
 
 
 def refuse_kamailio(document: Any) -> None:

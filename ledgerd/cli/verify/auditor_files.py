@@ -130,6 +130,6 @@ def read_earlier_states(texts: Sequence[str], genesis: Genesis) -> list[SeenStat
                 where="--since",
                 expected="HEIGHT:ID or FILE",
                 actual=text,
-                hint="To create a checkpoint file, run the first audit with --save-checkpoint FILE",
+                hint="For a scheduled audit, give the same file to --since and --json; it may then be missing",
             )
     return seen

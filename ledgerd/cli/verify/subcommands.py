@@ -24,7 +24,7 @@ from ledgerd.cli.verify.target_detection import (
     open_source,
 )
 from ledgerd.cli.verify.trust_anchor import is_anchor_missing
-from ledgerd.cli.verify.verdict import AgeLimit, CheckResult, MaxAge, print_verdict
+from ledgerd.cli.verify.verdict import AgeLimit, CheckResult, MaxAge, print_verdict, usable_references
 from ledgerd.cli.verify.verify_audit import PROGRESS_INTERVAL_S, head_time_ms, print_message, run_audit
 
 NOTE_BYTES_MAX = 1 << 20
@@ -123,9 +123,8 @@ def chain(
         refuse_unused_options("the number of workers is set by the Dask cluster", {"--jobs": jobs})
     with closing(open_source(path_or_url, archive, may_skip_blocks=resume is not None)) as source:
         trusted = load_genesis(source, path_or_url, genesis)
-        known = [
-            KnownBlock(one.height, one.block_id, one.history_root) for one in read_earlier_states(since or [], trusted)
-        ]
+        seen = read_earlier_states(usable_references(since, json_file), trusted)
+        known = [KnownBlock(one.height, one.block_id, one.history_root) for one in seen]
         report = run_audit(source, trusted, known, jobs=jobs, dask=dask, resume=resume)
     result = OK if report.ok else NOT_OK, report.sentence(), report.to_json()
     status = print_verdict(*age_limit.apply(result, head_time_ms(report, trusted)), json_file, since)
@@ -152,7 +151,7 @@ def consistency(
 
     if not since:
         raise typer.BadParameter("--since is required", param_hint="--since")
-    result = verify_consistency(url, genesis, since, save_checkpoint, AgeLimit(max_age))
+    result = verify_consistency(url, genesis, usable_references(since, json_file), save_checkpoint, AgeLimit(max_age))
     raise typer.Exit(print_verdict(*result, json_file, since))
 
 
@@ -275,8 +274,10 @@ def reference(
 def verify_one_receipt(path: Path, genesis: Path | None) -> CheckResult:
     """Verify a receipt, and print its call; return exit status, verdict and report."""
     from ledger.errors import InvalidProof
+    from ledger.readable_json import to_readable
     from ledgerd.audit.receipts.receipt import verify_receipt
     from ledgerd.audit.receipts.revealed_fields import printable_value
+    from ledgerd.cli.common.call_summary import describe_energy, describe_quality
     from ledgerd.cli.verify.verify_joint_call import describe_signatures
     from ledgerd.client.receipt_file import RECEIPT_BYTES_MAX
 
@@ -290,6 +291,9 @@ def verify_one_receipt(path: Path, genesis: Path | None) -> CheckResult:
         report |= {"expected": error.expected, "actual": error.actual}
         return NOT_OK, f"NOT OK: receipt, field {error.sentence()}", report
     print_message(f"  {verdict.call()}")
+    record = to_readable(verdict.record)
+    for name, text in (describe_quality(record) | {"energy": describe_energy(record["energy"])}).items():
+        print_message(f"  {name}: {text}")
     shown = [
         f"\n  {field.name} matches the record: {printable_value(field)}"
         for field in verdict.revealed

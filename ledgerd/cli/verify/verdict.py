@@ -18,9 +18,9 @@ import typer
 
 from ledger.errors import ConfigError, LedgerError, StoreDamaged
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
-from ledgerd.audit.unchecked import Unchecked
+from ledgerd.audit.unchecked import Unchecked, add_unchecked
 from ledgerd.base.runtime.clock import format_time, now_ms
-from ledgerd.cli.common.input_protection import OutputRefused, is_same_file
+from ledgerd.cli.common.input_protection import OutputRefused, is_same_file, is_same_new_file
 from ledgerd.cli.common.report_files import describe_failure, is_stream, with_result, write_report
 from ledgerd.cli.verify.auditor_files import SEEN_BYTES_MAX
 from ledgerd.cli.verify.target_detection import NOT_OK, OK, UNREADABLE
@@ -35,6 +35,7 @@ MaxAge = Annotated[
         "--max-age", metavar="DURATION", help="Fail if the last final block is older than this, e.g. 30m, 36h or 7d."
     ),
 ]
+_EARLIER_AUDIT: Final = Unchecked("That the chain extends an earlier audit, because the report had no block yet")
 _CHAIN_IDENTITY: Final = Unchecked("Which chain this is, because its genesis came with the target")
 _UNITS_MS: Final = {"s": 1_000, "m": MINUTE_MS, "h": HOUR_MS, "d": DAY_MS}
 
@@ -77,6 +78,16 @@ class AgeLimit:
 NO_AGE_LIMIT: Final = AgeLimit("")
 
 
+def usable_references(since: Sequence[str] | None, json_file: Path | None) -> list[str]:
+    """Return the values of ``--since``, without the audit's own report while that has no block yet."""
+    from ledgerd.audit.light.seen_states import find_reference_point
+
+    if json_file is None or not _is_among(json_file, since or ()):
+        return list(since or ())
+    has_block = find_reference_point(_read_report(json_file) or {}) is not None
+    return [text for text in since or () if has_block or not _is_among(json_file, [text])]
+
+
 def print_verdict(
     status: int,
     line: str,
@@ -91,6 +102,9 @@ def print_verdict(
     since: the files of ``--since``. judges_members: a failure is about the members' calls, and not about damage, so it
     needs an anchor as much as a success does.
     """
+    if usable_references(since, json_file) != list(since or ()):
+        report = report | {"not_checked": [*report.get("not_checked", ()), _EARLIER_AUDIT]}
+        line = add_unchecked(line, _EARLIER_AUDIT) if status == OK else line
     if is_anchor_missing() and (status == OK or (status == NOT_OK and judges_members)):
         status = UNREADABLE
         line = f"No verdict: no damage was found, but anyone can make a chain that matches its own genesis. {REMEDY}"
@@ -130,7 +144,8 @@ def reporting_errors(arguments: Sequence[str]) -> Iterator[None]:
         return
     path = Path(named[-1])
     since = _values_of("--since", arguments)
-    if _is_among(path, since) and _read_report(path) is None:
+    has_content = is_stream(path) or (path.is_file() and path.stat().st_size > 0)
+    if _is_among(path, since) and has_content and _read_report(path) is None:
         hint = "Choose another name for the output"
         raise OutputRefused("the output would overwrite an input file", where=str(path), hint=hint)
     try:
@@ -172,7 +187,7 @@ def _values_of(option: str, arguments: Sequence[str]) -> list[str]:
 
 
 def _is_among(path: Path, files: Sequence[str]) -> bool:
-    return any(is_same_file(str(path), file) for file in files)
+    return any(is_same_file(str(path), file) or is_same_new_file(str(path), file) for file in files)
 
 
 def _read_report(path: Path) -> dict[str, Any] | None:

@@ -77,7 +77,8 @@ def check_consistency(
     point = client.point
     report |= {"ok": True, "height": point.height, "head_id": point.block_id.hex(), "set_id": client.trusted.set_id}
     heights = ", ".join(f"{one.height:,}" for one in seen)
-    line = f"OK: the chain extends the history seen at height {heights}; {_describe_final_block(client, genesis)}"
+    extension = f"the chain extends the history seen at height {heights}; " if seen else ""
+    line = f"OK: {extension}{_describe_final_block(client, genesis)}"
     time_ms = _final_time_ms(client, genesis)
     return age_limit.apply((OK, line, report | _coverage(time_ms)), time_ms)
 

@@ -24,7 +24,7 @@ from ledgerd.base.runtime.count_format import format_count
 from ledgerd.cli.common.output import print_line, print_rows
 from ledgerd.cli.verify.subcommands import ArchivePlace, GenesisFile, JsonFile, Since
 from ledgerd.cli.verify.target_detection import NOT_OK, OK, UNREADABLE, is_url, load_genesis, open_source
-from ledgerd.cli.verify.verdict import AgeLimit, MaxAge, print_verdict
+from ledgerd.cli.verify.verdict import AgeLimit, MaxAge, print_verdict, usable_references
 
 if TYPE_CHECKING:
     from ledger.genesis import Genesis
@@ -116,7 +116,7 @@ def rule(
         if month_only:
             chain = count_month_only(path_or_url, trusted, month, counter)
         else:
-            chain = audit_and_count(source, trusted, since or [], counter)
+            chain = audit_and_count(source, trusted, usable_references(since, json_file), counter)
     if chain.failure:
         raise typer.Exit(print_verdict(NOT_OK, f"NOT OK: the chain, {chain.failure}", chain.report, json_file, since))
     if subject.text:

@@ -17,11 +17,11 @@ from typing import Final, NamedTuple
 import msgspec
 
 from consensus.held_blocks import read_held_blocks
-from consensus.rows import read_block, read_final_id
+from ledger.block import Block
 from ledger.cdr import read_record, record_key_of
 from ledger.codec import encode
 from ledger.commitment import check_field
-from ledger.errors import ConfigError, FieldError, InvalidProof, LedgerError, StoreDamaged
+from ledger.errors import ConfigError, FieldError, InvalidProof, LedgerError
 from ledger.genesis import Genesis
 from ledger.storage.store import KeySpace, Store
 from ledger.transaction import Transaction
@@ -34,6 +34,7 @@ from ledgerd.base.runtime.threads import run_in_thread
 from ledgerd.intake.config.options import NodeConfig
 from ledgerd.intake.kafka.topic_address import TopicAddress, parse_topic_address
 from ledgerd.intake.vault.vault import Vault
+from ledgerd.node.core.final_blocks import read_final_blocks
 from ledgerd.node.core.monitoring.node_status import KafkaExportStatus
 from ledgerd.node.service.kafka_export_worker import BatchResult, ExportBatch, ExportTarget, ProvenTransaction
 from ledgerd.node.service.node import Node
@@ -196,23 +197,18 @@ class KafkaExport:
         view = self._reader.final_block()
         if view is None or view.header.height <= self._height:
             return None
-        held = read_held_blocks(self._store)
-        if self._height + 1 < held.first_height:
-            # The export waits, and shows this as its problem. It never skips a block.
-            raise held.missing_block_error(self._height + 1)
         batch = ExportBatch([])
         records = 0
         height = self._height
-        while height < min(view.header.height, self._height + BATCH_BLOCKS) and records < BATCH_RECORDS:
+        # If a block is missing, the export waits, and shows that as its problem.
+        for block in read_final_blocks(self._store, height + 1, min(view.header.height, height + BATCH_BLOCKS)):
             height += 1
-            records += self._add_block(batch, view, height, member_id)
+            records += self._add_block(batch, view, block, member_id)
+            if records >= BATCH_RECORDS:
+                break
         return _NextBatch(batch, height)
 
-    def _add_block(self, batch: ExportBatch, view: FinalBlock, height: int, member_id: str | None) -> int:
-        block_id = read_final_id(self._store, height)
-        block = None if block_id is None else read_block(self._store, block_id)
-        if block is None:
-            raise StoreDamaged("a final block is missing", where=f"height {height}")
+    def _add_block(self, batch: ExportBatch, view: FinalBlock, block: Block, member_id: str | None) -> int:
         records = 0
         for position, transaction in transactions_of(self._store, block, member_id):
             common = make_receipt_template(self._reader, view, self._genesis, block, position, transaction)

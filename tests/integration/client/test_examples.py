@@ -6,9 +6,12 @@ import csv
 import json
 import os
 import re
+import sqlite3
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import closing, suppress
+from itertools import islice
 from pathlib import Path
 
 import pytest
@@ -17,6 +20,7 @@ from ledgerd import Client
 from tests.integration.development_node import development_node
 from tests.integration.typing_desk import cdr_of
 from tests.project_files import ROOT
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.xdist_group("cluster"), pytest.mark.usefixtures("token_for_reading")]
 
@@ -83,6 +87,26 @@ def test_follow_example_prints_the_first_block(folder: Folder) -> None:
             assert re.fullmatch(r"block 1: \d records\n", following.stdout.readline())
         finally:
             following.terminate()
+
+
+def test_a_table_that_lost_its_last_row_is_filled_again(folder: Folder) -> None:
+    def cursors() -> list[str]:
+        with suppress(sqlite3.Error), closing(sqlite3.connect(folder.folder / "calls.sqlite")) as db:
+            return [cursor for (cursor,) in db.execute("SELECT cursor FROM call")]
+        return []
+
+    with Client(folder.environment["LEDGERCTL_URL"], folder.environment["LEDGERCTL_TOKEN"]) as ledger:
+        expected = [call.cursor for call in islice(ledger.follow_records(), 2)]
+    command = [sys.executable, str(EXAMPLES / "fill_table.py"), "calls.sqlite"]
+    for _ in range(2):
+        with subprocess.Popen(command, cwd=folder.folder, env=folder.environment) as filling:
+            try:
+                wait_until("the table is full", lambda: len(cursors()) >= 2)
+            finally:
+                filling.kill()
+        assert cursors() == expected
+        with closing(sqlite3.connect(folder.folder / "calls.sqlite")) as db, db:
+            db.execute("DELETE FROM call WHERE rowid > 1")
 
 
 def test_records_are_copied_into_a_database(folder: Folder) -> None:

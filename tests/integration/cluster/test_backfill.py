@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 import subprocess
+from itertools import islice
 
 import pytest
 from chaoslab.machines import Machine
@@ -12,6 +13,7 @@ from harness.local_processes import stop_all
 from harness.warm_start import run_program
 
 from ledger.util.time_units import DAY_MS
+from ledgerd import Client, NotFound
 from tests.integration.cluster.kit import damage_tables, restart
 from tests.integration.cluster.old_chain_kit import (
     FILES,
@@ -116,6 +118,17 @@ def test_a_node_that_archives_keeps_its_history_through_repairs_by_both_releases
     assert any(path.exists() and path.stat().st_ino == inode for path, inode in table_files.items())
     wait_until("the damaged index is deleted", lambda: not (beta.place.data / "db.damaged").exists())
     audit("chain", beta.url, cluster)
+
+
+def test_a_follower_is_told_of_missing_blocks_and_changes_to_a_node_that_has_them(chain):
+    _, (alpha, beta, _), tx_ids = chain
+    start(alpha)
+    start(beta, initial_sync="snapshot")
+    with Client(beta.url, beta.place.token) as client, pytest.raises(NotFound, match="joined from a snapshot"):
+        next(client.follow_records())
+    with Client([beta.url, alpha.url], alpha.place.token) as client:
+        records = list(islice(client.follow_records(), len(tx_ids) * RECORDS))
+    assert [record.tx_id for record in records[::RECORDS]] == tx_ids
 
 
 def test_repair_restores_only_the_blocks_that_a_node_from_a_snapshot_had(chain):

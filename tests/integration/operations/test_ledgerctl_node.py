@@ -164,7 +164,9 @@ def test_status_reports_reachable_and_unreachable_nodes(node: LocalNode) -> None
     assert done.returncode == 1
     assert list(json.loads(done.stdout)) == [node.place.url]
     assert f"  where: {other}" in done.stderr.splitlines()
-    assert "chain_name" in ctl(node, "status", is_json=False)
+    summary = ctl(node, "status", is_json=False)
+    assert ("in-step" in summary, "_" in summary, len(summary.splitlines()) < 20) == (True, False, True), summary
+    assert "handing_on" in ctl(node, "status", "--verbose", is_json=False)
     assert run(node, "status", node.place.url, other).stdout.splitlines()[-2:] == [
         f"{node.place.url}: OK: the node is in sync.",
         f"{other}: Needs attention: the status request failed.",

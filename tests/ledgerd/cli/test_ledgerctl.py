@@ -9,6 +9,7 @@ import stat
 import tomllib
 import tracemalloc
 from pathlib import Path
+from random import Random
 from typing import IO
 
 import pytest
@@ -19,8 +20,10 @@ from hypothesis import strategies as st
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError, EncodingError
 from ledger.genesis import Role, chain_id_of, genesis_from_json, genesis_to_json
+from ledger.readable_json import to_readable
 from ledgerd.audit.transparency_log.signed_notes import parse_note_key
 from ledgerd.base.runtime.keyfile import read_key, read_secret, read_tokens
+from ledgerd.cli.common.call_summary import describe_quality
 from ledgerd.cli.common.formatting import (
     add_readable_times,
     describe_event,
@@ -37,6 +40,8 @@ from ledgerd.remote import ApiFault, Client, problem_message, read_events, respo
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.development import make_development_chain
 from ledgerd.setup.founding import Founder, make_genesis, parse_public_key
+from tests.ledger.ledger_samples import make_record
+from tests.ledger.stream_samples import good_stream
 
 
 def member(tmp_path: Path, name: str, weight: int = 1) -> str:
@@ -574,14 +579,19 @@ def test_events_are_one_line_each() -> None:
     assert describe_event({}) == "?      "
 
 
+def answer_with(record, **more):
+    promise = {"state": "final"}
+    return {"tx_id": "ab" * 32, "member_id": "alpha", "promise": promise, "record": to_readable(record), **more}
+
+
 def test_a_record_is_shown_with_what_is_suspicious_in_it(ctl, monkeypatch: pytest.MonkeyPatch) -> None:
     flag = {"name": "one-way-media", "field": "packets_sent", "value": 0, "bound": "> 0", "message": "One side: look"}
-    answer = {"tx_id": "ab" * 32, "record": {"packets_sent": 0, "codec": 3}, "flags": [flag]}
+    answer = answer_with(make_record(codec=3), flags=[flag])
     paths = []
     monkeypatch.setattr(Client, "get", lambda _self, path: paths.append(path) or json.loads(json.dumps(answer)))
     arguments = ("show", "record", "ab" * 32 + "/0")
     lines = ctl(*arguments).out.splitlines()
-    assert lines[-2:] == ["", "one-way-media (packets_sent): One side: look"]
+    assert lines[: lines.index("All fields:")][-3:] == ["", "one-way-media (packets_sent): One side: look", ""]
     assert not any("items" in line for line in lines)
     assert ["record.codec", "PCMA"] in [line.split() for line in lines]
     assert json.loads(ctl(*arguments, "--json", "--distance-km", "5000").out) == answer
@@ -590,14 +600,31 @@ def test_a_record_is_shown_with_what_is_suspicious_in_it(ctl, monkeypatch: pytes
 
 def test_a_session_is_shown_with_each_version_of_the_video(ctl, monkeypatch: pytest.MonkeyPatch) -> None:
     versions = [{"codec": "h264", "kbps": 5_000}, {"codec": "h265", "kbps": 1_200}]
-    monkeypatch.setattr(Client, "get", lambda *_: {"record": {"stream": {"played_ms": 7, "video": versions}}})
+    answer = answer_with(good_stream(Random(1)))
+    answer["record"]["stream"]["video"] = versions
+    monkeypatch.setattr(Client, "get", lambda *_: answer)
     lines = [line.split() for line in ctl("show", "record", "ab" * 32 + "/0").out.splitlines()]
-    assert lines[1:] == [
+    assert [line for line in lines if line and "stream.video" in line[0]] == [
         ["record.stream.video.0.codec", "h264"],
         ["record.stream.video.0.kbps", "5000"],
         ["record.stream.video.1.codec", "h265"],
         ["record.stream.video.1.kbps", "1200"],
     ]
+
+
+@pytest.mark.parametrize(
+    ("mean_ppm", "observer", "cause"),
+    [
+        (960_000, "callee", "one-way audio: none was seen to reach the callee; loss 96 %"),
+        (960_000, "both", "dead air: the audio stopped 12.0 s after setup; loss 96 %"),
+        (300_000, "caller", "dead air: the audio stopped 12.0 s after setup; loss 30 %"),
+    ],
+)
+def test_the_cause_of_a_mos_names_missing_audio(mean_ppm, observer, cause) -> None:
+    mean = {"mos_milli": 1_597, "loss_ppm": mean_ppm, "jitter_us": 0, "rtt_us": 0, "at_ms": 0}
+    quality = {"method": "g107", "kind": "cq", "band": "narrowband", "observer": observer, "mean": mean}
+    facts = describe_quality({"quality": quality | {"worst": mean | {"loss_ppm": 1_000_000, "at_ms": 12_000}}})
+    assert (facts["MOS"][:6], facts["cause"][: len(cause)]) == ("1.597 ", cause)
 
 
 def test_values_are_shown_on_one_line() -> None:

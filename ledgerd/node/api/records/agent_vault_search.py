@@ -22,7 +22,7 @@ from ledgerd.intake.vault.stored_spellings import calls_of_party
 from ledgerd.intake.vault.vault import NumberedRecord, Vault
 from ledgerd.node.api.ingest.record_parsing import private_part_view
 from ledgerd.node.api.records.filters import TIME_MS_MAX
-from ledgerd.node.api.records.private_search import CALLS_MAX, parse_search
+from ledgerd.node.api.records.private_search import CALLS_MAX, parse_search, refuse_pattern
 
 RESPONSE_CALLS_MAX: Final = 50
 """Maximum number of calls in a response."""
@@ -80,7 +80,10 @@ def find_calls(vault: Vault, region: str, body: bytes, partner: str = "") -> byt
                 "private": private_part_view(view),
             }
         )
-    return _encode_response(results, calls[CALLS_MAX - 1][0] if len(calls) > CALLS_MAX else next_cursor)
+    next_cursor = calls[CALLS_MAX - 1][0] if len(calls) > CALLS_MAX else next_cursor
+    if not results and after is None and next_cursor is None:
+        refuse_pattern(search)
+    return _encode_response(results, next_cursor)
 
 
 def _is_with(vault: Vault, record_key: bytes, partner: str) -> bool:

@@ -21,6 +21,7 @@ from ledgerd.node.api import views
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.context import CONTEXT
 from ledgerd.node.api.records.columns import IS_ORIGINAL
+from ledgerd.node.api.records.filters import Condition, Filters, is_one_of
 from ledgerd.node.api.records.record_endpoints import QUERIES
 from ledgerd.node.api.records.table.connections import Session
 
@@ -45,13 +46,13 @@ def find_counted(
     files = session.snapshot.between(first_ms, last_ms + 1)
     if not files:
         return {}
-    times = {"setup_ms": setups_ms} | ({"end_ms": ends_ms} if ends_ms else {})
-    is_wanted = " AND ".join(f"{column} IN (SELECT unnest(string_split(?, ' '))::BIGINT)" for column in times)
-    rows = session.rows(
-        f'SELECT tx_id, "index" FROM {session.source(files)} WHERE member_id = ? AND {IS_ORIGINAL} '
-        f"AND setup_ms BETWEEN {first_ms} AND {last_ms} AND {is_wanted} ORDER BY position",
-        [member_id, *(" ".join(map(str, times_ms)) for times_ms in times.values())],
+    is_counted = Condition(
+        f"member_id = ? AND {IS_ORIGINAL} AND setup_ms BETWEEN {first_ms} AND {last_ms}", (member_id,)
     )
+    ends = [is_one_of("end_ms", ends_ms)] if ends_ms else []
+    where = Filters((is_counted, is_one_of("setup_ms", setups_ms), *ends)).where()
+    sql = f'SELECT tx_id, "index" FROM {session.source(files)} WHERE {where.sql} ORDER BY position'
+    rows = session.rows(sql, where.parameters)
     items_of = lru_cache(maxsize=1)(lambda tx_id: views.find_transaction(node, tx_id)[1].items)
     positions = ((bytes.fromhex(tx_id), index) for tx_id, index in rows)
     found = (CountedRecord(tx_id, index, read_record(items_of(tx_id)[index])) for tx_id, index in positions)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from decimal import Decimal, InvalidOperation
 from enum import IntEnum
@@ -71,6 +71,11 @@ class Filters:
             " AND ".join(f"({condition.sql})" for condition in conditions) or "true",
             tuple(value for condition in conditions for value in condition.parameters),
         )
+
+
+def is_one_of(column: str, numbers: Iterable[int]) -> Condition:
+    """Return the condition that a column has one of many numbers. DuckDB is slow to take them as a list."""
+    return Condition(f"{column} IN (SELECT unnest(string_split(?, ' '))::BIGINT)", (" ".join(map(str, numbers)),))
 
 
 def read_filters(query: Mapping[str, str], members: Collection[str]) -> Filters:

@@ -9,6 +9,7 @@ Source: docs/settle/records.md, "By number or Call-ID".
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import lru_cache
@@ -36,8 +37,8 @@ from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.chain.endpoints import record_document
 from ledgerd.node.api.context import CONTEXT, VIEWED_PARTNER
 from ledgerd.node.api.records.counted_records import find_counted
-from ledgerd.node.api.records.filters import FOREVER_MS, TIME_MS_MAX, Condition, read_time_ms
-from ledgerd.node.api.records.record_endpoints import QUERIES, TABLE
+from ledgerd.node.api.records.filters import FOREVER_MS, TIME_MS_MAX, Condition, Filters, is_one_of, read_time_ms
+from ledgerd.node.api.records.record_endpoints import QUERIES, TABLE, filters_of
 from ledgerd.node.api.records.search_pages import ORDERS, first_keys, read_rows
 from ledgerd.node.api.records.table.record_table import RecordTable
 
@@ -55,6 +56,9 @@ CALL_SPAN_MS: Final = 600_000
 
 Once a record is found, calls that were set up longer than this before it are not searched."""
 KEY_BATCH_SIZE: Final = 500
+_WILDCARD: Final = re.compile(r"[*%?^$\[\]…]|\.\.\.")
+_NUMBER_PATTERN: Final = re.compile(rf"{_WILDCARD.pattern}|^[^@]*[0-9 ]([xX_]+|[.!])\s*$|^_")
+"""Also matches the wildcards of dial plans, as in ``+4420XXXX`` and ``_44.``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +69,8 @@ class RecordSearch:
     call_id: bytes
     from_ms: int
     until_ms: int
+    pattern_field: str = ""
+    """The field whose text looks like a pattern, if any does."""
 
 
 async def post_find(request: web.Request) -> OwnRecords:
@@ -86,7 +92,11 @@ async def post_find(request: web.Request) -> OwnRecords:
     search = _SearchRun(
         context.node, context.vault_reader.vault, request.app[TABLE], region, request.get(VIEWED_PARTNER, "")
     )
-    positions = await asyncio.to_thread(lambda: list(islice(search.find(criteria), FOUND_MAX + 1)))
+    found = search.find(criteria)
+    matching = search.filter(found, filters_of(request)) if request.query else (each[:2] for each in found)
+    positions = await asyncio.to_thread(lambda: list(islice(matching, FOUND_MAX + 1)))
+    if not search.has_found and search.looked_back_to_ms is None:
+        refuse_pattern(criteria)
     records = [await record_document(context, *position, is_private=True) for position in positions[:FOUND_MAX]]
     looked_back_to_ms = search.looked_back_to_ms
     has_more = len(positions) > FOUND_MAX or looked_back_to_ms is not None
@@ -117,9 +127,18 @@ def parse_search(document: object, region: str) -> RecordSearch:
             where="until",
             expected=f"a time after {terms.since or '1970-01-01'}",
         )
-    return RecordSearch(
-        normalize_party(number.strip(), region), call_id.encode("utf-8", "surrogatepass"), from_ms, until_ms
-    )
+    party = normalize_party(number.strip(), region)
+    pattern_field = "number" if _NUMBER_PATTERN.search(number) else "call_id" if _WILDCARD.search(call_id) else ""
+    return RecordSearch(party, call_id.encode("utf-8", "surrogatepass"), from_ms, until_ms, pattern_field)
+
+
+def refuse_pattern(search: RecordSearch) -> None:
+    """Raise FieldError if a search that found nothing was meant as a pattern. Real calls have such signs too."""
+    if search.pattern_field:
+        hint = (
+            "Give it in full, without wildcards. The vault stores only keyed hashes, which cannot be searched in part"
+        )
+        raise FieldError("patterns are not supported", where=search.pattern_field, hint=hint)
 
 
 class _SearchRun:
@@ -128,19 +147,21 @@ class _SearchRun:
     Attributes:
         looked_back_to_ms: calls set up before this time were not searched, because there were too many; None if all
             were searched.
+        has_found: whether a call has the number or Call-ID, even if the filters exclude it.
     """
 
     def __init__(self, node: Backend, vault: Vault, table: RecordTable, region: str, partner: str) -> None:
         self._tag = account_tag(partner) if partner else b""
         self.looked_back_to_ms: int | None = None
+        self.has_found = False
         self._node = node
         self._vault = vault
         self._table = table
         self._region = region
         self._transaction = lru_cache(maxsize=8)(lambda tx_id: views.find_transaction(node, tx_id)[1])
 
-    def find(self, search: RecordSearch) -> Iterator[tuple[bytes, int]]:
-        """Yield transaction id and index of each matching record, the latest first. Raises LedgerError."""
+    def find(self, search: RecordSearch) -> Iterator[tuple[bytes, int, int]]:
+        """Yield transaction id, index and setup time of each matching record, the latest first. Raises LedgerError."""
         indexed = None if search.party else self._vault.records_with_call_id(search.call_id)
         if search.party:
             positions = self._positions_of_party(search)
@@ -177,7 +198,22 @@ class _SearchRun:
                 if field is None or field.value != search.call_id:
                     continue
                 begins_ms = record.setup_ms - CALL_SPAN_MS if is_by_time else 0
-            yield tx_id, index
+            self.has_found = True
+            yield tx_id, index, record.setup_ms
+
+    def filter(self, found: Iterator[tuple[bytes, int, int]], filters: Filters) -> Iterator[tuple[bytes, int]]:
+        """Yield the positions of those results of ``find`` that are final, and meet the filters of a record search."""
+        while batch := list(islice(found, KEY_BATCH_SIZE)):
+            setups_ms = [setup_ms for _, _, setup_ms in batch]
+            where = filters.where(
+                Condition("setup_ms BETWEEN ? AND ?", (min(setups_ms), max(setups_ms))),
+                is_one_of("setup_ms", setups_ms),
+            )
+            with self._table.query() as session:
+                source = session.source(session.snapshot.between(min(setups_ms), max(setups_ms) + 1))
+                rows = session.rows(f'SELECT tx_id, "index" FROM {source} WHERE {where.sql}', where.parameters)
+            matching = set(map(tuple, rows))
+            yield from ((tx_id, index) for tx_id, index, _ in batch if (tx_id.hex(), index) in matching)
 
     def _positions_of_party(self, search: RecordSearch) -> Iterator[tuple[bytes, int]]:
         """Yield the positions of a phone number's records on the ledger, the last stored first."""

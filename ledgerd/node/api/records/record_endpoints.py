@@ -13,6 +13,7 @@ from aiohttp import hdrs, web
 
 from ledger.errors import FieldError
 from ledger.state.transition import block_time_ms
+from ledgerd.base.http.json_responses import compressed_json_response
 from ledgerd.base.runtime.clock import confirmed_ms
 from ledgerd.base.runtime.logs import run_in_background
 from ledgerd.base.runtime.spelling import suggest_name
@@ -70,7 +71,7 @@ async def _run_table(app: web.Application) -> AsyncIterator[None]:
     app[QUERIES].close()
 
 
-async def get_records(request: web.Request) -> RecordPage:
+async def get_records(request: web.Request) -> web.Response:
     """Return a page of the final records that match the filters."""
     filters = filters_of(request)
     order = request.query.get("order", "newest")
@@ -87,9 +88,10 @@ async def get_records(request: web.Request) -> RecordPage:
 
     await request.app[QUERIES].catch_up()
     from_height, page = await request.app[QUERIES].run(read)
-    return RecordPage(
+    document = RecordPage(
         page.records, page.next_page or None, from_height=from_height, to_height=page.to_height, **sync_heights(request)
     )
+    return compressed_json_response(document)
 
 
 def sync_heights(request: web.Request) -> dict[str, int]:

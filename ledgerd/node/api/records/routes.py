@@ -8,10 +8,10 @@ from ledger.cdr import AudioBand, Leg, MosKind, QualityMethod, Service
 from ledger.models.tables import CODECS
 from ledger.streaming_session import StreamMethod
 from ledgerd.base.http.routes import Content, Parameter, Route, between, file_response, text
-from ledgerd.base.schemas.records import FindRequest
+from ledgerd.base.schemas.records import FindRequest, FollowedRecords, RecordPage
 from ledgerd.base.schemas.types import MemberName, Moment, choices, matching
 from ledgerd.node.api.parameters import TX_ID
-from ledgerd.node.api.records import counted_records, downloads, figures, private_search, record_endpoints
+from ledgerd.node.api.records import counted_records, downloads, figures, following, private_search, record_endpoints
 from ledgerd.node.api.records.search_pages import ORDERS, RECORDS_DEFAULT, RECORDS_MAX
 
 _Decimal = text(matching(r"^[0-9]{1,9}(\.[0-9]{1,9})?$"))
@@ -70,7 +70,27 @@ ROUTES: Final = (
                 "The `next_page` value from the previous response. The filters and sort order must not change.",
             ),
         ],
+        responses={200: Content(RecordPage)},
         errors=[503],
+    ),
+    Route(
+        "GET",
+        "/v1/records/follow",
+        following.get_following,
+        "followRecords",
+        "Follow the final records that count, in chain order",
+        "Repeat the request with the `cursor` of each response. A node that lacks the next block answers 404.",
+        parameters=[
+            Parameter(
+                "after",
+                text(matching(following.AFTER_PATTERN, "0")),
+                "The cursor of a record or page, the height of a block, or `now`.",
+                default="0",
+            ),
+            Parameter("wait_s", between(0, following.WAIT_S_MAX), "How long to wait for the next block.", default=0),
+        ],
+        responses={200: Content(FollowedRecords)},
+        errors=[404, 503],
     ),
     Route(
         "GET",
@@ -156,8 +176,10 @@ ROUTES: Final = (
         "Find your own records by number or Call-ID",
         (
             "Searches the calls that were submitted to this node. A search by `call_id` alone covers at most "
-            "10,000 calls per request. To continue, pass the returned `looked_back_to_ms` as `until`."
+            "10,000 calls per request. To continue, pass the returned `looked_back_to_ms` as `until`. "
+            "With a filter in the query, only final records are returned."
         ),
+        parameters=[each for each in _FILTERS if each.name not in {"from", "until"}],
         body=Content(FindRequest, example={"number": "+44 20 7183 8750", "from": "2026-11-01"}),
         roles=["private"],
         errors=[503],

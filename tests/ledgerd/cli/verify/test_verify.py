@@ -288,7 +288,7 @@ def test_the_genesis_file_beside_the_target_is_found(
         (["chain", "DATA", "--genesis", "TEXT"], "invalid JSON"),
         (
             ["chain", "EXPORT", "--since", "12"],
-            "--since: neither a block reference nor an existing file (expected HEIGHT:ID or FILE, found 12). To create",
+            "--since: neither a block reference nor an existing file (expected HEIGHT:ID or FILE, found 12). For a",
         ),
         (["chain", "EXPORT", "--since", "12:zz"], "--since: invalid block reference"),
         (["chain", "EXPORT", "--since", f"-1:{'00' * 32}"], "--since: invalid block reference"),
