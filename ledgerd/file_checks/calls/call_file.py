@@ -72,6 +72,7 @@ from ledgerd.file_checks.calls.unreadable_columns import (
     refuse_named_durations,
     unreadable_column_error,
 )
+from ledgerd.intake.agent.inputs.file_summary import CallDoubt
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -181,6 +182,11 @@ class CallFile:
     def is_from_platform(self) -> bool:
         """Return whether an adapter has read the file."""
         return self._platform is not None
+
+    @property
+    def platform_doubt(self) -> CallDoubt | None:
+        """The calls whose durations the platform's adapter cannot vouch for."""
+        return None if self._platform is None else self._platform.doubt
 
     def _find_named_columns(self) -> dict[str, list[int]]:
         """Return the columns that the user named, and those whose names suggest a field that no profile decides."""

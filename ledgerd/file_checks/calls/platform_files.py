@@ -27,6 +27,7 @@ from ledgerd.file_checks.calls.call_columns import CALL_COLUMNS
 from ledgerd.file_checks.verdict.choices import CallFileChoices
 from ledgerd.intake.agent.discovery.platform_guess import guess_platforms
 from ledgerd.intake.agent.inputs.document_reader import gunzip_reader, read_documents, read_up_to
+from ledgerd.intake.agent.inputs.file_summary import CallDoubt
 from ledgerd.intake.cdr.joining import merge_groups
 from ledgerd.intake.cdr.platforms.base import Adapter, decode_or_none
 from ledgerd.intake.cdr.platforms.mapping.adapter import EXPORT, MappedAdapter, read_mapping
@@ -59,6 +60,8 @@ class PlatformFile(NamedTuple):
     path: Path
     choices: CallFileChoices
     remark: str
+    doubt: CallDoubt | None = None
+    """The calls whose CDRs do not show their real duration. An agent would ask, but a file is read as it is."""
 
 
 def open_call_table(
@@ -91,12 +94,14 @@ def _convert(files: Sequence[Path], choices: CallFileChoices, folder: Path) -> P
     is_zone_open = not choices.timezone and any("%" in clock.form for clock in clocks)
     spooled = folder / "calls.jsonl"
     names = dict.fromkeys(COLUMNS.values())
+    doubt = None
     with spooled.open("wb") as spool:
         for call in merge_groups(_read_calls(adapter, files, counts)):
             row = _own_fields(call) | _standard_fields(call, "" if is_zone_open else "Z")
             names |= dict.fromkeys(row if len(names) < FIELDS_MAX else ())
             spool.write(msgspec.json.encode(row) + b"\n")
             counts["calls"] += 1
+            doubt = _with_uncertain_call(doubt, call) if call.question else doubt
     if not counts["calls"] or (adapter.table and counts["unreadable"] > UNREADABLE_SHARE_MAX * counts["rows"]):
         return None
     path = folder / "calls.csv"
@@ -111,7 +116,19 @@ def _convert(files: Sequence[Path], choices: CallFileChoices, folder: Path) -> P
     remark = f"read as {platform}"
     if left_out := counts["rows"] - counts["calls"] - counts["unreadable"]:
         remark += f", which merges or skips {format_count(left_out, 'row')}"
-    return PlatformFile(path, choices._replace(columns={**COLUMNS, **choices.columns}, duration_unit="seconds"), remark)
+    choices = choices._replace(columns={**COLUMNS, **choices.columns}, duration_unit="seconds")
+    return PlatformFile(path, choices, remark, doubt)
+
+
+def _with_uncertain_call(doubt: CallDoubt | None, call: SourceCall) -> CallDoubt:
+    before = doubt or CallDoubt(subject="uncertain_durations", calls=0, seconds=0, from_ms=call.setup_ms, until_ms=0)
+    return CallDoubt(
+        subject=before.subject,
+        calls=before.calls + 1,
+        seconds=before.seconds + (call.end_ms - call.answer_ms) // 1000,
+        from_ms=min(before.from_ms, call.setup_ms),
+        until_ms=max(before.until_ms, call.setup_ms + 1),
+    )
 
 
 @lru_cache(maxsize=64)

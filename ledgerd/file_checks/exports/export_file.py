@@ -364,7 +364,7 @@ class ExportFile(PricedFiles):
         elif self.assumed_talk_time:
             ringing_s = f"least((talk_ms + 999) // 1000, {USUAL_RINGING_S})"
             queries["talk_time"] = f"SELECT {ringing_s}, least(start_ms, answer_ms) FROM ours"
-        doubts = []
+        doubts = [] if self.file.platform_doubt is None else [self.file.platform_doubt]
         # Sippy writes a connect time for failed calls too. Without a status, they look like answered calls of 0 s.
         if empty := self.sides["ours"].empty_answers:
             doubts.append(

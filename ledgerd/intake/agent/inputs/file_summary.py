@@ -15,8 +15,9 @@ from ledgerd.intake.cdr.platforms.base import Adapter
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
 
 DoubtSubject = Literal[
-    "short_numbers", "ringing", "charges", "zero_durations", "talk_time", "outcomes", "failovers", "both_legs"
-]
+    "short_numbers", "ringing", "charges", "zero_durations", "talk_time", "outcomes", "failovers", "both_legs",
+    "uncertain_durations",
+]  # fmt: skip
 """`failovers` is no longer reported, but release 1.4 stored it in the position of a followed export."""
 NoteSubject = Literal["talk_time", "uncompared", "waiting_charges"]
 """The durations were assumed to leave out ringing; some of the switch's own charges cannot be compared, or not yet."""
@@ -48,7 +49,8 @@ class CallDoubt(msgspec.Struct, frozen=True, kw_only=True):
     differ from ours. `zero_durations`: they have an answer time, but may have failed; each counts as a minute.
     `talk_time`: nothing shows whether their durations include ringing, which is only a notice; `seconds` is an
     estimate of it. `outcomes`: they have a duration, but an unknown status or record type. `both_legs`: they are the
-    outbound rows of calls that also have an inbound one, in a file without trunks."""
+    outbound rows of calls that also have an inbound one, in a file without trunks. `uncertain_durations`: they are a
+    platform's CDRs that an agent would ask about."""
     calls: int
     seconds: int
     from_ms: int

@@ -1,5 +1,7 @@
 """Imports and file checks agree on which calls were answered, and on where they went."""
 
+import json
+
 import pytest
 
 from ledgerd.file_checks.calls.call_file_pricing import rate_calls
@@ -137,3 +139,16 @@ def test_called_from_is_the_caller(tmp_path):
     (question,) = questions_of(with_numbers(tmp_path, ("Called From", "Called To", "Destination Number"), numbers))
     assert question.confirm == {"ours_columns": {"called": "Called To"}}
     assert question.alternatives[0].options == {"ours_columns": {"incoming_called": "Destination Number"}}
+
+
+@pytest.mark.parametrize(
+    ("fields", "doubted"),
+    [({}, 0), ({"bye_from": ""}, 3), ({"bye_from": "", "final_time": "1742464830"}, 0), ({"setup_time": ""}, 3)],
+    ids=["hung up", "lost BYE", "ended by the relay", "of acc"],
+)
+def test_a_proxys_cdrs_with_uncertain_durations_are_in_doubt(tmp_path, fields, doubted):
+    times = {"setup_time": "1742464795", "start_time": "1742464800", "end_time": "1742464860", "duration": "60"}
+    cdr = times | {"from_tag": "a", "bye_from": "a", "sip_code": "200", "from": "sip:+442079460101@a.test"} | fields
+    lines = [json.dumps(cdr | {"call_id": f"call-{n}@a.test", "to": f"sip:+1202555014{n}@b.test"}) for n in range(3)]
+    (path := tmp_path / "cdrs.jsonl").write_text("\n".join(lines))
+    assert dict(doubts_of(path)).get("uncertain_durations", 0) == doubted

@@ -68,6 +68,9 @@ _DOUBT_TEXTS: Final[dict[DoubtSubject, str]] = {
     "filter that excludes these rows.",
     "both_legs": "{source} has both legs of some calls, as an inbound and an outbound row, and names no trunks. Both "
     "rows are billed to the same partner. Undo these files, and import them with a filter for one direction.",
+    "uncertain_durations": "Some calls in {source} may be billed too long: a timer ended them without a BYE, or they "
+    "are from Kamailio's acc module, which includes ringing unless cdr_start_on_confirmed is 1. If so, undo these "
+    "files, and import them with the real durations.",
 }
 
 
