@@ -191,6 +191,9 @@ async def run_calls(options: argparse.Namespace, folder: Path, url: str, token: 
             "INGEST_URL": f'"{url}"',
             "INGEST_TOKEN": f'"{token}"',
         }
+        if options.sink_refuses:
+            # No agent reads the lab's spool. Without one, Kamailio queues the CDRs and posts them again.
+            settings["UNSENT_FILE"] = '"/dev/null/unsent.jsonl"'
         kamailio = await start_kamailio(folder, options.config, settings, private_mib=options.private_mib)
         programs.append(kamailio)
         await ping_proxy(exchange, kamailio)
@@ -276,8 +279,7 @@ async def until_delivered(kamailio: Program, outcomes: list[Outcome]) -> None:
             return
         if "ledger: dead letter" in log:
             refused = next(line for line in log.splitlines() if "ledger: dead letter" in line)
-            # Without the CDR, which is long; --keep-logs has it whole.
-            answer = refused.partition("dead letter, ")[2].partition(", CDR ")[0]
+            answer = refused.partition("dead letter, ")[2]
             raise LabError(f"a CDR was permanently rejected: {answer}")
         if time.monotonic() > deadline:
             tail = "\n".join(line for line in log.splitlines() if "ledger:" in line or "ERROR" in line)

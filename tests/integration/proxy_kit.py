@@ -156,7 +156,9 @@ class Proxy:
         await waiting.until(
             lambda: any((c["call_id"], c.get("sip_code")) == (dialog.call_id, "200") for c in self.sink.cdrs)
         )
-        (cdr,) = [cdr for cdr in self.sink.cdrs if cdr["call_id"] == dialog.call_id and "failed_attempt" not in cdr]
+        # The agent drops the report of an unknown BYE, such as that of a second phone, once it has the CDR.
+        calls = (cdr for cdr in self.sink.cdrs if not cdr.keys() & {"failed_attempt", "lost_at_restart"})
+        (cdr,) = [cdr for cdr in calls if cdr["call_id"] == dialog.call_id]
         return parse_cdr(cdr)
 
 

@@ -17,8 +17,8 @@ from siplab.programs import free_udp_port, start_kamailio
 from siplab.sink import Sink
 from siplab.sip import Dialog, Endpoint, Message, new_branch, reply
 
-from ledger.errors import FieldError
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.intake.cdr.platforms.questions import LOST_CALL
 from ledgerd.intake.cdr.platforms.registry import Adapters
 from tests.integration.opensips_kit import modules, opensips_in, release
 from tests.integration.proxy_kit import CONFIG, NEEDS_PROGRAMS
@@ -83,7 +83,7 @@ class Carrier:
             failure_route, f'{failure_route}\nif (t_check_status("503|408") && !isflagset(9)) {{ {failover} }}'
         )
         if self.platform != "opensips":
-            return text.replace('loadmodule "tm.so"', 'loadmodule "corex.so"\nloadmodule "tm.so"')
+            return text
         if release() >= (3, 6):
             text = text.replace("append_branch()", "append_branch_old()")
         return text.replace("(9)", '("LAST")')
@@ -245,5 +245,4 @@ async def test_call_that_rings_during_a_restart_is_reported_once(carrier: Carrie
 
     (report,) = await carrier.documents(dialog, 1)
     assert (report["to"], report["dst_port"]) == (DIALLED, str(carrier.first.port))
-    with pytest.raises(FieldError, match="restarted while this call was ringing"):
-        carrier.parse(report)
+    assert carrier.parse(report).question == LOST_CALL
