@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import dataclasses
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Final
@@ -145,6 +145,7 @@ def add_partner_without_rates(
 def _new_account(carrier: Carrier, partner: str, listing: Listing, actor: str) -> Iterator[tuple[Chain, OwnSchedule]]:
     with locked(carrier.invitations_path):
         check_new_partner(carrier, partner)
+        check_title_is_free(read_titles(carrier), partner, listing.title, where=Setting("title", option="NAME"))
         view = ensure_own_chain(carrier).view_of(partner)
         with _opening_account(view, listing, actor) as schedule:
             yield view, schedule
@@ -270,6 +271,24 @@ def check_new_partner(carrier: Carrier, partner: str) -> None:
     """Raise ConfigError unless a partner can be added under this name."""
     _check_name(carrier, partner)
     _check_is_new(carrier, partner)
+
+
+def read_titles(carrier: Carrier) -> dict[str, str]:
+    """Return the display name of each partner that was added by name, and not removed; empty if it has none."""
+    chain = carrier.own_chain
+    if not chain.path.exists():
+        return {}
+    secret = read_secret(chain.member_secret)
+    listings = {name: OwnJournal(folder, secret).listing for name, folder in account_folders(chain.settlement).items()}
+    return {name: listing.title for name, listing in listings.items() if listing.standing != "removed"}
+
+
+def check_title_is_free(titles: Mapping[str, str], partner: str, title: str, *, where: Setting) -> None:
+    """Raise ConfigError if the pages would show another partner under the same name. titles: see ``read_titles``."""
+    shown = title or partner
+    for other, other_title in titles.items():
+        if other != partner and (other_title or other).casefold() == shown.casefold():
+            raise ConfigError(f"the partner {other} already has this name", where=where, actual=shown)
 
 
 def _check_name(carrier: Carrier, partner: str) -> None:

@@ -55,7 +55,7 @@ class RateUpload(msgspec.Struct, frozen=True):
     mode: Mode
     from_ms: int
     start: str
-    """``from_ms`` in the account's time zone."""
+    """In the account's time zone: ``from_ms``, or the date of an amendment's first row if that is later."""
     currency: str
     rates: int
     file: str
@@ -144,7 +144,7 @@ class OwnRates:
                 product=upload.tariff.product,
                 mode=upload.mode,
                 from_ms=upload.from_ms,
-                start=format_start(upload.from_ms, account.zone),
+                start=format_start(upload.effective_ms, account.zone),
                 currency=upload.terms.currency,
                 rates=upload.rates,
                 file=upload.file,

@@ -260,7 +260,7 @@ def describe_stored(draft: DraftRates, zone: str) -> Iterator[str]:
     who = f"you charge {partner} for its {calls}" if direction == INCOMING else f"{partner} charges for your {calls}"
     rates = format_count(upload.rates, "amended rate" if upload.mode == "amend" else "rate")
     if upload.rates:
-        yield f"From {format_start(upload.from_ms, zone)}, {who} at {rates} in {upload.terms.currency}."
+        yield f"From {format_start(upload.effective_ms, zone)}, {who} at {rates} in {upload.terms.currency}."
     else:
         yield "The deck only closes or blocks codes."
     if draft.before.uploads:

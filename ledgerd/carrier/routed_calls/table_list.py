@@ -406,6 +406,12 @@ TABLES: Final = (
             first_ms INTEGER NOT NULL,
             last_ms INTEGER NOT NULL
         ) WITHOUT ROWID""",
+        upgrades={
+            "last_call_ms": (
+                "ALTER TABLE seen_trunk ADD COLUMN repeats INTEGER NOT NULL DEFAULT 0",
+                "ALTER TABLE seen_trunk ADD COLUMN last_call_ms INTEGER NOT NULL DEFAULT 0",
+            )
+        },
         erased_by="SeenTrunks.delete",
     ),
     # SeenTrunks.prune deletes unused ones.

@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 import sqlite3
-from collections import Counter
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
@@ -128,7 +127,7 @@ class RouterStore:
         if not step.is_partly_delivered:
             self.earlier.interrupted.commit(db)
         self.held.save_evidence(db, step.numbers.evidence)
-        self._seen.add(db, Counter(step.trunks), step.now_ms)
+        self._seen.add(db, step.seen, step.now_ms)
         self._seen.mark_matched(db, step.routes, step.now_ms)
 
     def prune(self, table: RoutingTable, now_ms: int, trunks_before_ms: int) -> None:

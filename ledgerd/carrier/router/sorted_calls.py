@@ -20,12 +20,13 @@ from ledgerd.carrier.routed_calls.open_sides import NUMBER_FORMAT
 from ledgerd.carrier.routed_calls.quotes import PriceCalls
 from ledgerd.carrier.routed_calls.table import Delivery, Destination, Route, RoutingTable
 from ledgerd.carrier.router.preparation import Preparer, WorkerResult
+from ledgerd.carrier.trunks.seen_trunks import SeenCdr
 from ledgerd.intake.agent.building.pending_documents import NewDocument, PendingDocument
 from ledgerd.intake.agent.building.routed_sides import BatchReceipt
 from ledgerd.intake.agent.dead_letters.queue import DeadLetter
 from ledgerd.intake.cdr.call_routes import CallRoute, talk_seconds
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.intake.cdr.trunks.assigned import Trunk, trunks_of_call
+from ledgerd.intake.cdr.trunks.assigned import trunks_of_call
 from ledgerd.intake.cdr.trunks.call_numbers import NumberReader
 
 _AS_PREPARED: Final = ExaminedCall({}, [])
@@ -56,7 +57,7 @@ class SortedCalls:
     """Those that are new, and the held ones that change."""
     deliveries: dict[str, list[tuple[RoutedCall, Delivery]]] = field(default_factory=dict)
     """For each chain, the calls to send to it."""
-    trunks: list[Trunk] = field(default_factory=list)
+    seen: list[SeenCdr] = field(default_factory=list)
     """Those of each new call."""
     routes: set[CallRoute] = field(default_factory=set)
     ambiguous: int = 0
@@ -109,7 +110,7 @@ class SortedCalls:
                 evidence.add(trunk, number_format)
             read = prepared.read
             new.routed.prepared = prepared.sides
-            self.trunks += read.trunks
+            self.seen.append(SeenCdr(read.trunks, read.call.setup_ms, new.routed))
             self.ambiguous += read.route.matched.is_ambiguous
             self.routes.update(read.route.routes)
             self._added.append(StepCall(new.routed, read, prepared.fingerprint))

@@ -9,14 +9,16 @@ Source: docs/operate/service.md, "Assign trunks".
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterable, Mapping
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
 from ledger.errors import StoreDamaged
 from ledger.util.time_units import DAY_MS
+from ledgerd.carrier.routed_calls.held_calls import RoutedCall
 from ledgerd.carrier.routed_calls.router_tables import create_tables
 from ledgerd.intake.cdr.call_routes import CallRoute
 from ledgerd.intake.cdr.mentions import MentionFinder
@@ -33,10 +35,22 @@ _ADD_FORMER: Final = """INSERT INTO former_trunk VALUES (?, ?, ?, ?)
 _MATCH: Final = (
     "INSERT INTO matched_trunk VALUES (?, ?, ?) ON CONFLICT DO UPDATE SET day = excluded.day WHERE day < excluded.day"
 )
-_ADD: Final = """INSERT INTO seen_trunk VALUES (?, ?, ?, ?, ?)
-    ON CONFLICT DO UPDATE SET calls = calls + excluded.calls, last_ms = excluded.last_ms"""
+_ADD: Final = """INSERT INTO seen_trunk VALUES (:name, :trunk, :calls, :now, :now, 0, :last_call)
+    ON CONFLICT DO UPDATE SET calls = calls + :calls, last_ms = :now, repeats = repeats + :repeats,
+        last_call_ms = max(last_call_ms, :last_call)"""
+"""``calls`` counts CDRs, which arrived from ``first_ms`` to ``last_ms``. ``repeats`` of the CDRs were copies."""
+_SHOWN: Final = "name, trunk, calls - repeats, first_ms, coalesce(nullif(last_call_ms, 0), last_ms)"
 _ORDER: Final = "ORDER BY calls DESC, last_ms DESC"
 _decode_trunk: Final = msgspec.json.Decoder(Trunk | TrunkUse).decode
+
+
+class SeenCdr(NamedTuple):
+    """A CDR that has just arrived."""
+
+    trunks: Sequence[Trunk]
+    setup_ms: int
+    routed: RoutedCall
+    """It has no ``call`` if it became a possible duplicate."""
 
 
 class SeenTrunks:
@@ -96,12 +110,24 @@ class SeenTrunks:
             rows = db.execute(query).fetchall()
         return [self._as_use(*row) for row in rows]
 
-    def add(self, db: sqlite3.Connection, calls: Mapping[Trunk, int], now_ms: int) -> None:
-        """Add the number of new calls of each trunk, in the open transaction of ``db``."""
-        for trunk, count in calls.items():
+    def add(self, db: sqlite3.Connection, cdrs: Iterable[SeenCdr], now_ms: int) -> None:
+        """Count new CDRs for each of their trunks, in the open transaction of ``db``."""
+        by_trunk = defaultdict[Trunk, list[SeenCdr]](list)
+        for cdr in cdrs:
+            for trunk in cdr.trunks:
+                by_trunk[trunk].append(cdr)
+        for trunk, own in by_trunk.items():
             data = msgspec.json.encode(trunk)
             name = self._vault.content_hash(b"trunk/" + data)
-            db.execute(_ADD, (name, self._vault.encrypt_with_member_secret(data, name), count, now_ms, now_ms))
+            values = {
+                "name": name,
+                "trunk": self._vault.encrypt_with_member_secret(data, name),
+                "calls": len(own),
+                "repeats": sum(cdr.routed.is_repeat or cdr.routed.is_held_twice or not cdr.routed.call for cdr in own),
+                "now": now_ms,
+                "last_call": max(cdr.setup_ms for cdr in own),
+            }
+            db.execute(_ADD, values)
 
     def mark_matched(self, db: sqlite3.Connection, routes: Iterable[CallRoute], now_ms: int) -> None:
         """Note that calls have matched the assigned trunks of these routes, in the open transaction of ``db``."""
@@ -128,7 +154,7 @@ class SeenTrunks:
     def read(self) -> list[SeenTrunk]:
         """Return the trunks, those with the most calls first."""
         with self._vault.read_connection() as db:
-            rows = db.execute(f"SELECT * FROM seen_trunk {_ORDER} LIMIT ?", (TRUNKS_MAX,)).fetchall()  # noqa: S608 - constants only
+            rows = db.execute(f"SELECT {_SHOWN} FROM seen_trunk {_ORDER} LIMIT ?", (TRUNKS_MAX,)).fetchall()  # noqa: S608 - constants only
         seen = []
         for name, sealed, *figures in rows:
             trunk = msgspec.json.decode(self._vault.decrypt_with_member_secret(sealed, name), type=Trunk)

@@ -175,9 +175,15 @@ def _parse_declaration(carrier: Carrier, name: str, table: dict[str, Any], where
     return trunk
 
 
-def check_declaration(carrier: Carrier, name: str, trunk: TrunkDeclaration) -> None:
-    """Raise ConfigError if a trunk is invalid, or has the same conditions as one of another name."""
-    _check_declaration(carrier, _read_document(carrier), name, trunk)
+def check_declaration(carrier: Carrier, name: str, trunk: TrunkDeclaration, assigned: str = "") -> None:
+    """Raise ConfigError if a trunk is invalid, or has the same conditions as one of another name.
+
+    assigned: an assigned trunk that it would replace.
+    """
+    document = _read_document(carrier)
+    if assigned:
+        document[PARTNERS] = _partners_without(carrier, document, assigned)
+    _check_declaration(carrier, document, name, trunk)
 
 
 def _check_declaration(carrier: Carrier, document: Mapping[str, Any], name: str, trunk: TrunkDeclaration) -> None:
@@ -253,11 +259,13 @@ def transfer_trunk(carrier: Carrier, transfer: Transfer) -> dict[str, TrunkDecla
         partners = dict(document.get(PARTNERS, {}))
         declared = dict(before)
         for partner, trunks in _assigned_in(carrier, document).items():
-            addresses = [trunk for trunk in trunks if trunk.field == ADDRESS_FIELD]
-            if named := [trunk for trunk in addresses if is_same_network(trunk.value, transfer.trunk)]:
+            if named := [trunk for trunk in trunks if _is_named(trunk, transfer.trunk)]:
                 # Only a declared trunk has dates.
-                trunk = TrunkDeclaration(partner=partner, address=[named[0].value], was_assigned=True)
-                declared[unused_name(partner, declared)] = trunk
+                name = unused_name(partner, declared)
+                declared[name] = _as_declaration(partner, named[0])
+                transfer = (
+                    transfer if named[0].field == ADDRESS_FIELD else msgspec.structs.replace(transfer, trunk=name)
+                )
                 partners[partner] = table_of(trunk for trunk in trunks if trunk not in named)
         after = apply_transfer(declared, transfer)
         changed = {name: trunk for name, trunk in after.items() if trunk != before.get(name)}
@@ -272,6 +280,47 @@ def transfer_trunk(carrier: Carrier, transfer: Transfer) -> dict[str, TrunkDecla
             _check_declaration(carrier, document | changes, name, trunk)
         _write_changes(carrier, document, changes)
     return changed
+
+
+def _is_named(trunk: Trunk, text: str) -> bool:
+    return is_same_network(trunk.value, text) if trunk.field == ADDRESS_FIELD else format_trunk(trunk) == text
+
+
+def _as_declaration(partner: str, trunk: Trunk) -> TrunkDeclaration:
+    if trunk.field == ADDRESS_FIELD:
+        return TrunkDeclaration(partner=partner, address=[trunk.value], was_assigned=True)
+    fields = {trunk.field: trunk.value}
+    return TrunkDeclaration(partner=partner, direction=trunk.direction, fields=fields, was_assigned=True)
+
+
+def _partners_without(carrier: Carrier, document: Mapping[str, Any], assigned: str) -> dict[str, Any]:
+    """Return the table of the assigned trunks without one of them. Raises ConfigError if it is not there."""
+    partners = dict(document.get(PARTNERS, {}))
+    before = _assigned_in(carrier, document)
+    owners = [partner for partner, trunks in before.items() if any(_is_named(each, assigned) for each in trunks)]
+    if not owners:
+        hint = "It may have been removed, or be defined in the agent's configuration"
+        raise ConfigError("no such assigned trunk", where=Setting("replaces"), actual=assigned, hint=hint)
+    for partner in owners:
+        partners[partner] = table_of(each for each in before[partner] if not _is_named(each, assigned))
+    return {partner: table for partner, table in partners.items() if table}
+
+
+def declare_assigned_trunk(carrier: Carrier, name: str, trunk: TrunkDeclaration, assigned: str) -> None:
+    """Replace an assigned address or field with a declared trunk, in one change. Raises ConfigError, StoreError.
+
+    assigned: as ``format_trunk`` writes it.
+    """
+    with locked(carrier.path):
+        document = _read_document(carrier)
+        if name in document.get(TRUNKS, {}):
+            raise ConfigError("a trunk with this name already exists", where=Setting("name", option="NAME"))
+        changes = {
+            PARTNERS: _partners_without(carrier, document, assigned),
+            TRUNKS: document.get(TRUNKS, {}) | {name: msgspec.to_builtins(trunk)},
+        }
+        _check_declaration(carrier, document | changes, name, trunk)
+        _write_changes(carrier, document, changes)
 
 
 def delete_trunks(carrier: Carrier, names: Collection[str]) -> None:

@@ -84,6 +84,8 @@ class CallSample(NamedTuple):
     results: list[TrialResult]
     profile: tuple[Path, str] | None = None
     """For an export: the path and the contents of its profile."""
+    is_zone_assumed: bool = False
+    """For an export: neither it nor the user states its time zone."""
 
 
 def read_sample(

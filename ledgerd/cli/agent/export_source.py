@@ -68,10 +68,13 @@ def sample_export(
             notes.append(f"the prefix {' or '.join(prefixes)} is removed from called numbers")
         if not export.file.is_zoned:
             notes.append(f"time zone: timestamps are read as {export.choices.timezone}. To change it, use --timezone")
+        is_zone_assumed = not (export.file.is_zoned or choices.timezone)
     documents = [document._replace(line=row.number) for row, document in zip(rows, to_documents(rows), strict=True)]
     watch = {name: {"source": EXPORT, **table, "profile": str(path)}}
     connected = replace(source, watch=watch, notes=(*notes, f"later files are read with the profile {path}"))
-    return CallSample(connected, list(convert_documents(export_adapter(), documents, trial)), (path, profile))
+    return CallSample(
+        connected, list(convert_documents(export_adapter(), documents, trial)), (path, profile), is_zone_assumed
+    )
 
 
 def _find_export(source: CallSource) -> tuple[Path, Path, dict[str, str]]:

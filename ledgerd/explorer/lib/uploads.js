@@ -3,6 +3,10 @@
 import { ApiError, fetchJson, queryString, savedToken, serviceUrl } from "./api.js";
 import { h, setContent } from "./dom.js";
 
+const RETRY_MS = 2_000;
+const POLL_TIMEOUT_MS = 60_000;
+const GATEWAY_ERRORS = [502, 504];
+
 /** @typedef {(progress: {step: string, percent: number | null}) => void} ShowProgress */
 
 /**
@@ -44,6 +48,22 @@ const send = (file, show) =>
   });
 
 /**
+ * Return the state of a job. The job runs on in the service while the network is down, so this waits for its return.
+ * @param {string} url @param {ShowProgress} show
+ */
+async function readJob(url, show) {
+  for (;;) {
+    // A response that is cut off is null.
+    const state = await fetchJson(url, { signal: AbortSignal.timeout(POLL_TIMEOUT_MS) }).catch((error) =>
+      error instanceof ApiError && !GATEWAY_ERRORS.includes(error.status) ? Promise.reject(error) : null,
+    );
+    if (state) return state;
+    show({ step: "Waiting for the connection", percent: null });
+    await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+  }
+}
+
+/**
  * Return a file on which jobs can run. It is uploaded for the first job, and again if the service has deleted it.
  * @param {File} file
  */
@@ -62,7 +82,7 @@ export function uploadedFile(file) {
     }
     while (state.progress) {
       show(state.progress);
-      state = await fetchJson(url);
+      state = await readJob(url, show);
     }
     if (state.error) throw new Error(state.error);
     return state.result;

@@ -38,6 +38,13 @@ export function previewSummary(preview) {
           : "No calls",
       ),
     ),
+    cost.too_early
+      ? h(
+          "p",
+          { class: "banner warn" },
+          `${f.plural(cost.too_early, "call")} without a rate took place before ${preview.start}, and would stay unpriced. To price them, choose an earlier effective day.`,
+        )
+      : null,
     changes.short_notice
       ? h(
           "p",

@@ -94,12 +94,19 @@ function portedNumbers({ partner, mayEdit, path, done }, rates) {
   return list;
 }
 
-/** Return the usual effective day: today, or for the first deck of a direction and product, the day from which the account has calls. */
+/** Return whether one of some uploads is a full deck that is in force when another upload starts. */
+const isCovered = (upload, others) =>
+  others.some((other) => other.undone_ms === null && other.mode !== "amend" && other.from_ms <= upload.from_ms);
+
+/**
+ * Return the usual effective day: today, or the day from which calls lack a full deck. For the first deck of a direction
+ * and product, that is the day from which the account has calls.
+ */
 export function usualStart({ uploads, firstDay }, direction, product) {
-  const hasRates = uploads.some(
-    (upload) => upload.undone_ms === null && upload.direction === direction && upload.product === product,
-  );
-  return hasRates ? f.utcDay(Date.now()) : firstDay;
+  const alike = uploads.filter((upload) => upload.direction === direction && upload.product === product);
+  if (alike.every((upload) => upload.undone_ms !== null)) return firstDay;
+  const gaps = alike.filter((upload) => upload.mode !== "amend" && !isCovered(upload, alike));
+  return [f.utcDay(Date.now()), ...gaps.map((upload) => upload.start.slice(0, 10))].sort()[0];
 }
 
 /** Return the direction of all a partner's rates and trunks; empty if they have both, or none. */
@@ -195,10 +202,12 @@ function uploadForm({ partner, path, uploads, firstDay, trunks, done }) {
     const values = new FormData(form);
     if (!isDayChosen)
       day.value = usualStart({ uploads, firstDay }, values.get("direction"), String(values.get("product")).trim());
-    dayNote.textContent =
-      !isDayChosen && day.value === firstDay
-        ? "This is the first deck for these calls, so it starts on the account's first day and prices all of them."
-        : "";
+    if (isDayChosen || day.value === f.utcDay(Date.now())) dayNote.textContent = "";
+    else if (day.value === firstDay)
+      dayNote.textContent =
+        "This is the first deck for these calls, so it starts on the account's first day and prices all of them.";
+    else
+      dayNote.textContent = "A full deck from this day was undone, so this one starts then and prices its calls again.";
   };
   form.addEventListener("input", (event) => {
     isDayChosen ||= event.target === day;
@@ -225,9 +234,11 @@ export function productWarning(allTrunks, partner, product) {
 function uploadList({ partner, mayEdit, path, uploads, done }) {
   const effectOf = (upload) => {
     const isAlike = (other) => other.direction === upload.direction && other.product === upload.product;
-    const hasOther = uploads.some((other) => other !== upload && other.undone_ms === null && isAlike(other));
+    const others = uploads.filter((other) => other !== upload && other.undone_ms === null && isAlike(other));
+    // An amendment has only a few codes, so it does not stand in for a full deck.
+    const hasOther = upload.mode === "amend" ? others.length > 0 : isCovered(upload, others);
     const lastDeck =
-      "No other deck prices these calls, so they may count as free until you upload one. If a closed period has billed them, the next statement would then credit them.";
+      "No other full deck prices these calls, so they may count as free until you upload one. If a closed period has billed them, the next statement would then credit them.";
     return hasOther ? "Its calls will be rerated. Later uploads stay in place." : lastDeck;
   };
   const undoButtonOf = (upload) =>

@@ -5,13 +5,14 @@ import { downloadButton, emptyCell, field, muted, pageHeading } from "../lib/com
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { readOnlyNote, readUpload, runForm, signingForm } from "./forms.js";
+import { TERM_STARTS } from "../money/payment_terms.js";
 import { CYCLES, capitalised, listing, longListing, section, tag } from "./parts.js";
 
 const TEMPLATE = [
-  "Partner,Currency,Billing cycle,Time zone,Payment days,E-mail,Postal address,Trunk,Direction,Product,Addresses,Port,Tech prefix,Number format",
-  "Example Customer Ltd,EUR,month,Europe/Vienna,14,billing@example.net,,,incoming,,203.0.113.7 203.0.113.8,,,international",
-  "Example Supplier Inc,USD,week,UTC,7,,,,outgoing,,198.51.100.0/28,,9901,international",
-  "Example Supplier Inc,,,,,,,,outgoing,premium,198.51.100.0/28,,9902,international",
+  "Partner,Short name,Currency,Billing cycle,Time zone,Payment days,E-mail,Postal address,Trunk,Direction,Product,Addresses,Port,Tech prefix,Number format",
+  "Example Customer Ltd,,EUR,month,Europe/Vienna,14,billing@example.net,,,incoming,,203.0.113.7 203.0.113.8,,,international",
+  "Example Supplier Inc,supplier,USD,week,UTC,7,,,,outgoing,,198.51.100.0/28,,9901,international",
+  "Example Supplier Inc,supplier,,,,,,,,outgoing,premium,198.51.100.0/28,,9902,international",
 ]
   .map((line) => `${line}\r\n`)
   .join("");
@@ -121,7 +122,7 @@ const partnerList = ({ partners }) =>
         each.their_currency,
         CYCLES[each.cycle],
         each.billing_timezone,
-        String(each.payment_days),
+        [String(each.payment_days), h("span", { class: "second" }, each.is_new ? TERM_STARTS[each.counts_from] : "")],
         each.first_day,
         each.call_rounding,
         [each.email || emptyCell(), h("span", { class: "second" }, each.postal_address)],

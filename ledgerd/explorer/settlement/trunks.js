@@ -13,9 +13,9 @@ import { proposalName } from "./reconciliation.js";
 import { errorText, requestSettlement } from "./settlement_api.js";
 import { trunkChoices } from "../trunks/trunk_choices.js";
 import { declarationForm, sourceForm, trunkPath, unusedName } from "../trunks/trunk_form.js";
-import { ADDRESS, keyOf, labelOf, lacksDirection, listEntries, trunkList } from "../trunks/trunk_list.js";
+import { keyOf, labelOf, lacksDirection, listEntries, textOf, trunkList } from "../trunks/trunk_list.js";
 import { oneSidedNote, questionBanners } from "../trunks/trunk_questions.js";
-import { transferForm } from "../trunks/trunk_transfer.js";
+import { effectText, transferForm, unpricedBanner } from "../trunks/trunk_transfer.js";
 
 /** @typedef {import("../trunks/trunk_choices.js").Assignment} Assignment */
 /** @typedef {import("../trunks/trunk_list.js").Entry} Entry */
@@ -79,10 +79,11 @@ export async function mountTrunks(page, { path, own, partners, mayEdit, unshared
     form.elements[focused].focus();
   }
 
-  function edit(name, trunk) {
-    const former = state.declared[name]?.partner;
+  /** @param {string} name @param {any} trunk @param {string} [replaces] The assigned address or field that is edited. */
+  function edit(name, trunk, replaces) {
+    const former = replaces ? trunk.partner : state.declared[name]?.partner;
     const onSaved = (saved) => onChanged(`Saved ${saved}.`, earlierCallsBanner(former));
-    open(withCancel(declarationForm({ name, trunk, owners, own, unshared, isTaken, onSaved })));
+    open(withCancel(declarationForm({ name, trunk, replaces, owners, own, unshared, isTaken, onSaved })));
   }
 
   function add() {
@@ -105,7 +106,14 @@ export async function mountTrunks(page, { path, own, partners, mayEdit, unshared
       "Calls that are already in an account stay there. ",
       earlierCallsButton(),
     );
-    const onTransferred = (name, isBackdated) => onChanged(`Transferred ${name}.`, isBackdated ? backdated : null);
+    const onTransferred = ({ trunk: name, partner, since }, effect) => {
+      const isBilled = partner !== own;
+      const warnings = [isBilled && unpricedBanner(effect, partner), Date.parse(since) < Date.now() && backdated];
+      return onChanged(
+        `Transferred ${name}${isBilled ? ` to ${displayName(partner)}` : ""}. ${effectText(effect, partner)}`.trim(),
+        warnings.some(Boolean) ? h("div", null, warnings.filter(Boolean)) : null,
+      );
+    };
     open(withCancel(transferForm({ trunk, owners, onTransferred })));
   }
 
@@ -221,12 +229,13 @@ export async function mountTrunks(page, { path, own, partners, mayEdit, unshared
     if (!trunk.partner)
       return isService ? action("Edit", label, () => edit("", { ...trunk, ...choices.choiceOf(entry) })) : null;
     if (!entry.isAssigned) return null;
-    const isTransferable = isService && (name || source?.field === ADDRESS);
+    const assigned = source ? textOf(source) : "";
+    const editEntry = () => (name ? edit(name, trunk) : edit("", { ...trunk, was_assigned: true }, assigned));
     return h(
       "span",
       { class: "row-actions" },
-      name ? action("Edit", label, () => edit(name, trunk)) : null,
-      isTransferable ? action("Transfer", label, () => transfer(label)) : null,
+      isService ? action("Edit", label, editEntry) : null,
+      isService ? action("Transfer", label, () => transfer(name ?? assigned)) : null,
       action("Remove", label, () => remove(entry)),
     );
   }

@@ -1,6 +1,6 @@
 // The form that adds or edits a trunk. It shows recent calls as dialled, understood and priced before it saves.
 
-import { fetchJson } from "../lib/api.js";
+import { fetchJson, queryString } from "../lib/api.js";
 import { field, muted } from "../lib/components.js";
 import { dateInput } from "../lib/controls.js";
 import { parseTime } from "../lib/dates.js";
@@ -92,7 +92,8 @@ function trunkOf(values, stored) {
   };
 }
 
-const fetchPreview = (name, trunk) => fetchJson(`${trunkPath(name)}/preview`, { method: "POST", body: trunk });
+const fetchPreview = (name, trunk, replaces) =>
+  fetchJson(`${trunkPath(name)}/preview${queryString({ replaces })}`, { method: "POST", body: trunk });
 
 /** @param {any} preview @param {boolean} isPriced */
 const warningsOf = (preview, isPriced) =>
@@ -219,11 +220,11 @@ function controls(owners, name, trunk, product) {
 }
 
 /**
- * Return the form for a trunk of a carrier's service. A trunk that has a name is replaced.
- * @param {{name: string, trunk: any, owners: string[][], own: string, unshared: string[], isTaken: (name: string) => boolean,
+ * Return the form for a trunk of a carrier's service. A trunk that has a name is replaced, and so is the assigned one in `replaces`.
+ * @param {{name: string, trunk: any, replaces?: string, owners: string[][], own: string, unshared: string[], isTaken: (name: string) => boolean,
  *   onSaved: (name: string) => Promise<void>}} options
  */
-export function declarationForm({ name: editedName, trunk, owners, own, unshared, isTaken, onSaved }) {
+export function declarationForm({ name: editedName, trunk, replaces, owners, own, unshared, isTaken, onSaved }) {
   const preview = h("div");
   const button = h("button", { class: "primary" });
   const product = productInput(trunk.product);
@@ -252,11 +253,14 @@ export function declarationForm({ name: editedName, trunk, owners, own, unshared
     if (name !== editedName && isTaken(name))
       throw new Error("A trunk with this name already exists. Choose another name.");
     if (isPreviewed) {
-      await fetchJson(trunkPath(name), { method: name === editedName ? "PUT" : "POST", body });
+      await fetchJson(trunkPath(name) + queryString({ replaces }), {
+        method: name === editedName ? "PUT" : "POST",
+        body,
+      });
       await onSaved(name);
       return;
     }
-    const sample = await fetchPreview(name, body);
+    const sample = await fetchPreview(name, body, replaces);
     setContent(
       preview,
       unshared.includes(body.partner) ? await productWarning(body) : null,
@@ -268,7 +272,7 @@ export function declarationForm({ name: editedName, trunk, owners, own, unshared
 
   /** @type {any} */
   const form = signingForm(
-    editedName ? `Edit ${editedName}` : "Add a trunk",
+    editedName || replaces ? `Edit ${editedName || replaces}` : "Add a trunk",
     (/** @type {any} */ values) => runForm(form, () => submit(values)),
     controls(owners, editedName, trunk, product.input),
     product.suggestions,

@@ -26,6 +26,9 @@ const HELD_SAMPLE_CALLS = 1_000;
 /** @param {Source} source An address applies to both ends of a call. */
 export const keyOf = ({ field, value, direction }) =>
   JSON.stringify([field, value, field === ADDRESS ? "" : direction]);
+/** Return an assigned address or field as the service names it. @param {Source} source */
+export const textOf = ({ field, value, direction }) =>
+  field === ADDRESS ? value : `${direction ? `${direction}:` : ""}${field}=${value}`;
 /** @param {Source} source */
 export const lacksDirection = (source) => source.field !== ADDRESS && !source.direction;
 

@@ -4,16 +4,47 @@ import { fetchJson } from "../lib/api.js";
 import { field } from "../lib/components.js";
 import { dateInput } from "../lib/controls.js";
 import { h } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+import { displayName } from "../lib/service_menu.js";
+import { money } from "../settlement/settlement_api.js";
 import { runForm, signingForm, textInput } from "../settlement/forms.js";
 import { ownerSelect } from "./trunk_form.js";
 
-/** @param {{trunk: string, owners: string[][], onTransferred: (trunk: string, isBackdated: boolean) => Promise<void>}} options */
+const amountsText = (amounts) =>
+  Object.entries(amounts)
+    .map(([currency, amount]) => money(amount, currency))
+    .join(" and ");
+
+/** Return what the latest calls of a trunk cost before its transfer, and what they would cost now. */
+export function effectText({ calls, former_amounts: before, amounts }, partner) {
+  if (!calls || !amountsText(before)) return "";
+  const after = amountsText(amounts) ? `, and would cost ${amountsText(amounts)} with ${displayName(partner)}` : "";
+  return `Its latest ${f.plural(calls, "answered call")} cost ${amountsText(before)}${after}.`;
+}
+
+/** Return a warning if the new partner has no rates for a transferred trunk's calls. */
+export function unpricedBanner({ calls, unpriced, has_rates: hasRates }, partner) {
+  if (hasRates && !unpriced) return null;
+  const name = displayName(partner);
+  const problem = hasRates
+    ? `${name} has no rate for ${f.count(unpriced)} of the trunk's latest ${f.plural(calls, "call")}.`
+    : `${name} has no rate deck for this trunk's direction and product.`;
+  return h(
+    "p",
+    { class: "banner warn", role: "alert" },
+    `${problem} Such calls have no price until you `,
+    h("a", { href: `#/rates?partner=${partner}` }, "upload a deck"),
+    ".",
+  );
+}
+
+/** @param {{trunk: string, owners: string[][], onTransferred: (request: any, effect: any) => Promise<void>}} options */
 export function transferForm({ trunk, owners, onTransferred }) {
   const submit = (/** @type {Record<string, string>} */ values, /** @type {HTMLFormElement} */ form) =>
     runForm(form, async () => {
       const body = { trunk: values.trunk.trim(), partner: values.partner, since: `${values.since}Z` };
-      await fetchJson("v1/trunk-transfers", { method: "POST", body });
-      await onTransferred(body.trunk, Date.parse(body.since) < Date.now());
+      const { transfer } = await fetchJson("v1/trunk-transfers", { method: "POST", body });
+      await onTransferred(body, transfer);
     });
   return signingForm(
     "Transfer a trunk",
@@ -27,7 +58,7 @@ export function transferForm({ trunk, owners, onTransferred }) {
     h(
       "div",
       { class: "fields-grid wide" },
-      field("Trunk name or IP address", textInput("trunk", { value: trunk, required: true, maxlength: 100 })),
+      field("Trunk name or IP address", textInput("trunk", { value: trunk, required: true, maxlength: 300 })),
       field("New partner", ownerSelect(owners)),
       field("From (UTC)", dateInput("since", { unit: "minute", required: true })),
     ),

@@ -106,6 +106,8 @@ class ColumnDoubt(NamedTuple):
     """The other choice, as for ``--price-columns``."""
     confirm: Mapping[str, str]
     """The choice that was made, in the same form."""
+    unused: str = ""
+    """The name of the column, if that choice leaves it unused."""
 
 
 class DeckColumns:
@@ -494,7 +496,9 @@ class DeckColumns:
         self.doubted.add(column)
         field = next(iter(other))
         confirm = {field: self._names[self.candidates[field][0]] if field in self.candidates else NO_COLUMN}
-        self.doubts.append(ColumnDoubt(f"{name if is_unnamed(name) else f'column {name}'} {assumed}", other, confirm))
+        reading = f"{name if is_unnamed(name) else f'column {name}'} {assumed}"
+        is_unused = name in other.values() and name not in confirm.values()
+        self.doubts.append(ColumnDoubt(reading, other, confirm, name if is_unused else ""))
 
 
 def _digits(cell: str) -> str:

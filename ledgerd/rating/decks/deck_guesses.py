@@ -35,7 +35,7 @@ from typing import TYPE_CHECKING, Final
 from ledger.texts import Setting, Text
 from ledgerd.base.tables.amounts import find_currency
 from ledgerd.base.tables.column_names import normalize_column_name
-from ledgerd.base.tables.guesses import Alternative, Guess
+from ledgerd.base.tables.guesses import Alternative, Guess, OptionValue
 from ledgerd.rating.decks.column_names import describe_field
 from ledgerd.rating.decks.deck_columns import NO_COLUMN, ColumnDoubt
 from ledgerd.rating.decks.deck_questions import note_key, note_question
@@ -125,13 +125,16 @@ def column_guesses(reader: PriceListReader, doubts: Sequence[ColumnDoubt], given
         doubts = [*doubts, ColumnDoubt(assumed, {"fee": name}, {"surcharge": name})]
     if later := reader.undated_next_rate:
         assumed = f"column {later} does not apply yet, because it has no date"
-        doubts = [*doubts, ColumnDoubt(assumed, {"rate": later}, {"next_rate": NO_COLUMN})]
+        doubts = [*doubts, ColumnDoubt(assumed, {"rate": later}, {"next_rate": NO_COLUMN}, later)]
     for doubt in doubts:
         # An alternative may first clear one field and then set another. Its last setting describes it.
         field, name = list(doubt.other.items())[-1]
         other = "it is not" if name == NO_COLUMN else f"column {name} is the {describe_field(field)}"
         alternatives = (Alternative(other, {"price_columns": dict(doubt.other)}),)
-        confirm = {"price_columns": dict(doubt.confirm)}
+        confirm: dict[str, OptionValue] = {"price_columns": dict(doubt.confirm)}
+        if doubt.unused:
+            # Otherwise the next reading would find an unused column, and ask about it again.
+            confirm["confirm_note"] = (note_key(doubt.unused),)
         yield Guess(DECK_COLUMN, f"{file}: assumed that {doubt.assumed}", alternatives, confirm=confirm)
 
 

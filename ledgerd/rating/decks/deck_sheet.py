@@ -24,6 +24,7 @@ from ledgerd.rating.decks.deck_guesses import (
     rounding_guesses,
     time_guesses,
 )
+from ledgerd.rating.decks.deck_questions import note_key
 from ledgerd.rating.decks.further_rates import FurtherRates
 from ledgerd.rating.decks.noted_increments import apply_noted_increments
 from ledgerd.rating.decks.price_list_reader import PriceListReader
@@ -104,6 +105,7 @@ def load_sheet(
     amounts = f"SELECT list(DISTINCT concat(fee)), list(DISTINCT concat(least)) FROM deck_row WHERE part = {number}"
     ((fees, minimums),) = db.execute(amounts).fetchall()
     unused = UnusedTerms(reader, choices, {"fee": fees or (), "minimum_charge": minimums or ()})
+    confirmed = {place for place, name in enumerate(sheet.names) if note_key(name) in choices.confirm_note}
     accounted = reader.used_columns() | columns.doubted
     doubts = dict(unused.column_guesses(rows, accounted))
     rates = FurtherRates(db, reader, columns, choices.price_columns).guesses(accounted)
@@ -113,7 +115,7 @@ def load_sheet(
         *row_notes,
         *_notes_on_unused_columns(sheet, rows, accounted | doubts.keys()),
     ]
-    asked = columns.doubted | doubts.keys()
+    asked = columns.doubted | doubts.keys() | confirmed
     warnings = list(warn_of_unused_columns(db, sheet, rows, candidates=columns.candidates, asked=asked))
     terms = db.execute(f"SELECT DISTINCT minimum_s, increment_s, grace_s FROM deck_row WHERE part = {number}")
     seconds = {value for row in terms.fetchall() for value in row}
@@ -125,7 +127,8 @@ def load_sheet(
     comments = unused.read_comments(db, rows, claimed | asked)
     unreadable = unreadable_amount_guesses(db, reader, asked)
     figures = [*origins, *noted, *doubts.values(), *unreadable, *unused.note_guesses(seconds, comments)]
-    on_columns = column_guesses(reader, columns.doubts, choices.price_columns)
+    open_doubts = [doubt for doubt in columns.doubts if note_key(doubt.unused) not in choices.confirm_note]
+    on_columns = column_guesses(reader, open_doubts, choices.price_columns)
     guesses = [*on_columns, *figures, *rounding_guesses(reader, decimals), *times, *codes]
     guesses += sheet.spelling_guesses(db, [f"c{place}" for place in columns.candidates.get("destination", ())[:1]])
     return DeckSheet(

@@ -50,6 +50,7 @@ class DeckFile(NamedTuple):
     prefixes: int
     rates: int
     origin_sheets: OriginSheets = ""
+    first_change_ms: int = 0
 
 
 class CodeVersion(msgspec.Struct, gc=False):

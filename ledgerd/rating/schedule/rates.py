@@ -88,6 +88,8 @@ class Upload(msgspec.Struct, frozen=True, kw_only=True):
     origin_sheets: OriginSheets = ""
     last_change_ms: int = 0
     """When its last dated row takes effect."""
+    first_change_ms: int = 0
+    """When its first row takes effect; 0 if a release up to 1.8 stored it."""
     file: str = ""
     actor: str = ""
     time_ms: int = 0
@@ -95,3 +97,8 @@ class Upload(msgspec.Struct, frozen=True, kw_only=True):
     undone_by: str = ""
     answer: RatingAnswer | None = None
     """Applies if the deck does not say by which number it rates ported calls."""
+
+    @property
+    def effective_ms(self) -> int:
+        """When it first changes a rate. A full deck closes the codes that it lacks at its start."""
+        return max(self.from_ms, self.first_change_ms) if self.mode == "amend" else self.from_ms

@@ -61,9 +61,14 @@ def stage_here(job: DeckJob) -> StagedDeck:
         ((has_closings,),) = db.execute("SELECT bool_or(action = 'close') FROM deck_row").fetchall()
         start_ms = _find_start(db, price_list, job)
         # The date in a title matters only if there are earlier rates, as in a file check.
-        rows = _rows(db, undated_ms=0 if job.is_first else price_list.effective_ms)
+        undated_ms = 0 if job.is_first else price_list.effective_ms
+        ((first_change_ms,),) = db.execute(
+            "SELECT coalesce(min(coalesce(nullif(from_ms, 0), ?)), 0) FROM deck_row WHERE action <> 'prior'",
+            [undated_ms],
+        ).fetchall()
+        rows = _rows(db, undated_ms)
         file = write_deck_file(job.folder / "deck.sqlite", rows, start_ms)._replace(
-            origin_sheets=price_list.origin_sheets
+            origin_sheets=price_list.origin_sheets, first_change_ms=first_change_ms
         )
         earlier_dates = {} if job.is_first else _find_earlier_dates(db, price_list, start_ms)
         ((first_row_ms,),) = db.execute(

@@ -71,6 +71,7 @@ class Schedule:
             rates=file.rates,
             origin_sheets=file.origin_sheets,
             last_change_ms=file.last_change_ms,
+            first_change_ms=file.first_change_ms,
             answer=self.answer_for(tariff),
         )
 

@@ -39,6 +39,7 @@ from ledgerd.carrier.books.books import CarrierBooks
 from ledgerd.carrier.books.records import FeeEnd, MonthlyFee, TermStart
 from ledgerd.carrier.books.service.money_routes import MONEY
 from ledgerd.carrier.installation.activity import record_activity
+from ledgerd.carrier.partners.own_partners import check_title_is_free, read_titles
 from ledgerd.carrier.partners.partner_profiles import PartnerProfile
 from ledgerd.carrier.partners.rate_drafts import DIRECTIONS
 from ledgerd.carrier.partners.service.rate_review.routes import PARTNER
@@ -154,6 +155,9 @@ class _Partner:
             listing = before = self._account.journal.listing
             if change.title is not None:
                 listing = replace(listing, title=parse_title(change.title))
+            if listing.title != before.title:
+                titles = await asyncio.to_thread(read_titles, self._service.carrier)
+                check_title_is_free(titles, self._name, listing.title, where=Setting("title"))
             if change.is_archived is not None:
                 listing = replace(listing, standing="archived" if change.is_archived else "active")
             rounding = None if change.call_rounding is None else parse_rounding_option(change.call_rounding)

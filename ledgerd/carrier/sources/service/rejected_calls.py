@@ -213,8 +213,9 @@ def _can_replace(cause: str) -> bool:
 
 def _read_file_names(router: Router) -> dict[str, str]:
     log = router.store.sources.files
-    files = (*log.watched(), *log.files().values())
-    return {format_file_id(file.number): file.name for file in files if file.name and file.number}
+    watched = {file.number: file.name for file in log.watched() if file.name and file.number}
+    imported = {number: file.name for number, file in log.files().items() if file.name}
+    return {format_file_id(number): name for number, name in (watched | imported).items()}
 
 
 def _read_rows(spools: Sequence[Path], names: Mapping[str, str], query: Mapping[str, str]) -> list[RejectedRow]:
@@ -423,7 +424,7 @@ REJECTED_CALL_ROUTES: Final = (
         get_rejected_rows_file,
         "getRejectedRowsFile",
         "Download the rejected CDRs",
-        file_response("text/csv", "One row per CDR, with its cells."),
+        responses=file_response("text/csv", "One row per CDR, with its cells."),
         parameters=_FILTERS,
         roles=_ROW_ROLES,
         errors=[503],

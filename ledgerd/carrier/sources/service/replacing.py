@@ -38,8 +38,8 @@ def withdraw_replaced_calls(
         )
     directions = defaultdict[tuple[int, int], set[str]](lambda: {""})
     for claim in claims:
-        side, name = claim.claimed
-        directions[name].add(_DIRECTIONS[side])
+        place, name = claim.claimed
+        directions[name].add(_DIRECTIONS[place])
     found = delivered.find({key for key, _ in directions}, {})
     sightings = sorted((found[name] for name in directions if name in found), key=lambda each: each.cdr.setup_ms)
     sides = RecordFinder(runners, delivered.keys).find(sightings)

@@ -20,13 +20,15 @@ from ledgerd.carrier.installation.directory import find_own_chain
 from ledgerd.carrier.routed_calls.held_calls import UNASSIGNED
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
-from ledgerd.carrier.service.partner_rates import quote_calls
+from ledgerd.carrier.service.partner_rates import list_tariffs, quote_calls
 from ledgerd.carrier.trunks.service.preview import affected_partners, preview_trunk
 from ledgerd.carrier.trunks.service.proposals import propose_trunks
 from ledgerd.carrier.trunks.service.samples import CallDescriber
+from ledgerd.carrier.trunks.service.transfer_effect import TransferEffect, find_transfer_effect
 from ledgerd.carrier.trunks.trunk_views import OneSidedPolicy, TrunkPreview, TrunkProposals
 from ledgerd.carrier.trunks.trunks_file import (
     check_declaration,
+    declare_assigned_trunk,
     declare_trunk,
     delete_trunks,
     transfer_trunk,
@@ -58,6 +60,8 @@ class Trunks(TrunkList, frozen=True):
     declared: dict[str, TrunkDeclaration]
     """The declared trunks, by name."""
     one_sided_calls: OneSidedPolicy
+    transfer: TransferEffect | None = None
+    """Only in the response to a transfer."""
 
 
 class OneSidedDecision(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -106,9 +110,11 @@ async def store_trunk(request: web.Request) -> Trunks:
     trunk = await read_json(request, TrunkDeclaration, bytes_max=BODY_BYTES_MAX)
     _check_partner(service, trunk.partner)
     with as_invalid_input():
-        await asyncio.to_thread(
-            declare_trunk, service.carrier, name, trunk, may_replace=request.method == hdrs.METH_PUT
-        )
+        if assigned := request.query.get("replaces"):
+            await asyncio.to_thread(declare_assigned_trunk, service.carrier, name, trunk, assigned)
+        else:
+            may_replace = request.method == hdrs.METH_PUT
+            await asyncio.to_thread(declare_trunk, service.carrier, name, trunk, may_replace=may_replace)
         service.reload_trunks()
     return await get_trunks(request)
 
@@ -132,10 +138,26 @@ async def post_transfer(request: web.Request) -> Trunks:
     service.tokens.require(request, "settle")
     transfer = await read_json(request, Transfer, bytes_max=BODY_BYTES_MAX)
     _check_partner(service, transfer.partner)
+    before = service.router.table
     with as_invalid_input():
-        await asyncio.to_thread(transfer_trunk, service.carrier, transfer)
+        changed = await asyncio.to_thread(transfer_trunk, service.carrier, transfer)
         service.reload_trunks()
-    return await get_trunks(request)
+    trunks = [trunk for trunk in changed.values() if trunk.partner == transfer.partner]
+    former = {trunk.partner for trunk in changed.values()}
+    tariffs = await asyncio.to_thread(list_tariffs, service)
+    priced = {(each.direction, each.product) for each in tariffs if each.partner == transfer.partner}
+    find_effect = partial(
+        find_transfer_effect,
+        before=before,
+        trunks=trunks,
+        vaults=[runner.agent.vault for runner in service.chains.values() if runner.agent and former & runner.partners],
+        price_calls=partial(quote_calls, service),
+        has_rates=all(
+            any(trunk.direction in {"", direction} and trunk.product == product for direction, product in priced)
+            for trunk in trunks
+        ),
+    )
+    return msgspec.structs.replace(await get_trunks(request), transfer=await service.read_router(find_effect))
 
 
 async def put_one_sided_calls(request: web.Request) -> Trunks:
@@ -168,7 +190,7 @@ async def post_preview(request: web.Request) -> TrunkPreview:
     service.tokens.require(request, "settle")
     trunk = await read_json(request, TrunkDeclaration, bytes_max=BODY_BYTES_MAX)
     with as_invalid_input():
-        await asyncio.to_thread(check_declaration, service.carrier, name, trunk)
+        await asyncio.to_thread(check_declaration, service.carrier, name, trunk, request.query.get("replaces", ""))
     partners = affected_partners(service.trunks, name, trunk)
     vaults = [runner.agent.vault for runner in service.chains.values() if runner.agent and partners & runner.partners]
     return await service.read_router(partial(preview_trunk, name=name, trunk=trunk, vaults=vaults, describer=describer))
@@ -194,6 +216,7 @@ def _check_partner(service: CarrierService, partner: str) -> None:
 
 
 _NAME: Final = Parameter("name", str, "The trunk's name.", example="beta-premium")
+_REPLACES: Final = Parameter("replaces", str, "An assigned address or `FIELD=PATTERN` that the trunk replaces.")
 _TRUNK: Final = Content(
     TrunkDeclaration,
     example={"partner": "beta", "direction": "outgoing", "address": ["203.0.113.7"], "tech_prefix": "9902"},
@@ -218,7 +241,7 @@ TRUNK_ROUTES: Final = (
         store_trunk,
         "postTrunk",
         "Assign a trunk",
-        parameters=[_NAME],
+        parameters=[_NAME, _REPLACES],
         body=_TRUNK,
         roles=["settle"],
         errors=[404, 503],
@@ -250,7 +273,7 @@ TRUNK_ROUTES: Final = (
         post_preview,
         "previewTrunk",
         "Try a trunk on recent calls",
-        parameters=[_NAME],
+        parameters=[_NAME, _REPLACES],
         body=_TRUNK,
         roles=["settle"],
         errors=[503],

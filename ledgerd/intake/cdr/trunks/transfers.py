@@ -26,7 +26,8 @@ class Transfer(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     """A trunk passes to another partner. Calls that were set up earlier stay with the one that had it."""
 
     trunk: str
-    """The name of a trunk, or an address or network as it is assigned or declared."""
+    """The name of a trunk, an address or network as it is assigned or declared, or an assigned ``FIELD=PATTERN``
+    with any direction before it."""
     partner: str
     """The new one."""
     since: str

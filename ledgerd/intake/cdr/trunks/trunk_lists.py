@@ -13,7 +13,7 @@ TRUNKS_MAX: Final = 1_000
 
 
 class SeenTrunk(msgspec.Struct, frozen=True):
-    """A trunk, its number of calls, and the times of its first and last call."""
+    """A trunk, its number of calls, when the first of them arrived, and the time of the last."""
 
     field: str
     value: str

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from ledger.errors import ConfigError
 from ledgerd.base.tables.guesses import settings_text
 from ledgerd.file_checks.calls.call_file_pricing import rate_calls
-from ledgerd.file_checks.verdict.choices import Choices
+from ledgerd.file_checks.verdict.choices import Choices, add_options
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.increments import Increment, read_increment
 from ledgerd.rating.decks.prefix_ranges import expand_range
@@ -250,3 +250,12 @@ def test_peak_hours_are_read_from_a_note_below_the_deck(tmp_path, note):
 def test_a_rate_beside_a_billable_unit_is_the_price_of_that_unit(tmp_path, initial, charge):
     deck = f"Name,Match Prefix,Rate,Billable Unit(s),Initial Time(s),Initial Cost\nUK,44,0.001,6,{initial}\n"
     assert rate(tmp_path, deck) == (charge, [])
+
+
+@pytest.mark.parametrize(("name", "cell"), [("Discount", "0.05"), ("Next rate", "0.05"), ("Review", "2026-12-01")])
+def test_an_unused_column_is_asked_about_once(tmp_path, name, cell):
+    deck = f"Prefix,Rate,Increment,{name}\n44,0.03,60/1,{cell}\n49,0.04,60/1,{cell}\n33,0.06,60/1,{cell}\n"
+    (question,) = load(tmp_path, deck).questions
+    with duckdb.connect() as db:
+        answered = load_price_list(db, tmp_path / "deck.csv", tmp_path, add_options(Choices(), question.confirm))
+    assert (answered.questions, answered.warnings) == ((), ())

@@ -14,16 +14,25 @@ import msgspec
 
 from ledger.errors import ConfigError, FieldError
 from ledger.texts import Setting
+from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.base.tables.dates import DateOrder
 from ledgerd.carrier.billing.journal.own_journal import OwnJournal
 from ledgerd.carrier.billing.journal.own_steps import OwnTerms, in_name_order
 from ledgerd.carrier.billing.terms.entered_terms import parse_day
 from ledgerd.carrier.billing.terms.own_terms import read_present_terms
+from ledgerd.carrier.books.books_file import BooksFile
+from ledgerd.carrier.books.records import PaymentTerm, TermStart
 from ledgerd.carrier.installation.contacts import Contact, parse_recipients, read_contacts, save_contacts
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.own_chains import account_folders
-from ledgerd.carrier.partners.own_partners import add_partner_without_rates, check_new_partner, default_first_day
+from ledgerd.carrier.partners.own_partners import (
+    add_partner_without_rates,
+    check_new_partner,
+    check_title_is_free,
+    default_first_day,
+    read_titles,
+)
 from ledgerd.carrier.partners.service.partner_sheets.products import find_doubtful_products
 from ledgerd.carrier.partners.service.partner_sheets.sheet_cells import (
     TRUNK_SETTINGS,
@@ -34,6 +43,7 @@ from ledgerd.carrier.partners.service.partner_sheets.sheet_cells import (
 )
 from ledgerd.carrier.partners.service.partner_sheets.sheet_file import COLUMNS, Sheet, SheetRow
 from ledgerd.carrier.trunks.trunks_file import declare_trunks, find_invalid_trunks, read_declared_trunks
+from ledgerd.intake.cdr.platforms.leg_direction import OUTGOING
 from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration
 from ledgerd.intake.cdr.trunks.transfers import unused_name
 from ledgerd.rating.decks.increments import CallRounding, parse_rounding_option
@@ -60,6 +70,8 @@ class SheetPartner(msgspec.Struct, frozen=True, kw_only=True):
     postal_address: str = ""
     has_new_details: bool = False
     """Whether it exists, and gets the e-mail or postal address that it lacks."""
+    counts_from: TermStart = "period_end"
+    """For a new partner, the day from which its payment days count."""
 
 
 class SheetTrunk(msgspec.Struct, frozen=True):
@@ -99,19 +111,32 @@ def plan_sheet(carrier: Carrier, sheet: Sheet) -> SheetPlan:
     for row in sheet.rows:
         with _noting_problem(plan, row.number):
             by_partner[short_name_of(row.cells)].append(row)
+    titles = read_titles(carrier)
     order = find_date_order(row.cells.get("first_day", "") for row in sheet.rows)
     for partner, rows in by_partner.items():
         problems_before = len(plan.problems)
         stated = _read_stated_terms(plan, rows, order)
         if len(plan.problems) == problems_before:
             with _noting_problem(plan, rows[0].number):
-                plan.partners.append(_plan_partner(carrier, partner, stated))
+                planned = _plan_partner(carrier, partner, stated)
+                if planned.is_new:
+                    check_title_is_free(titles, partner, planned.title, where=Setting("partner"))
+                    titles[partner] = planned.title
+                plan.partners.append(planned)
     _plan_trunks(carrier, plan, by_partner)
+    plan.partners = [_with_term_start(partner, plan.trunks) for partner in plan.partners]
     products = {each.row: each.trunk for each in plan.trunks if each.is_new}
     column = COLUMNS["product"][0]
     plan.warnings = [SheetProblem(row, column, text) for row, text in find_doubtful_products(carrier, products)]
     plan.problems.sort()
     return plan
+
+
+def _with_term_start(partner: SheetPartner, trunks: Sequence[SheetTrunk]) -> SheetPartner:
+    """Count payment days as the form does: from the closing, unless the partner is only a supplier."""
+    directions = {each.trunk.direction for each in trunks if each.trunk.partner == partner.partner}
+    counts_from_closing = partner.is_new and directions != {OUTGOING}
+    return msgspec.structs.replace(partner, counts_from="closing") if counts_from_closing else partner
 
 
 def apply_plan(carrier: Carrier, plan: SheetPlan, actor: str) -> None:
@@ -128,6 +153,20 @@ def apply_plan(carrier: Carrier, plan: SheetPlan, actor: str) -> None:
             add_partner_without_rates(
                 carrier, each.partner, terms, title=each.title, payment_days=each.payment_days, actor=actor
             )
+    payment_terms = [
+        PaymentTerm(
+            partner=each.partner,
+            days=each.payment_days,
+            first_day=0,
+            counts_from=each.counts_from,
+            actor=actor,
+            time_ms=now_ms(),
+        )
+        for each in plan.partners
+        if each.counts_from == "closing"
+    ]
+    if payment_terms:
+        BooksFile(carrier.path).append(lambda _: payment_terms)
     contacts = {
         each.partner: Contact(each.postal_address, parse_recipients(each.email))
         for each in plan.partners

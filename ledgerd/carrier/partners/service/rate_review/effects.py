@@ -87,7 +87,7 @@ class DeckEffects:
     def _price_traffic(self) -> TrafficCost:
         traffic = self._traffic
         weight = self._traffic.weight
-        before_units = after_units = unpriced = 0
+        before_units = after_units = unpriced = too_early = 0
         for call in zip(traffic.prefixes, traffic.seconds, traffic.starts_ms, strict=True):
             old = self._before.price(*call)
             new = self._after.price(*call)
@@ -96,6 +96,9 @@ class DeckEffects:
             before_units += old_units
             after_units += new_units
             unpriced += weight * (new.units is None)
+            *_, start_ms = call
+            is_first_rate = old.units is None and new.units is not None
+            too_early += weight * (is_first_rate and start_ms < self._draft.upload.from_ms)
             changed_code = max((rate.prefix for rate in (old.rate, new.rate) if rate), key=len, default="")
             self.by_code[changed_code] += new_units - old_units
             if old.rate and (mishap := _describe_mishap(old.rate, new.rate)):
@@ -104,7 +107,9 @@ class DeckEffects:
         after = format_total(after_units)
         difference = str(Decimal(after) - Decimal(before))
         calls = weight * len(traffic.prefixes)
-        return TrafficCost(calls=calls, before=before, after=after, difference=difference, unpriced=unpriced)
+        return TrafficCost(
+            calls=calls, before=before, after=after, difference=difference, unpriced=unpriced, too_early=too_early
+        )
 
     def samples(self) -> list[RatedSample]:
         """Return calls that the deck prices: to the busiest of its codes, and then to others."""

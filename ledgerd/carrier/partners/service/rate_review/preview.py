@@ -53,7 +53,7 @@ def build_preview(draft: DraftRates, traffic: RecentTraffic) -> DeckPreview:
     return DeckPreview(
         file=upload.file,
         mode=upload.mode,
-        start=format_start(upload.from_ms, draft.zone),
+        start=format_start(upload.effective_ms, draft.zone),
         currency=upload.terms.currency,
         columns=list(_describe_columns(deck.readings[0])),
         notes=[DeckPart(text, effect) for text, effect in deck.note_readings[:NOTES_MAX]],

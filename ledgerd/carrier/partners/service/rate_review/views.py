@@ -83,6 +83,8 @@ class TrafficCost(Struct, frozen=True):
     difference: str
     unpriced: int
     """Calls that would have no rate."""
+    too_early: int = 0
+    """Calls that have no rate, and would only get one if the deck started earlier."""
 
 
 class DeckPreview(Struct, frozen=True):

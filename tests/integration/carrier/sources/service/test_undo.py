@@ -111,8 +111,8 @@ def test_a_closed_period_gets_an_adjustment_for_the_calls_that_only_the_file_had
 def test_an_undo_that_is_cut_off_stops_the_closing_and_continues_after_a_restart(tmp_path, monkeypatch, step):
     real = getattr(undoing, step)
 
-    def fail_after(*arguments):
-        real(*arguments)
+    def fail_after(*arguments, **options):
+        real(*arguments, **options)
         raise StoreError("the disk is full")
 
     with carrier(tmp_path) as alpha:
