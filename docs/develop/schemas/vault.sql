@@ -576,7 +576,9 @@ CREATE TABLE seen_trunk (
     trunk BLOB NOT NULL,
     calls INTEGER NOT NULL,
     first_ms INTEGER NOT NULL,
-    last_ms INTEGER NOT NULL
+    last_ms INTEGER NOT NULL,
+    repeats INTEGER NOT NULL DEFAULT 0,
+    last_call_ms INTEGER NOT NULL DEFAULT 0
 ) WITHOUT ROWID;
 
 CREATE TABLE separate_call (

@@ -5,7 +5,8 @@ from contextlib import closing
 import pytest
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.carrier.trunks.seen_trunks import SeenTrunks
+from ledgerd.carrier.routed_calls.held_calls import RoutedCall
+from ledgerd.carrier.trunks.seen_trunks import SeenCdr, SeenTrunks
 from ledgerd.intake.cdr.trunks.assigned import Trunk
 from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration, rules_of_declaration
 from ledgerd.intake.cdr.trunks.overlaps import TrunkOutline
@@ -22,7 +23,7 @@ def vault(tmp_path):
 def add(vault, address, day):
     seen = SeenTrunks(vault)
     with vault.transaction() as db:
-        seen.add(db, {Trunk("address", address): 1}, day * DAY_MS)
+        seen.add(db, [SeenCdr([Trunk("address", address)], day * DAY_MS, RoutedCall([], 0, 0))], day * DAY_MS)
 
 
 def last_day_of(vault, address):

@@ -32,9 +32,15 @@ def row(duration, *, ago=2, status="ANSWERED"):
     return f"{NOW - timedelta(ago):%F} 10:00:07,+442079460100,+33199001234,{duration},{status}\n"
 
 
-def connect(place, *options):
+ASTERISK_ROW = (
+    '"","+33199001234","+442079460001","out","","PJSIP/office-00000001","PJSIP/beta-00000002","Dial","",'
+    '"{day} 10:00:07","{day} 10:00:09","{day} 10:01:09",62,60,"ANSWERED","DOCUMENTATION"'
+)
+
+
+def connect(place, *options, zone=("--timezone", "UTC")):
     return CliRunner().invoke(
-        app, ["connect", str(place), "--config", str(place.parent / "agent.toml"), "--yes", *options]
+        app, ["connect", str(place), "--config", str(place.parent / "agent.toml"), "--yes", *zone, *options]
     )
 
 
@@ -134,7 +140,7 @@ async def test_watch_reads_a_switchs_records_in_the_zone_that_they_state(tmp_pat
     rows = model(NOW.replace(microsecond=0) - timedelta(2))
     (place := tmp_path / "calls").mkdir()
     (place / "1.cdr").write_text(sansay(rows, lambda _: 300))
-    assert connect(place).exit_code == 0
+    assert connect(place, zone=()).exit_code == 0
     calls = await Watching(WatchedFolder, tmp_path).new_calls()
     assert [call.setup_ms for call in calls] == [1000 * int(row.setup.timestamp()) for row in rows]
 
@@ -183,3 +189,23 @@ async def test_a_followed_export_continues_in_its_rotations_after_an_outage(tmp_
     assert seconds(await restarted.new_calls()) == list(files)
     assert read_state(restarted.watch).state == ("gap" if deleted else "current")
     await restarted.watch.close()
+
+
+@pytest.mark.parametrize(
+    ("text", "is_asked"),
+    [
+        ("Answer Time,Called,Billsec\n{day} 10:00:07,+442079460001,65\n", True),
+        ("Answer Time,Called,Billsec\n{day} 10:00:07+09:00,+442079460001,65\n", False),
+        ("Answer Time (UTC),Called,Billsec\n{day} 10:00:07,+442079460001,65\n", False),
+        (ASTERISK_ROW + ',"pbx-call-one",""\n', True),
+        (ASTERISK_ROW + ',"{start_s}.1",""\n', False),
+    ],
+)
+def test_connect_asks_for_the_time_zone_unless_the_data_shows_it(tmp_path, monkeypatch, text, is_asked):
+    monkeypatch.setenv("TZ", "UTC")
+    start = (datetime.now(UTC) - timedelta(2)).replace(hour=10, minute=0, second=7)
+    file = tmp_path / "calls.csv"
+    file.write_text(text.format(day=start.date(), start_s=int(start.timestamp())))
+    result = connect(file, zone=())
+    assert (result.exit_code, "--timezone" in str(result.exception)) == (is_asked, is_asked)
+    assert (tmp_path / "agent.toml").exists() != is_asked
