@@ -101,6 +101,8 @@ CI_TESTS = (
     "tests/integration/carrier/books/service/test_other_charges.py",
     "tests/integration/carrier/books/service/test_year_end.py",
     "tests/integration/carrier/statements/test_amounts_asked.py",
+    "tests/integration/carrier/statements/test_bills.py",
+    "tests/integration/upgrades/from_1_8/test_earlier_bills.py",
     # Passphrases, tokens and TLS.
     "tests/integration/keys/test_protected_carrier.py",
     "tests/integration/keys/test_protected_members.py",

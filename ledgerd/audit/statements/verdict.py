@@ -28,13 +28,15 @@ def describe_statement(facts: StatementFacts, series: SeriesFacts, *, is_pinned:
     else:
         period = f"{statement.first_day} to {statement.last_day} ({statement.time_zone})"
         yield f"OK: statement {statement.number} for {statement.recipient}, {period}, signed by {statement.issuer}"
-        yield from (f"{due.pays} pays {due.to} {due.amount} {due.currency}" for due in statement.payments)
+        for due in statement.payments:
+            yield f"{due.pays} pays {due.to} {due.amount} {due.currency} for calls, before fees and credit"
         for charge in facts.not_recomputed:
             yield f"Signed, but not recomputed (adjustments and calls without a rate): {charge}"
         yield f"All {'other ' * bool(facts.not_recomputed)}prices match the rates in rates.csv."
     yield f"Calls that match the issuer's own records: {facts.calls:,}. The issuer's chain ID is {facts.chain_id}"
     if unstamped := facts.calls - facts.stamped_calls:
-        yield f"Records that are not verified, because the issuer could have rewritten them: {unstamped:,}"
+        which = "these records" if unstamped == facts.calls else f"{unstamped:,} of these records"
+        yield f"No verified time stamp shows that the issuer has not rewritten {which} since the calls."
     if facts.corrected:
         yield f"Calls with a corrected duration, which is not proven: {facts.corrected:,}"
     if series.earlier:

@@ -437,7 +437,7 @@ class PageService:
         days = parse_period_days(claim.period)
         choice = CallFilter(claim.outcome, claim.destination, claim.direction)
         shared = require_shared(self._settlement, claim.partner)
-        return preview_claim(shared, self._tables, claim.partner, days, claim.reason, choice)
+        return preview_claim(shared, self._tables, claim.partner, days, claim.reason, choice, records=claim.records)
 
     def _make_file(self, request: WebPageRequest) -> WebPageResponse:
         """Return the evidence of a dispute, a workbook, a rate deck, or a statement as PDF or CSV."""

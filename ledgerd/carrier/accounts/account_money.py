@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal
+from operator import attrgetter
+from typing import cast
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
@@ -17,6 +19,7 @@ from ledgerd.carrier.billing.postings.call_months import find_split_periods, sum
 from ledgerd.carrier.billing.postings.earlier_costs import find_earlier_costs
 from ledgerd.carrier.billing.postings.entries import Entry, other_side
 from ledgerd.carrier.billing.postings.lines import charged_total, make_lines, make_payments
+from ledgerd.carrier.billing.postings.rulings import decide_calls
 from ledgerd.carrier.billing.postings.views import AccountPeriod, Payment
 from ledgerd.carrier.books.facts import (
     AccountFacts,
@@ -29,9 +32,9 @@ from ledgerd.carrier.books.facts import (
 )
 from ledgerd.carrier.books.invoice_offsets import UNBILLED
 from ledgerd.carrier.statements.account_state import NO_CURRENCY, AccountState
-from ledgerd.carrier.statements.account_views import list_adjustments, list_periods
+from ledgerd.carrier.statements.account_views import draft_calls, list_adjustments, list_periods
 from ledgerd.rating.money import round_total, to_call_units
-from ledgerd.rating.periods import format_period, overlaps, parse_period_days
+from ledgerd.rating.periods import Days, format_period, overlaps, parse_period_days
 
 
 def account_facts(
@@ -135,16 +138,20 @@ def _open_periods(account: AccountState, periods: Iterable[AccountPeriod]) -> It
         adjustments[line.currency] += sign * to_call_units(Decimal(line.amount))
     unstated = adjustments.copy()
     pending = account.history.latest_pending()
-    for period in sorted(periods, key=lambda each: each.first_day):
-        if period.state == "agreed" or period.state == "superseded":  # noqa: PLR1714 - narrows the type
-            continue
+    rows = sorted((each for each in periods if each.state not in {"agreed", "superseded"}), key=attrgetter("first_day"))
+    # A day that is on several statements counts with the longest.
+    sent_days = [parse_period_days(each.period) for each in rows if each.digest]
+    sent_days.sort(key=lambda days: days[0] - days[1])
+    for period in rows:
         days = parse_period_days(period.period)
         amounts = _owed_to_us(account, period.payments)
+        totals = _owed_to_us(account, period.total or period.payments)
         is_outdated = False
-        if period.state in {"running", "due"}:
-            yield from _nonzero(
-                account, "difference", _differences(account, range(days[0], days[1] + 1)), period.period
-            )
+        if not period.digest:
+            yield from _nonzero(account, "difference", _differences(account, days, sent_days), period.period)
+        elif counted := [other for other in sent_days[: sent_days.index(days)] if overlaps(other, days)]:
+            rest = _net(account, draft_calls(account.books, days, pending[days].basis, counted))
+            amounts = Counter({currency: rest[currency] for currency in amounts})
         elif account.is_synced:
             draft = account.draft(days, pending[days].basis)
             is_outdated = account.is_outdated(pending[days], draft)
@@ -156,12 +163,11 @@ def _open_periods(account: AccountState, periods: Iterable[AccountPeriod]) -> It
                 unstated.update(change)
             else:
                 yield from _nonzero(account, "difference", change, period.period)
-        digest = pending[days].digest.hex() if period.state in {"sent", "received"} else ""
-        totals = _owed_to_us(account, period.total or period.payments)
+        state = cast("OpenState", period.state)
         for currency, amount in amounts.items():
             additions = totals[currency] - amount
             yield OpenAmount(
-                period.state, currency, amount, period.period, is_outdated, digest=digest, additions=additions
+                state, currency, amount, period.period, is_outdated, digest=period.digest, additions=additions
             )
     yield from _nonzero(account, "adjustments", unstated)
 
@@ -171,11 +177,17 @@ def _nonzero(account: AccountState, state: OpenState, amounts: Counter[str], per
     return (OpenAmount(state, currency, amount, period) for currency, amount in rounded if amount)
 
 
-def _differences(account: AccountState, days: range) -> Counter[str]:
-    """Return how much more the partner would owe by its own records of the calls that differ."""
+def _differences(account: AccountState, days: Days, counted: Sequence[Days]) -> Counter[str]:
+    """Return how much more the partner would owe by its own records of the calls that differ, and are undecided.
+
+    counted: periods with rows of their own.
+    """
     amounts = Counter[str]()
+    decided = {call.group for call in decide_calls(account.books)} if account.books.rulings else set()
     for group in account.books.groups:
-        if group.outcome == "differs" and group.currency and group.day in days:
+        if group.outcome != "differs" or not group.currency or not days[0] <= group.day <= days[1]:
+            continue
+        if group not in decided and not any(first <= group.day <= last for first, last in counted):
             ours = group.recorded[account.own]
             theirs = group.recorded[other_side(account.own)]
             # A record without a price counts as zero, which is no evidence of a difference.

@@ -1,7 +1,7 @@
 """Stores the checks of a supplier's invoices and call files in a chain's settlement folder.
 
-The list has only periods, amounts and token names. Findings and dispute packages may have telephone numbers, so they
-are encrypted with the member secret.
+The list has only periods, amounts, invoice numbers, answers and token names. Findings and dispute packages may have
+telephone numbers, so they are encrypted with the member secret.
 
 Source: docs/settle/own-records.md, "Check a supplier's invoice".
 """
@@ -70,6 +70,11 @@ class CheckSummary(msgspec.Struct, frozen=True, kw_only=True):
     """An invoice's calls and other charges, without tax and earlier balances. Empty if it is unknown."""
     disputed_charges: str = ""
     """By how much its other charges exceed the fees in the books, once a user has said that this was not agreed."""
+    invoice_number: str = ""
+    answers: tuple[str, ...] = ()
+    """The `id` of each answer that was given. Once the invoice is accepted, a new check of its file has them too."""
+    entered_period: str = ""
+    """The days that the user gave for the file, if any."""
 
     @property
     def claim(self) -> str:

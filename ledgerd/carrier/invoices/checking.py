@@ -24,9 +24,12 @@ from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.base.schemas.types import MemberName
 from ledgerd.carrier.account_pages.page_requests import Upload
+from ledgerd.carrier.accounts.follower import AccountFollower
 from ledgerd.carrier.accounts.former_vaults import vaults_of
+from ledgerd.carrier.billing.formats.balance import statement_lines
 from ledgerd.carrier.billing.legs.moved_calls import read_moved_keys
 from ledgerd.carrier.billing.legs.rereading import find_unapplied
+from ledgerd.carrier.billing.postings.books import Books
 from ledgerd.carrier.billing.sums.account_calls import require_calls
 from ledgerd.carrier.billing.terms.partner_terms import PartnerTerms
 from ledgerd.carrier.books.books_file import BooksFile
@@ -49,12 +52,15 @@ from ledgerd.carrier.invoices.answers import (
     with_saved_choices,
 )
 from ledgerd.carrier.invoices.missing_calls import find_gaps, missing_call_questions
+from ledgerd.carrier.invoices.signed_amounts import SignedAmount
 from ledgerd.carrier.invoices.supplier_fees import SupplierFee
 from ledgerd.carrier.partners.own_rates import OwnRates
 from ledgerd.carrier.partners.partner_profiles import PartnerProfile
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.uploads.job_process import ShowProgress, run_in_process
+from ledgerd.carrier.statements.account_books import make_periods
+from ledgerd.carrier.statements.account_views import read_history
 from ledgerd.carrier.statements.letterhead import read_addresses
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.web.controls import page_controls
@@ -128,18 +134,30 @@ class _Prepared(NamedTuple):
 
 
 async def check_file(
-    service: CarrierService, runner: ChainRunner, request: CheckSettings, file: SupplierFile, *, actor: str
+    service: CarrierService,
+    runner: ChainRunner,
+    request: CheckSettings,
+    file: SupplierFile,
+    *,
+    actor: str,
+    is_accepted: Callable[[CheckSummary], bool],
 ) -> CheckResult:
-    """Check a file, and store the result unless the file is refused. Raises LedgerError."""
+    """Check a file, and store the result unless the file is refused. Raises LedgerError.
+
+    is_accepted: tells whether the books have a check's invoice.
+    """
     if (agent := runner.agent) is None:
         raise ServiceDown("this chain is not running", hint=_RETRY)
     erasures = await asyncio.to_thread(_logged_erasures, runner, agent.vault, request.partner)
     profile = PartnerProfile(service.carrier, request.partner)
-    choices = await asyncio.to_thread(with_saved_choices, profile, request.choices)
+    store = StoredChecks(runner.chain.settlement)
+    new_answers = request.answers
     with tempfile.TemporaryDirectory(prefix="ledgerd-check-") as name:
         folder = Path(name)
         path = folder / choose_file_name(file.name, list(worker.OWN_FILES))
         digest = await asyncio.to_thread(_copy_file, file, path)
+        request = _with_earlier_answers(request, await asyncio.to_thread(store.read), digest, is_accepted)
+        choices = await asyncio.to_thread(with_saved_choices, profile, request.choices)
         try:
             prepared = await asyncio.to_thread(
                 _prepare, runner, request, choices, path, show=file.show, loop=asyncio.get_running_loop()
@@ -150,11 +168,11 @@ async def check_file(
         if (findings := result.outcome.findings) is None:
             return await _refuse(runner, request.partner, result.outcome, choices)
         await asyncio.to_thread(save_choices, profile, choices.checked(), prepared.account_zone)
-        findings.questions += await asyncio.to_thread(_ask_about_decks, runner, profile, prepared, result)
+        findings.questions += await asyncio.to_thread(_ask_about_decks, runner, profile, prepared, result, new_answers)
         if (follower := runner.settlement.follower) is None:
             raise ServiceDown("this chain is not running", hint=_RETRY)
         await asyncio.to_thread(require_calls, follower.tables, request.partner, *result.span_ms)
-        if result.has_claim:
+        if result.has_claim and not result.is_signed:
             findings.questions += await missing_call_questions(
                 service,
                 runner.chain,
@@ -180,7 +198,6 @@ async def check_file(
     if await asyncio.to_thread(_logged_erasures, runner, agent.vault, request.partner) != erasures:
         raise ServiceDown("personal data was erased during the check", hint="Check the file again")
     check = _summarise(request, result, digest, actor)
-    store = StoredChecks(runner.chain.settlement)
     await asyncio.to_thread(store.add, check, parts, read_secret(runner.chain.member_secret))
     return CheckResult(check, _with_controls(result.outcome, choices))
 
@@ -216,7 +233,7 @@ def _copy_file(file: SupplierFile, path: Path) -> str:
 
 
 def _ask_about_decks(
-    runner: ChainRunner, profile: PartnerProfile, prepared: _Prepared, result: worker.JobResult
+    runner: ChainRunner, profile: PartnerProfile, prepared: _Prepared, result: worker.JobResult, answers: Sequence[str]
 ) -> list[Question]:
     """Save the answers about rate decks, and return what is still open. Agreed rates leave nothing open."""
     if runner.accounts is None:
@@ -224,7 +241,7 @@ def _ask_about_decks(
     uploads = uploads_in_force(prepared.agreements, result.span_ms, prepared.products)
     if result.is_rounded_up:
         question_earlier_decks(profile, uploads)
-    answer_deck_questions(profile, prepared.job.answers)
+    answer_deck_questions(profile, answers)
     # In any other unit, the rates would be at least sixty times higher or lower than the invoice's.
     lower, higher = sorted((result.amount_ours, result.amount_theirs))
     settled = [RATE_UNIT] if result.kind == "invoice" and higher < 2 * lower else []
@@ -276,6 +293,39 @@ def _read_fees(runner: ChainRunner, partner: str) -> list[SupplierFee] | None:
     return [SupplierFee(fee.currency, fee.periods[0][1], fee.face_amount) for fee in fees]
 
 
+def _read_signed(follower: AccountFollower, partner: str) -> list[SignedAmount]:
+    """Return the statements in force that a partner has signed too."""
+    if not follower.settlement.form.needs_approval:
+        return []
+    history = read_history(follower.settlement, partner, follower.tables)
+    statements = (history.find(each.digest) for each in Books(0, statements=history.agreed).in_force)
+    return [
+        SignedAmount(period.days, period.currency, period.cost, period.revenue)
+        for sent in filter(None, statements)
+        for period in make_periods(statement_lines(sent.statement, sent.details), sent.days, partner)
+    ]
+
+
+def _with_earlier_answers(
+    request: CheckSettings, checks: Sequence[CheckSummary], digest: str, is_accepted: Callable[[CheckSummary], bool]
+) -> CheckSettings:
+    """Return a request with what was answered when the same file was last checked, if its invoice has been accepted.
+
+    Until then, checking a file again is the way to change an answer.
+    """
+    same_file = [check for check in checks if (check.partner, check.file_digest) == (request.partner, digest)]
+    if not same_file or not is_accepted(earlier := same_file[-1]):
+        return request
+    period = {"period": earlier.entered_period} if earlier.entered_period else {}
+    return msgspec.structs.replace(
+        request,
+        kind=request.kind or earlier.kind,
+        choices=period | request.choices,
+        answers=(*(answer for answer in earlier.answers if answer not in request.answers), *request.answers),
+        invoice_number=request.invoice_number or earlier.invoice_number,
+    )
+
+
 def _prepare(
     runner: ChainRunner,
     request: CheckSettings,
@@ -324,6 +374,7 @@ def _prepare(
         letter=msgspec.structs.replace(_address_letter(runner, partner), reference=request.invoice_number),
         answers=request.answers,
         fees=_read_fees(runner, partner),
+        signed=_read_signed(follower, partner),
     )
     folder = path.parent
     period = choices.checked().period
@@ -386,4 +437,7 @@ def _summarise(request: CheckSettings, result: worker.JobResult, digest: str, ac
         period=format_period((first, last)),
         net_total=net_total if result.kind == "invoice" else "",
         disputed_charges=format_total(result.disputed_charges) if result.disputed_charges else "",
+        invoice_number=findings.invoice_number if result.kind == "invoice" else "",
+        answers=request.answers,
+        entered_period=request.choices.get("period") or "",
     )

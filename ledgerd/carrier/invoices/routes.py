@@ -66,6 +66,18 @@ def _with_booking(request: web.Request, check: CheckSummary) -> CheckSummary:
     return msgspec.structs.replace(check, is_booked=is_booked)
 
 
+async def _check(request: web.Request, asked: CheckSettings, file: SupplierFile, actor: str) -> CheckResult:
+    result = await check_file(
+        request.app[SERVICE],
+        _runner_of(request),
+        asked,
+        file,
+        actor=actor,
+        is_accepted=lambda check: _with_booking(request, check).is_booked,
+    )
+    return result if result.check is None else CheckResult(_with_booking(request, result.check), result.outcome)
+
+
 async def _read_part(chain: Chain, check: CheckSummary, part: str) -> bytes | None:
     secret = read_secret(chain.member_secret)
     return await asyncio.to_thread(StoredChecks(chain.settlement).read_part, check, part, secret)
@@ -74,7 +86,7 @@ async def _read_part(chain: Chain, check: CheckSummary, part: str) -> bytes | No
 async def post_check(request: web.Request) -> CheckResult:
     """Check a supplier's file, and store the result."""
     bearer, _ = (request.app[SERVICE].tokens.require(request, role) for role in CHECKING_ROLES)
-    runner = _runner_of(request)
+    _runner_of(request)
     try:
         body = await read_body(request, content_type="application/json", bytes_max=BODY_BYTES_MAX)
         asked = msgspec.json.decode(body, type=CheckRequest)
@@ -88,7 +100,7 @@ async def post_check(request: web.Request) -> CheckResult:
     async def run() -> CheckResult:
         file = SupplierFile(asked.file.name, lambda path: path.write_bytes(asked.file.data), show=lambda _: None)
         async with request.app[UPLOADS].running:
-            return await check_file(request.app[SERVICE], runner, asked, file, actor=bearer.name)
+            return await _check(request, asked, file, bearer.name)
 
     # The result is stored even if a proxy closes the connection.
     return await asyncio.shield(run())
@@ -98,11 +110,11 @@ async def post_upload_check(request: web.Request) -> UploadState:
     """Start to check an uploaded file. The job's result is that of `postInvoiceCheck`."""
     service = request.app[SERVICE]
     bearer, _ = (service.tokens.require(request, role) for role in CHECKING_ROLES)
-    runner = _runner_of(request)
+    _runner_of(request)
     upload = upload_of(request)
     asked = await read_json(request, CheckSettings, bytes_max=SETTINGS_BYTES_MAX)
     file = SupplierFile(upload.name, upload.copy_to, upload.show)
-    return request.app[UPLOADS].start(upload, partial(check_file, service, runner, asked, file, actor=bearer.name))
+    return request.app[UPLOADS].start(upload, partial(_check, request, asked, file, bearer.name))
 
 
 async def get_checks(request: web.Request) -> CheckList:

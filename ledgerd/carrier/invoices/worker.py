@@ -16,6 +16,7 @@ from ledger.errors import LedgerError
 from ledger.util.time_units import HOUR_MS
 from ledgerd.base.tables.sql import open_duckdb
 from ledgerd.carrier.installation.invoice_checks import FileKind
+from ledgerd.carrier.invoices.signed_amounts import SignedAmount, with_signed_amount
 from ledgerd.carrier.invoices.supplier_fees import SupplierFee, ask_about_excess, with_fees
 from ledgerd.carrier.service.uploads.job_process import serve_job
 from ledgerd.file_checks.calls.call_file import CallFile
@@ -51,6 +52,8 @@ class Job(msgspec.Struct, frozen=True):
     """Only find the days for which our calls are needed."""
     fees: list[SupplierFee] | None = None
     """None if the books cannot be read."""
+    signed: list[SignedAmount] = []
+    """The statements that both carriers have signed."""
 
 
 class JobResult(msgspec.Struct, frozen=True):
@@ -74,6 +77,8 @@ class JobResult(msgspec.Struct, frozen=True):
     """The supplier bills by an increment where the account rates per second."""
     has_more_traffic: bool = False
     """The supplier may have calls that the account lacks."""
+    is_signed: bool = False
+    """Whether ``amount_ours`` is the signed amount, which does not depend on our calls."""
 
 
 def _check(job: Job, kind: FileKind, stack: ExitStack) -> CheckedFiles:
@@ -123,7 +128,8 @@ def run_job(job: Job) -> JobResult:
 
 def _describe(job: Job, kind: FileKind, checked: CheckedFiles) -> JobResult:
     report_progress("Preparing the results")
-    checked = with_fees(_with_confirmations(checked, job.answers), job.fees, job.answers)
+    checked = with_signed_amount(_with_confirmations(checked, job.answers), job.signed)
+    checked = with_fees(checked, job.fees, job.answers)
     if checked.lacks_period:
         # Unlike an export, an account's calls were not selected for this invoice.
         return JobResult(
@@ -163,6 +169,7 @@ def _describe(job: Job, kind: FileKind, checked: CheckedFiles) -> JobResult:
         # An answer about how to read the file may change the excess, so those come first.
         charges_question=None if checked.open_subjects else ask_about_excess(checked.other_charges, job.choices),
         has_claim=checked.has_claim,
+        is_signed=checked.is_signed,
         has_more_traffic=any(map(_has_more_traffic, checked.lines)),
         span_ms=(int(start.timestamp()) * 1000, int(end.timestamp()) * 1000),
         is_rounded_up=any(reason.kind == "rounding rule" for reason in reasons) and _is_rated_per_second(checked),

@@ -5,11 +5,12 @@ Source: docs/settle/balances.md, "See the account".
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import lru_cache
-from itertools import chain, takewhile
+from itertools import takewhile
 from typing import Any, Final, Literal
 
 import msgspec
@@ -49,7 +50,7 @@ from ledgerd.carrier.statements.statement_bills import with_closed_bill
 from ledgerd.carrier.statements.statement_history import SentStatement, StatementHistory
 from ledgerd.carrier.statements.statements import draft_digest
 from ledgerd.rating.money import format_price, to_call_units
-from ledgerd.rating.periods import Days, format_day, format_period, overlaps, parse_period_days
+from ledgerd.rating.periods import DAYS_MAX, Days, format_day, format_period, is_within, overlaps, parse_period_days
 
 VIEW_WAIT_S: Final = 3.0
 """Time to wait for the service to read the latest final block, before an account is shown with that gap."""
@@ -107,8 +108,8 @@ def list_periods(account: AccountState) -> Iterator[AccountPeriod]:
     unbilled = account.group_unbilled(pending)
     next_days = min([*pending, *unbilled], default=None)
     for days, groups in unbilled.items():
-        ours = _draft_calls(books, groups, days, Basis(account.own, is_one_sided=True))
-        stated = [*_draft_calls(books, groups, days, Basis(account.own))]
+        ours = _draft_unbilled(books, groups, days, Basis(account.own, is_one_sided=True), pending)
+        stated = [*_draft_unbilled(books, groups, days, Basis(account.own), pending)]
         stated += account.adjustments if days == next_days else ()
         payments, total = (make_payments(each, account.members, account.places_of) for each in (ours, stated))
         state = "running" if any(find_unfinished(account.calendar, days)) else "due"
@@ -121,20 +122,36 @@ def list_adjustments(account: AccountState) -> list[Line]:
         return []
     unbilled = account.group_unbilled(pending := _find_pending(account))
     days = min([*pending, *unbilled], default=None)
-    calls = _draft_calls(account.books, unbilled[days], days, Basis(account.own)) if days and days in unbilled else []
+    calls = []
+    if days is not None and days in unbilled:
+        calls = _draft_unbilled(account.books, unbilled[days], days, Basis(account.own), pending)
     return make_lines([*calls, *account.adjustments], account.members, account.places_of)[len(calls) :]
 
 
 def _find_pending(account: AccountState) -> list[Days]:
-    """Return the periods whose statements await a signature."""
-    return [days for days in account.history.latest_pending() if account.books.open_parts(days) == [days]]
+    """Return the periods whose statements await a signature, unless a later one has all their days."""
+    latest = account.history.latest_pending()
+    pending = [days for days in latest if account.books.open_parts(days) == [days]]
+    return [
+        days
+        for days in pending
+        if not any(is_within(days, other) and latest[other].height > latest[days].height for other in pending)
+    ]
 
 
-def _draft_calls(books: Books, groups: Sequence[CallGroup], days: Days, basis: Basis) -> list[Entry]:
-    """Return the lines of an open period without the adjustments to others."""
-    if rulings := [one for one in books.rulings if days[0] <= one.day <= days[1]]:
-        alone = replace(books, groups=groups, statements=(), notes=(), rulings=rulings)
-        return draft_statement(alone, days, basis).entries
+def draft_calls(books: Books, days: Days, basis: Basis, counted: Sequence[Days]) -> list[Entry]:
+    """Return the lines of an open period without the adjustments to others. counted: periods with rows of their own."""
+    left_out = {day for first, last in counted for day in range(max(first, days[0]), min(last, days[1]) + 1)}
+    return draft_statement(replace(books, statements=(), notes=()), days, basis, left_out).entries
+
+
+def _draft_unbilled(
+    books: Books, groups: Sequence[CallGroup], days: Days, basis: Basis, pending: Sequence[Days]
+) -> list[Entry]:
+    """Return the same as ``draft_calls``, which is slow for an account with many periods. groups: the period's."""
+    # A ruling has the last day of its statement, which may have had more days than this period.
+    if any(days[0] <= ruling.day <= days[1] + DAYS_MAX for ruling in books.rulings):
+        return draft_calls(books, days, basis, pending)
     return _undisputed_entries(basis, tuple(groups), days)
 
 
@@ -227,7 +244,7 @@ def _list_earlier_drafts(account: AccountState, days: Days) -> Iterator[EarlierD
             yield EarlierDraft(format_period(period), sent.digest.hex(), statement_lines(sent.statement, sent.details))
             continue
         currencies = account.billing_on(period[1]).currencies
-        calls = _draft_calls(account.books, unbilled.get(period, []), period, Basis(account.own))
+        calls = _draft_unbilled(account.books, unbilled.get(period, []), period, Basis(account.own), pending)
         entries = [*(calls or (make_entry(period, Cause.CALLS, side, currencies[side]) for side in SIDES))]
         entries += account.adjustments if place == 0 else ()
         yield EarlierDraft(format_period(period), "", make_lines(entries, account.members, account.places_of))
@@ -354,7 +371,8 @@ def iter_posted_calls(
 ) -> Iterator[PostedCall | BilledCalls]:
     """Yield the answered calls of a statement's period, priced as on the statement.
 
-    They are followed by all calls of each closed period that it adjusts, and by what was billed for them before.
+    They are followed by the late calls of each closed period that it adjusts. If calls that were billed have changed,
+    only the sum of their earlier prices is known, so all calls of that period follow, and what was billed for them.
     """
     partner = review.partner
     history = read_history(log, review.partner, tables)
@@ -370,17 +388,21 @@ def iter_posted_calls(
             billed = earlier.billed_on(days[0], height) if adjusted_period else None
             is_late = billed is None and sent is not None and height > sent.cut_off
             call = _make_posted_call(row, members, own, basis if billed is None else billed.basis, is_late=is_late)
-            yield call._replace(adjusted_period=adjusted_period) if adjusted_period else call
+            yield call._replace(adjusted_period=adjusted_period, was_billed=billed is not None)
 
     yield from read_calls(parse_period_days(review.period), "")
     lines = [line for line in review.lines if not line.reference and line.period != review.period]
     for days in sorted(each.days for each in earlier.in_force):
         period = format_period(days)
-        if adjusted := {(line.charged_by, line.currency) for line in lines if line.period == period}:
-            rows: Iterator[PostedCall | BilledCalls] = chain(
-                read_calls(days, period), _iter_billed(earlier, members, days)
-            )
-            yield from (row for row in rows if (row.charged_by, row.currency) in adjusted)
+        causes = defaultdict[tuple[str, str], set[str]](set)
+        for line in (line for line in lines if line.period == period):
+            causes[line.charged_by, line.currency].update(line.causes)
+        changed = {direction for direction, why in causes.items() if why != {"late"}}
+        for call in read_calls(days, period) if causes else ():
+            direction = call.charged_by, call.currency
+            if direction in changed or (direction in causes and not call.was_billed):
+                yield call._replace(is_repriced=bool(causes[direction] & {"rate", "recount"}))
+        yield from (row for row in _iter_billed(earlier, members, days) if (row.charged_by, row.currency) in changed)
 
 
 def _make_posted_call(

@@ -239,9 +239,9 @@ def _draft_offer(settlement: SettlementClient, member: str, terms: ProposedTerms
 def _send_offer(at: SettlementOptionsWithJson, settlement: SettlementClient, draft: DraftOffer) -> None:
     from ledger.readable_json import to_readable
     from ledgerd.carrier.settlement.agreements.proposal import send_offer
-    from ledgerd.carrier.settlement.agreements.views import describe_charges, describe_draft
+    from ledgerd.carrier.settlement.agreements.views import describe_charges, describe_draft, warn_of_backdated_draft
 
-    for note in draft.notes:
+    for note in (*draft.notes, *warn_of_backdated_draft(settlement, draft)):
         typer.echo(f"Note: {note}.", err=True)
     offer = send_offer(settlement, draft)
     member = draft.partner
@@ -328,6 +328,7 @@ def show(
     """
     from ledgerd.base.runtime.count_format import format_count
     from ledgerd.carrier.settlement.agreements.offer_history import read_offers
+    from ledgerd.carrier.settlement.agreements.views import warn_of_backdated_offer
     from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts
     from ledgerd.cli.common.output import print_json
 
@@ -361,6 +362,8 @@ def show(
         )
     for found in mail.offers:
         _print_offer(settlement.member_id, member, found, mail, entry)
+        for note in warn_of_backdated_offer(settlement, member, found):
+            typer.echo(f"Note: {note}.")
     if mail.unread:
         unread = format_count(mail.unread, "message")
         typer.echo(

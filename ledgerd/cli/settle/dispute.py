@@ -171,6 +171,8 @@ def counter(
 ) -> None:
     """Make a counter-offer for a different amount.
 
+    If the partner has rejected your claim, this replaces it with a lower one, which has a new ID.
+
     Example: ledgerctl dispute counter dcf5228d 12.50
     """
     _answer(dispute_id, at, "counter", comment, amount)

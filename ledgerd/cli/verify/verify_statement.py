@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 
     from cryptography.x509 import Certificate
 
+    from ledgerd.audit.statements.verify import StatementFacts
+
 TimestampCa = Annotated[
     Path | None, typer.Option(metavar="FILE", help="The root certificates of time-stamping authorities (PEM).")
 ]
@@ -65,12 +67,13 @@ def statement(
             current = file
             latest = verify_statement(archives[file], trusted, authorities)
             check_chain_id(latest.facts.chain_id)
+            _check_order(latest.facts, [each.facts for each in verified], file)
             series = check_series(latest, verified)
             is_signed = latest.facts.statement is not None
             if signed_only and not is_signed:
                 raise InvalidProof("the statement is not signed")
-        except StoreError:
-            # A full disk says nothing about the statement.
+        except (StoreError, _WrongOrder):
+            # A full disk, or the order of the arguments, says nothing about the statement.
             raise
         except LedgerError as error:
             report = {"ok": False, "file": current, "field": error.where, "what": error.what}
@@ -96,15 +99,34 @@ def statement_page(file: Annotated[str, typer.Argument(help="The HTML file to wr
     typer.echo(f"{file}: open it in a browser, and drop a statement on it")
 
 
+class _WrongOrder(ConfigError):
+    """A statement that was given as an earlier one is not."""
+
+
+def _check_order(latest: StatementFacts, earlier: list[StatementFacts], file: str) -> None:
+    for other in earlier:
+        if latest.statement is None or other.statement is None or other.chain_id != latest.chain_id:
+            continue
+        if other.statement.number > latest.statement.number:
+            problem = f"statement {other.statement.number} is not earlier than statement {latest.statement.number}"
+            raise _WrongOrder(problem, where=file, hint="Pass the latest statement, and the others with --earlier")
+
+
 def _open_archive(file: str) -> ZipFile:
     from zipfile import ZipFile
 
+    from ledgerd.audit.statements.files import DESTINATIONS_FILE, GENESIS_FILE, PROOF_FILE, STATEMENT_FILE
     from ledgerd.audit.statements.verify import ARCHIVE_ERRORS
 
     try:
-        return ZipFile(file)
+        archive = ZipFile(file)
     except ARCHIVE_ERRORS as error:
         raise ConfigError("cannot read the statement", where=file, actual=str(error)) from None
+    # An archive with none of these is another kind of file, and not a damaged statement.
+    if {STATEMENT_FILE, GENESIS_FILE, PROOF_FILE, DESTINATIONS_FILE}.isdisjoint(archive.namelist()):
+        archive.close()
+        raise ConfigError("this file is not a statement", where=file, hint="Pass the ZIP file with the proof")
+    return archive
 
 
 def read_certificates(path: Path) -> list[Certificate]:

@@ -48,8 +48,9 @@ export function openForm(editor, form) {
 
 /** Return the fields that say why a payment is undone. A payment that the bank returned counts until that day. */
 function undoneFields(paidOn) {
-  const day = dateInput("returned_on", { value: localToday(), min: paidOn, max: localToday(), required: true });
-  const dayField = field("Returned on", day);
+  const latest = paidOn > localToday() ? paidOn : localToday();
+  const day = dateInput("returned_on", { value: latest, min: paidOn, max: latest, required: true });
+  const dayField = h("div", null, field("Returned on", day));
   const why = select(
     "",
     [

@@ -28,6 +28,7 @@ export const showDisputeForm = settlementPage("Disputes", async (main, { query, 
     return "Open a dispute";
   }
   const list = h("div", { role: "group", "aria-label": "Calls in this claim" });
+  const effect = h("p", { "aria-live": "polite" });
   const form = h("form", { class: "panel own claim", "aria-label": "Open a dispute", onsubmit: (event) => {
     event.preventDefault();
     const { records: _, ...given } = Object.fromEntries([...new FormData(form)].map(([name, value]) => [name, value.trim()]));
@@ -44,7 +45,7 @@ export const showDisputeForm = settlementPage("Disputes", async (main, { query, 
     "any arbiter can see the list of calls."),
   h("div", { class: "fields-grid" },
     field("Partner", select("partner", partners.map((name) => [name, displayName(name)]), query.partner)),
-    field("Period", periodField(accounts, query.period)),
+    field("Period", periodField(accounts, billingPeriodOf(accounts, query) ?? query.period)),
     field("Reason", select("reason", Object.entries(reasons), query.reason ?? "duration"))),
   h("details", { open: Boolean(query.destination || query.direction || query.outcome) }, h("summary", null, "Filter the calls or claim a different amount"),
     h("div", { class: "fields-grid" },
@@ -52,7 +53,7 @@ export const showDisputeForm = settlementPage("Disputes", async (main, { query, 
       field("Calls to include", select("outcome", OUTCOMES, query.outcome ?? "")), field("Amount to claim", textInput("amount", { inputmode: "decimal", placeholder: "the difference in charges" })))),
   list,
   h("div", { class: "answer-fields" }, commentField()),
-  h("p", { class: "note" }, "If the period has no statement yet, opening the dispute also sends yours to the partner."),
+  effect,
   h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Open the dispute")),
   statusArea());
   setContent(main, pageHeading("Open a dispute"), form);
@@ -63,14 +64,39 @@ export const showDisputeForm = settlementPage("Disputes", async (main, { query, 
   let last = null;
   const look = async (only = "") => {
     const asked = last = queryString(Object.fromEntries(SELECTION_FIELDS.map((name) => [name, form.elements[name].value.trim()])));
-    const found = await requestSettlement(`/claim${asked}`, { signal }).catch((error) => ({ error }));
+    const [text, isSplit] = describeEffect(accounts, form.elements.partner.value, form.elements.period.value);
+    effect.className = isSplit ? "banner warn" : "note";
+    setContent(effect, text);
+    const found = await requestSettlement(`/claim${asked}${only ? `&record=${encodeURIComponent(only)}` : ""}`, { signal }).catch((error) => ({ error }));
     // The answer to an earlier choice may arrive after this one.
     if (!signal.aborted && asked === last) setContent(list, found.error ? h("p", { class: "banner warn", role: "alert" }, errorText(found.error)) : claimedCallsView(found, only, currencyOf(form.elements.partner.value)));
   };
-  for (const name of SELECTION_FIELDS) form.elements[name].addEventListener("change", () => look());
+  for (const name of SELECTION_FIELDS) form.elements[name].addEventListener("change", () => look(name === "period" ? query.record : ""));
   await look(query.record);
   return "Open a dispute";
 });
+
+const periodWith = (account, day) => account?.periods.find((row) => row.state !== "superseded" && row.first_day <= day && day <= row.last_day);
+
+/** Return the billing period of the call that began at `start`, if it has ended. A statement for the call's day would split it. */
+function billingPeriodOf(accounts, { partner, start }) {
+  const account = accounts.find((each) => each.partner === partner);
+  if (!account || !Date.parse(start)) return null;
+  const day = new Date(start).toLocaleDateString("sv", { timeZone: account.time_zone });
+  const row = periodWith(account, day);
+  return row && row.state !== "running" ? row.period : day;
+}
+
+/** Return what opening a dispute does besides, and whether that splits a billing period. */
+function describeEffect(accounts, partner, period) {
+  const account = accounts.find((each) => each.partner === partner);
+  const row = account?.periods.find((each) => each.period === period) ?? periodWith(account, period);
+  if (row?.state === "agreed" || (row?.digest && row.period === period)) return ["This period already has a statement, so only the claim is sent.", false];
+  if (!row || row.period === period) return [`Opening the dispute also sends your statement for ${periodName(period)} to the partner.`, false];
+  const whole = periodName(row.period);
+  return [`Opening the dispute also sends a statement for ${periodName(period)} alone. If the partner approves it, the rest of ${whole} ` +
+    `needs separate statements. To avoid that, choose ${whole}${row.state === "running" ? " once it has ended" : ""}.`, true];
+}
 
 /** Return the options of the period: billing periods that are over, and past days. */
 function periodField(accounts, chosen) {
@@ -92,12 +118,13 @@ function claimedCallsView({ calls, total, unpriced, amount }, only, currency) {
   const add = () => {
     const chosen = calls.filter((_, place) => ticks[place].checked);
     const isAll = chosen.length === calls.length;
+    all.textContent = isAll ? "Select none" : "Select all";
     setContent(sum, h("strong", null, signedHeadline(isAll ? amount : sumAmounts(chosen.map((call) => call.gain)), currency)),
       ` for ${f.plural(isAll ? total : chosen.length, "call")}`, total > calls.length ? h("span", { class: "soft", "data-more": true }, `; only the largest ${f.count(calls.length)} are listed`) : null);
   };
   const all = h("button", { type: "button", class: "plain", onclick: () => {
-    const isAny = ticks.some((tick) => tick.checked);
-    for (const tick of ticks) tick.checked = !isAny;
+    const isEvery = ticks.every((tick) => tick.checked);
+    for (const tick of ticks) tick.checked = !isEvery;
     add();
   } }, "Select all");
   add();

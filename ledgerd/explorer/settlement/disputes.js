@@ -57,11 +57,11 @@ export function periodOf({ first_day: first, last_day: last }) {
   return isMonth ? first.slice(0, 7) : `${first}..${last}`;
 }
 
-export const mustAnswer = (dispute) => dispute.turn.includes("accept");
+/** Return whether the partner waits for us. After a rejection we may still accept, but have answered. */
+export const mustAnswer = (dispute) => dispute.stage === "waiting" && dispute.turn.includes("accept");
 
 /** Return whether the partner rejected our claim or offer. */
-export const isRefused = (dispute) =>
-  dispute.stage === "rejected" && dispute.course.at(-1)?.by === dispute.partner && !mustAnswer(dispute);
+export const isRefused = (dispute) => dispute.stage === "rejected" && !dispute.turn.includes("accept");
 
 export function rejectionText(dispute) {
   const what = dispute.opened_by === dispute.partner ? "offer" : "claim";
@@ -247,7 +247,7 @@ function summaryView(dispute, reasons) {
         ? h(
             "p",
             { class: "note" },
-            `If there is no response by ${f.utcSecond(due)} UTC, the claim will be ` + `${dispute.unanswered}.`,
+            `If ${dispute.stage === "rejected" ? "neither carrier acts" : "there is no response"} by ${f.utcSecond(due)} UTC, the claim will be ${dispute.unanswered}.`,
           )
         : null,
     ),
@@ -309,16 +309,24 @@ function answerForm(dispute, session, done) {
   const steps = dispute.turn.filter((step) => ANSWERS[step]);
   const situation = isRefused(dispute)
     ? `${rejectionText(dispute)}.`
-    : withDisplayNames(`Waiting for ${dispute.stage === "referred" ? "the arbiter" : dispute.partner}.`);
+    : dispute.stage === "rejected"
+      ? "You have rejected this amount. No further response is required."
+      : withDisplayNames(`Waiting for ${dispute.stage === "referred" ? "the arbiter" : dispute.partner}.`);
   if (!steps.length) return h("p", { class: "panel empty-note" }, situation);
   if (!session.maySign) return readOnlyNote();
   // The request names the amount on the button, so the service refuses it if there is a newer offer.
   const shown = dispute.standing ?? "0";
-  const label = (step) => (step === "accept" ? `Accept ${money(shown, dispute.currency)}` : ANSWERS[step]);
+  const label = (step) =>
+    step === "accept"
+      ? `Accept ${money(shown, dispute.currency)}`
+      : step === "counter" && isRefused(dispute)
+        ? "Make a lower offer"
+        : ANSWERS[step];
   const questions = {
     accept: withDisplayNames(
       `${money(shown, dispute.currency)} will be credited to ${dispute.opened_by === dispute.partner ? dispute.partner : "you"}. This closes the dispute.`,
     ),
+    counter: isRefused(dispute) && "Your claim will be withdrawn, and replaced by this lower one for the same calls.",
     withdraw: "Withdrawing your claim closes the dispute.",
   };
   const take = async (step) => {
@@ -328,7 +336,10 @@ function answerForm(dispute, session, done) {
       amount: step === "counter" ? form.elements.amount.value : step === "accept" ? shown : "",
     };
     if (!questions[step] || (await ask(questions[step], label(step))))
-      submitForm(form, `/disputes/${dispute.id}`, body, done);
+      submitForm(form, `/disputes/${dispute.id}`, body, (answered) => {
+        if (answered.id === dispute.id) done(answered);
+        else location.hash = `#/settlement/dispute/${answered.id}`;
+      });
   };
   // The Enter key in the offer field makes the offer; it never accepts the other side's.
   const form = signingForm(

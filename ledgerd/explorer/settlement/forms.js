@@ -1,5 +1,6 @@
 // Forms that make the settlement service sign something.
 
+import { fetchJson } from "../lib/api.js";
 import { field } from "../lib/components.js";
 import { zoneSelect } from "../lib/controls.js";
 import { h, resumeFocus, setContent } from "../lib/dom.js";
@@ -11,6 +12,13 @@ import { errorText, periodName, requestSettlement } from "./settlement_api.js";
 
 /** Duration of a request that waits for a result: proxies may close longer ones after a minute. */
 const WAIT_S = 30;
+/** After this time, a form no longer promises a few seconds. */
+const USUAL_MS = 12_000;
+const DELAYED = "This is taking longer than usual.";
+const STALLED =
+  "The chain is not confirming steps, probably because the partner is offline. This step completes if the chain " +
+  "resumes before the step expires. You can leave this page, and check later.";
+let pendingSteps = 0;
 export const UPLOAD_BYTES_MAX = 16 * 1024 * 1024;
 
 export const textInput = (name, attributes) => h("input", { name, autocomplete: "off", ...attributes });
@@ -119,9 +127,14 @@ export async function readUpload(file) {
 
 /** Have the service sign a step, and return its result once it is final. */
 export async function submitStep(path, body, request = requestSettlement) {
-  let answer = await request(`${path}?wait=${WAIT_S}`, { body });
-  while (answer.task_id) answer = await request(`/tasks/${answer.task_id}?wait=${WAIT_S}`);
-  return answer;
+  pendingSteps++;
+  try {
+    let answer = await request(`${path}?wait=${WAIT_S}`, { body });
+    while (answer.task_id) answer = await request(`/tasks/${answer.task_id}?wait=${WAIT_S}`);
+    return answer;
+  } finally {
+    pendingSteps--;
+  }
 }
 
 /** Submit `body` (or a promise of it) for a form, and call `done` with the result. Errors appear in the form. */
@@ -150,12 +163,18 @@ export async function runForm(form, action) {
   for (const button of buttons) button.disabled = true;
   for (const control of form.querySelectorAll("[aria-invalid]")) control.removeAttribute("aria-invalid");
   setContent(status, h("p", { class: "soft" }, "Working… This takes a few seconds."));
+  const promise = status.firstChild;
+  const timer = setInterval(async () => {
+    const { sync } = pendingSteps ? await fetchJson("v1/status").catch(() => ({})) : {};
+    promise.textContent = `Still working… ${["alone", "stalled"].includes(sync?.state) ? STALLED : DELAYED}`;
+  }, USUAL_MS);
   try {
     await action();
     setContent(status);
   } catch (error) {
     showError(form, error);
   } finally {
+    clearInterval(timer);
     for (const button of buttons) button.disabled = false;
     resumeFocus(focused);
   }

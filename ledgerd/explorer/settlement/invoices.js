@@ -35,6 +35,7 @@ const bookingUrl = (check) =>
     currency: check.currency,
     invoice: periodOfCheck(check),
     amount: check.net_total,
+    invoice_number: check.invoice_number,
     invoice_days: `${check.first_day}..${check.last_day}`,
   });
 const note = (text) => h("p", { class: "panel empty-note" }, text);
@@ -130,7 +131,7 @@ const checkList = (checks) =>
         ["File"],
         ["State"],
         ["Supplier", "n"],
-        ["Your calls", "n"],
+        ["Expected", "n"],
         ["Difference", "n"],
         ["Checked by"],
       ],
@@ -182,7 +183,7 @@ function resultPanels({ check, outcome }, session, retry, show) {
     `${KINDS[check.kind]} from ${displayName(check.partner)}, ${daysOf(check)}`,
     stateTag(check),
     check.is_booked
-      ? h("p", null, h("strong", null, "The invoice has been accepted."), ` The check before that said: ${verdict}`)
+      ? h("p", null, h("strong", null, "The invoice has been accepted."), ` Its check says: ${verdict}`)
       : h("p", null, h("strong", null, verdict)),
     h(
       "p",

@@ -117,7 +117,7 @@ function disputeLink(call) {
   const day = call.start.slice(0, 10);
   if (call.outcome === "matched" || call.outcome === "waiting" || call.dispute) return null;
   if (!isOver(day)) return muted("available after the day ends (UTC)");
-  return h("a", { href: viewUrl("settlement/open", { partner: call.partner, period: day, reason: REASONS[call.why ?? call.outcome], record: call.record_ours ?? call.record_theirs }) }, "Open a dispute");
+  return h("a", { href: viewUrl("settlement/open", { partner: call.partner, period: day, start: call.start, reason: REASONS[call.why ?? call.outcome], record: call.record_ours ?? call.record_theirs }) }, "Open a dispute");
 }
 
 /** Return the row for the called number. Records only contain a code of it, which is the same for the same number. */

@@ -200,11 +200,11 @@ function disputeItems(disputes) {
         ? rejectionText(dispute)
         : `${dispute.partner} ${dispute.opened_by === dispute.partner ? "claims" : "offers"} ${dispute.standing === null ? "an unreadable amount" : headlineMoney(dispute.standing, dispute.currency)}`,
       detail: dispute.due_ms
-        ? `Respond by ${utcMinute(dispute.due_ms)} (${timeLeft(dispute.due_ms)}), or the claim will be ${dispute.unanswered}.`
+        ? `${isRefused(dispute) ? "Decide" : "Respond"} by ${utcMinute(dispute.due_ms)} (${timeLeft(dispute.due_ms)}), or the claim will be ${dispute.unanswered}.`
         : "No deadline.",
       isUrgent: dispute.due_ms !== null && dispute.due_ms - Date.now() < URGENT_MS,
       href: `#/settlement/dispute/${dispute.id}`,
-      action: "Respond",
+      action: isRefused(dispute) ? "Review" : "Respond",
     }));
 }
 

@@ -25,12 +25,12 @@ function* describeAmount({ statement, notRecomputed }) {
     return;
   }
   const { number, issuer, recipient, first_day, last_day, time_zone, payments } = statement;
-  yield `Valid: ${payments.map(({ pays, to, amount, currency }) => `${pays} pays ${to} ${amount} ${currency}`).join(", and ") || "nothing is owed"}`;
+  yield `Valid: ${payments.map(({ pays, to, amount, currency }) => `${pays} pays ${to} ${amount} ${currency}`).join(", and ") || "nothing is owed"} for calls, before fees and credit`;
   yield `Statement ${number} for ${recipient}, ${first_day} to ${last_day} (${time_zone}), signed by ${issuer}.`;
   for (const charge of notRecomputed)
     yield `Signed, but not recomputed (adjustments and calls without a rate): ${charge}`;
   yield `All ${notRecomputed.length ? "other " : ""}prices match the rates in rates.csv.`;
-  yield "This amount is for the calls alone. The PDF's amount to pay also has any fees and notes.";
+  yield "The PDF has the amount to pay, with any fees, notes and credit on the account.";
 }
 
 function* describe(facts, series, isPinned) {
@@ -39,7 +39,7 @@ function* describe(facts, series, isPinned) {
     yield "The issuer's identity is not verified. Confirm the chain ID below with it, or add an earlier statement.";
   yield `Calls that match the issuer's own records: ${count(facts.billed.size)}. The issuer's chain ID is ${facts.chainId}`;
   if (facts.billed.size)
-    yield `Records that are not verified, because the issuer could have rewritten them: ${count(facts.billed.size)}`;
+    yield "No verified time stamp shows that the issuer has not rewritten these records since the calls.";
   if (facts.corrected) yield `Calls with a corrected duration, which is not proven: ${count(facts.corrected)}`;
   if (series.earlier) yield `Earlier statements checked for gaps and double billing: ${count(series.earlier)}`;
   if (series.billedAgain)
@@ -71,12 +71,24 @@ function describeFailure(error, name) {
   };
 }
 
+/** Statements in the wrong boxes are the user's mistake, and say nothing about the issuer. */
+function checkOrder({ statement, chainId }, earlier) {
+  for (const other of earlier.filter((facts) => statement && facts.statement && facts.chainId === chainId)) {
+    if (other.statement.number > statement.number)
+      throw new Unreadable(
+        `statement ${other.statement.number} is later than statement ${statement.number}. Put the latest one in the first box, and the earlier ones in the second`,
+      );
+  }
+}
+
 async function judge(files, trusted) {
   const [file, ...surplus] = files;
   let current = file;
   try {
     if (!crypto.subtle) throw new Unreadable("open this page from a saved file, or over HTTPS");
     if (surplus.length) throw new Unreadable("drop one statement at a time, and the earlier ones in the second box");
+    if (file.name.endsWith(".json"))
+      throw new Unreadable("put the statement's ZIP file in the first box, and genesis.json in the second");
     const genesisFile = trusted.find(({ name }) => name.endsWith(".json"));
     const genesis = await genesisFile?.text();
     const earlier = [];
@@ -85,6 +97,7 @@ async function judge(files, trusted) {
     current = file;
     const facts = await verifyStatement(file, genesis);
     const isPinned = trusted.length > 0;
+    checkOrder(facts, earlier);
     return {
       tone: facts.statement && isPinned ? "good" : "warn",
       lines: [...describe(facts, checkSeries(facts, earlier), isPinned)],

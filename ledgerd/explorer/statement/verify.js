@@ -12,6 +12,8 @@ import { fromHex, ProofError, sameBytes, sha256, taggedBytes, toHex } from "../p
 import { Charges, checkDestinations, checkPayments, checkPrice, parseUnits, priceOf } from "./amounts.js";
 import { readArchive, readTable, requireFile, textOf, Unreadable } from "./archive.js";
 
+/** An archive with none of these is another kind of file, and not a damaged statement. */
+const STATEMENT_PARTS = ["statement.json", "genesis.json", "proof.jsonl", "destinations.csv"];
 const UNSIGNED_FILES = ["calls.csv", "destinations.csv", "proof.jsonl", "genesis.json", "statement.pdf", "README.txt"];
 
 const fromBase64 = (text) => Uint8Array.from(atob(text), (character) => character.charCodeAt(0));
@@ -28,6 +30,10 @@ const hashFile = async (archive, name) => toHex(await sha256(requireFile(archive
 /** Return what a statement's file proves; `statement` is null if it is unsigned. `trustedGenesis` may be undefined. */
 export async function verifyStatement(file, trustedGenesis) {
   const archive = await readArchive(file);
+  if (!STATEMENT_PARTS.some((name) => archive.has(name)))
+    throw new Unreadable(
+      "this file is not a statement. Select the ZIP file with the proof, not a workbook or another archive",
+    );
   const genesis = trustedGenesis ?? requireFile(archive, "genesis.json");
   const chainId = toHex((await readGenesis(genesis)).chainId);
   const names = [...archive.keys()];

@@ -19,6 +19,10 @@ _NUMBER: Final = r"(?P<number>(?:(?-i:[A-Z]{1,4}) )?(?=[\w./-]*[0-9])[^\W_][\w./
 _LABELLED: Final = re.compile(rf"(?<!\w){_LABEL}(?![a-z])[\s:#]*{_NUMBER}", re.IGNORECASE)
 _TITLED: Final = re.compile(rf"(?<!\w){_INVOICE}[\s:]+(?![0-9]{{1,2}}(?:st|nd|rd|th|\.)? \S){_NUMBER}", re.IGNORECASE)
 """Matches "Invoice 77", but not "Invoice 1 December" or "Invoice 1 of 3"."""
+_GROUP: Final = re.compile(r" (?:[/-] |[A-Z]{1,2} )?[A-Z]{0,3}(?P<digits>[0-9]{1,10})[A-Z]?(?![\w/-]|[.,:][0-9])")
+_GROUP_DIGITS_MIN: Final = 3
+_UNIT: Final = re.compile(r" ?(?:[€$£%]|(?:EUR|USD|GBP|CHF|calls|min(?:utes)?)\b)| [0-9]{3}[.,][0-9]")
+"""Shows that the digits before it are an amount."""
 _ONLY_LABEL: Final = re.compile(rf"{_LABEL}:?", re.IGNORECASE)
 _OTHER_INVOICE: Final = re.compile(
     r"\b(?:previous|prior|last|earlier|original|replaces|corrects|unpaid|overdue|payment|paid|credit|balance|total|"
@@ -59,4 +63,18 @@ def _find_numbers(pattern: re.Pattern[str], texts: Sequence[str]) -> Iterator[st
     for text in texts:
         for match in pattern.finditer(text):
             if not _OTHER_INVOICE.search(text[: match.start()]):
-                yield match["number"]
+                yield match["number"] + _further_groups(text[match.end() :])
+
+
+def _further_groups(rest: str) -> str:
+    """Return the rest of a number with spaces, such as "INV 2026 0042". rest: the text after its start."""
+    groups = ""
+    while match := _GROUP.match(rest, len(groups)):
+        after = rest[match.end() :]
+        is_last = not after.strip() or after.startswith(("  ", ", ", "; ", ". ", ")")) or after == "."
+        # A short group before further words is more likely a day, or the number of a page.
+        is_number = is_last or len(match["digits"]) >= _GROUP_DIGITS_MIN or _GROUP.match(after)
+        if not is_number or _UNIT.match(after):
+            break
+        groups += match[0]
+    return groups

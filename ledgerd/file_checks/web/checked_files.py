@@ -84,6 +84,7 @@ class CheckedFiles:
         other_charges: what the invoice charges besides ``amount_theirs``, without tax and earlier balances.
         invoice_number: empty if none was found.
         repeated: their rows that charge for a call again, which are in neither amount; None beside an invoice.
+        is_signed: ``amount_ours`` is what both carriers have signed for these days, so only an excess is disputed.
     """
 
     files: PricedFiles
@@ -103,6 +104,7 @@ class CheckedFiles:
     other_charges: OtherCharges = _NO_OTHER_CHARGES
     invoice_number: str = ""
     repeated: Usage | None = None
+    is_signed: bool = False
 
     @property
     def has_rates(self) -> bool:
@@ -117,7 +119,7 @@ class CheckedFiles:
     @property
     def has_claim(self) -> bool:
         """Return whether the supplier's amount is higher than ours, and not only because of rounding."""
-        return self.difference > 0 and bool(self.disputed)
+        return self.difference > 0 and (self.is_signed or bool(self.disputed))
 
     @property
     def claim(self) -> int:
@@ -127,6 +129,8 @@ class CheckedFiles:
     @property
     def disputed(self) -> list[int]:
         """Return the indexes of the lines to put to the supplier. With a rate deck, their amounts must differ."""
+        if self.is_signed and self.difference <= 0:
+            return []
         lines = enumerate(self.lines)
         return [index for index, line in lines if line.differs and (line.difference or not self.has_rates)]
 

@@ -81,7 +81,7 @@ def _summary_rows(checked: CheckedFiles, subject: str) -> Iterator[tuple[str, st
     if checked.has_rates:
         yield "Currency", checked.currency
         yield "Invoiced for calls" if checked.has_invoice else "Supplier's records", to_decimal(checked.amount_theirs)
-        yield "Our records", to_decimal(checked.amount_ours)
+        yield "Signed amount" if checked.is_signed else "Our records", to_decimal(checked.amount_ours)
         yield "Difference", to_decimal(checked.difference)
     if checked.other_charges.disputed:
         yield "Invoiced for other charges", to_decimal(checked.other_charges.amount)

@@ -76,7 +76,8 @@ def describe_findings(checked: CheckedFiles) -> Findings:
     shown = {each.sentence() for each in provisional} | {reading.sentence() for reading in checked.readings}
     tables = [table for table in report.tables if table.rows]
     reconciliations = 2 if checked.has_invoice else 1
-    differs = any(line.differs for line in checked.lines) or checked.other_charges.disputed
+    calls_differ = checked.has_claim if checked.is_signed else any(line.differs for line in checked.lines)
+    differs = calls_differ or checked.other_charges.disputed
     return Findings(
         title=report.title,
         verdict=page_verdict(report.verdict.removeprefix(mark_provisional("", provisional))),
@@ -135,10 +136,11 @@ def _figures(checked: CheckedFiles) -> list[Figure]:
         "Charged": ("Charged by the supplier", unit),
         "Supplier": ("Supplier's calls", rated),
     }[checked.their_label]
+    expected = format_amount(checked.amount_ours)
     favour = "" if not checked.difference else " against you" if checked.difference > 0 else " in your favour"
     return [
         Figure(label, format_amount(checked.amount_theirs), note),
-        Figure("Your calls", format_amount(checked.amount_ours), rated),
+        Figure("Signed amount", expected, unit) if checked.is_signed else Figure("Your calls", expected, rated),
         Figure("Difference", format_amount(checked.difference, has_sign=True), f"{unit}{favour}".strip()),
         lines,
     ]
@@ -238,6 +240,8 @@ def _package_note(checked: CheckedFiles) -> str:
     elif checked.has_claim:
         amount = f"{format_amount(checked.difference)} {checked.currency}".strip()
         note = f"The letter disputes the net difference of {amount}. The package includes the calls for {differing}."
+    elif checked.is_signed:
+        note = "There is nothing to dispute: the invoice does not exceed the signed amount."
     elif checked.disputed:
         note = f"The letter does not claim an amount. It asks the supplier to review {differing}."
     else:

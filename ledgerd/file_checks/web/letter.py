@@ -130,7 +130,8 @@ def _compare(checked: CheckedFiles) -> str:
         "Charged": f"Your records show charges of {theirs}",
         "Supplier": f"The calls in your records come to {theirs}",
     }[checked.their_label]
-    return f"{source}, and our records come to {ours if checked.difference else 'the same amount'}."
+    basis = "the statement that both of us have signed comes to" if checked.is_signed else "our records come to"
+    return f"{source}, and {basis} {ours if checked.difference else 'the same amount'}."
 
 
 def _table_rows(checked: CheckedFiles) -> list[list[str]]:

@@ -1,9 +1,12 @@
 """The offline page gives the verdicts of ledger-verify, from a local file."""
 
 import asyncio
+import io
 import re
+from zipfile import ZipFile
 
 import pytest
+from harness.warm_start import run_program
 from playwright.async_api import expect
 from typer.testing import CliRunner
 
@@ -60,7 +63,7 @@ async def test_downloaded_page_verifies_the_downloaded_statement(page, faults, i
     await page.locator("#statement").set_input_files(tmp_path / "statement.zip")
     await expect(page.get_by_role("status")).to_contain_text("Valid: beta pays alpha 0.88 EUR")
     await expect(page.get_by_role("status")).to_contain_text("identity is not verified")
-    await expect(page.get_by_role("status")).to_contain_text("not verified, because the issuer could have rewritten")
+    await expect(page.get_by_role("status")).to_contain_text("No verified time stamp shows that the issuer")
 
 
 async def test_page_rejects_every_forgery(page, issued, tmp_path):
@@ -72,6 +75,21 @@ async def test_page_rejects_every_forgery(page, issued, tmp_path):
         assert (verdict.startswith("Amount not proven"), "EUR" in verdict) == (True, False)
     assert (await drop(page, forgeries.FORMAT_2.read_bytes())).startswith("Valid: beta pays alpha 0.88 EUR")
     assert (await drop(page, b"%PDF")).startswith("Not checked")
+
+
+async def test_a_users_mistake_condemns_no_statement(page, issued, tmp_path):
+    """Swapped boxes and a workbook are not checked, on the page and by the command."""
+    first, second, _ = issued.statements
+    with ZipFile(workbook := io.BytesIO(), "w") as archive:
+        archive.writestr("xl/workbook.xml", "<workbook/>")
+    await open_offline(page, tmp_path)
+    for data, earlier in (first, second), (workbook.getvalue(), first), (first, workbook.getvalue()):
+        assert (await drop(page, data, [earlier])).startswith("Not checked")
+        (tmp_path / "latest.zip").write_bytes(data)
+        (tmp_path / "earlier.zip").write_bytes(earlier)
+        words = "statement", tmp_path / "latest.zip", "--earlier", tmp_path / "earlier.zip"
+        result = await asyncio.to_thread(run_program, "ledgerd.cli.verify.verify", *words)
+        assert (result.returncode, "NOT OK" in result.stdout) == (2, False)
 
 
 async def test_page_follows_corrections_and_a_rotated_key(page, issued, tmp_path):

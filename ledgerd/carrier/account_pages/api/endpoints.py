@@ -469,6 +469,7 @@ async def get_dispute_preview(request: web.Request) -> web.Response:
     query = request.query
     names = ("partner", "period", "reason", "outcome", "destination", "direction")
     claim = msgspec.convert({name: query.get(name, "") for name in names}, ClaimRequest)
+    claim = msgspec.structs.replace(claim, records=[query["record"]] if "record" in query else [])
     _check_partner(claim.partner)
     _read_period(claim.period)
     return await _service_response(request_page, WebPageRequest("claim", claim=claim))

@@ -405,6 +405,7 @@ ROUTES: Final = (
             "reason", str, "One of the `reasons` in `/v1/settlement/disputes`.", is_required=True, example="duration"
         ),
         Parameter("outcome", str, "Only calls with this outcome."),
+        Parameter("record", str, "List the call with this record first, as `TX_ID/INDEX`."),
         _DESTINATION,
         _DIRECTION,
     ),

@@ -5,6 +5,7 @@ Source: docs/settle/balances.md, "What stops a signature".
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from decimal import Decimal
 from typing import NamedTuple
@@ -129,6 +130,13 @@ def find_disagreements(
                 "was created"
             )
             yield Obstacle("stale", text, "Ask the partner for a new statement, or send yours")
+        elif unpriced := _count_lost_prices(draft.entries, stated, currency):
+            text = (
+                f"{money} of the statement cannot be checked, because you have no price for {count_calls(unpriced)} "
+                "that the partner has priced. This happens if you have erased their numbers, or no longer keep them"
+            )
+            hint = "Accept the difference, which then remains in your account as an open item"
+            yield Obstacle("unexplained", text, hint, "unexplained", format_amount(amount))
         else:
             text = f"the statement differs from the sender's own records by {money}"
             hint = (
@@ -137,6 +145,16 @@ def find_disagreements(
             )
             yield Obstacle("unexplained", text, hint, "unexplained", format_amount(amount))
     yield from _find_differences(draft, draft.differences, threshold)
+
+
+def _count_lost_prices(expected: Sequence[Entry], stated: Sequence[Entry], currency: str) -> int:
+    """Return how many calls only we cannot price, provided that the two statements agree in all other lines."""
+    lost = Counter[tuple[Days, int]]()
+    for entries, sign in ((expected, 1), (stated, -1)):
+        for entry in (entry for entry in entries if entry.currency == currency):
+            lost[entry.days, entry.charged_by] += sign * entry.unpriced
+    ours, theirs = ([each for each in side if lost[each.days, each.charged_by] <= 0] for side in (expected, stated))
+    return 0 if currency in deviation(ours, theirs) else (+lost).total()
 
 
 def _find_differences(draft: Draft, differences: Mapping[str, Difference], threshold: Threshold) -> Iterator[Obstacle]:

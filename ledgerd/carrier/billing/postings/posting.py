@@ -40,7 +40,7 @@ Source: docs/settle/balances.md, "How calls are billed".
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from itertools import chain
 from typing import NamedTuple
 
@@ -102,15 +102,16 @@ class _Key(NamedTuple):
     currency: str
 
 
-def draft_statement(books: Books, days: Days | None, basis: Basis) -> Draft:
+def draft_statement(books: Books, days: Days | None, basis: Basis, left_out: Collection[int] = ()) -> Draft:
     """Return the next statement.
 
     Args:
         books: the calls, statements, disputes and notes of the account.
         days: the statement's period, which must be open; None for the adjustments alone.
         basis: whose records count for the calls that are billed for the first time.
+        left_out: days of the period whose calls and disputes count elsewhere.
     """
-    return _Poster(books, days, basis).draft()
+    return _Poster(books, days, basis, left_out).draft()
 
 
 def deviation(expected: Sequence[Entry], stated: Sequence[Entry]) -> dict[str, int]:
@@ -201,8 +202,9 @@ def _make_entry(key: _Key, causes: Cause, sums: Sums, reference: bytes | None = 
 class _Poster:
     """Computes one draft. To *post* an amount is to add it to the running total of a period, direction and currency."""
 
-    def __init__(self, books: Books, days: Days | None, basis: Basis) -> None:
+    def __init__(self, books: Books, days: Days | None, basis: Basis, left_out: Collection[int]) -> None:
         self._books = books
+        self._left_out = left_out
         self._days = days
         self._basis = basis
         self._final = _find_final_periods(books)
@@ -252,7 +254,7 @@ class _Poster:
         """Return the closed period or the statement's period that has a day; None if it is billed later."""
         if day in self._books.closed_by:
             return self._books.in_force[self._books.closed_by[day]].days
-        if self._days is None:
+        if self._days is None or day in self._left_out:
             return None
         first_day, last_day = self._days
         return self._days if first_day <= day <= last_day else None

@@ -420,6 +420,10 @@ class PostedCall(NamedTuple):
     """It was recorded or corrected after the period's statement was made, and is billed by an adjustment."""
     adjusted_period: str = ""
     """The closed period that it belongs to, if the statement adjusts that; empty for the statement's own calls."""
+    was_billed: bool = False
+    """Whether an earlier statement has billed its records as they are now."""
+    is_repriced: bool = False
+    """Whether the adjustment of its period may have changed the price of such calls."""
 
 
 class BilledCalls(NamedTuple):

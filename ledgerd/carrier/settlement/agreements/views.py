@@ -6,7 +6,7 @@ Source: docs/settle/partners.md, "Agree with a partner".
 from __future__ import annotations
 
 import csv
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from datetime import UTC, datetime
 from decimal import Decimal
 from heapq import nlargest
@@ -26,6 +26,7 @@ from ledgerd.carrier.billing.formats.account_parts import BillingTerms, default_
 from ledgerd.carrier.billing.formats.comments import comment_text
 from ledgerd.carrier.billing.formats.price_lists import rate_of
 from ledgerd.carrier.billing.terms.rate_views import RateView, rate_view
+from ledgerd.carrier.settlement.agreements.backdating import describe_backdating
 from ledgerd.carrier.settlement.agreements.offer_history import read_offers
 from ledgerd.carrier.settlement.agreements.offered_decks import OfferedDeck, describe_agreed_conditions, offered_decks
 from ledgerd.carrier.settlement.agreements.offers import OfferState, offer_state
@@ -179,7 +180,7 @@ def describe_offer(log: SettlementClient | OwnAccountLog, partner: str, offer_id
         offer=_summarize(partner, received, entry, mail),
         terms=_describe_terms(terms, mail.billing_of(terms), received.offered.offer.disputes),
         decks=decks,
-        notes=[],
+        notes=warn_of_backdated_offer(log, partner, received),
         problem=offer_problem(received.offered, mail),
     )
 
@@ -198,19 +199,35 @@ def describe_draft(settlement: SettlementClient, draft: DraftOffer) -> OfferDeta
         expires_ms=now_ms() + draft.valid_days * DAY_MS,
         steps=[],
     )
+    decks = list(map(describe_deck, _drafted_decks(own, draft)))
+    notes = [*(note.plain() for note in draft.notes), *warn_of_backdated_draft(settlement, draft)]
+    return OfferDetails(summary, _describe_terms(draft.terms, draft.billing, draft.disputes), decks, notes, "")
+
+
+def warn_of_backdated_draft(settlement: SettlementClient, draft: DraftOffer) -> list[str]:
+    """Return what an offer that has not been sent would change in signed periods."""
+    return describe_backdating(settlement, draft.partner, draft.first_day, _drafted_decks(settlement.member_id, draft))
+
+
+def warn_of_backdated_offer(log: SettlementClient | OwnAccountLog, partner: str, received: ReceivedOffer) -> list[str]:
+    """Return what an offer would change in signed periods, if it is still open."""
+    entry, mail = read_offers(log, partner)
+    if not isinstance(log, SettlementClient) or offer_state(received, entry, mail) != "open":
+        return []
+    decks = offered_decks(log.member_id, partner, received, mail)
+    return describe_backdating(log, partner, received.offered.offer.first_day, decks)
+
+
+def _drafted_decks(own: str, draft: DraftOffer) -> Iterator[OfferedDeck]:
     currencies = (draft.billing or default_billing(draft.terms.currency)).currencies
-    decks = []
     for (product, side), deck in draft.all_decks.items():
-        offered = OfferedDeck(
+        yield OfferedDeck(
             charged_by=pair_of(own, draft.partner)[side],
             product=product,
             currency=currencies[side],
             conditions=describe_agreed_conditions(deck.conditions, deck.rows),
             rates=map(rate_of, deck.rows),
         )
-        decks.append(describe_deck(offered))
-    notes = [note.plain() for note in draft.notes]
-    return OfferDetails(summary, _describe_terms(draft.terms, draft.billing, draft.disputes), decks, notes, "")
 
 
 def describe_charges(details: OfferDetails) -> list[str]:

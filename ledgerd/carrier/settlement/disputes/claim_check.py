@@ -5,6 +5,7 @@ Source: docs/settle/disputes.md, "Open a dispute".
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Annotated, Any, Final
 
 import msgspec
@@ -71,12 +72,26 @@ def compare_claimed_calls(
 
 
 def preview_claim(
-    settlement: SharedAccounts, tables: DatabaseReader, partner: str, days: Days, reason: str, choice: CallFilter
+    settlement: SharedAccounts,
+    tables: DatabaseReader,
+    partner: str,
+    days: Days,
+    reason: str,
+    choice: CallFilter,
+    *,
+    records: Collection[str] = (),
 ) -> ClaimPreview:
-    """Return the calls that a claim would contain if a dispute was opened now. Raises LedgerError."""
+    """Return the calls that a claim would contain if a dispute was opened now. Raises LedgerError.
+
+    records: their calls are listed first, however small they are.
+    """
     own = member_index(settlement.member_id, partner)
     chosen = select_claimable_calls(settlement, tables, partner, days, reason, choice)
-    calls = chosen.calls[:PREVIEW_CALLS]
+
+    def is_other(call: DisputedCall) -> bool:
+        return not any(side.record_place in records for side in call.sides if side)
+
+    calls = sorted(chosen.calls, key=is_other)[:PREVIEW_CALLS]
     known = read_recorded_calls(tables, partner, [side.record_place for call in calls for side in call.sides if side])
     rows = [_compare_with_database(call, own, own, known) for call in calls]
     return ClaimPreview(

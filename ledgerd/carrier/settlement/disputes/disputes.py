@@ -43,6 +43,7 @@ from ledgerd.carrier.settlement.history.dispute_history import (
     read_disputes,
     to_claimed_call,
 )
+from ledgerd.carrier.settlement.history.shared_statements import SharedStatements
 from ledgerd.carrier.settlement.messages.claims import (
     CALL_MESSAGES_MAX,
     CallList,
@@ -221,10 +222,16 @@ def open_dispute(
         more=[],
         words=words,
     )
+    return _open_claim(settlement, partner, claim, calls, actor)
+
+
+def _open_claim(
+    settlement: SharedAccounts, partner: str, claim: Claim, calls: Sequence[DisputedCall], actor: str
+) -> Dispute:
     letter = _send_claim(settlement, partner, claim, calls)
     settlement.send_before_step(partner, [signed_step(letter, "open", actor)])
     opened = settlement.submit_dispute_step(
-        DisputeStep(partner, Step.OPEN, DisputeOpening(why, statement), None, letter, None)
+        DisputeStep(partner, Step.OPEN, DisputeOpening(claim.reason, claim.statement), None, letter, None)
     )
     return summarize_dispute(settlement.member_id, find_dispute(settlement, opened.hex(), partner))
 
@@ -314,10 +321,13 @@ def answer_dispute(
     """Take a step in a dispute, and return its new state.
 
     step: ``accept``, ``reject``, ``counter``, ``withdraw`` or ``refer``. amount: of a counter-offer; for ``accept``,
-    the offer that the user has seen, or empty. Raises LedgerError.
+    the offer that the user has seen, or empty. A lower offer for our rejected claim returns a new dispute.
+    Raises LedgerError.
     """
     case = find_dispute(settlement, dispute_id)
     taken = Step[step.upper()]
+    if taken is Step.COUNTER and _can_be_lowered(case, settlement.member_id):
+        return _lower_claim(settlement, case, parse_amount(amount), normalize_comment(comment), actor)
     check_step_is_allowed(case, settlement.member_id, taken)
     name = case.state.dispute_id
     words = normalize_comment(comment)
@@ -345,6 +355,40 @@ def answer_dispute(
     document = sent[-1] if taken is Step.COUNTER else None
     settlement.submit_dispute_step(DisputeStep(case.partner, taken, None, name, document, None))
     return summarize_dispute(settlement.member_id, find_dispute(settlement, name.hex(), case.partner))
+
+
+def _can_be_lowered(case: DisputeCase, own: str) -> bool:
+    """Return whether the partner has rejected our claim, or our last offer for it."""
+    is_ours = case.opener == own and case.state.said_by == case.state.opened_by
+    return is_ours and case.state.stage is DisputeStage.REJECTED and case.claim is not None
+
+
+def _lower_claim(settlement: SharedAccounts, case: DisputeCase, amount: int, words: str, actor: str) -> Dispute:
+    """Replace a rejected claim with a lower one for the same calls, and return the new dispute.
+
+    The chain lets no carrier make two offers in a row. The new claim is opened first, so a failure loses neither.
+    """
+    assert case.claim is not None
+    partner = case.partner
+    rejected = (case.standing or case.claim).amount
+    if not 0 < amount < rejected:
+        raise ConfigError(
+            "the offer must be positive, and lower than the amount that was rejected",
+            where=Setting("amount"),
+            expected=f"less than {format_amount(rejected)} {case.currency}",
+            actual=f"{format_amount(amount)} {case.currency}",
+            reason="conflict",
+        )
+    mail = settlement.correspondence(partner)
+    _check_dispute_limit(read_disputes(settlement, partner, mail), settlement.member_id)
+    statements = SharedStatements(case.pair, mail, settlement.statements_with(partner))
+    # A statement that was sent since has replaced the disputed one on the chain.
+    statement = (case.days and statements.find_disputable(case.days)) or case.claim.statement
+    claim = msgspec.structs.replace(case.claim, statement=statement, amount=amount, calls=[], more=[], words=words)
+    opened = _open_claim(settlement, partner, claim, claimed_calls(case.claim, mail), actor)
+    comment = f"Replaced by a lower claim of {format_amount(amount)} {case.currency}"
+    answer_dispute(settlement, case.state.dispute_id.hex(), "withdraw", comment=comment, actor=actor)
+    return opened
 
 
 def submit_award(settlement: SharedAccounts, dispute_id: str, signed: SignedAward, *, actor: str = "") -> Dispute:
@@ -383,6 +427,7 @@ def summarize_dispute(own: str, case: DisputeCase) -> Dispute:
     state = case.state
     claim = case.claim
     first, last = ("", "") if case.days is None else (format_period((day, day)) for day in case.days)
+    steps = [Step.COUNTER] * _can_be_lowered(case, own) + allowed_steps(state, member_index(own, case.partner))
     return Dispute(
         id=state.dispute_id.hex(),
         partner=case.partner,
@@ -392,7 +437,7 @@ def summarize_dispute(own: str, case: DisputeCase) -> Dispute:
         last_day=last,
         currency=case.currency,
         stage=state.stage.name.lower(),
-        turn=[step.name.lower() for step in allowed_steps(state, member_index(own, case.partner))],
+        turn=[step.name.lower() for step in steps],
         due_ms=state.due_ms,
         unanswered=outcome_if_unanswered(state),
         claimed=None if claim is None else format_amount(claim.amount),

@@ -16,6 +16,7 @@ from ledger.state import disputes
 from ledger.state.agreements import pair_of
 from ledger.state.disputes import is_over
 from ledger.state.statements import DAYS_KEPT, DAYS_KEPT_OF_MONTHS, StatementDigest, is_month
+from ledger.state_entries import DisputeStage
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.billing.formats.account_parts import StatementDetails
@@ -239,7 +240,9 @@ class SharedAccountState(AccountState):
         for case in self.cases:
             if is_over(case.state) or case.standing is None:
                 continue
-            is_our_turn = disputes.Step.ACCEPT in disputes.allowed_steps(case.state, self.own)
+            # Whoever has rejected a claim may still accept it, but has answered.
+            may_accept = disputes.Step.ACCEPT in disputes.allowed_steps(case.state, self.own)
+            is_our_turn = may_accept and case.state.stage is DisputeStage.WAITING
             amount = round_total(case.standing.amount, self.places_of(case.currency))
             sent = None if case.days is None else pending.get(case.days)
             is_about_calls = case.claim is not None and case.claim.count > 0

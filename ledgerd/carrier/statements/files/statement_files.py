@@ -167,7 +167,8 @@ def _rounding_max(payment: Payment | None, adjustments: int) -> Decimal:
 
 
 def _call_row(call: PostedCall, key: _Charges, amount: Decimal) -> dict[str, object]:
-    priced = "adjusted call" if call.adjusted_period else "call"
+    adjusted = "unchanged call" if call.was_billed and not call.is_repriced else "adjusted call"
+    priced = adjusted if call.adjusted_period else "call"
     kind = "late call" if call.is_late else "unpriced call" if call.price is None else priced
     row = {name: value for name, value in call._asdict().items() if name in CSV_COLUMNS}
     row["start_utc"] = f"{datetime.fromtimestamp(call.start_ms // 1000, UTC):%Y-%m-%d %H:%M:%S}"

@@ -252,7 +252,7 @@ def test_authority_vouches_for_records_and_statements_after_an_outage(issued, ch
     assert any(sha256(files["statement.json"]).digest() in query for query in authority.queries)
     assert ("confirms that the statement existed" in output, "own claim" in output) == (True, False)
     assert 191 <= int(re.search(r"within (\d+) h of their start: 5 of 5", output)[1]) <= 218
-    assert ("daily time stamp: 5" in output, "not verified, because" in output) == (True, False)
+    assert ("daily time stamp: 5" in output, "No verified time stamp" in output) == (True, False)
     assert "own claim" in check(second)
     assert "could have rewritten them: 5" in check(second)
     check_stamped_checkpoint(alpha, tmp_path)

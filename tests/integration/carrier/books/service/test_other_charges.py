@@ -84,6 +84,20 @@ def test_an_excess_is_a_question_and_is_claimed_only_once_confirmed(alpha):
     assert alpha.enter("invoice", "gamma", 262, "G-77", period=MONTH)["amount"] == "-225.00"
 
 
+def test_a_new_check_of_an_accepted_invoice_keeps_the_answers_and_the_number(alpha):
+    """Before the acceptance, it asks again."""
+    _, findings = alpha.check(250)
+    agreed = findings["questions"][0]["answers"][0]["id"]
+    alpha.check(250, answers=[agreed])
+    assert alpha.check(250)[0]["state"] == "provisional"
+    alpha.check(250, answers=[agreed], invoice_number="G 2026 77")
+    alpha.close(LAST_DAY)
+    alpha.enter("invoice", "gamma", 262, "G 2026 77", period=MONTH)
+    check, findings = alpha.check(250)
+    assert (check["state"], check["is_booked"], check["invoice_number"]) == ("clear", True, "G 2026 77")
+    assert findings["questions"] == []
+
+
 def test_a_scheduled_fee_counts_and_an_undercharge_is_never_in_the_letter(alpha):
     check, findings = alpha.check(25, day=DAY, head="Gamma Ltd")
     assert (check["state"], findings["questions"]) == ("clear", [])

@@ -100,9 +100,7 @@ def test_a_late_call_is_billed_once_on_the_next_statement(pair: Carriers) -> Non
     assert adjustments(pair) == []
     assert export(pair, pair.beta, "2027-02-01") == [
         ("call", "2027-02-01", 2),
-        ("adjusted call", "2027-01", 1),
         ("adjusted call", "2027-01", 50),
-        ("billed", "2027-01", -1),
         ("subtotal", "2027-01", 0),
     ]
     assert export(pair, pair.beta, "2027-02-02") == []
@@ -117,7 +115,7 @@ def test_the_export_derives_each_adjustment_from_the_calls(pair: Carriers) -> No
         correct(pair, one, DAY, RecordChange(call_id="withdrawn"), kind="withdraw")
     settle(pair, pair.beta, NEXT_DAY)
     subtotal = ("subtotal", DAY, 0)
-    corrected = [("adjusted call", DAY, -3), ("billed", DAY, 8), subtotal]
+    corrected = [("unchanged call", DAY, -3), ("billed", DAY, 8), subtotal]
     assert export(pair, pair.alpha, NEXT_DAY) == corrected
     pair.agree_terms(deck("2.00"), FIRST_DAY)
     pair.call("b", at(32), 60)

@@ -1,0 +1,120 @@
+"""What a carrier is told about open periods, claims and offers with a partner on a chain. A minute costs 1.00."""
+
+from __future__ import annotations
+
+from collections import Counter
+from decimal import Decimal
+
+import pytest
+from msgspec.structs import replace
+
+from ledger.errors import ConfigError
+from ledgerd.carrier.accounts.account_money import account_facts
+from ledgerd.carrier.billing.formats.price_lists import rate_of
+from ledgerd.carrier.billing.postings.books import Basis
+from ledgerd.carrier.billing.postings.obstacles import Threshold, find_disagreements
+from ledgerd.carrier.settlement.agreements.backdating import describe_backdating
+from ledgerd.carrier.settlement.agreements.offered_decks import OfferedDeck
+from ledgerd.carrier.settlement.disputes.disputes import answer_dispute, disputes_with
+from ledgerd.carrier.statements.account_log import open_account
+from ledgerd.rating.periods import parse_period_days
+from tests.ledgerd.carrier.billing.postings.steps import account, answer, claim, drafts, send, settle, sync
+from tests.ledgerd.carrier.settlement.carriers_kit import FIRST_DAY, Carrier, Carriers, Cdr, at, deck
+
+pytestmark = pytest.mark.slow
+
+MONTH, DAY = "2027-01", "2027-01-30"
+
+
+@pytest.fixture(autouse=True)
+def _month(pair: Carriers) -> None:
+    """The month costs alpha 7.00 by its own records, and 11.00 by beta's."""
+    pair.start(deck("1.00"))
+    pair.call("before", at(29), 120)
+    pair.alpha.record(Cdr("longer", at(30), 60, False))
+    pair.beta.record(Cdr("longer", at(30), 300, True))
+    pair.call("after", at(31), 240)
+
+
+def open_items(pair: Carriers, one: Carrier) -> list:
+    sync(pair)
+    with open_account(one.client, one.tables, one.partner) as state:
+        return account_facts(state, None).open
+
+
+def owed_and_in_doubt(pair: Carriers, one: Carrier) -> tuple[Decimal, Decimal]:
+    """Return what alpha owes and what is in doubt, by one carrier's start page."""
+    sums = Counter[bool]()
+    for item in open_items(pair, one):
+        sums[item.state in {"difference", "claim"}] += item.amount if one is pair.beta else -item.amount
+    return Decimal(sums[False]) / 10_000, Decimal(sums[True]) / 10_000
+
+
+@pytest.mark.parametrize("disputed", [DAY, "2027-01-29..2027-01-30", MONTH])
+@pytest.mark.parametrize("award", [4, 1])
+@pytest.mark.parametrize("later", ["", MONTH, "2027-01-30..2027-01-31"])
+def test_each_day_counts_once_with_its_award(pair: Carriers, disputed: str, award: int, later: str) -> None:
+    """Whichever statements await approval, both start pages have the month's amount, and nothing is in doubt."""
+    dispute = claim(pair, pair.alpha, disputed, "duration", amount=str(award))
+    answer(pair.beta, dispute, "accept")
+    if later:
+        send(pair, pair.alpha, later)
+    assert drafts(pair, MONTH) == {f"alpha pays beta {11 - award}.00 EUR."}
+    assert [owed_and_in_doubt(pair, one) for one in pair.both] == [(11 - award, 0)] * 2
+
+
+def test_a_months_statement_replaces_that_of_a_disputed_day_in_the_list(pair: Carriers) -> None:
+    """Nobody is asked to approve the day, which would split the month."""
+    answer(pair.beta, claim(pair, pair.alpha, DAY, "duration"), "accept")
+    rows = account(pair, pair.alpha).periods
+    assert {row.period: row.payments[0].amount for row in rows} == {MONTH: "6.00", DAY: "1.00"}
+    send(pair, pair.alpha, MONTH)
+    assert [(row.period, row.state) for row in account(pair, pair.beta).periods] == [(MONTH, "received")]
+
+
+def test_a_rejected_claim_awaits_no_response_and_can_be_lowered(pair: Carriers) -> None:
+    """The lower claim replaces it, and decides the same call."""
+    first = claim(pair, pair.alpha, MONTH, "duration")
+    answer(pair.beta, first, "reject")
+    assert not [item for one in pair.both for item in open_items(pair, one) if item.dispute_id]
+    assert "counter" in disputes_with(pair.alpha.client, "beta")[0].turn
+    with pytest.raises(ConfigError, match="lower than the amount that was rejected"):
+        answer(pair.alpha, first, "counter", amount="4")
+    send(pair, pair.alpha, MONTH)
+    lower = answer_dispute(pair.alpha.client, first, "counter", amount="3")
+    listed = disputes_with(pair.beta.client, "alpha")
+    assert [(each.stage, each.claimed, each.calls) for each in listed] == [
+        ("withdrawn", "4.00", 1),
+        ("waiting", "3.00", 1),
+    ]
+    answer(pair.beta, lower.id, "accept")
+    assert settle(pair, pair.alpha, MONTH) == "alpha pays beta 8.00 EUR."
+
+
+def test_an_offer_names_the_signed_periods_and_the_rates_that_it_changes(pair: Carriers) -> None:
+    """An offer from a later day has no such note."""
+    settle(pair, pair.beta, MONTH, force=True)
+
+    def notes(first_day: int, rate: str) -> list[str]:
+        rates = {"alpha": deck("1.00"), "beta": deck(rate)}
+        decks = [OfferedDeck(name, "", "EUR", "", map(rate_of, rows)) for name, rows in rates.items()]
+        return describe_backdating(pair.alpha.client, "beta", first_day, decks)
+
+    reach, change = notes(FIRST_DAY, "1.25")
+    assert f"both carriers have signed: {MONTH}." in reach
+    assert change.endswith("1 rate of beta: +44 from 1 to 1.25")
+    assert notes(FIRST_DAY, "1.00") == [reach, "It changes none of their rates"]
+    assert notes(parse_period_days(MONTH)[1] + 1, "1.25") == []
+
+
+@pytest.mark.parametrize(("unpriced", "cause"), [(1, "you have no price for 1 call"), (0, "the sender's own records")])
+def test_a_price_that_only_we_lack_is_not_blamed_on_the_partner(pair: Carriers, unpriced: int, cause: str) -> None:
+    """An erased number leaves its call without a price, while the partner's statement has one."""
+    sync(pair)
+    with open_account(pair.alpha.client, pair.alpha.tables, "beta") as state:
+        stated = state.draft(parse_period_days(MONTH), Basis(1))
+    ours = [
+        replace(each, amount=each.amount - 20_000, unpriced=unpriced) if each.calls else each for each in stated.entries
+    ]
+    obstacle, *_ = find_disagreements(stated._replace(entries=ours), stated.entries, Threshold(), is_outdated=False)
+    assert (cause in obstacle.text, obstacle.value) == (True, "2.00")
