@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ledgerd.audit.unchecked import Unchecked
-from ledgerd.carrier.audit.bills import check_bills
+from ledgerd.carrier.audit.bills.check import check_bills
 from ledgerd.carrier.audit.books import (
     Books,
     check_contacts,

@@ -131,7 +131,7 @@ class Biller:
         bills = []
         for currency in sorted(currencies):
             account = accounts.get(AccountKey(self._partner, currency), AccountReplay())
-            bill = self._make_bill(books, currency, days, digest, entries, awaiting, account)
+            bill = self._make_bill(books, currency, days, digest, entries=entries, awaiting=awaiting, account=account)
             is_idle = not (bill.rows or bill.fees or bill.brought_forward or bill.earlier_unpaid)
             if not is_idle or any(period.currency == currency for period in periods):
                 bills.append(bill)
@@ -219,7 +219,7 @@ class Biller:
             text = describe_for_partner(movement, self._title, is_cancelled=is_cancelled)
             if key in elsewhere:
                 text = f"Moved to the statement that asks for it: {text}"
-            elif key == movement.reference and not is_cancelled:
+            elif movement.type in {"revenue", "cost"} and not is_cancelled:
                 text = f"Statement for {format_periods(movement.periods)}"
             yield BillRow(key, movement.effective_day, text, change, _issuer_of(books, key, elsewhere))
 

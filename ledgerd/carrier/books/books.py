@@ -76,7 +76,7 @@ class CarrierBooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True, dict
     @cached_property
     def _periods_by_partner(self) -> dict[str, list[BilledPeriod]]:
         periods = defaultdict(list)
-        for period in self.periods_in_force:
+        for period in self.periods:
             periods[period.partner].append(period)
         return dict(periods)
 
@@ -90,15 +90,31 @@ class CarrierBooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True, dict
         )
         return CarrierBooks(periods=tuple(periods), log=tuple(self.log[place] for place in places))
 
-    def partner_of(self, record: Record) -> str:
-        """Return the partner that a record concerns."""
-        if isinstance(record, Reversal):
-            return self.entries[record.entry_id].partner
-        return self._fee_partners[record.fee_id] if isinstance(record, FeeEnd) else record.partner
+    def part_of(self, partner: str) -> CarrierBooks:
+        """Return the records and periods of one partner. Unlike ``only``, this does not read all others each time."""
+        periods = (
+            replace(period, position=self.count_before(partner, period.position or 0))
+            for period in self._periods_by_partner.get(partner, ())
+        )
+        log = (self.log[place] for place in self._places_by_partner.get(partner, ()))
+        return CarrierBooks(periods=tuple(periods), log=tuple(log))
+
+    def count_before(self, partner: str, position: int) -> int:
+        """Return how many of the records before a position concern a partner."""
+        return bisect_left(self._places_by_partner.get(partner, []), position)
 
     @cached_property
-    def _fee_partners(self) -> dict[str, str]:
-        return {fee.id: fee.partner for fee in self.records(MonthlyFee)}
+    def _places_by_partner(self) -> dict[str, list[int]]:
+        places = defaultdict(list)
+        partners = {fee.id: fee.partner for fee in self.records(MonthlyFee)}
+        partners |= {entry.id: entry.partner for entry in self.entries.values()}
+        for place, record in enumerate(self.log):
+            if isinstance(record, Reversal | FeeEnd):
+                partner = partners.get(record.entry_id if isinstance(record, Reversal) else record.fee_id, "")
+            else:
+                partner = record.partner
+            places[partner].append(place)
+        return dict(places)
 
     def lacking(self, entries: Iterable[Entry]) -> list[Entry]:
         """Return those of some entries that are not in the log."""
@@ -120,7 +136,8 @@ class CarrierBooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True, dict
         if entry.kind not in FEES_AND_NOTES or not entry.periods or is_stated:
             return False
         day = entry.effective_day
-        closed_since = [period for period in self._periods_by_partner.get(entry.partner, ()) if period.days[1] >= day]
+        periods = self._periods_by_partner.get(entry.partner, ())
+        closed_since = [period for period in periods if period.days[1] >= day and period.superseded_day is None]
         if any(0 < entry.time_ms <= period.listed_until_ms for period in closed_since):
             return False
         if entry.is_our_charge:

@@ -252,7 +252,9 @@ def _find_void(books: CarrierBooks, closings: dict[int, list[list[BilledPeriod]]
     for position in sorted(closings):
         for period in (period for periods in closings[position] for period in periods):
             closed_at[period.partner].append(position)
-            stated_at |= dict.fromkeys((*period.entry_ids, *period.separate_ids), position)
+            # A later bill names an entry again if it cancels it.
+            for entry_id in (*period.entry_ids, *period.separate_ids):
+                stated_at.setdefault(entry_id, position)
     entered_at = dict[str, int]()
     void = set[str]()
     for position, record in enumerate(books.log):

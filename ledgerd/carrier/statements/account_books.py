@@ -38,19 +38,10 @@ def read_books_of(journal: OwnJournal) -> CarrierBooks:
     return CarrierBooks() if home is None else BooksFile(home).read()
 
 
-def account_part(books: CarrierBooks, partner: str) -> CarrierBooks:
-    """Return the records and periods of one partner."""
-    return books.only(lambda record: books.partner_of(record) == partner, lambda period: period.partner == partner)
-
-
-def read_account_books(journal: OwnJournal, books: CarrierBooks | None = None) -> CarrierBooks:
-    """Return an account's part of the books with all its closings. books: if they are at hand. Raises StoreError."""
-    books = books or read_books_of(journal)
-    return account_part(with_closings(books, journal), journal.partner)
-
-
-def with_closings(books: CarrierBooks, journal: OwnJournal) -> CarrierBooks:
-    """Add what the service copies to the books only when it next reads the account. Raises StoreError."""
+def read_account_books(journal: OwnJournal, all_books: CarrierBooks | None = None) -> CarrierBooks:
+    """Return an account's part of the books with all its closings. all_books: if at hand. Raises StoreError."""
+    all_books = all_books or read_books_of(journal)
+    books = all_books.part_of(journal.partner)
     booked_digests = {period.digest for period in books.periods}
     listed_until_ms = dict[str, int]()
     periods = list(books.periods)
@@ -64,7 +55,9 @@ def with_closings(books: CarrierBooks, journal: OwnJournal) -> CarrierBooks:
         if digest not in booked_digests:
             members = closing.statement.period.members
             lines = make_lines(closing.details.entries, members, statement_places(closing.details))
-            position = len(books.log) if mark.position is None else min(mark.position, len(books.log))
+            position = (
+                len(books.log) if mark.position is None else all_books.count_before(journal.partner, mark.position)
+            )
             fields = mark._replace(position=position)._asdict() | {"booked_day": closing.details.time_ms // DAY_MS}
             periods += (replace(each, **fields) for each in make_periods(lines, closing.days, journal.partner, digest))
         elif mark.listed_until_ms:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 
@@ -14,7 +13,7 @@ from ledgerd.carrier.books.bills import Bill, BillRow, PrintedAccount
 from ledgerd.carrier.books.books import CarrierBooks
 from ledgerd.carrier.books.movements import Movement, describe_for_partner, format_periods
 from ledgerd.carrier.books.replay import usable_part
-from ledgerd.carrier.statements.account_books import account_part, owed_by, with_closings
+from ledgerd.carrier.statements.account_books import owed_by, read_account_books
 from ledgerd.carrier.statements.dated_account import ClosedAt, books_at, list_accounts, movements_until
 from ledgerd.carrier.statements.letterhead import read_title
 from ledgerd.rating.periods import Days
@@ -24,15 +23,14 @@ from ledgerd.upgrades.from_1_8.earlier_amounts import find_billed_entries, find_
 def compute_earlier_bills(books: CarrierBooks, journal: OwnJournal, digests: Collection[str]) -> dict[str, list[Bill]]:
     """Return the bills of some closings by digest. books: those of all partners. Raises StoreError."""
     partner = journal.partner
-    places = [place for place, record in enumerate(books.log) if books.partner_of(record) == partner]
-    present = with_closings(account_part(books, partner), journal)
+    present = read_account_books(journal, books)
     steps = [(step.time_ms, step.closing) for step in journal.entries() if step.closing is not None]
     moments = [
         ClosedAt(
             digest=closing.digest.hex(),
             days=closing.days,
             time_ms=time_ms,
-            position=None if closing.books_position is None else bisect_left(places, closing.books_position),
+            position=None if closing.books_position is None else books.count_before(partner, closing.books_position),
             entry_ids=frozenset(entry.id for entry in closing.fees_and_notes),
         )
         for time_ms, closing in steps

@@ -1,0 +1,1 @@
+"""Checks what the closings of own accounts ask for."""
