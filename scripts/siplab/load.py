@@ -57,7 +57,7 @@ class Proxy:
 async def running_proxy(folder: Path, ingest: str, token: str) -> AsyncIterator[Proxy]:
     """A Kamailio with rtpengine that posts its CDRs to ``ingest``, the base address of an agent or a node.
 
-    folder: for configuration and logs; it is there.
+    folder: for configuration and logs; it is there. The spool is its unsent.jsonl.
     """
     async with AsyncExitStack() as stack:
         rtpengine, control = await start_rtpengine(folder)
@@ -70,6 +70,7 @@ async def running_proxy(folder: Path, ingest: str, token: str) -> AsyncIterator[
             "RTPENGINE_SOCK": f'"udp:{HOST}:{control}"',
             "INGEST_URL": f'"{ingest}{INGEST_PATH}"',
             "INGEST_TOKEN": f'"{token}"',
+            "UNSENT_S": "1",
         }
         kamailio = await start_kamailio(folder, CONFIG, settings)
         stack.push_async_callback(kamailio.stop)

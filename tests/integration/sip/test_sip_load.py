@@ -46,12 +46,14 @@ def sip(tmp_path: Path) -> Path:
 
 
 @asynccontextmanager
-async def ledger_with_agent(folder: Path) -> AsyncIterator[tuple[Cluster, list[LocalNode], LocalAgent]]:
-    """Four nodes, and an agent that signs for the first one's member."""
+async def ledger_with_agent(folder: Path, sip: Path) -> AsyncIterator[tuple[Cluster, list[LocalNode], LocalAgent]]:
+    """Four nodes, and an agent that signs for the first one's member and reads the proxy's spool."""
     places: list[ClusterAgent] = []
     network = running_cluster(folder, prepare=lambda cluster: places.append(add_agent(cluster, cluster.nodes[0])))
     cluster, nodes = await asyncio.to_thread(network.__enter__)
     try:
+        with places[0].config.open("a") as config:
+            config.write(f'\n[watch.kamailio-unsent]\nsource = "kamailio"\nfollow = "{sip / "unsent.jsonl"}"\n')
         agent = WarmAgent(places[0])
         try:
             agent.start()
@@ -82,11 +84,11 @@ def backlog(agent: LocalAgent) -> int:
 
 
 async def test_an_agent_killed_under_call_load_loses_no_call(tmp_path: Path, sip: Path) -> None:
-    """200 calls through Kamailio and rtpengine; the agent is killed three times, Kamailio keeps what it has."""
+    """200 calls through Kamailio and rtpengine; the agent is killed three times, Kamailio spools what it has."""
     loads = [Load(50, per_second=20, name=f"load{round_}") for round_ in range(4)]
     chance = Random(11)
     async with (
-        ledger_with_agent(tmp_path / "net") as (cluster, nodes, agent),
+        ledger_with_agent(tmp_path / "net", sip) as (cluster, nodes, agent),
         running_proxy(sip, agent.url, agent.place.token) as proxy,
     ):
         for load in loads:
@@ -118,7 +120,7 @@ async def test_calls_made_during_a_ledger_outage_become_final_afterwards(tmp_pat
     """All nodes are killed, a thousand calls are made, the nodes come back: all calls are final, each once."""
     before, during = Load(20, 50, "before", with_sdp=False), Load(1_000, 100, "during", with_sdp=False)
     async with (
-        ledger_with_agent(tmp_path / "net") as (cluster, nodes, agent),
+        ledger_with_agent(tmp_path / "net", sip) as (cluster, nodes, agent),
         running_proxy(sip, agent.url, agent.place.token) as proxy,
     ):
         await make_calls(sip, proxy, before)
