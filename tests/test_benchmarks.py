@@ -31,7 +31,7 @@ from benchmarks.load import percentile  # noqa: E402
 from benchmarks.processes import run_python  # noqa: E402
 from benchmarks.report import Figure, print_comparison, print_table  # noqa: E402
 from benchmarks.scale import SIZE_VARIABLE, SMOKE_VARIABLE  # noqa: E402
-from benchmarks.side_by_side import Group, Measured, figures_of, median_of, print_groups  # noqa: E402
+from benchmarks.side_by_side import Group, Measured, figures_of, measure_widest, print_groups  # noqa: E402
 from harness.synthetic_records import Traffic, generate_records  # noqa: E402
 from manual import figures as published  # noqa: E402
 from manual import month_tables  # noqa: E402
@@ -222,10 +222,17 @@ def test_comparison_marks_metrics_where_another_system_is_better(capsys: pytest.
     }
 
 
-def test_each_figure_of_a_system_is_the_median_of_its_own_turns() -> None:
-    system = Measured(key="us", system="ours", promise="", setting="", records_per_s=0, cpu_us=0)
-    turns = [msgspec.structs.replace(system, records_per_s=rate, cpu_us=us) for rate, us in [(9, 5), (2, 70), (1, 3)]]
-    assert median_of(turns) == msgspec.structs.replace(system, records_per_s=2, cpu_us=5)
+def test_a_load_is_widened_until_neither_rate_rises() -> None:
+    rates = {1: (100, 10), 2: (150, 10), 4: (140, 20), 8: (152, 19), 16: (999, 999)}
+
+    def measure(width):
+        batched, single = rates[width]
+        figures = {"records_per_s": batched, "single_records_per_s": single, "cpu_us": width, "single_cpu_us": width}
+        return Measured(key="", system="", promise="", setting="", latency_ms=width, **figures)
+
+    widest = measure_widest(measure)
+    assert (widest.records_per_s, widest.cpu_us, widest.latency_ms) == (152, 8, 3)
+    assert (widest.single_records_per_s, widest.single_cpu_us) == (20, 4)
 
 
 def test_every_part_can_be_run_and_is_explained() -> None:

@@ -30,11 +30,18 @@ from ledgerd.base.runtime.logs import set_up_logs
 PARTS = {
     "ceilings": {"ceilings": 300},
     "one_node": {"one_node": 300},
-    "four_nodes": {"four_nodes": 420, "single_records": 300},
+    "four_nodes": {"four_nodes": 900, "single_records": 900},
     "overload": {"overload": 300},
     "bad_peers": {"bad_peers": 600},
     "consensus": {"finality": 900},
-    "audit": {"audit_chain": 900, "reference": 240, "receipts": 240, "audit_memory": 900, "explorer": 600},
+    "audit": {
+        "audit_chain": 900,
+        "small_transactions": 300,
+        "reference": 240,
+        "receipts": 240,
+        "audit_memory": 900,
+        "explorer": 600,
+    },
     "levels": {"levels": 600},
     "idle": {"idle": 240},
     "carrier": {"carrier": 1_200},
@@ -69,17 +76,27 @@ PARTS = {
     "posts": {"single_posts": 180},
     "calls": {"calls": 900, "call_everyday": 180, "wire": 300, "call_setup": 300, "browser_calls": 300},
     "records": {"records": 900},
+    "interfaces": {"interfaces": 1_800},
     "settle": {"settle": 600, "settle_follow": 300, "settle_seen": 300},
     "vault": {"vault": 2_400},
     "fraud": {"fraud": 900, "alarms": 1_800},
-    "peers": {"peers": 3_600},
+    "peers": {"peers": 7_200},
     "c_modules": {"c_modules": 1_800},
     "energy": {"energy": 300},
 }
 """Name of each part -> its modules, and after how many seconds each is ended as hung."""
 PUBLISHED = (
-    *("ceilings", "four_nodes", "single_records", "finality", "audit_chain", "reference", "receipts"),
-    *("wan_good", "wan_outages", "wan_loss", "wan_ten_nodes", "way", "steady_posts", "direct_posts"),
+    *(
+        "ceilings",
+        "four_nodes",
+        "single_records",
+        "finality",
+        "audit_chain",
+        "small_transactions",
+        "reference",
+        "receipts",
+    ),
+    *("wan_good", "wan_outages", "wan_loss", "wan_ten_nodes", "way", "steady_posts", "direct_posts", "interfaces"),
     *("wholesale", "large_month", "several_services", "wholesale_cgrates", "peers", "years", "live_chain"),
 )
 """The modules whose figures are in the manual. The others are probes for developers."""

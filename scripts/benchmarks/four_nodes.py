@@ -15,6 +15,7 @@ from benchmarks.processes import cpu_s, pid_of, running_cluster
 from benchmarks.report import Figure
 from benchmarks.scale import sized_s
 from benchmarks.traffic import TRAFFIC_RECORDS, prepare_records, read_batches, sign_batches
+from benchmarks.widening import widen
 from ledger.crypto import PrivateKey
 from ledger.genesis import chain_id_of
 from ledgerd.base.runtime.clock import now_ms
@@ -24,19 +25,23 @@ NODES = 4
 LOAD_S = sized_s(60.0, 0.5)
 UNFINAL_RECORDS_MAX = 60_000
 """Submitters beside other measurements pause above this, as an agent would."""
-WINDOW_RECORDS = 150_000
-"""The one submitter here pauses above this. Records are final some two seconds after they were posted: this leaves room
-for 75,000 a second, and a larger window only makes finality slower."""
+WINDOW_RECORDS = 300_000
+"""The one submitter here pauses above this, times the load's width. A record is final some two seconds after its post,
+so a window allows about half as many records a second."""
 
 
 def run() -> list[Figure]:
-    """Measure records a second and finality under that load."""
+    """Measure records a second and finality at the width with the highest rate."""
     paths = prepare_records(TRAFFIC_RECORDS)
-    with (
-        tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory,
-        running_cluster(Path(directory), NODES) as (cluster, nodes),
-    ):
-        return asyncio.run(_measure(cluster, nodes, paths))
+
+    def measure(width: int) -> list[Figure]:
+        with (
+            tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory,
+            running_cluster(Path(directory), NODES) as (cluster, nodes),
+        ):
+            return asyncio.run(_measure(cluster, nodes, paths, width * WINDOW_RECORDS))
+
+    return max(widen(measure, lambda figures: [figures[0].value]).values(), key=lambda figures: figures[0].value)
 
 
 def sign_for(cluster: Cluster, paths: list[Path], count: int) -> deque[tuple[bytes, int]]:
@@ -56,9 +61,9 @@ def sign(cluster: Cluster, batches: Iterable[list[bytes]]) -> deque[tuple[bytes,
     return signed
 
 
-async def _measure(cluster: Cluster, nodes: list[LocalNode], paths: list[Path]) -> list[Figure]:
+async def _measure(cluster: Cluster, nodes: list[LocalNode], paths: list[Path], window: int) -> list[Figure]:
     raws = sign_for(cluster, paths, TRAFFIC_RECORDS)
-    load = Load(cluster, unfinal_records_max=WINDOW_RECORDS)
+    load = Load(cluster, unfinal_records_max=window)
     before = [cpu_s(pid_of(node)) for node in nodes]
     took_s = await load.run(raws, seconds=LOAD_S)
     used_s = sum(cpu_s(pid_of(node)) for node in nodes) - sum(before)
@@ -76,6 +81,8 @@ async def _measure(cluster: Cluster, nodes: list[LocalNode], paths: list[Path]) 
         Figure(
             "four_node_record_us", "CPU time of a record on each node", 1e6 * used_s / NODES / load.final_records, "us"
         ),
+        Figure("four_node_window", "records under way, at most", window, ""),
+        Figure("four_node_cores", "cores that the nodes used", used_s / took_s, "cores"),
         Figure("finality_slots_median", "finality, half of the blocks", percentile(finality, 50), "slots"),
         Figure(
             "finality_slots_p99",

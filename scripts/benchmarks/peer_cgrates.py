@@ -32,7 +32,7 @@ DATABASE_CONNECTIONS: Final = 64
 """All stay open. By default, it opens up to 100 and keeps 10, so PostgreSQL would keep starting processes."""
 LOAD_S: Final = sized_s(10.0, 0.3)
 CONNECTIONS: Final = 16
-"""In memory, more are slower. With PostgreSQL, it gets one for each to the database, which share the syncs to disk."""
+"""Times the load's width. With PostgreSQL, it gets one for each to the database, which share the syncs to disk."""
 UNDER_WAY: Final = 8_000
 """CDRs sent over all connections before their answers are read: it takes no lists, but answers as it gets done."""
 ALONE: Final = 50
@@ -69,17 +69,19 @@ def built_engine() -> Path:
     return built(MODULE, "cmd/cgr-engine", VERSION)
 
 
-def measure_in_memory() -> Measured:
+def measure_in_memory(width: int) -> Measured:
     """Send CDRs over its JSON-RPC, first many at a time and then each on its own."""
     with _running_engine({}) as (port, pid):
-        measured, _ = asyncio.run(_play(port, CONNECTIONS, lambda: cpu_s(pid)))
+        measured, _ = asyncio.run(_play(port, width * CONNECTIONS, lambda: cpu_s(pid)))
     return measured
 
 
-def measure_with_postgresql() -> Measured:
+def measure_with_postgresql(width: int) -> Measured:
     """Do the same with PostgreSQL, whose CPU time counts too. Raises RuntimeError unless it has every CDR."""
     with cdr_database() as database, _running_engine({"stor_db": stor_db_of(database)}) as (port, pid):
-        measured, accepted = asyncio.run(_play(port, DATABASE_CONNECTIONS, lambda: cpu_s(pid) + database.cpu_s()))
+        measured, accepted = asyncio.run(
+            _play(port, width * DATABASE_CONNECTIONS, lambda: cpu_s(pid) + database.cpu_s())
+        )
         ((stored,),) = database.execute("SELECT count(DISTINCT origin_id) FROM cdrs")
     if stored != accepted:
         raise RuntimeError(f"PostgreSQL has {stored:,} of the {accepted:,} CDRs that CGRateS accepted")

@@ -78,7 +78,7 @@ def _sign(batches: Iterable[list[bytes]]) -> list[Transaction]:
     return transactions
 
 
-def measure(loads: Loads, *, is_verifying: bool) -> Measured:
+def measure(loads: Loads, width: int, *, is_verifying: bool) -> Measured:
     """Play the loads. Like our nodes, each of the two large ones has a new network."""
     program = built_feeder("cometbft")
 
@@ -90,12 +90,14 @@ def measure(loads: Loads, *, is_verifying: bool) -> Measured:
         for number, transaction in enumerate(loads.alone):
             await asyncio.sleep(rest_s(number, len(loads.alone)))
             alone_s.append((await validators.play([transaction], 1, 1, AGREEMENT_LOAD_S)).took_s)
-        played = await validators.play(loads.batched, GROUP_BATCHES, four_nodes.WINDOW_RECORDS, AGREEMENT_LOAD_S)
+        played = await validators.play(
+            loads.batched, GROUP_BATCHES, width * four_nodes.WINDOW_RECORDS, AGREEMENT_LOAD_S
+        )
         return played.records_per_s, played.cpu_us, 1000 * statistics.median(alone_s)
 
     async def play_singles(validators: Validators) -> tuple[float, float]:
         played = await validators.play(
-            loads.singles, single_records.GROUP, single_records.UNFINAL_RECORDS_MAX, single_records.LOAD_S
+            loads.singles, single_records.GROUP, width * single_records.UNFINAL_RECORDS_MAX, single_records.LOAD_S
         )
         return played.records_per_s, played.cpu_us
 

@@ -20,7 +20,6 @@ TESSERA: Final = "v1.0.4"
 IMMUDB: Final = "v1.10.0"
 LOAD_S: Final = sized(15, 1)
 TESSERA_BATCH: Final = 2_048
-"""Of 256, 2,048 and 8,192 the fastest here."""
 IMMUDB_BATCH: Final = 1_000
 WRITERS: Final = 16
 SINGLE_WRITERS: Final = 512
@@ -48,24 +47,24 @@ def write_records(batches: list[list[bytes]], path: Path) -> Path:
     return path
 
 
-def measure_tessera(batches: list[list[bytes]]) -> Measured:
+def measure_tessera(batches: list[list[bytes]], width: int) -> Measured:
     """Add the records to a log on disk, in the feeder's own process."""
     program = built_feeder("tessera")
     with tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory:
         records = write_records(batches, Path(directory) / "records")
-        fed = _feed(program, records, LOAD_S, TESSERA_BATCH)
+        fed = _feed(program, records, LOAD_S, width * TESSERA_BATCH)
     return Measured(
         key="tessera",
         system=f"Tessera {TESSERA[1:]}",
         promise="on disk, in a signed Merkle tree; nothing checked",
-        setting=f"POSIX files, batches of {TESSERA_BATCH:,}, a signed tree every 100 ms",
+        setting=f"POSIX files, batches of {width * TESSERA_BATCH:,}, a signed tree every 100 ms",
         records_per_s=fed.records_per_s,
         cpu_us=fed.cpu_s / fed.records * 1e6,
         latency_ms=statistics.median(fed.alone_ms),
     )
 
 
-def measure_immudb(batches: list[list[bytes]]) -> Measured:
+def measure_immudb(batches: list[list[bytes]], width: int) -> Measured:
     """Hand the records to a server over its own protocol."""
     server, feeder = built("github.com/codenotary/immudb", "cmd/immudb", IMMUDB), built_feeder("immudb")
     port = free_ports(1)[0]
@@ -83,14 +82,14 @@ def measure_immudb(batches: list[list[bytes]]) -> Measured:
         with running([server, *(f"--{name}={value}" for name, value in options.items())], home / "log") as process:
             until_listening(port)
             before_s = cpu_s(process.pid)
-            many = _feed(feeder, records, LOAD_S, IMMUDB_BATCH, WRITERS, port)
+            many = _feed(feeder, records, LOAD_S, IMMUDB_BATCH, width * WRITERS, port)
             used_s = cpu_s(process.pid) - before_s
-            single = _feed(feeder, records, LOAD_S, 1, SINGLE_WRITERS, port)
+            single = _feed(feeder, records, LOAD_S, 1, width * SINGLE_WRITERS, port)
     return Measured(
         key="immudb",
         system=f"immudb {IMMUDB[1:]}",
         promise="on disk, provable; nothing checked",
-        setting=f"{IMMUDB_BATCH:,} in a transaction, {WRITERS} writers; one at a time, {SINGLE_WRITERS}",
+        setting=f"{IMMUDB_BATCH:,} in a transaction, {width * WRITERS} writers; singly, {width * SINGLE_WRITERS}",
         records_per_s=many.records_per_s,
         cpu_us=used_s / many.records * 1e6,
         single_records_per_s=single.records_per_s,

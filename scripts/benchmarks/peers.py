@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from benchmarks import own_systems, peer_cgrates, peer_cometbft, peer_logs
 from benchmarks.peer_programs import MissingPeerError
 from benchmarks.report import Figure
-from benchmarks.side_by_side import AGREEMENT_TURNS, Group, Measured, figures_of, median_of, print_groups
+from benchmarks.side_by_side import Group, Measured, figures_of, measure_widest, print_groups
 from benchmarks.traffic import TRAFFIC_RECORDS, prepare_records, read_batches
 
 
@@ -17,35 +18,35 @@ def run() -> list[Figure]:
     batches = list(read_batches(paths, TRAFFIC_RECORDS))
     missing: dict[str, str] = {}
 
-    def peers(**measures: Callable[[], Measured]) -> list[Measured]:
+    def peers(**measures: Callable[[int], Measured]) -> list[Measured]:
         found = []
         for name, measure in measures.items():
             try:
-                found.append(measure())
+                found.append(measure_widest(measure))
             except MissingPeerError as error:
                 missing[name] = str(error)
         return found
 
-    loads = peer_cometbft.sign_loads(batches)
-    turns = [
-        [
-            own_systems.measure_four(batches),
-            *peers(CometBFT=lambda: peer_cometbft.measure(loads, is_verifying=True)),
-            *peers(CometBFT=lambda: peer_cometbft.measure(loads, is_verifying=False)),
-        ]
-        for _ in range(AGREEMENT_TURNS)
-    ]
-    four_nodes, *cometbft = map(median_of, zip(*turns, strict=True))
+    cometbft = partial(peer_cometbft.measure, peer_cometbft.sign_loads(batches))
     groups = [
-        Group("Several parties agree on records", four_nodes, cometbft),
+        Group(
+            "Several parties agree on records",
+            measure_widest(partial(own_systems.measure_four, batches)),
+            [
+                *peers(CometBFT=partial(cometbft, is_verifying=True)),
+                *peers(CometBFT=partial(cometbft, is_verifying=False)),
+            ],
+        ),
         Group(
             "One machine keeps records that nobody can change unseen",
-            own_systems.measure_one(paths, TRAFFIC_RECORDS),
-            peers(Tessera=lambda: peer_logs.measure_tessera(batches), immudb=lambda: peer_logs.measure_immudb(batches)),
+            measure_widest(partial(own_systems.measure_one, paths, TRAFFIC_RECORDS)),
+            peers(
+                Tessera=partial(peer_logs.measure_tessera, batches), immudb=partial(peer_logs.measure_immudb, batches)
+            ),
         ),
         Group(
             "CDRs of a proxy are taken",
-            own_systems.measure_intake(),
+            measure_widest(own_systems.measure_intake),
             peers(CGRateS=peer_cgrates.measure_in_memory, PostgreSQL=peer_cgrates.measure_with_postgresql),
         ),
     ]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import statistics
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable
 from typing import Final
 
 import msgspec
@@ -14,12 +14,11 @@ from rich.table import Table
 
 from benchmarks.report import WIDTH_PIPED, Figure
 from benchmarks.scale import scaled, sized_s
+from benchmarks.widening import widen
 
-AGREEMENT_TURNS: Final = scaled(3, 1)
-"""How often the systems of four nodes are measured, one after the other."""
 AGREEMENT_LOAD_S: Final = sized_s(20.0, 0.5)
 AGREEMENT_ALONE: Final = scaled(3, 1)
-"""Records that come alone, in each turn."""
+"""Records that come alone, at each width."""
 LEGEND: Final = """\
 Records a second: handed over many at a time, and one at a time. One alone: milliseconds until a record that comes alone
 is taken. CPU time: of all processes, for each record. x 0.50: half of ours; "better" where ours is beaten.
@@ -60,11 +59,17 @@ class Measured(msgspec.Struct, frozen=True, kw_only=True):
     latency_ms: float | None = None
 
 
-def median_of(turns: Sequence[Measured]) -> Measured:
-    """Return the median of each figure over a system's turns."""
-    names = [name for name, _, _ in _COLUMNS if getattr(turns[0], name) is not None]
-    medians = {name: statistics.median(getattr(turn, name) for turn in turns) for name in names}
-    return msgspec.structs.replace(turns[0], **medians)
+def measure_widest(measure: Callable[[int], Measured]) -> Measured:
+    """Return a system's highest rates over the widths of its load, and the median of its latencies."""
+    results = widen(measure, lambda each: [each.records_per_s, each.single_records_per_s or 0.0])
+    batched = max(results.values(), key=lambda each: each.records_per_s)
+    single = max(results.values(), key=lambda each: each.single_records_per_s or 0.0)
+    return msgspec.structs.replace(
+        batched,
+        single_records_per_s=single.single_records_per_s,
+        single_cpu_us=single.single_cpu_us,
+        latency_ms=statistics.median(each.latency_ms for each in results.values() if each.latency_ms is not None),
+    )
 
 
 class Group(msgspec.Struct, frozen=True):

@@ -15,6 +15,7 @@ from benchmarks.processes import cpu_s, pid_of, running_cluster
 from benchmarks.report import Figure
 from benchmarks.scale import scaled, sized, sized_s
 from benchmarks.traffic import prepare_records, read_batches, sign_batches
+from benchmarks.widening import widen
 from ledger.crypto import PrivateKey
 from ledger.genesis import chain_id_of
 from ledgerd.base.runtime.clock import now_ms
@@ -29,17 +30,23 @@ WARM_UP = scaled(6_000, 256)
 WARM_UP_S = 10.0
 GROUP = 256
 """Transactions that a client posts together."""
-UNFINAL_RECORDS_MAX = 20_000
+UNFINAL_RECORDS_MAX = 30_000
+"""Times the load's width."""
 
 
 def run() -> list[Figure]:
+    """Return the figures of the width with the highest rate."""
+    return max(widen(measure, lambda figures: [figures[0].value]).values(), key=lambda figures: figures[0].value)
+
+
+def measure(width: int) -> list[Figure]:
     """Measure records a second, from the first post to finality on all nodes."""
     paths = prepare_records(RECORDS + WARM_UP)
     with (
         tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory,
         running_cluster(Path(directory), NODES) as (cluster, nodes),
     ):
-        return asyncio.run(_measure(cluster, nodes, paths, seconds=LOAD_S))
+        return asyncio.run(_measure(cluster, nodes, paths, window=width * UNFINAL_RECORDS_MAX))
 
 
 def sign_singles(cluster: Cluster, paths: list[Path], count: int) -> deque[tuple[bytes, int]]:
@@ -63,15 +70,15 @@ def sign_singles(cluster: Cluster, paths: list[Path], count: int) -> deque[tuple
     return deque((raw, 1) for together in zip(*own, strict=True) for raw in together)
 
 
-async def _measure(cluster: Cluster, nodes: list[LocalNode], paths: list[Path], *, seconds: float) -> list[Figure]:
+async def _measure(cluster: Cluster, nodes: list[LocalNode], paths: list[Path], *, window: int) -> list[Figure]:
     raws = sign_singles(cluster, paths, WARM_UP + RECORDS)
     early = deque(raws.popleft() for _ in range(WARM_UP))
     warm = Load(cluster, unfinal_records_max=UNFINAL_RECORDS_MAX, group_max=GROUP, is_spread=True)
     await warm.run(early, seconds=WARM_UP_S)
     await asyncio.sleep(NODES + 1)
-    load = Load(cluster, unfinal_records_max=UNFINAL_RECORDS_MAX, group_max=GROUP, is_spread=True)
+    load = Load(cluster, unfinal_records_max=window, group_max=GROUP, is_spread=True)
     before = [cpu_s(pid_of(node)) for node in nodes]
-    took_s = await load.run(raws, seconds=seconds)
+    took_s = await load.run(raws, seconds=LOAD_S)
     used_s = sum(cpu_s(pid_of(node)) for node in nodes) - sum(before)
     if any(view.void for view in load.views):
         raise RuntimeError("records were void that should have counted")
@@ -90,4 +97,5 @@ async def _measure(cluster: Cluster, nodes: list[LocalNode], paths: list[Path], 
             1e6 * used_s / NODES / load.final_records,
             "us",
         ),
+        Figure("four_node_single_cores", "cores that the nodes used", used_s / took_s, "cores"),
     ]

@@ -51,19 +51,27 @@ class SoloChain:
 
 
 def fill_chain(
-    directory: Path, paths: list[Path], *, records_max: int, seconds: float, chain: SoloChain | None = None
+    directory: Path,
+    paths: list[Path],
+    *,
+    records_max: int,
+    seconds: float,
+    chain: SoloChain | None = None,
+    window: int = UNFINAL_RECORDS_MAX,
 ) -> Filled:
     """Make a chain in ``directory`` of up to ``records_max`` records, handed in for at most ``seconds``.
 
-    chain: to be filled instead of a fresh one.
+    chain: to be filled instead of a fresh one. window: the records that may be under way.
     Time counts from the first submission to the finality of the last record. Raises RuntimeError where something is
     refused, void or not final in time.
     """
     with asyncio.Runner() as runner:
-        return runner.run(_fill(directory, paths, records_max, seconds, chain or make_chain()))
+        return runner.run(_fill(directory, paths, records_max, seconds, chain or make_chain(), window))
 
 
-async def _fill(directory: Path, paths: list[Path], records_max: int, seconds: float, chain: SoloChain) -> Filled:
+async def _fill(
+    directory: Path, paths: list[Path], records_max: int, seconds: float, chain: SoloChain, window: int
+) -> Filled:
     node = Node(chain.genesis, LevelStore(directory), key=chain.node_key)
     try:
         raws = deque(
@@ -79,7 +87,7 @@ async def _fill(directory: Path, paths: list[Path], records_max: int, seconds: f
         counters = node.driver.counters
         started, cpu_started = time.perf_counter(), time.process_time()
         left = len(raws)
-        await asyncio.gather(*(_submit(node, raws, started + seconds, left) for _ in range(SUBMITTERS)))
+        await asyncio.gather(*(_submit(node, raws, started + seconds, left, window) for _ in range(SUBMITTERS)))
         submitted = (left - len(raws)) * BATCH_RECORDS
         await _until_final(node, submitted)
         took_s, cpu_s = time.perf_counter() - started, time.process_time() - cpu_started
@@ -92,11 +100,11 @@ async def _fill(directory: Path, paths: list[Path], records_max: int, seconds: f
     return Filled(chain.genesis, submitted, counters.blocks_final, took_s, cpu_s)
 
 
-async def _submit(node: Node, raws: deque[bytes], until: float, total: int) -> None:
+async def _submit(node: Node, raws: deque[bytes], until: float, total: int, window: int) -> None:
     """Hand in one group after the other; each is on disk before the next."""
     counters = node.driver.counters
     while raws and time.perf_counter() < until:
-        if (total - len(raws)) * BATCH_RECORDS - counters.records_final > UNFINAL_RECORDS_MAX:
+        if (total - len(raws)) * BATCH_RECORDS - counters.records_final > window:
             await asyncio.sleep(0.01)
             continue
         group = [raws.popleft() for _ in range(min(GROUP_BATCHES, len(raws)))]

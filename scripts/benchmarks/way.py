@@ -164,15 +164,15 @@ def make_bodies(platform: Platform, count: int) -> list[bytes]:
     return [platform.join(documents[start : start + PER_POST]) for start in range(0, len(documents), PER_POST)]
 
 
-def measure(served: Served, platform: Platform, bodies: list[bytes]) -> Way:
+def measure(served: Served, platform: Platform, bodies: list[bytes], *, connections: int = CONNECTIONS) -> Way:
     """Post CDRs and wait until they are final. Raises RuntimeError where one is refused, or lost."""
     warm = WARM_RECORDS // PER_POST
     count = PER_POST * (len(bodies) - warm)
-    _post(served, platform, bodies[:warm])
+    _post(served, platform, bodies[:warm], connections)
     _await_final(served, WARM_RECORDS)
     pids = served.agent_pid, served.node_pid
     before, load_s, started_s = [tree_cpu_s(pid) for pid in pids], time.process_time(), time.perf_counter()
-    _post(served, platform, bodies[warm:])
+    _post(served, platform, bodies[warm:], connections)
     _await_final(served, WARM_RECORDS + count)
     took_s = time.perf_counter() - started_s
     agent_s, node_s = (tree_cpu_s(pid) - was_s for pid, was_s in zip(pids, before, strict=True))
@@ -182,7 +182,7 @@ def measure(served: Served, platform: Platform, bodies: list[bytes]) -> Way:
     return Way(count / took_s, *(cpu_s / count * 1e6 for cpu_s in (agent_s, node_s, load_s)))
 
 
-def _post(served: Served, platform: Platform, bodies: list[bytes]) -> None:
+def _post(served: Served, platform: Platform, bodies: list[bytes], connections: int) -> None:
     """Post as fast as the agent answers, over several connections."""
     left: queue.SimpleQueue[bytes] = queue.SimpleQueue()
     for body in bodies:
@@ -200,7 +200,7 @@ def _post(served: Served, platform: Platform, bodies: list[bytes]) -> None:
                 if answer.status != http.HTTPStatus.ACCEPTED:
                     refusals.append(f"HTTP {answer.status}: {said[:500].decode('utf-8', 'replace')}")
 
-    threads = [threading.Thread(target=post) for _ in range(CONNECTIONS)]
+    threads = [threading.Thread(target=post) for _ in range(connections)]
     for thread in threads:
         thread.start()
     for thread in threads:

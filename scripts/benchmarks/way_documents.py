@@ -215,6 +215,7 @@ def _opensips(record: CallRecord, call_id: str, caller: str, callee: str) -> byt
         event |= {"duration": -(-talk_ms // 1000), "ms_duration": talk_ms}
         event |= {"mos_avg": "43", "mos_min": "41", "mos_min_at": "0", "mos_max": "44", "mos_max_at": "0"}
         event |= {"jitter_avg": "2", "rtt_avg": "24184", "loss_avg": "0"}
+        event |= {} if event["bye_from"] else {"last_seen": str(record.end_ms // 1000)}
     name = "E_ACC_CDR" if is_answered else "E_ACC_MISSED_EVENT"
     return _encode({"jsonrpc": "2.0", "method": name, "params": event})
 

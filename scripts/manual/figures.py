@@ -39,9 +39,12 @@ ROWS: Final = {
     ],
     "four_nodes": [
         Row("four_node_records_per_s", "records, 1,000 to a transaction", "a second"),
+        Row("four_node_window", "records under way at that load, at most"),
+        Row("four_node_cores", "cores that the four nodes use at that load"),
         Row("finality_slots_median", "finality at that load, median", "s"),
         Row("finality_slots_p99", "finality at that load, 99th percentile", "s"),
         Row("four_node_single_records_per_s", "records, one to a transaction", "a second"),
+        Row("four_node_single_cores", "cores that the four nodes use for those"),
     ],
     "wan": [
         Row("wan_good_final_s", "median finality at 100 records a second", "s"),
@@ -57,8 +60,19 @@ ROWS: Final = {
     "audit": [
         Row("audit_records_per_s", "records audited on one core", "a second"),
         Row("audit_two_jobs_records_per_s", "records audited on two cores", "a second"),
+        Row("audit_block_ms", "CPU time to audit a block with one record", "ms"),
+        Row("audit_small_year_min", "the same for a year with 10,000 such blocks a day, and heartbeats", "minutes"),
         Row("reference_records_per_s", "records audited by the second implementation", "a second"),
         Row("receipt_ms", "time to create and verify a receipt", "ms"),
+    ],
+    "interfaces": [
+        Row("interface_large_follow_per_s", "`Client.follow_records`, while it catches up", "a second"),
+        Row("interface_large_get_v1_records", "the first page of a search", "ms"),
+        Row("interface_large_get_v1_records_order_worst", "the same, with the worst calls first", "ms"),
+        Row("interface_large_get_v1_records_sip_604", "the same, with a filter that nothing matches", "ms"),
+        Row("interface_large_ledgerctl_records_into_a_pipe", "`ledgerctl records` into a pipe, 20,000 rows", "s", 1e-3),
+        Row("interface_large_ledger_verify_export", "`ledger-verify export` of all records", "s", 1e-3),
+        Row("interface_large_encode_us", "`Client.submit`'s own time for a dictionary", "µs"),
     ],
     "years": [
         Row("years_start_blocks", "a start: blocks read", "times"),
@@ -140,7 +154,9 @@ HEADLINES: Final = {
     "four_node_records_per_s": "records that four nodes make final, in batches",
     "four_node_single_records_per_s": "the same, one to a transaction",
     "wan_good_final_s": "median time until a record is final, with round trips of up to 250 ms",
-    "audit_records_per_s": "records that `ledger-verify` audits on one core",
+    "audit_records_per_s": "records that `ledger-verify` audits on one core, 1,000 to a transaction",
+    "audit_block_ms": "its time for a block with one record",
+    "audit_small_year_min": "its time for a year of 10,000 calls a day, each in its own block",
     "wholesale_calls_per_s": "transit calls that `ledgerd serve` prices for both accounts, with 20 partners",
     "wholesale_call_bytes": "disk space for a transit call",
     "month_closing_s": "CPU time to close a month of three million attempts",
@@ -164,7 +180,7 @@ def headline_table(readme: Path) -> str:
     by_key = {row.key: row for rows in ROWS.values() for row in rows}
     # The benchmarks page has this one in its table of jobs.
     by_key["month_closing_s"] = Row("month_closing_s", "", "s")
-    rows = [(label, by_key[key].format_value(figures)) for key, label in HEADLINES.items()]
+    rows = [(label, by_key[key].format_value(figures)) for key, label in HEADLINES.items() if key in figures]
     return table(("on two cores, shared with the client", "measured"), rows)
 
 

@@ -14,7 +14,6 @@ from collections.abc import Iterator, Sequence
 from itertools import cycle, islice
 from pathlib import Path
 
-from ledgerd.intake.agent.discovery.dialog_store import create_dialog_store
 from siplab.places import LOOPBACK
 from siplab.sip import LabError
 
@@ -201,6 +200,9 @@ async def start_kamailio(
     settings = {"RELAY_WAIT_MS": "5000"} | settings
     store = folder / "dialogs.db"
     if not store.exists():
+        # Imported late, because benchmarks import this module beside earlier releases too.
+        from ledgerd.intake.agent.discovery.dialog_store import create_dialog_store
+
         create_dialog_store(store, "kamailio")
     settings = {"DIALOG_DB": f'"sqlite://{store}"', "UNSENT_FILE": f'"{folder / "unsent.jsonl"}"'} | settings
     local.write_text("".join(f"#!define {name} {value}\n" for name, value in settings.items()))

@@ -154,6 +154,9 @@ def _kamailio(record: CallRecord, call_id: str, chance: Random, parties: Parties
         "octets_b": str(record.octets_received + 12 * record.packets_received) if is_answered else "",
         **_rtpengine_fields(record),
     }
+    if is_answered and not fields["bye_from"]:
+        # Without a BYE, the relay's last packet ends the call.
+        fields["last_seen"] = str(record.end_ms // 1000)
     return Document(PLATFORMS[0], encode_json(fields), record.end_ms, is_answered, record.quality is not None)
 
 
