@@ -125,7 +125,7 @@ def first_keys(
     column, direction, sign = order.column, *(("DESC", ">=") if order.is_falling else ("ASC", "<="))
     pending = sorted(files, key=lambda file: -file.last_ms if order.is_falling else file.first_ms)
     keys = list[tuple[int, int]]()
-    size = 1
+    size = 1 if order.is_by_time else FILE_BATCH_SIZE_MAX
     while pending:
         batch = pending[:size]
         pending = pending[size:]
@@ -145,22 +145,21 @@ def first_keys(
 
 def read_rows(session: Session, keys: Sequence[tuple[int, int]], columns: str, *, order: Order) -> list[Sequence[Any]]:
     """Return columns of the records that ``first_keys`` found, in the same order."""
-    by_file: dict[RecordFile, list[tuple[int, int]]] = {}
-    for key in keys:
-        by_file.setdefault(session.snapshot.file_with(key[1] >> BLOCK_BITS), []).append(key)
-    rows = {}
-    for file, wanted in by_file.items():
-        values, positions = zip(*wanted, strict=True)
-        # The ranges let DuckDB skip whole row groups.
-        for position, *row in session.rows(
-            f"SELECT position, {columns} FROM {session.source([file])} "
-            f"WHERE position BETWEEN {min(positions)} AND {max(positions)} "
-            f"AND {order.column} BETWEEN {min(values)} AND {max(values)} "
-            f"AND position IN (SELECT unnest(string_split(?, ' '))::UBIGINT)",
-            [" ".join(map(str, positions))],
-        ):
-            rows[position] = row
-    return [rows[position] for _, position in keys]
+    if not keys:
+        return []
+    values, positions = zip(*keys, strict=True)
+    # One statement for all files, because planning it takes longer than reading a few rows.
+    files = list(dict.fromkeys(session.snapshot.file_with(position >> BLOCK_BITS) for position in sorted(positions)))
+    # The ranges let DuckDB skip whole row groups.
+    found = session.rows(
+        f"SELECT position, {columns} FROM {session.source(files)} "
+        f"WHERE position BETWEEN {min(positions)} AND {max(positions)} "
+        f"AND {order.column} BETWEEN {min(values)} AND {max(values)} "
+        f"AND position IN (SELECT unnest(string_split(?, ' '))::UBIGINT)",
+        [" ".join(map(str, positions))],
+    )
+    rows = {position: row for position, *row in found}
+    return [rows[position] for position in positions]
 
 
 def _write_token(token: PageToken) -> str:
