@@ -129,7 +129,10 @@ def load_sheet(
     figures = [*origins, *noted, *doubts.values(), *unreadable, *unused.note_guesses(seconds, comments)]
     open_doubts = [doubt for doubt in columns.doubts if note_key(doubt.unused) not in choices.confirm_note]
     on_columns = column_guesses(reader, open_doubts, choices.price_columns)
-    guesses = [*on_columns, *figures, *rounding_guesses(reader, decimals), *times, *codes]
+    # A column that is in doubt already needs no second question.
+    doubted_keys = {(note_key(doubt.unused),) for doubt in open_doubts} | {(note_key(reader.undated_next_rate),)}
+    further = [guess for guess in figures if guess.confirm not in [{"confirm_note": key} for key in doubted_keys]]
+    guesses = [*on_columns, *further, *rounding_guesses(reader, decimals), *times, *codes]
     guesses += sheet.spelling_guesses(db, [f"c{place}" for place in columns.candidates.get("destination", ())[:1]])
     return DeckSheet(
         reader,

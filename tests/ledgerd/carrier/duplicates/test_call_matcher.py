@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from ledger.util.time_units import HOUR_MS
 from ledgerd.carrier.duplicates.fingerprints import make_fingerprints
+from ledgerd.carrier.duplicates.same_call import IDENTICAL_ROWS
 from ledgerd.carrier.routed_calls.fingerprint import NUMBER_SLOT_BITS
 from ledgerd.intake.agent.inputs.document_reader import read_documents
 from ledgerd.intake.cdr.platforms.base import DocumentKind
@@ -71,7 +72,9 @@ async def test_any_mix_of_sources_gives_the_true_calls(tmp_path, seed):
                 await alpha.settle()
         await alpha.settle()
         assert not alpha.sides() - sides_of(covered)
-        assert (sides_of(covered) - alpha.sides()).total() <= 2 * len(alpha.doubts()) <= 4
+        assert (sides_of(covered) - alpha.sides()).total() <= 2 * len(alpha.doubts())
+        # Two calls of a burst may have the same cells in a file without Call-IDs.
+        assert len([doubt for doubt in alpha.doubts() if doubt != IDENTICAL_ROWS]) <= 2
 
 
 @pytest.mark.parametrize("first", [None, [], NO_ID, NO_SETUP, NO_ID + NO_SETUP])

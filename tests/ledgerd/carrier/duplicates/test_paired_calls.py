@@ -71,6 +71,8 @@ async def test_a_file_that_has_each_row_twice_is_found_and_one_that_is_sent_twic
         assert alpha.paired_days() == []
         next_day = changed(calls, later(DAY_MS))
         await alpha.load(*next_day, *next_day, without=NO_ID)
+        assert (len(alpha.doubts()), alpha.paired_days()) == (20, [])
+        await alpha.decide("record")
         assert [(paired.day, paired.pairs) for paired in alpha.paired_days()] == [(DAY + 1, 20)] * 2
 
 

@@ -166,4 +166,4 @@ class Carrier(Installation):
 
     def doubts(self):
         with closing(DeadLetterQueue(self.router.directory)) as letters:
-            return [cause_of(letter.reason).partition(" recorded with ")[2] for letter in letters]
+            return [cause_of(letter.reason).rpartition(" recorded with ")[2] for letter in letters]
