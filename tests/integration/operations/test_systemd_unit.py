@@ -14,6 +14,14 @@ import pytest
 from ledgerd.intake.config.options import AGENT_ENVIRONMENT_PREFIX, AGENT_OPTIONS
 
 UNITS = sorted((Path(__file__).parents[3] / "docs" / "systemd").glob("*.service"))
+PROGRAMS = {
+    "ledger-agent": "ledger-agent",
+    "ledger-audit": "ledger-verify",
+    "ledger-settle": "ledger-settle",
+    "ledgerd": "ledgerd",
+    "ledgerd-serve": "ledgerd",
+}
+"""The program that each unit starts."""
 AGENT_UNIT = next(path for path in UNITS if path.stem == "ledger-agent")
 PACKAGING = Path(__file__).parents[3] / "scripts" / "packaging"
 SERVICE = 42_424
@@ -32,7 +40,7 @@ def systemd_analyze(unit: Path, tmp_path: Path, *arguments: str) -> subprocess.C
         pytest.skip("needs systemd-analyze")
     copy = tmp_path / unit.name
     text, count = re.subn(
-        rf"^ExecStart={unit.stem.removesuffix('-serve')} ",
+        rf"^ExecStart={PROGRAMS[unit.stem]} ",
         f"ExecStart={sys.executable} ",
         unit.read_text(),
         flags=re.MULTILINE,
@@ -44,7 +52,7 @@ def systemd_analyze(unit: Path, tmp_path: Path, *arguments: str) -> subprocess.C
 
 
 def test_each_service_has_one() -> None:
-    assert {path.stem for path in UNITS} == {"ledger-agent", "ledger-settle", "ledgerd", "ledgerd-serve"}
+    assert {path.stem for path in UNITS} == set(PROGRAMS)
 
 
 @each_unit
