@@ -43,10 +43,12 @@ def _decode_earlier(data: bytes) -> CarrierBooks:
 
     try:
         is_first_format = msgspec.json.decode(data, type=_Format).format == 1
-        return decode_first_format(data) if is_first_format else msgspec.json.decode(data, type=CarrierBooks)
+        books = decode_first_format(data) if is_first_format else msgspec.json.decode(data, type=CarrierBooks)
     except (msgspec.DecodeError, UnicodeDecodeError):
         hint = "Restore the file from a backup. Without one, delete it and books.payments, and restart"
         raise damaged_books("the file cannot be read", "books.json", hint) from None
+    # The file does not say in which order its periods and records were added.
+    return replace(books, periods=tuple(replace(period, position=0) for period in books.periods))
 
 
 def _key_of(period: BilledPeriod) -> tuple[str, str, str]:

@@ -60,3 +60,24 @@ async def test_undo_asks_why_and_a_fee_goes_on_the_open_statement(alpha, page, f
     await expect(asked.locator(".value")).to_contain_text(f"{total - 3:.2f}", timeout=CHAIN_MS)
     await expect(asked).to_contain_text(f"The total is {total:.2f}")
     await expect(page.get_by_role("table", name="Account in EUR")).not_to_contain_text("TR-5000")
+
+
+WAIT_FOR_A_STEP = """async () => {
+    const { runForm, signingForm, submitStep } = await import("./explorer/settlement/forms.js");
+    const form = document.body.appendChild(signingForm("A step", () => {}));
+    runForm(form, () => submitStep("/disputes", {}, () => new Promise(() => {})));
+}"""
+
+
+async def test_a_form_says_why_its_step_is_not_confirmed(alpha, page, faults):  # noqa: F811
+    """With the partner offline, the chain stalls, and the form stops promising a few seconds."""
+    await page.clock.install()
+    await page.goto(alpha.carrier.api_url)
+    await expect(page.get_by_label("Token")).to_be_visible()
+    await page.route("**/v1/status", lambda route: route.fulfill(json={"sync": {"state": "stalled"}}))
+    await page.evaluate(WAIT_FOR_A_STEP)
+    form = page.get_by_role("form", name="A step")
+    await expect(form).to_contain_text("a few seconds")
+    await page.clock.fast_forward(15_000)
+    await expect(form).to_contain_text("the partner is offline")
+    faults[:] = [fault for fault in faults if "401" not in fault]

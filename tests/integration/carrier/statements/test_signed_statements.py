@@ -68,7 +68,8 @@ def test_statement_has_only_the_rates_that_give_its_prices(issued, check):
         "200": ("0.6000", "premium", "44", "0.18"),
     }
     assert rates == {}
-    assert "beta pays alpha 0.88 EUR\n  alpha pays beta 0.06 USD\n  All prices match" in output
+    scope = "for calls, before fees and credit"
+    assert f"beta pays alpha 0.88 EUR {scope}\n  alpha pays beta 0.06 USD {scope}\n  All prices match" in output
     assert "identity is not verified" in output
     assert "the issuer's own claim" in output
 
@@ -254,7 +255,7 @@ def test_authority_vouches_for_records_and_statements_after_an_outage(issued, ch
     assert 191 <= int(re.search(r"within (\d+) h of their start: 5 of 5", output)[1]) <= 218
     assert ("daily time stamp: 5" in output, "No verified time stamp" in output) == (True, False)
     assert "own claim" in check(second)
-    assert "could have rewritten them: 5" in check(second)
+    assert "has not rewritten these records" in check(second)
     check_stamped_checkpoint(alpha, tmp_path)
     assert "trusted authority" in check(second, f"--timestamp-ca={tmp_path}/other.pem", status=1)
     assert "statement.tsr" in check(signed(files, issued.key, closed_utc="2020-01-01 00:00:00"), trust, status=1)
