@@ -1,27 +1,29 @@
 // The explorer's main module: shows the view that the part of the address after "#" names.
 
-import { ApiError, followEvents, isNotConfigured, parseHash, readStored, serviceUrl, store } from "./lib/api.js";
+import { ApiError, fetchJson, followEvents, isNotConfigured, parseHash, readStored, savedToken, serviceUrl, store } from "./lib/api.js";
 import { errorBanner, pageHeading } from "./lib/components.js";
 import { h, setContent } from "./lib/dom.js";
+import { rereadChosenFiles } from "./lib/file_inputs.js";
+import * as f from "./lib/format.js";
+import { loadModule } from "./lib/modules.js";
+import { dataTimeMs, followRefreshes, isKeptFresh, keepFresh, refreshSoon, setDataTime } from "./lib/refresh.js";
 import { showLedgerPages } from "./lib/navigation.js";
 import { adoptServiceHeader, knownService, showServiceMenu } from "./lib/service_menu.js";
 import { watchNodeStatus } from "./chain/node_status.js";
 import { showOverview } from "./chain/overview.js";
 import { showVoteNotice } from "./chain/vote_notice.js";
 import { restoreFirstPosition, restorePosition, startVisit } from "./lib/scroll_positions.js";
-import { authoriseApiLinks, showSignIn } from "./lib/sign_in.js";
+import { authoriseApiLinks, isAboutToken, showSignIn, signOut } from "./lib/sign_in.js";
 import { isPersonalData, REFUSAL_TEXT, SEARCH_HINT } from "./chain/search_privacy.js";
 import { showBlock, showBlocks, showKey, showMember, showSearch, showTransaction } from "./chain/chain_views.js";
 
-const BLOCK_REFRESH_MS = 1_000;
-const OVERVIEW_REFRESH_MS = 15_000;
 const RETRY_MS = 3_000;
 const ANNOUNCEMENT_INTERVAL_MS = 15_000;
 const THEME_STORAGE_KEY = "ledgerd-theme";
 
 /** Return a view whose module is loaded when the view is first opened, so that the overview appears sooner. */
 const lazyView = (file, name) => async (place, found, signal) => {
-  const views = await import(file);
+  const views = await loadModule(file);
   // The user may have opened another view meanwhile.
   signal.throwIfAborted();
   return views[name](place, found, signal);
@@ -31,7 +33,7 @@ const lazyView = (file, name) => async (place, found, signal) => {
 const componentView = (name, file, mount) => async (place) => {
   const box = h("div", { class: "panel" });
   setContent(place, pageHeading(name), box);
-  await (await import(file))[mount](box);
+  await (await loadModule(file))[mount](box);
   return name;
 };
 
@@ -41,7 +43,11 @@ function showSettlement(place, found, signal) {
   return view(place, found, signal);
 }
 
+/** The tabs whose views show data of the chain, with its time. */
+const DATED_TABS = ["overview", "calls", "quality", "energy", "blocks", "governance"];
+
 const ROUTES = [
+  [/^$/, (place, _, signal) => showOverview(place, { announce, voteNotice }, signal), "overview"],
   [/^calls$/, lazyView("./calls/call_list.js", "showCalls"), "calls"],
   [/^own$/, lazyView("./calls/own_calls.js", "showOwn"), "calls"],
   [/^quality$/, lazyView("./calls/quality.js", "showQuality"), "quality"],
@@ -84,10 +90,10 @@ const main = document.getElementById("main");
 const live = document.getElementById("live");
 const voteNotice = document.getElementById("votes");
 const spoken = document.getElementById("spoken");
-let overview = null;
+const asOf = document.getElementById("as-of");
 /** Aborts the requests of the shown view when another one is opened. */
 let viewRequests = null;
-let refreshTimer = 0;
+let retryTimer = 0;
 let announcedMs = 0;
 
 /** Have screen readers say a text, at intervals: a message for each block would leave no time for anything else. */
@@ -104,41 +110,35 @@ let searched = "";
 async function show(visit) {
   viewRequests?.abort();
   const mine = viewRequests = new AbortController();
-  overview?.stop();
-  overview = null;
-  clearTimeout(refreshTimer);
+  clearTimeout(retryTimer);
+  const requestedMs = Date.now();
   const { path, query } = parseHash(location.hash);
   const route = ROUTES.map(([pattern, view, tab]) => [path.match(pattern), view, tab]).find(([match]) => match);
-  markTab(route ? route[2] : path === "" ? "overview" : "");
+  markTab(route ? route[2] : "");
   main.setAttribute("aria-busy", "true");
   setContent(voteNotice);
-  let name = "Overview";
+  let name = "Not found";
+  let hasData = false;
   try {
-    if (path === "") {
-      overview = showOverview(main, { announce });
-      await refresh();
-    } else if (route) {
-      name = await route[1](main, { ...route[0].groups, query }, mine.signal);
-    } else {
-      name = "Not found";
-      setContent(main, pageHeading("Not found"), h("p", null, "This page does not exist."));
-    }
+    if (route) name = await route[1](main, { ...route[0].groups, query }, mine.signal);
+    else setContent(main, pageHeading("Not found"), h("p", null, "This page does not exist."));
+    hasData = DATED_TABS.includes(route?.[2]) && path !== "own";
+    if (!isKeptFresh() && main.querySelector("[data-unsettled]")) keepFresh(mine.signal, reloadView);
     // The ledger may be public while the service's own routes need a token.
     if (serviceUrl() && name !== "Sign in") knownService(mine.signal).catch(() => {});
-    else if (["", "settlement"].includes(path) && name !== "Sign in") showVoteNotice(voteNotice, mine.signal).catch(() => {});
+    else if (path === "settlement" && name !== "Sign in") followVotes(mine.signal);
   } catch (error) {
     if (mine.signal.aborted) return;
     name = "Error";
-    overview?.stop();
-    overview = null;
-    clearTimeout(refreshTimer);
-    if (!(error instanceof ApiError) || error.status >= 500) refreshTimer = setTimeout(() => show(null), RETRY_MS);
+    if (!(error instanceof ApiError) || error.status >= 500) retryTimer = setTimeout(() => show(null), RETRY_MS);
     if (error.status === 401 || error.status === 403) showSignIn(main, name = "Sign in", error);
     else if (isNotConfigured(error)) setContent(main, pageHeading(name = "Not available"), errorBanner(error));
     else setContent(main, pageHeading(error instanceof ApiError && error.status === 404 ? "Not found" : "Error"), errorBanner(error, error instanceof ApiError ? error.document.hint : "Retrying automatically."));
   }
   if (mine.signal.aborted) return;
   main.removeAttribute("aria-busy");
+  setDataTime(hasData ? requestedMs : null);
+  showFreshness(null);
   document.title = serviceUrl() ? `${name} · ledgerd` : name === "Overview" ? "ledgerd explorer" : `${name} · ledgerd explorer`;
   if (visit) {
     // Somebody who is typing the next search keeps the focus in the search field.
@@ -161,52 +161,57 @@ function markTab(tab) {
   }
 }
 
-/** Update the overview now and at intervals, because its time ranges move even if nothing happens. */
-async function refresh() {
-  clearTimeout(refreshTimer);
-  const shown = overview;
-  if (!shown || document.hidden) return;
-  try {
-    await shown.update(viewRequests.signal);
-    showLive(true);
-  } catch (error) {
-    if (error.name === "AbortError" || shown !== overview) return;
-    showLive(false);
-    if (!main.querySelector(".tiles")) throw error;
-  } finally {
-    if (shown === overview) refreshTimer = setTimeout(refresh, OVERVIEW_REFRESH_MS);
-  }
+/** Keep the notice of votes up to date above a view that stays as it is. */
+function followVotes(signal) {
+  const load = async () => {
+    const governance = await fetchJson("v1/governance", { signal }).catch(() => null);
+    if (governance) showVoteNotice(voteNotice, governance);
+    return false;
+  };
+  load();
+  keepFresh(signal, load);
 }
 
-let pendingRefresh = 0;
-
-/** Update the view within a second after a new block, or after a block became final. */
-function refreshSoon() {
-  if (pendingRefresh) return;
-  pendingRefresh = setTimeout(() => {
-    pendingRefresh = 0;
-    if (overview) refresh().catch(() => {});
-    // Other views are loaded again only while they show blocks that are not final yet.
-    else if (main.querySelector("[data-unsettled]")) reloadView().catch(() => {});
-  }, BLOCK_REFRESH_MS);
-}
-
-/** Load the shown view again, unless the focus is on something in it. */
+/** Load a view again that shows something which is not final yet, unless the focus is on something in it. */
 async function reloadView() {
   const at = document.activeElement;
-  if (at !== main && main.contains(at) && at.tagName !== "H1") return;
+  if (!isStreamOpen || (at !== main && main.contains(at) && at.tagName !== "H1")) return false;
   await show(null);
   if (at.tagName === "H1") main.querySelector("h1")?.focus({ preventScroll: true });
+  return true;
 }
 
-let isLive = false;
+/** null until the stream of events has connected or failed. */
+let isStreamOpen = null;
+let hasRefreshFailed = false;
 let isFaulty = false;
 
-/** Show whether the page receives events, and whether the node has a fault. */
-function showLive(isOpen = isLive) {
-  isLive = isOpen;
+/** Show whether the page receives events and data, and whether the node has a fault. */
+function showLive() {
+  if (isStreamOpen === null) return;
+  const isLive = isStreamOpen && !hasRefreshFailed;
   live.className = isLive && !isFaulty ? "live on" : "live off";
   live.textContent = !isLive ? "not connected" : isFaulty ? "fault" : "live";
+}
+
+/** Show the time of the view's data. `error`: why its last refresh failed, or null. */
+function showFreshness(error) {
+  hasRefreshFailed = Boolean(error);
+  showLive();
+  asOf.hidden = dataTimeMs() === null;
+  asOf.querySelector("span").textContent = asOf.hidden ? "" : `Data as of ${f.utcShort(dataTimeMs())} UTC`;
+  asOf.querySelector("button").hidden = isKeptFresh();
+}
+
+/** A service's pages have this button beside the user's name. */
+function setUpSignOutButton() {
+  const button = document.getElementById("sign-out");
+  const showButton = () => {
+    button.hidden = Boolean(serviceUrl()) || !savedToken();
+  };
+  button.addEventListener("click", signOut);
+  addEventListener("tokenchange", showButton);
+  showButton();
 }
 
 function setUpThemeButton() {
@@ -261,14 +266,17 @@ function setUpSearchField() {
 if (serviceUrl()) adoptServiceHeader();
 setUpThemeButton();
 setUpSearchField();
+setUpSignOutButton();
 authoriseApiLinks();
+rereadChosenFiles();
+asOf.querySelector("button").addEventListener("click", () => show(null));
 document.getElementById("skip").addEventListener("click", (event) => {
   // The part behind "#" says which view is shown: it must not change.
   event.preventDefault();
   main.focus();
 });
 addEventListener("hashchange", () => show({ before: startVisit() }));
-document.addEventListener("visibilitychange", () => refresh().catch(() => {}));
+followRefreshes((error) => (isAboutToken(error) ? show(null) : showFreshness(error)));
 const firstPosition = startVisit();
 show(null).then(() => restoreFirstPosition(firstPosition));
 const checkNodeStatus = watchNodeStatus(document.getElementById("standing"), (isFault) => {
@@ -276,7 +284,10 @@ const checkNodeStatus = watchNodeStatus(document.getElementById("standing"), (is
   showLive();
 });
 followEvents(refreshSoon, (isOpen) => {
-  if (isOpen !== isLive) checkNodeStatus();
-  showLive(isOpen);
-  if (isOpen) refreshSoon();
+  // When the stream first connects, the view and the status have just been requested.
+  const isFirst = isStreamOpen === null;
+  if (!isFirst && isOpen !== isStreamOpen) checkNodeStatus();
+  if (!isFirst && isOpen) refreshSoon();
+  isStreamOpen = isOpen;
+  showLive();
 });

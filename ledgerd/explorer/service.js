@@ -5,6 +5,7 @@ import { mountRejectedRows } from "./intake/rejected_rows.js";
 import { ApiError, parseHash } from "./lib/api.js";
 import { errorBanner, pageHeading } from "./lib/components.js";
 import { h, setContent } from "./lib/dom.js";
+import { rereadChosenFiles } from "./lib/file_inputs.js";
 import { chainOf, partnerHeader } from "./lib/partner_header.js";
 import { readService, showAccount, showServiceMenu } from "./lib/service_menu.js";
 import { isAboutToken, showSignIn } from "./lib/sign_in.js";
@@ -168,6 +169,7 @@ async function show() {
 }
 
 // Sorting, grouping or filtering the traffic keeps its table in view.
+rereadChosenFiles();
 addEventListener("hashchange", ({ oldURL, newURL }) =>
   show().then(() =>
     main

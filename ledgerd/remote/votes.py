@@ -77,7 +77,10 @@ def _decision_vote(
     decision = entry["decision"]
     earliest_ms, lapses_ms = decision_period_ms(decision, state)
     missing = describe_missing_approvals(weights, entry["wanted_by"])
-    waiting_for = missing or _AFTER_APPROVAL.get(entry["waits_for"], entry["waits_for"])
+    is_early = decision["first_epoch"] > state["epoch"]
+    # Support is unknown while a node is not connected, and it only matters once the date has come.
+    obstacle = "its epoch" if is_early else entry["waits_for"]
+    waiting_for = missing or _AFTER_APPROVAL.get(obstacle, obstacle)
     if entry["not_able"]:
         waiting_for += f"; the nodes of {', '.join(entry['not_able'])} are not known to support it"
     voted = {*entry["wanted_by"], *entry.get("withdrawn_by", ())}
@@ -92,7 +95,7 @@ def _decision_vote(
         weight_needed=-(-2 * state["weight"] // 3),
         awaits=sorted(weights.keys() - voted) if missing else [],
         waiting_for=waiting_for,
-        earliest_ms=earliest_ms if decision["first_epoch"] > state["epoch"] else None,
+        earliest_ms=earliest_ms if is_early else None,
         lapses_ms=lapses_ms,
         # All open decisions have the same number, which only one of them can use.
         cancels=[other["decision_id"] for other in entries if other is not entry],

@@ -439,4 +439,4 @@ async def test_hidden_page_sends_no_requests_until_it_is_visible(page: Page, nod
     await expect(page.locator("#live")).to_have_text("live")
     asked_for = {url.rpartition("/")[2].partition("?")[0] for url in asked}
     status_line = {"status", "peers", "producers"}
-    assert {"events", "explore"} <= asked_for <= {"events", "explore", "figures", *status_line}
+    assert {"events", "explore"} <= asked_for <= {"events", "explore", "figures", "governance", *status_line}

@@ -84,6 +84,14 @@ async def test_page_and_audit_give_the_shares_of_an_adopted_rule(page: Page, tmp
         await rows.first.get_by_title("List these calls").click()
         listed = page.get_by_role("region", name="Matching calls").locator("tbody tr")
         await expect(listed).to_have_count(int(expected[0][3]))
+        await page.go_back()
+        await expect(page.get_by_label("Condition")).to_have_value(
+            node.client.get("/v1/governance")["written"][0]["text"]
+        )
+        await expect(month).to_have_value("")
+        await expect(page.get_by_text("Counted up to block")).to_be_visible()
+        assert [text.split()[:4] for text in await rows.all_inner_texts()] == expected
+        await page.go_forward()
         await listed.last.get_by_role("link").click()
         await expect(page.get_by_text("Flagged by the members' rules: poor")).to_be_visible()
         await page.get_by_role("link", name="poor", exact=True).click()

@@ -1,18 +1,17 @@
 // Lists the calls found by a filter: newest, oldest or worst first. The address contains the filter, so it can be
 // shared.
 
-import { ApiError, fetchJson, queryString, viewUrl } from "../lib/api.js";
+import { ApiError, callsUrl, fetchJson, queryString, viewUrl } from "../lib/api.js";
 import { choiceLinks, emptyCell, pageHeading, syncNotices, userRecordsNote } from "../lib/components.js";
 import { h, link, setContent, table } from "../lib/dom.js";
-import { ALL_TIME, filterPanel, filtersWithPeriod, loadChoices, scaleFilters } from "./filters.js";
+import { energyMj } from "./energy_figures.js";
+import { filterPanel, filtersWithPeriod, loadChoices, scaleFilters } from "./filters.js";
 import * as f from "../lib/format.js";
 
 const PAGE_RECORDS = 100;
 /** How long the page waits for the totals, which usually arrive at once, before it shows the calls without them. */
 const TOTALS_WAIT_MS = 150;
 const ORDERS = [["newest", "Newest"], ["oldest", "Oldest"], ["worst", "Worst MOS"]];
-/** Below this MOS, many users are dissatisfied (ITU-T G.107, Annex B). */
-export const POOR_MILLI = 3_600;
 /** SIP responses that are no network faults, because the caller or the called side caused them. */
 const HARMLESS_RESPONSES = new Set([200, 480, 486, 487, 600, 603]);
 
@@ -26,7 +25,8 @@ export async function showCalls(main, { query }, signal) {
   const place = h("div", { class: "sum" }, h("p", { class: "lead soft" }, h("strong", null, "…")));
   // Requested after the calls: on a large chain, totals take longer than a page of calls.
   const drawn = found.problem ? null : fetchJson(`v1/records/figures${queryString(filters)}`, { signal })
-    .then((answer) => totalsView(answer.total, filters, order), (error) => h("p", { class: "note" }, `Totals are not available: ${error.message}`))
+    .then(async ({ total }) => [totalsView(total, filters, order), order === "worst" && await leftOutNote(total, filters, signal)])
+    .catch((error) => h("p", { class: "note" }, `Totals are not available: ${error.message}`))
     .then((view) => setContent(place, view));
   // If the totals arrive in time, nothing on the page moves.
   await Promise.race([drawn, new Promise((resolve) => setTimeout(resolve, TOTALS_WAIT_MS))]);
@@ -35,7 +35,7 @@ export async function showCalls(main, { query }, signal) {
     filterPanel({ path: "calls", query: filters, more, choices, wrong: found.wrong }),
     found.problem ? filterProblemBanner(found.problem) : h("section", { class: "panel calls", "aria-label": "Calls found" },
       place, h("div", { class: "tools" }, orderLinks(filters, order), downloadLinks(filters)), syncNotices(found),
-      found.records.length ? callsTable(found.records, choices.rows) : emptyResult(filters),
+      found.records.length ? callsTable(found.records, choices.rows, { filters, showsBand: order === "worst" }) : emptyResult(filters),
       pageLinks(filters, more, query, found), apiAddress(filters, order)));
   return "Calls";
 }
@@ -57,14 +57,27 @@ function orderLinks(filters, order) {
 }
 
 const emptyResult = (filters) => h("p", { class: "empty-note" }, "No final records match this filter. ",
-  Object.keys(filters).length ? h("a", { href: viewUrl("calls", { from: ALL_TIME }) }, "Show all calls") : "Records appear here once they are final.");
+  Object.keys(filters).length ? h("a", { href: callsUrl({}) }, "Show all calls") : "Records appear here once they are final.");
+
+/** Return a note on the records that the order by MOS does not list; null if there are none. */
+async function leftOutNote(total, filters, signal) {
+  const leftOut = total.records - total.mos.reduce((sum, mos) => sum + mos.count, 0);
+  if (!leftOut) return null;
+  const withoutMos = { ...filters, mos_method: "none" };
+  // The others are streaming sessions, whose MOS is on another scale.
+  const unrated = (filters.mos_method ?? "none") !== "none" ? 0
+    : (await fetchJson(`v1/records/figures${queryString(withoutMos)}`, { signal })).total.records;
+  return h("p", { class: "note" }, "This order leaves out ",
+    unrated > 0 && [h("a", { href: callsUrl(withoutMos) }, f.plural(unrated, "call")), " without a MOS"],
+    leftOut > unrated && `${unrated ? " and " : ""}${f.plural(leftOut - unrated, "streaming session")}`, ".");
+}
 
 /** Return the totals of the calls found. */
 function totalsView(total, filters, order) {
   const methods = [...new Set(total.mos.map((mos) => mos.method))];
   const hasBands = total.mos.some((mos) => mos.band !== total.mos[0].band);
   const scales = total.mos.map((mos) => [
-    h("a", { href: viewUrl("calls", { ...filters, ...scaleFilters(mos), order: "worst" }), title: "Show these calls, sorted by MOS" },
+    h("a", { href: callsUrl({ ...filters, ...scaleFilters(mos), order: "worst" }), title: "Show these calls, sorted by MOS" },
       f.milli(mos.sum_milli / mos.count)), ` ${f.methodName(mos.method)}`, hasBands ? ` (${f.words(mos.band)})` : ""]);
   return [
     h("p", { class: "lead" }, h("strong", null, f.count(total.records)), total.records === 1 ? " record" : " records",
@@ -103,20 +116,23 @@ export function sipResponseText(code) {
 }
 
 /** Return a MOS with its method, coloured if it is poor. */
-export function mosText(record) {
+function mosText(record, { filters = {}, showsBand = false }) {
   const milli = record.mos_milli ?? record.stream_mos_milli ?? null;
   if (milli === null) return emptyCell();
-  return [h("span", { class: milli < POOR_MILLI ? "poor" : null }, f.milli(milli)),
-    h("span", { class: "by" }, ` ${f.methodName(record.mos_method ?? record.stream_mos_method)}`)];
+  // A rounded MOS could appear to be on the wrong side of the filter's limit.
+  const decimals = filters.mos_below || filters.mos_above ? 3 : 2;
+  const band = showsBand && record.mos_band ? `, ${f.words(record.mos_band)}` : "";
+  return [h("span", { class: milli < f.POOR_MILLI ? "poor" : null }, f.milli(milli, decimals)),
+    h("span", { class: "by" }, ` ${f.methodName(record.mos_method ?? record.stream_mos_method)}${band}`)];
 }
 
-/** Return records from /v1/records as a table. */
-export function callsTable(records, codecs, caption = "Calls") {
+/** Return records from /v1/records as a table. `filters`: those that found them. */
+export function callsTable(records, codecs, { caption = "Calls", ...options } = {}) {
   const names = new Map(codecs.map((codec) => [codec.row, codec.name]));
   const today = f.utcDay(Date.now());
   const at = records.every((record) => f.utcDay(record.setup_ms) === today) ? f.utcTime : f.utcSecond;
   return h("div", { class: "calls-table" }, table(caption,
-    [["Start, UTC"], ["Carrier"], ["Leg"], ["Outcome"], ["Duration", "n"], ["Billed seconds", "n"], ["Codec"], ["MOS", "n"]],
+    [["Start, UTC"], ["Carrier"], ["Leg"], ["Outcome"], ["Duration", "n"], ["Billed seconds", "n"], ["Codec"], ["Energy", "n"], ["MOS", "n"]],
     records.map((record) => {
       const talk = f.talkMs(record);
       return [
@@ -125,7 +141,8 @@ export function callsTable(records, codecs, caption = "Calls") {
           record.is_user_record ? [" ", h("span", { class: "tag" }, "user's record")] : null],
         record.member_id, record.leg, sipResponseText(record.sip_code),
         record.answer_ms ? f.duration(talk) : emptyCell(), record.answer_ms ? [f.count(f.billedSeconds(talk)), h("span", { class: "unit" }, " s billed")] : emptyCell(),
-        record.codec ? names.get(record.codec) ?? record.codec : emptyCell(), mosText(record),
+        record.codec ? names.get(record.codec) ?? record.codec : emptyCell(),
+        record.device_mj === null ? emptyCell() : f.energy(energyMj(record)), mosText(record, options),
       ];
     }), { hidden: true }));
 }

@@ -55,7 +55,7 @@ async function otherRecordForm(mine, signal) {
       sipResponseText(mine.record.sip_code), ` · ${f.count(f.billedSeconds(f.talkMs(mine.record)))} s billed`)),
     partners ? panel("The partner's record of this call", h("p", { class: "lead" }, h("a", { href: `#/compare/${positionOf(mine)}/${partners}` }, "Side by side"),
       muted(" · matched by settlement"))) : null,
-    panel("Select the other record", h("form", { class: "other", onsubmit: (event) => {
+    panel("Select the other record", h("form", { class: "other", oninput: () => setContent(note), onsubmit: (event) => {
       event.preventDefault();
       goTo(event.target.elements.place.value);
     } },

@@ -15,7 +15,7 @@ import { h, setContent, table } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { filterProblem, filterProblemBanner } from "./call_list.js";
 import { energyElsewhere, energyMj, hasEnergy, MJ_PER_WH, perMinute, UG_PER_G } from "./energy_figures.js";
-import { filterPanel, filtersWithPeriod, loadChoices } from "./filters.js";
+import { filterPanel, filtersWithPeriod, loadChoices, periodWithin } from "./filters.js";
 import { carbonChart, energyChart, PERIODS } from "./period_charts.js";
 
 const PARTS = { device_mj: "Devices", network_mj: "Network", server_mj: "Servers" };
@@ -25,7 +25,7 @@ const periodGroup = (title, period, by) => ({
   column: "start_utc",
   value: (row) => isoTime(row.start_ms),
   name: (row) => period.name(row.start_ms),
-  next: (row) => ({ by, from: isoTime(row.start_ms), until: isoTime(row.start_ms + period.widthMs) }),
+  next: (row, filters) => ({ by, ...periodWithin(filters, row.start_ms, period.widthMs) }),
 });
 
 /** @param {string} title @param {string} column @param {string} field @param {string} filter */
@@ -58,12 +58,16 @@ export async function showEnergy(main, { query }, signal) {
   const form = filterPanel({ path: "energy", query: filters, more, choices, wrong: found.wrong });
   const content = found.problem
     ? filterProblemBanner(found.problem)
-    : [syncNotices(found), figuresView(found, by, period, address), userRecordsNote(found.total.user_records)];
+    : [
+        syncNotices(found),
+        figuresView(found, { by, period, filters, address }),
+        userRecordsNote(found.total.user_records),
+      ];
   setContent(main, pageHeading("Energy"), form, content);
   return "Energy";
 }
 
-function figuresView({ total, groups, carbon_basis: basis }, by, period, address) {
+function figuresView({ total, groups, carbon_basis: basis }, { by, period, filters, address }) {
   if (!hasEnergy(total)) {
     const text = total.records
       ? [
@@ -90,7 +94,7 @@ function figuresView({ total, groups, carbon_basis: basis }, by, period, address
     h("div", { class: "grid two period-charts" }, energyChart(rows, period), carbonChart(rows, period)),
   ];
   const byGroup = [
-    groupTable(GROUPS[by], groups[by].rows, address),
+    groupTable(GROUPS[by], groups[by].rows, filters, address),
     downloadButtons(`energy-by-${by}`, () => groups[by].rows.map((row) => fileRow(GROUPS[by], row))),
   ];
   return [
@@ -147,12 +151,12 @@ function totalsView(total) {
   );
 }
 
-function groupTable({ title, column, name, next }, rows, address) {
+function groupTable({ title, column, name, next }, rows, filters, address) {
   const isTime = column === "start_utc";
   const sorted = isTime ? rows.toReversed() : rows.toSorted((one, other) => energyMj(other) - energyMj(one));
   const cells = (row) => {
     const stated = (value, format) => (hasEnergy(row) ? format(value) : "–");
-    const target = next(row);
+    const target = next(row, filters);
     return [
       target ? h("a", { href: address(target) }, name(row)) : name(row),
       f.count(row.records),

@@ -1,7 +1,7 @@
 // The filter of calls, with the parameters of /v1/records, as a form and in words.
 // Source: docs/settle/records.md, "Filters".
 
-import { fetchJson, queryString, viewUrl } from "../lib/api.js";
+import { ALL_TIME, fetchJson, queryString, viewUrl } from "../lib/api.js";
 import { dateInput } from "../lib/controls.js";
 import { isoTime, parseTime } from "../lib/dates.js";
 import { h } from "../lib/dom.js";
@@ -17,8 +17,6 @@ const COUNTS = [["", "counted"], ["no", "void"], ["any", "all"]];
 const RESPONSES = ["200", "4xx", "404", "408", "480", "486", "487", "5xx", "503", "6xx", "603"];
 const RECENT_PERIODS = [["Last hour", HOUR_MS], ["Last 24 hours", DAY_MS], ["Last 7 days", 7 * DAY_MS], ["Last 30 days", 30 * DAY_MS]];
 const DEFAULT_DAYS = 7;
-/** The value of `from` that selects all calls instead of the default period. */
-export const ALL_TIME = "1970-01-01";
 
 /** Names of the filters in addresses and in the node's API. */
 export const NAMES = [
@@ -30,6 +28,12 @@ const VISIBLE_FILTERS = 5;
 
 /** Return the filters that select the calls with a MOS on the scale of some figures. */
 export const scaleFilters = ({ method, kind, band }) => ({ mos_method: method, mos_kind: kind, mos_band: band });
+
+/** Return the part of a day or an hour that is within the period of `filters`: a group counts only those calls. */
+export function periodWithin(filters, startMs, widthMs) {
+  const [from, until] = [filters.from, filters.until].map((text) => parseTime(text ?? ""));
+  return { from: isoTime(from > startMs ? from : startMs), until: isoTime(until < startMs + widthMs ? until : startMs + widthMs) };
+}
 
 /** Return the filters among the values of an address. */
 export function selectFilters(query) {
@@ -125,7 +129,10 @@ function dateTimeFields(name, title, value, isEnd) {
 }
 
 function readDateTime(form, name, isEnd) {
-  const [day, hour] = [form.elements[`${name}_day`].value, form.elements[`${name}_hour`].value];
+  const hour = form.elements[`${name}_hour`].value;
+  // A time without a day is on the day of the period's other end, or today.
+  const impliedDay = hour && (form.elements[isEnd ? "from_day" : "until_day"].value || f.utcDay(Date.now()));
+  const day = form.elements[`${name}_day`].value || impliedDay;
   if (!day) return "";
   return hour ? isoTime(parseTime(`${day}T${hour}`)) : isoTime(parseTime(day) + (isEnd ? DAY_MS : 0));
 }

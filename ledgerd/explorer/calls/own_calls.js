@@ -15,10 +15,17 @@ export async function showOwn(main) {
   const field = (name, label, attributes) => h("label", null, h("span", null, label),
     h("input", { name, autocomplete: "off", autocapitalize: "off", spellcheck: "false", maxlength: 512, ...attributes }));
   const dayField = (name, label) => h("label", null, h("span", null, label), dateInput(name));
-  const form = h("form", { class: "panel own", "aria-label": "Own calls", onsubmit: async (event) => {
+  let search = null;
+  const oninput = () => {
+    search = null;
+    setContent(found);
+  };
+  const form = h("form", { class: "panel own", "aria-label": "Own calls", oninput, onsubmit: async (event) => {
     event.preventDefault();
+    search = event;
     setContent(found, h("p", { class: "soft" }, "Searching…"));
-    setContent(found, await searchCalls(form.elements, () => found.isConnected).catch(errorBanner));
+    const result = await searchCalls(form.elements, () => found.isConnected && search === event).catch(errorBanner);
+    if (search === event) setContent(found, result);
   } },
   h("div", { class: "fields-grid" },
     field("number", "Calling or called number", { type: "text", placeholder: "+44 20 7183 8750" }),

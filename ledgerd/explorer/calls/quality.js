@@ -1,13 +1,13 @@
 // Shows voice quality by carrier, route, codec, hour and day, for the calls that a filter finds, and the worst calls
 // first. MOS of different methods, kinds and bands cannot be compared, so each has its own figures.
 
-import { fetchJson, queryString, viewUrl } from "../lib/api.js";
-import { callsTable, POOR_MILLI, filterProblem, filterProblemBanner } from "./call_list.js";
+import { callsUrl, fetchJson, queryString, viewUrl } from "../lib/api.js";
+import { callsTable, filterProblem, filterProblemBanner } from "./call_list.js";
 import { barChart, fillGaps, lineChart, shareBar } from "../lib/charts.js";
 import { choiceLinks, downloadButtons, pageHeading, panel, userRecordsNote } from "../lib/components.js";
 import { isoTime } from "../lib/dates.js";
 import { h, setContent, table } from "../lib/dom.js";
-import { filterPanel, filtersWithPeriod, loadChoices, scaleFilters } from "./filters.js";
+import { filterPanel, filtersWithPeriod, loadChoices, periodWithin, scaleFilters } from "./filters.js";
 import * as f from "../lib/format.js";
 
 const WORST_CALLS = 10;
@@ -19,11 +19,10 @@ const GROUPS = {
   route: { title: "Route", name: (row) => `${row.member_id}, ${row.leg}`, next: (row) => ({ by: "hour", carrier: row.member_id, leg: row.leg }) },
   carrier: { title: "Carrier", name: (row) => row.member_id, next: (row) => ({ by: "route", carrier: row.member_id }) },
   codec: { title: "Codec", name: (row) => row.codec, next: (row) => ({ by: "route", codec: row.codec }) },
-  hour: { title: "Hour", name: (row) => f.utcHour(row.start_ms), next: (row) => ({ by: "route", ...span(row, HOUR_MS) }) },
-  day: { title: "Day", name: (row) => isoTime(row.start_ms), next: (row) => ({ by: "hour", ...span(row, DAY_MS) }) },
+  hour: { title: "Hour", name: (row) => f.utcHour(row.start_ms), next: (row, filters) => ({ by: "route", ...periodWithin(filters, row.start_ms, HOUR_MS) }) },
+  day: { title: "Day", name: (row) => isoTime(row.start_ms), next: (row, filters) => ({ by: "hour", ...periodWithin(filters, row.start_ms, DAY_MS) }) },
 };
 
-const span = (row, width) => ({ from: isoTime(row.start_ms), until: isoTime(row.start_ms + width) });
 const keyOf = (mos) => `${mos.method},${mos.kind},${mos.band}`;
 const scaleName = (mos) => `${f.kindName(mos.kind)} (${f.methodName(mos.method)}), ${f.words(mos.band)}`;
 const mean = (mos) => mos.sum_milli / mos.count;
@@ -54,15 +53,15 @@ export async function showQuality(main, { query }, signal) {
       groups(by, found.groups[by].rows, scale, filters, address),
       h("section", { class: "panel calls", "aria-labelledby": "worst" },
         h("div", { class: "panel-head" }, h("h2", { id: "worst" }, "Worst calls"),
-          h("a", { href: viewUrl("calls", { ...filters, ...scaleFilters(scale), order: "worst" }) }, "Show all, sorted by MOS")),
-        callsTable(worst.records, choices.rows, "Worst calls")),
+          h("a", { href: callsUrl({ ...filters, ...scaleFilters(scale), order: "worst" }) }, "Show all, sorted by MOS")),
+        callsTable(worst.records, choices.rows, { caption: "Worst calls", filters })),
     ], userRecordsNote(found.total.user_records));
   return "Quality";
 }
 
 /** Return the share of bad calls, as a link to them. */
 function poorShare(mos, filters) {
-  const href = viewUrl("calls", { ...filters, ...scaleFilters(mos), mos_below: Math.min(POOR_MILLI / 1000, filters.mos_below ?? Infinity), order: "worst" });
+  const href = callsUrl({ ...filters, ...scaleFilters(mos), mos_below: Math.min(f.POOR_MILLI / 1000, filters.mos_below ?? Infinity), order: "worst" });
   return mos.poor ? h("a", { href, title: "List these calls" }, f.percent(mos.poor, mos.count)) : f.percent(0, mos.count);
 }
 
@@ -97,7 +96,7 @@ function groups(by, rows, scale, filters, address) {
       [[isTime ? `${heading}, UTC` : heading, "long"], ["Records", "n"], ["Answered", "n"], ["Rated", "n extra"], ["Mean MOS", "n"], ["Below 3.6", "n"],
         ["Relative share", "wide"], ["Loss", "n extra"], ["Jitter", "n extra"], ["Round trip", "n extra"]],
       sorted.map(({ row, mos }) => [
-        h("a", { href: address(next(row)) }, name(row)), f.count(row.records), f.percent(row.answered, row.records, 0),
+        h("a", { href: address(next(row, filters)) }, name(row)), f.count(row.records), f.percent(row.answered, row.records, 0),
         ...(mos ? [f.count(mos.count), meanMosLink(row, mos, by, filters), f.percent(mos.poor, mos.count),
           shareBar(mos.poor / mos.count / most),
           ...(hasNetworkFigures(mos) ? [f.ppm(mos.loss_ppm), f.usAsMs(mos.jitter_us), f.usAsMs(mos.rtt_us)] : ["–", "–", "–"])] : ["–", "–", "–", "", "–", "–", "–"]),
@@ -112,9 +111,9 @@ const rank = ({ mos }) => (mos ? mean(mos) : Infinity);
 
 /** Return the mean MOS of a group, as a link to its worst calls. */
 function meanMosLink(row, mos, by, filters) {
-  const { by: _, ...group } = GROUPS[by].next(row);
-  return h("a", { href: viewUrl("calls", { ...filters, ...group, ...scaleFilters(mos), order: "worst" }), title: "Show these calls, sorted by MOS",
-    class: mean(mos) < POOR_MILLI ? "poor" : null }, f.milli(mean(mos)));
+  const { by: _, ...group } = GROUPS[by].next(row, filters);
+  return h("a", { href: callsUrl({ ...filters, ...group, ...scaleFilters(mos), order: "worst" }), title: "Show these calls, sorted by MOS",
+    class: mean(mos) < f.POOR_MILLI ? "poor" : null }, f.milli(mean(mos)));
 }
 
 function timeChart(rated, name) {

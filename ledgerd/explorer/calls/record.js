@@ -4,6 +4,7 @@ import { fetchJson } from "../lib/api.js";
 import { fullId, muted, pageHeading, panel, stateTag } from "../lib/components.js";
 import { factList, h, link, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { loadModule } from "../lib/modules.js";
 import { recordPanels, streamSummary } from "./record_panels.js";
 
 /** Show the record at `tx` and `index`. */
@@ -66,7 +67,7 @@ function proofPanel({ record, member_id: memberId, promise }, tx, index) {
   async function open() {
     button.disabled = true;
     try {
-      const { mountProof } = await import("../chain/proof.js");
+      const { mountProof } = await loadModule("chain/proof.js");
       await mountProof(place, { tx_id: tx, index: Number(index), shown: { record, member_id: memberId } });
       // The pressed button was removed, so the proof gets the focus.
       const isHere = document.activeElement === button || document.activeElement === document.body;

@@ -1,11 +1,9 @@
 // On the Overview page, the notice of members that are in breach of a service level this month.
 
-import { fetchJson } from "../lib/api.js";
 import { h, link, update } from "../lib/dom.js";
 
-/** Show the notice in `place` if there are breaches. @param {Element} place @param {AbortSignal} [signal] */
-export async function showBreachNotice(place, signal) {
-  const { breaches } = await fetchJson("v1/governance", { signal });
+/** Show the notice in `place` if the answer of /v1/governance has breaches. @param {Element} place */
+export function showBreachNotice(place, { breaches }) {
   update(
     place,
     breaches.length > 0 &&

@@ -1,12 +1,13 @@
 // The views of blocks, transactions, members, keys and search results.
 
-import { fetchJson, mayBeSignedIn, viewUrl } from "../lib/api.js";
+import { callsUrl, fetchJson, mayBeSignedIn, viewUrl } from "../lib/api.js";
 import {
   downloadButtons, fullId, localAndUtcTime, pageHeading, panel, shortIdLink, stateTag, utcTimeCell, voteStatus,
 } from "../lib/components.js";
 import { isoTime, parseDate } from "../lib/dates.js";
 import { factList, h, link, setContent, table } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { loadModule } from "../lib/modules.js";
 import { blocksTable } from "./overview.js";
 import { isPersonalData, REFUSAL_TEXT, SEARCH_HINT } from "./search_privacy.js";
 
@@ -168,7 +169,7 @@ export async function memberPanels(signal) {
       members.members.map((m) => [link(`member/${m.member_id}`, m.member_id), f.count(m.weight),
         f.percent(m.weight, members.weight), delegations(m.member_id), m.seat === null ? "–" : m.seat + 1, votes(m.member_id) ?? "–",
         m.struck ? h("span", { class: "tag bad" }, "ejected") : m.candidate ? "candidate" : "member"]), { hidden: true }),
-    downloadButtons("members", () => members.members.map(({ member_id: name, weight, delegated, candidate_weight: behind, seat, votes: isVoter, struck }) => (
+    downloadButtons("members", async () => (await fetchJson("v1/members")).members.map(({ member_id: name, weight, delegated, candidate_weight: behind, seat, votes: isVoter, struck }) => (
       { member: name, weight, delegated, candidate_weight: behind, seat: seat === null ? null : seat + 1, in_voting_set: isVoter, struck: Boolean(struck) })))),
   ];
 }
@@ -182,7 +183,7 @@ function votesBy({ voting, at }) {
 /** Show one member with its keys. */
 export async function showMember(main, { member, query }, signal) {
   const [m, producers, { activityPanel, missedSlots }] = await Promise.all([fetchJson(`v1/members/${encodeURIComponent(member)}`, { signal }),
-    fetchJson("v1/producers", { signal }), import("./member_activity.js")]);
+    fetchJson("v1/producers", { signal }), loadModule("chain/member_activity.js")]);
   const [activity, missed] = await Promise.all([activityPanel(member, query, signal), missedSlots(m.member_id, signal)]);
   const weights = (of) => Object.entries(of).map(([name, weight], place) =>
     [place ? ", " : "", link(`member/${name}`, name), ` ${f.count(weight)}`]);
@@ -192,7 +193,7 @@ export async function showMember(main, { member, query }, signal) {
       ["Seat", m.seat === null ? "none in this epoch" : `rank ${m.seat + 1}`],
       ["Votes", votesBy(producers)(m.member_id) ?? "no"],
       ["Missed slots", missed],
-      ["Calls", h("a", { href: viewUrl("calls", { carrier: m.member_id }) }, "recorded calls")],
+      ["Calls", h("a", { href: callsUrl({ carrier: m.member_id }) }, "recorded calls")],
       ["Delegates to", Object.keys(m.delegates).length ? weights(m.delegates) : "nobody"],
       ["Delegated by", Object.keys(m.delegated_by).length ? weights(m.delegated_by) : "nobody"],
       ["Location", m.candidate ? `${m.candidate.endpoint || "no address"} · ${m.candidate.grid_zone || "no zone"}` : null],

@@ -2,8 +2,9 @@
 
 import { fetchJson } from "../lib/api.js";
 import { fullId, localAndUtcTime, muted, pageHeading, panel } from "../lib/components.js";
-import { factList, h, link, setContent } from "../lib/dom.js";
+import { factList, h, link, setContent, update } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { keepFresh } from "../lib/refresh.js";
 import { memberPanels } from "./chain_views.js";
 import { shareCounter } from "./rule_shares.js";
 import { showServiceLevels } from "./service_levels.js";
@@ -16,67 +17,73 @@ const paragraphs = (lines) => lines.map((line) => h("p", null, line));
 /** Show the page. A `rule_set` in the query is that of a block which the user came from. */
 export async function showGovernance(main, { query }, signal) {
   if (query.view === "levels") return showServiceLevels(main, { query }, signal);
-  const [governance, members] = await Promise.all([fetchJson("v1/governance", { signal }), memberPanels(signal)]);
-  const { protocol, votes, lapsed, levels, written } = governance;
   const counter = shareCounter(signal);
-  const isOtherRuleSet = query.rule_set && query.rule_set !== governance.rule_set;
-  setContent(
-    main,
-    pageHeading("Governance"),
-    h(
-      "div",
-      { class: "governance" },
-      isOtherRuleSet &&
+  const [above, below] = [h("div"), h("div")];
+  const load = async () => {
+    const [governance, members] = await Promise.all([fetchJson("v1/governance", { signal }), memberPanels(signal)]);
+    update(above, votesAndRules(governance, query.rule_set, counter.count));
+    update(below, builtInRules(governance), members);
+  };
+  await Promise.all([load(), counter.restore(query)]);
+  signal.throwIfAborted();
+  setContent(main, pageHeading("Governance"), h("div", { class: "governance" }, above, counter.view, below));
+  keepFresh(signal, load);
+  return "Governance";
+}
+
+function votesAndRules(governance, blockRuleSet, count) {
+  const { votes, lapsed, levels, written } = governance;
+  const isOtherRuleSet = blockRuleSet && blockRuleSet !== governance.rule_set;
+  return [
+    isOtherRuleSet &&
+      h(
+        "p",
+        { class: "banner" },
+        "That block was validated under other rules than those in force, which are shown here.",
+      ),
+    panel(
+      "Open votes",
+      votes.length
+        ? votes.map((vote) => voteView(vote, governance.member_id))
+        : h("p", { class: "empty-note" }, "There are no open votes."),
+      votes.length > 0 &&
         h(
           "p",
-          { class: "banner" },
-          "That block was validated under other rules than those in force, which are shown here.",
+          { class: "note" },
+          "To approve a vote, a member signs its ID with the governance key, on the command line.",
         ),
-      panel(
-        "Open votes",
-        votes.length
-          ? votes.map((vote) => voteView(vote, governance.member_id))
-          : h("p", { class: "empty-note" }, "There are no open votes."),
-        votes.length > 0 &&
-          h(
-            "p",
-            { class: "note" },
-            "To approve a vote, a member signs its ID with the governance key, on the command line.",
-          ),
-      ),
-      lapsed.length > 0 && panel("Lapsed votes", lapsed.map(lapsedView)),
-      panel(
-        "Service levels",
-        levels.length
-          ? levels.map(({ name, words }) => h("article", null, h("h3", null, name), paragraphs(words)))
-          : h("p", { class: "empty-note" }, "The members have not adopted any service levels."),
-        h("p", null, link("governance?view=levels", "Show results and monthly reports")),
-      ),
-      panel(
-        "Written rules",
-        written.length
-          ? written.map((rule) => ruleView(rule, counter.count))
-          : h("p", { class: "empty-note" }, "The members have not adopted any rules of their own."),
-      ),
-      counter.view,
-      panel(
-        "Built-in rules",
-        factList(
-          ["Protocol version", protocol.version],
-          [
-            "Last decision",
-            protocol.height
-              ? link(`block/${protocol.height}`, `block ${f.count(protocol.height)}`)
-              : "none since genesis",
-          ],
-          ["Rule set", fullId(governance.rule_set)],
-        ),
-        governance.built_in.map(moduleView),
-      ),
-      members,
     ),
+    lapsed.length > 0 && panel("Lapsed votes", lapsed.map(lapsedView)),
+    panel(
+      "Service levels",
+      levels.length
+        ? levels.map(({ name, words }) => h("article", null, h("h3", null, name), paragraphs(words)))
+        : h("p", { class: "empty-note" }, "The members have not adopted any service levels."),
+      h("p", null, link("governance?view=levels", "Show results and monthly reports")),
+    ),
+    panel(
+      "Written rules",
+      written.length
+        ? written.map((rule) => ruleView(rule, count))
+        : h("p", { class: "empty-note" }, "The members have not adopted any rules of their own."),
+    ),
+  ];
+}
+
+function builtInRules(governance) {
+  const { protocol } = governance;
+  return panel(
+    "Built-in rules",
+    factList(
+      ["Protocol version", protocol.version],
+      [
+        "Last decision",
+        protocol.height ? link(`block/${protocol.height}`, `block ${f.count(protocol.height)}`) : "none since genesis",
+      ],
+      ["Rule set", fullId(governance.rule_set)],
+    ),
+    governance.built_in.map(moduleView),
   );
-  return "Governance";
 }
 
 function voteView(vote, ownMember) {
@@ -129,7 +136,12 @@ function ruleView(rule, count) {
     rule.consequences.map((sentence) => h("p", { class: "soft" }, sentence)),
     h(
       "button",
-      { type: "button", "aria-label": `Show shares for ${rule.name}`, onclick: () => count(rule.text) },
+      {
+        type: "button",
+        value: rule.text,
+        "aria-label": `Show shares for ${rule.name}`,
+        onclick: () => count(rule.text),
+      },
       "Show shares",
     ),
   );

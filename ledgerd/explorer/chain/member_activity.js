@@ -1,9 +1,8 @@
 // On a member's page: its calls, answer ratio, MOS and energy by day, and the slots that it has missed.
 
 import { energyElsewhere, energyMj, hasEnergy, perMinute } from "../calls/energy_figures.js";
-import { ALL_TIME } from "../calls/filters.js";
 import { energyChart, periodBars, periodLine, PERIODS } from "../calls/period_charts.js";
-import { fetchJson, queryString, viewUrl } from "../lib/api.js";
+import { ALL_TIME, callsUrl, fetchJson, queryString, viewUrl } from "../lib/api.js";
 import { choiceLinks, muted, panel, syncNotices, userRecordsNote } from "../lib/components.js";
 import { h, table } from "../lib/dom.js";
 import * as f from "../lib/format.js";
@@ -11,6 +10,7 @@ import * as f from "../lib/format.js";
 const DAYS_SHOWN = 30;
 const DAY_MS = PERIODS.day.widthMs;
 
+const mosText = (mos) => (mos === null ? "–" : f.milli(1000 * mos));
 const scaleKey = (mos) => `${mos.method},${mos.kind},${mos.band}`;
 const scaleName = (mos) => `${f.kindName(mos.kind)} (${f.methodName(mos.method)}), ${f.words(mos.band)}`;
 
@@ -97,7 +97,7 @@ function chartsView(rows, meanMos) {
     { class: "grid two period-charts" },
     periodBars(rows, "day", calls),
     periodLine(rows, "day", answered, [0, 100]),
-    meanMos && periodLine(rows, "day", { title: "Mean MOS", value: meanMos, format: (mos) => mos.toFixed(2) }, [1, 5]),
+    meanMos && periodLine(rows, "day", { title: "Mean MOS", value: meanMos, format: mosText }, [1, 5]),
     rows.some(hasEnergy) && energyChart(rows, "day"),
   );
 }
@@ -108,10 +108,10 @@ function dayTable(member, rows, meanMos) {
     const day = { from: f.utcDay(row.start_ms), until: f.utcDay(row.start_ms + DAY_MS) };
     const minuteMj = perMinute(row, energyMj(row));
     return [
-      h("a", { href: viewUrl("calls", { ...day, carrier: member }) }, day.from),
+      h("a", { href: callsUrl({ ...day, carrier: member }) }, day.from),
       f.count(row.records),
       f.percent(row.answered, row.records, 0),
-      meanMos(row)?.toFixed(2) ?? "–",
+      mosText(meanMos(row)),
       ...(hasEnergy(row) ? [f.energy(energyMj(row)), f.mass(row.co2_ug)] : ["–", "–"]),
       minuteMj === null ? "–" : f.energy(minuteMj),
     ];

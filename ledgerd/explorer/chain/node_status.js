@@ -3,7 +3,8 @@
 import { ApiError, fetchJson } from "../lib/api.js";
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
-import { describeAbsentProducers } from "./absent_producers.js";
+import { dataTimeMs } from "../lib/refresh.js";
+import { describeAbsentProducers, nameAbsentProducers } from "./absent_producers.js";
 
 const CHECK_INTERVAL_MS = 5_000;
 /** Time limit for an answer: a frozen node accepts requests, but never answers. */
@@ -85,13 +86,14 @@ async function describeFault(status) {
   if (status.head_ahead_ms) {
     return ["bad", "This node has stalled.", `The latest block is dated ${f.duration(status.head_ahead_ms)} ahead of this node's clock, and no block can follow until then. ${RECORDS_ARE_SAFE}`];
   }
+  const absent = () => nameAbsentProducers(status.member_id, AbortSignal.timeout(ANSWER_TIMEOUT_MS)).catch(() => "");
   if (state === "alone") {
-    return ["bad", "This node has stalled.", `${since}${wait}: too few producers are connected to finalise blocks. ${describeBans(status)} ${RECORDS_ARE_SAFE}`];
+    return ["bad", "This node has stalled.", `${since}${wait}: too few producers are connected to finalise blocks. ${await absent()} ${describeBans(status)} ${RECORDS_ARE_SAFE}`];
   }
   // A chain that has not begun has no block to be late.
   if (status.slot < 0 || (state === "in-step" && status.final_age_ms <= await finalityTimeoutMs(waiting))) return describeLesserFault(status);
   if (state === "in-step" && hasJustResumed(status)) return describeLesserFault(status);
-  return ["bad", "This node has stalled.", `${since}${wait}. ${RECORDS_ARE_SAFE}`];
+  return ["bad", "This node has stalled.", `${since}${wait}. ${await absent()} ${RECORDS_ARE_SAFE}`];
 }
 
 /**
@@ -101,7 +103,6 @@ async function describeFault(status) {
 export function watchNodeStatus(bar, onFault) {
   let due = 0;
   let shown = "";
-  let answeredMs = Date.now();
   const showFault = (fault) => {
     // An unchanged text is not set again: a screen reader would read it again.
     const text = fault ? fault.join(" ") : "";
@@ -114,12 +115,11 @@ export function watchNodeStatus(bar, onFault) {
     if (document.hidden) return;
     try {
       const status = await fetchJson("v1/status", { signal: AbortSignal.timeout(ANSWER_TIMEOUT_MS) });
-      answeredMs = Date.now();
       showFault(await describeFault(status));
     } catch (error) {
       // The view asks the user to sign in.
       showFault(error.status === 401 ? null : ["bad", error instanceof ApiError ? "This node returned an error." : "This node cannot be reached.",
-        `Showing data as of ${f.utcShort(answeredMs)} UTC. Retrying automatically.`]);
+        `${dataTimeMs() === null ? "" : `Showing data as of ${f.utcShort(dataTimeMs())} UTC. `}Retrying automatically.`]);
     }
     clearTimeout(due);
     due = setTimeout(check, CHECK_INTERVAL_MS);

@@ -1,14 +1,16 @@
 // The first page: the present state of the chain, and the totals of the calls on it.
 
 import { energyElsewhere, hasEnergy } from "../calls/energy_figures.js";
-import { fetchJson, queryString, viewUrl } from "../lib/api.js";
+import { callsUrl, fetchJson, queryString, serviceUrl } from "../lib/api.js";
 import { barChart, fillGaps, lineChart, shareBar } from "../lib/charts.js";
 import { muted, syncNotices, tile, userRecordsNote, utcTimeCell, voteStatus } from "../lib/components.js";
 import { isoTime } from "../lib/dates.js";
 import { h, link, setContent, table, update as change } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { keepFresh } from "../lib/refresh.js";
 import { backfillNotice } from "./backfill_notice.js";
 import { showBreachNotice } from "./breach_notice.js";
+import { showVoteNotice } from "./vote_notice.js";
 
 const MINUTE_MS = 60_000;
 /**
@@ -20,20 +22,17 @@ const PERIODS = {
   day: ["Last 24 hours", 24 * 60, "hour", 60],
   all: ["All", 0, "day", 24 * 60],
 };
-/** Minimum interval between requests for call figures, which are the most expensive for the node. */
-const CALLS_INTERVAL_MS = 10_000;
 /** With more producers than this, all slots have the same colour. */
 const COLOURS_MAX = 8;
 const MOS_LEAST = 1;
 const MOS_MOST = 5;
 
-/** Show the overview in `main`. Return {update, stop}: `update()` requests new data from the node. */
-export function showOverview(main, { announce }) {
+/** Show the overview in `main`, and the votes that await this node's member in `voteNotice`. */
+export async function showOverview(main, { announce, voteNotice }, signal) {
   let period = "hour";
   let data = null;
   let askedMs = 0;
   let calls = null;
-  let callsMs = 0;
   const part = (id, title, note) => {
     const body = h("div", { class: "body" });
     const head = h("div", { class: "panel-head" }, h("h2", { id }, title), note ?? null);
@@ -63,24 +62,20 @@ export function showOverview(main, { announce }) {
   async function choose(name) {
     period = name;
     for (const button of choice.children) button.setAttribute("aria-pressed", String(button.dataset.period === name));
-    callsMs = 0;
     await updateTotals();
-    if (data) drawCalls();
+    drawCalls();
   }
 
   /** Request the totals of calls. If that fails, the rest of the page is still shown. */
-  async function updateTotals(signal) {
+  async function updateTotals() {
     try {
-      await requestTotals(signal);
+      await requestTotals();
     } catch (error) {
       calls = { fault: error.message };
-      callsMs = 0;
     }
   }
 
-  async function requestTotals(signal) {
-    if (Date.now() - callsMs < CALLS_INTERVAL_MS) return;
-    showBreachNotice(breaches, signal).catch(() => {});
+  async function requestTotals() {
     const mine = period;
     const [, minutes, by, step] = PERIODS[mine];
     const now = Date.now();
@@ -89,8 +84,7 @@ export function showOverview(main, { announce }) {
     const [found, late] = await Promise.all([fetchJson(`v1/records/figures${queryString({ from, by: `zone,${by}` })}`, { signal }),
       fetchJson(`v1/records/figures${queryString({ from, counts: "no" })}`, { signal })]);
     if (mine !== period) return;
-    calls = { ...found, from, by, trend: fillGaps(found.groups[by].rows, step * MINUTE_MS), void: late.total.records };
-    callsMs = now;
+    calls = { ...found, period, from, by, trend: fillGaps(found.groups[by].rows, step * MINUTE_MS), void: late.total.records };
   }
 
   function drawCalls() {
@@ -100,7 +94,7 @@ export function showOverview(main, { announce }) {
       return;
     }
     // The notice of a backfill already says that the first blocks are missing.
-    change(callsBody, callsView(data.node.backfill ? { ...calls, from_height: 1 } : calls, period));
+    change(callsBody, callsView(data.node.backfill ? { ...calls, from_height: 1 } : calls, data.periods.all.records));
     change(qualityBody, qualityView(calls));
     change(energyBody, energyView(calls));
   }
@@ -124,17 +118,25 @@ export function showOverview(main, { announce }) {
     }
   }
 
-  async function update(signal) {
-    [data] = await Promise.all([fetchJson("v1/explore", { signal }), updateTotals(signal)]);
+  async function update() {
+    let governance;
+    [data, governance] = await Promise.all([fetchJson("v1/explore", { signal }),
+      fetchJson("v1/governance", { signal }).catch(() => null), updateTotals()]);
+    signal.throwIfAborted();
     askedMs = Date.now();
     draw();
-    // The panels are added to the page only once they have content: filling them would move the page.
-    if (!now.isConnected) setContent(main, whole);
+    if (governance) showBreachNotice(breaches, governance);
+    if (governance && !serviceUrl()) showVoteNotice(voteNotice, governance);
     announce(`Block ${f.count(data.final.height)} is final.`);
   }
 
+  await update();
+  // The panels are added to the page only once they have content: filling them would move the page.
+  setContent(main, whole);
+  keepFresh(signal, update);
   const timer = setInterval(() => document.hidden || tick(), 1000);
-  return { update, stop: () => clearInterval(timer) };
+  signal.addEventListener("abort", () => clearInterval(timer));
+  return "Overview";
 }
 
 function nowView(data) {
@@ -202,23 +204,26 @@ function turnsView(data) {
   ];
 }
 
-function callsView(calls, period) {
-  const { total } = calls;
+function callsView(calls, chainRecords) {
+  const { total, period } = calls;
   const stat = (title, value, note) => h("div", { class: "stat" }, h("dt", null, title),
     h("dd", null, value, h("span", { class: "note" }, note)));
   const energy = total.device_mj + total.network_mj + total.server_mj;
   return [
     h("dl", { class: "stats" },
-      stat("Records", h("a", { href: viewUrl("calls", { from: calls.from && isoTime(calls.from) }) }, f.count(total.records)),
+      stat("Records", h("a", { href: callsUrl({ from: calls.from && isoTime(calls.from) }) }, f.count(total.records)),
         { hour: "calls started in the last hour", day: "calls started in the last 24 hours", all: "all calls" }[period]),
       stat(h("abbr", { title: "Answer-seizure ratio" }, "ASR"), f.percent(total.answered, total.records),
         `${f.count(total.answered)} answered of ${f.count(total.records)}`),
       stat(h("abbr", { title: "Average call duration" }, "ACD"),
         total.answered ? f.duration(total.talk_ms / total.answered) : "–", "average call duration"),
       stat("Total duration", f.duration(total.talk_ms), `${f.octets(total.octets)} of media`),
-      stat("Void", calls.void ? h("a", { href: viewUrl("calls", { from: calls.from && isoTime(calls.from), counts: "no" }) }, f.count(calls.void)) : "0",
+      stat("Void", calls.void ? h("a", { href: callsUrl({ from: calls.from && isoTime(calls.from), counts: "no" }) }, f.count(calls.void)) : "0",
         "duplicates, not counted"),
       hasEnergy(total) ? stat("CO\u2082e", f.mass(total.co2_ug), f.energy(energy)) : stat("CO\u2082e", "–", "not in these records")),
+    period !== "all" && !total.records && chainRecords > 0 ? h("p", { class: "note" },
+      "No call started in this period. Calls count by their start time, not by when they were recorded. ",
+      h("a", { href: callsUrl({}) }, "Show all calls")) : null,
     userRecordsNote(total.user_records),
     syncNotices(calls),
   ];
@@ -251,7 +256,7 @@ function methodView(scale, { trend, by }) {
     points.filter((value) => value !== null).length > 1 ? [
       lineChart({
         points, least: MOS_LEAST, most: MOS_MOST, height: 46, label: `Mean MOS by ${by}`, axes: ["Time, UTC", `Mean MOS by ${by}`],
-        titles: points.map((value, place) => value === null ? "" : `${at(trend[place])} UTC: mean ${value.toFixed(2)}`),
+        titles: points.map((value, place) => value === null ? "" : `${at(trend[place])} UTC: mean ${f.milli(1000 * value)}`),
         ticks: [at(trend[0]), at(trend.at(-1))],
       }),
     ] : null,

@@ -1,14 +1,17 @@
 // Shows the proof of a record, verified in this page. Receipt and genesis come from the node or from files, and every
 // step is computed here.
 
+import { recordPanels } from "../calls/record_panels.js";
 import { ApiError, fetchJson, fetchText } from "../lib/api.js";
 import { factList, h, setContent, table } from "../lib/dom.js";
-import * as f from "../lib/format.js";
+import { reportChange } from "../lib/file_inputs.js";
 import { textOf } from "../protocol/json.js";
 import { signatureText, verifyReceipt } from "../protocol/receipt.js";
 import { toHex } from "../protocol/wire.js";
+import { fieldName, fieldValue } from "./record_fields.js";
 
 const GENESIS_PATH = "v1/genesis";
+const RETRY_MS = 3_000;
 const HASH = /^[0-9a-f]{64}$/;
 
 /** Add a stylesheet to the page, once; without a name that of these components. */
@@ -74,10 +77,15 @@ function chainIdOf(file) {
   }
 }
 
+const isTemporary = (error) => !(error instanceof ApiError) || error.status >= 500;
+
 class Proof {
   constructor(container, receiptPath, shownRecord) {
     this.receiptPath = receiptPath;
     this.shownRecord = shownRecord;
+    this.container = container;
+    this.nodeReceipt = "";
+    this.nodeError = null;
     this.receipt = "";
     this.receiptName = "";
     this.nodeGenesis = "";
@@ -85,12 +93,13 @@ class Proof {
     this.ownGenesis = "";
     this.genesisLink = h("a", { href: GENESIS_PATH, download: "genesis.json" }, "genesis.json");
     this.run = 0;
+    this.contents = new WeakMap();
     this.hash = h("input", {
       type: "text", name: "chain_id", maxlength: 80, autocomplete: "off", autocapitalize: "off", spellcheck: "false",
       placeholder: "64 hexadecimal digits", oninput: () => this.verify(),
     });
-    this.genesisFile = h("input", { type: "file", name: "genesis", accept: ".json", onchange: () => this.readChosenGenesis() });
-    this.receiptFile = h("input", { type: "file", name: "receipt", accept: ".json", onchange: () => this.readChosenReceipt() });
+    this.genesisFile = h("input", { type: "file", name: "genesis", accept: ".json", onchange: () => this.verify() });
+    this.receiptFile = h("input", { type: "file", name: "receipt", accept: ".json", onchange: () => this.verify() });
     this.verdict = h("div", { class: "verdict", role: "status" });
     this.steps = h("ol", { class: "steps" });
     this.record = h("div");
@@ -110,7 +119,7 @@ class Proof {
 
   downloadNote() {
     if (!this.receiptPath) return null;
-    return h("p", { class: "note" }, "Download for offline verification: ", h("a", { href: this.receiptPath, download: "receipt.json" }, "receipt.json"),
+    return h("p", { class: "note offline-files" }, "Download for offline verification: ", h("a", { href: this.receiptPath, download: "receipt.json" }, "receipt.json"),
       " and ", this.genesisLink);
   }
 
@@ -118,20 +127,24 @@ class Proof {
     container.addEventListener("dragover", (event) => event.preventDefault());
     container.addEventListener("drop", (event) => {
       event.preventDefault();
-      const [file] = event.dataTransfer?.files ?? [];
-      if (file) this.readReceipt(file);
+      if (!event.dataTransfer?.files.length) return;
+      const input = event.target === this.genesisFile ? this.genesisFile : this.receiptFile;
+      input.files = event.dataTransfer.files;
+      reportChange(input);
     });
   }
 
-  /** Fetch the genesis from the node, and the receipt if a record was requested. */
+  /** Fetch the genesis from the node, and the receipt if a record was requested. Retry while the node is down. */
   async fetch() {
+    const before = this.nodeError?.message;
     try {
-      this.nodeGenesis = await fetchText(GENESIS_PATH);
-      if (this.receiptPath) this.receipt = await fetchText(this.receiptPath);
-      await this.fetchFormerGenesis();
-      if (this.isOfFormerChain()) this.genesisLink.setAttribute("href", formerGenesisPath());
+      this.nodeGenesis ||= await fetchText(GENESIS_PATH);
+      if (this.receiptPath) this.nodeReceipt = await fetchText(this.receiptPath);
+      this.nodeError = null;
     } catch (error) {
-      this.showVerdict("warn", "The node did not return a proof.", error.message, error instanceof ApiError ? error.document.hint : "");
+      this.nodeError = error;
+      if (isTemporary(error)) setTimeout(() => this.container.isConnected && this.fetch(), RETRY_MS);
+      if (error.message === before) return;
     }
     await this.verify();
   }
@@ -146,22 +159,21 @@ class Proof {
     return Boolean(this.formerGenesis) && chainIdOf(this.receipt) === chainIdOf(this.formerGenesis);
   }
 
-  async readChosenGenesis() {
-    const [file] = this.genesisFile.files;
-    this.ownGenesis = file ? await bytesOf(file) : "";
-    await this.verify();
+  /** Return the bytes of an input's file as it was when it was chosen; "" if there is none. */
+  read({ files: [file] }) {
+    if (!file) return "";
+    if (!this.contents.has(file)) this.contents.set(file, bytesOf(file));
+    return this.contents.get(file);
   }
 
-  async readChosenReceipt() {
-    const [file] = this.receiptFile.files;
-    if (file) await this.readReceipt(file);
-  }
-
-  async readReceipt(file) {
-    this.receipt = await bytesOf(file);
-    this.receiptName = file.name;
-    await this.fetchFormerGenesis();
-    await this.verify();
+  /** Say why nothing is verified, if that is because of the node. */
+  showNodeError() {
+    const error = this.nodeError;
+    if (!error) return;
+    const headline = this.receiptName ? `${this.receiptName}: Not checked yet.`
+      : `The node did not return ${this.receiptPath ? "a proof" : "its genesis file"}.`;
+    this.showVerdict("warn", headline, error.message, isTemporary(error) ? "Retrying automatically." : error.document.hint,
+      this.receiptName || !this.receiptPath ? "To verify a receipt without the node, choose the chain's genesis file." : "");
   }
 
   showVerdict(kind, headline, ...sentences) {
@@ -171,13 +183,27 @@ class Proof {
 
   /** Verify the present files again, and ignore the results of earlier runs. */
   async verify() {
-    const genesis = this.ownGenesis || (this.isOfFormerChain() ? this.formerGenesis : this.nodeGenesis);
-    if (!this.receipt || !genesis) return;
     const mine = ++this.run;
-    setContent(this.record);
+    for (const part of [this.verdict, this.steps, this.record]) setContent(part);
+    const files = await Promise.all([this.read(this.receiptFile), this.read(this.genesisFile)]).catch(() => null);
+    if (mine !== this.run) return;
+    if (!files) {
+      this.showVerdict("warn", "The file cannot be read.", "Choose it again.");
+      return;
+    }
+    this.receipt = files[0] || this.nodeReceipt;
+    this.receiptName = this.receiptFile.files[0]?.name ?? "";
+    this.ownGenesis = files[1];
+    await this.fetchFormerGenesis();
+    if (mine !== this.run) return;
+    if (!this.receiptName && this.isOfFormerChain()) this.genesisLink.setAttribute("href", formerGenesisPath());
+    const genesis = this.ownGenesis || (this.isOfFormerChain() ? this.formerGenesis : this.nodeGenesis);
+    if (!this.receipt || !genesis) {
+      this.showNodeError();
+      return;
+    }
     const hash = this.hash.value.trim().toLowerCase();
     if (hash && !HASH.test(hash)) {
-      setContent(this.steps);
       this.showVerdict("warn", "Invalid genesis hash.", "Enter 64 hexadecimal digits (0 to 9 and a to f).");
       return;
     }
@@ -194,7 +220,6 @@ class Proof {
 
   /** Show the proven record if it came from a file, because the page shows no other. */
   async showRecord(record, mine) {
-    const { recordPanels } = await import("../calls/record_panels.js");
     // The names of codecs are not proven: they come from the node.
     const { codecs } = await fetchJson("v1/explore/codecs").catch(() => ({ codecs: [] }));
     if (mine === this.run) setContent(this.record, h("h2", null, "Proven record"), ...recordPanels(record, codecs));
@@ -226,6 +251,7 @@ class Proof {
         `${verdict.height}, dated ${utc(verdict.block_ms)}. It is final: a quorum of voting set ${verdict.set_id} ` +
         `finalised block ${verdict.final_height}, whose history includes it.`,
       counts,
+      h("p", null, "Chain ID: ", h("code", null, chainIdOf(this.receipt))),
       signaturesView(verdict.joint_call),
       revealedFieldsView(result.steps),
       isTrusted ? "" : "The chain's identity has only been confirmed by this node. Paste a trusted genesis hash to " +
@@ -298,25 +324,11 @@ export function explainFailure(steps) {
   return MEANINGS[steps.find((step) => step.ok === false)?.name] ?? [];
 }
 
-const FIELDS = {
-  caller: "Caller", callee: "Callee", call_id: "Call-ID", from_tag: "From-tag", to_tag: "To-tag",
-  setup_ms: "Start", answer_ms: "Answered", end_ms: "Ended", sip_code: "SIP response", q850_cause: "Q.850 cause", member_id: "Carrier",
-};
-
-/** Return the display name of a field. */
-function fieldName(name) {
-  const words = f.words(name.split(".").at(-1));
-  return FIELDS[name] ?? words[0].toUpperCase() + words.slice(1);
-}
-
 /** Return the values in a JSON object by their paths: {"quality.mean.mos_milli": 4100}. */
 function flattenFields(value, path = "") {
   if (value === null || typeof value !== "object") return [[path, value]];
   return Object.entries(value).flatMap(([name, part]) => flattenFields(part, path ? `${path}.${name}` : name));
 }
-
-const shown = (name, value) => (value === null || value === undefined ? "–"
-  : /^(setup|answer|end)_ms$/.test(name) && Number.isInteger(value) ? (value ? f.utc(value) : "never") : String(value));
 
 /** Return a button that fetches the record named by a false receipt, and shows the differences. */
 function differencesButton(receipt) {
@@ -331,7 +343,7 @@ function differencesButton(receipt) {
       const names = [...new Set([...ours.keys(), ...theirs.keys()])].filter((name) => ours.get(name) !== theirs.get(name));
       setContent(place, names.length
         ? table("Differences", [["Field"], ["In the file"], ["On the chain"]], names.map((name) =>
-          [fieldName(name), shown(name, theirs.get(name)), h("b", null, shown(name, ours.get(name)))]))
+          [fieldName(name), fieldValue(name, theirs.get(name)), h("b", null, fieldValue(name, ours.get(name)))]))
         : "The call details in the file match the chain. Only the proof was modified.",
       h("p", null, h("a", { href: `#/record/${txId}/${index}` }, "View the record on the chain")));
     } catch (error) {

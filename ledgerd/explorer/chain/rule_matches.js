@@ -1,6 +1,5 @@
 // Lists the calls behind a member's count for a rule or a service level.
 
-import { POOR_MILLI } from "../calls/call_list.js";
 import { causeOfMos } from "../calls/record_panels.js";
 import { fetchJson, queryString, viewUrl } from "../lib/api.js";
 import { emptyCell, pageHeading, panel } from "../lib/components.js";
@@ -50,7 +49,7 @@ function callRow({ tx_id: tx, index, record }) {
     link(`record/${tx}/${index}`, f.utcSecond(record.setup_ms)),
     record.leg,
     f.duration(f.talkMs(record)),
-    quality ? h("span", { class: mosMilli < POOR_MILLI ? "poor" : null }, f.milli(mosMilli)) : emptyCell(),
+    quality ? h("span", { class: mosMilli < f.POOR_MILLI ? "poor" : null }, f.milli(mosMilli, 3)) : emptyCell(),
     quality ? causeOfMos(quality) : "no MOS",
     energy ? f.mass(energy.co2_ug) : emptyCell(),
   ];

@@ -8,8 +8,11 @@ import { h, link, setContent, table } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 
 const EXAMPLES_MAX = 3;
+/** How long a page that is opened with a rule waits for its count, so that Back can return to the same place. */
+const RESTORE_WAIT_MS = 1_000;
+const ALL_MONTHS = "all";
 
-/** Return the panel, and a function that counts a rule in it. @param {AbortSignal} pageSignal */
+/** Return the panel, a function that counts a rule in it, and one that counts the rule of an address. @param {AbortSignal} pageSignal */
 export function shareCounter(pageSignal) {
   const input = h("input", {
     name: "rule",
@@ -23,14 +26,35 @@ export function shareCounter(pageSignal) {
   const result = h("div");
   let requests = new AbortController();
 
-  /** @param {string} rule */
-  async function count(rule) {
+  /** Keep the question in the address, for Back and for sharing. */
+  const remember = (question) => history.replaceState(history.state, "", viewUrl("governance", question));
+
+  function clear() {
     requests.abort();
     requests = new AbortController();
-    const signal = AbortSignal.any([pageSignal, requests.signal]);
+    setContent(result);
+    setContent(progress);
+  }
+
+  /** @param {string} rule */
+  function count(rule) {
     input.value = rule;
     input.focus();
-    setContent(result);
+    remember({ rule, month: month.value || ALL_MONTHS });
+    showCount(rule);
+  }
+
+  async function restore(query) {
+    if (!query.rule) return;
+    input.value = query.rule;
+    if (query.month) month.value = query.month === ALL_MONTHS ? "" : query.month;
+    await Promise.race([showCount(query.rule), new Promise((resolve) => setTimeout(resolve, RESTORE_WAIT_MS))]);
+  }
+
+  /** @param {string} rule */
+  async function showCount(rule) {
+    clear();
+    const signal = AbortSignal.any([pageSignal, requests.signal]);
     setContent(progress, "Counting…");
     try {
       const counted = await countChain({ rule, month: month.value || null }, signal, (totals) => {
@@ -51,11 +75,15 @@ export function shareCounter(pageSignal) {
     event.preventDefault();
     count(input.value);
   };
+  const oninput = () => {
+    clear();
+    remember({});
+  };
   const view = panel(
     "Shares of answered calls",
     h(
       "form",
-      { onsubmit },
+      { onsubmit, oninput },
       field("Condition", input),
       field("Month (UTC; empty for all)", month),
       h("button", { type: "submit" }, "Count"),
@@ -63,7 +91,7 @@ export function shareCounter(pageSignal) {
     progress,
     result,
   );
-  return { view, count };
+  return { view, count, restore };
 }
 
 /** Return the sums for a rule and a month. The node counts some blocks for each request; `onProgress` gets the sums so far. */

@@ -3,8 +3,9 @@
 import { fetchFile, fetchJson, queryString, viewUrl } from "../lib/api.js";
 import { downloadButton, field, pageHeading, panel } from "../lib/components.js";
 import { dateInput } from "../lib/controls.js";
-import { h, link, setContent, table } from "../lib/dom.js";
+import { h, link, setContent, table, update } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { keepFresh } from "../lib/refresh.js";
 
 const TITLE = "Service levels";
 const COUNT_COLUMNS = [
@@ -18,30 +19,40 @@ const RETRY_DELAY_MS = 500;
 
 /** Show the page. @param {Element} main @param {{query: any}} route @param {AbortSignal} signal */
 export async function showServiceLevels(main, { query }, signal) {
-  const fetchMonth = () => fetchJson(`v1/levels${queryString({ month: query.month })}`, { signal });
-  let answer = await fetchMonth();
-  while (answer.is_counting) {
-    const note = `The node is counting ${answer.results.month}. The results will appear here.`;
-    setContent(main, pageHeading(TITLE), h("p", { class: "empty-note", role: "status" }, note));
-    await new Promise((resolve) => setTimeout(resolve, RETRY_DELAY_MS));
-    answer = await fetchMonth();
-  }
-  const { results, words } = answer;
-  setContent(
-    main,
-    pageHeading(TITLE),
-    h(
-      "div",
-      { class: "governance" },
+  let { month } = query;
+  const [warning, range, panels] = [h("div"), h("p", { class: "note" }), h("div")];
+  const fetchMonth = () => fetchJson(`v1/levels${queryString({ month })}`, { signal });
+  const draw = ({ results, words }) => {
+    update(
+      warning,
       results.is_partial &&
         h("p", { class: "banner" }, "This node does not have all blocks of the month, so the counts are partial."),
-      panel(null, monthForm(results.month), h("p", { class: "note" }, rangeText(results))),
+    );
+    update(range, rangeText(results));
+    update(
+      panels,
       results.levels.length
         ? results.levels.map((level) => levelPanel(level, words[level.name], results.month))
         : panel(null, h("p", { class: "empty-note" }, "No service level was in force for this month.")),
       reportsPanel(results),
-    ),
-  );
+    );
+  };
+  let answer = await fetchMonth();
+  month = answer.results.month;
+  while (answer.is_counting) {
+    const note = `The node is counting ${month}. The results will appear here.`;
+    setContent(main, pageHeading(TITLE), h("p", { class: "empty-note", role: "status" }, note));
+    await new Promise((resolve) => setTimeout(resolve, RETRY_DELAY_MS));
+    answer = await fetchMonth();
+  }
+  draw(answer);
+  const page = h("div", { class: "governance" }, warning, panel(null, monthForm(month), range), panels);
+  setContent(main, pageHeading(TITLE), page);
+  keepFresh(signal, async () => {
+    const latest = await fetchMonth();
+    if (!latest.is_counting) draw(latest);
+    return !latest.is_counting;
+  });
   return TITLE;
 }
 

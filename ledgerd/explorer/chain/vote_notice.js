@@ -1,14 +1,12 @@
 // On a node that runs on its own, the notice of votes that await its member. A service lists them among its tasks.
 
-import { fetchJson } from "../lib/api.js";
-import { h, link, setContent } from "../lib/dom.js";
+import { h, link, update } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 
-/** Show the notice in `place` if there are such votes. @param {Element} place @param {AbortSignal} signal */
-export async function showVoteNotice(place, signal) {
-  const { member_id: member, votes } = await fetchJson("v1/governance", { signal });
+/** Show the notice in `place` if the answer of /v1/governance has such votes. @param {Element} place */
+export function showVoteNotice(place, { member_id: member, votes }) {
   const { length } = votes.filter((vote) => vote.awaits.includes(member));
-  setContent(
+  update(
     place,
     length > 0 &&
       h(

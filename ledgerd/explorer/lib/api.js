@@ -137,5 +137,11 @@ export function queryString(query) {
   return given.length ? `?${given.map(([name, value]) => `${name}=${text(value)}`).join("&")}` : "";
 }
 
+/** The value of `from` that selects all calls instead of the default period. */
+export const ALL_TIME = "1970-01-01";
+
+/** Return the address of exactly the calls that `filters` select. Without a period, the view would choose one. */
+export const callsUrl = (filters) => viewUrl("calls", filters.from || filters.until ? filters : { ...filters, from: ALL_TIME });
+
 /** Return the address of a view. */
 export const viewUrl = (path, query = {}) => `#/${path}${queryString(query)}`;

@@ -26,8 +26,14 @@ export function abbreviated(value) {
   return count(value);
 }
 
-/** Return thousandths as a figure with two decimals: MOS, R. */
-export const milli = (value, decimals = 2) => (value / 1000).toFixed(decimals);
+/** Below this MOS, many users are dissatisfied (ITU-T G.107, Annex B). */
+export const POOR_MILLI = 3_600;
+
+/** Return thousandths as a figure with two decimals: MOS, R. A poor MOS that would be rounded up to the limit has three. */
+export function milli(value, decimals = 2) {
+  const text = (value / 1000).toFixed(decimals);
+  return value < POOR_MILLI && Number(text) >= POOR_MILLI / 1000 ? (Math.floor(value) / 1000).toFixed(3) : text;
+}
 
 /** Return a share in percent, a dash if the total is 0. */
 export function percent(part, all, decimals = 1) {

@@ -6,7 +6,7 @@ import { h, setContent } from "../lib/dom.js";
 import { findTab, pageLinks, setSteps, settlementTabs } from "../lib/navigation.js";
 import { partnerHeader } from "../lib/partner_header.js";
 import { knownService } from "../lib/service_menu.js";
-import { isAboutToken, showSignIn, signOut } from "../lib/sign_in.js";
+import { isAboutToken, showSignIn } from "../lib/sign_in.js";
 import { errorText, requestSettlement } from "./settlement_api.js";
 
 /**
@@ -79,7 +79,6 @@ function sectionBars(section, { name, member_id: member, roles }) {
       member ? ` for ${member}` : "",
       roles.includes("settle") ? "" : " (read-only)",
     ),
-    h("button", { type: "button", class: "plain", onclick: signOut }, "Sign out"),
   );
   return [
     h(

@@ -40,6 +40,11 @@ async def test_calls_are_shown_only_to_a_token_that_may_read(page, faults, tmp_p
         faults.clear()
         await page.reload()
         await expect(page.get_by_role("main").get_by_text("solo").first).to_be_visible()
+        await page.get_by_role("button", name="Sign out").click()
+        await expect(form).to_be_visible()
+        await expect(page.get_by_role("button", name="Sign out")).to_have_count(0)
+        assert reader not in await page.evaluate("JSON.stringify(sessionStorage)")
         await page.goto("about:blank")
+        faults[:] = [fault for fault in faults if "status of 401" not in fault]
     finally:
         stop_all([node])

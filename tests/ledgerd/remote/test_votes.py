@@ -69,3 +69,11 @@ def test_vote_awaits_only_members_whose_approval_can_matter() -> None:
         1_005_000,
         1_105_000,
     )
+
+
+def test_approved_vote_waits_for_its_date_before_it_waits_for_releases() -> None:
+    approved = decision("early", "alpha", "beta", "gamma", waits_for="programs")
+    due = approved | {"decision_id": "due", "decision": approved["decision"] | {"first_epoch": 0}}
+    votes = votes_by_id([], [approved, due])
+    assert votes["early"].waiting_for == "its earliest date"
+    assert "release" in votes["due"].waiting_for
