@@ -66,7 +66,14 @@ def test_the_preview_predicts_the_account_and_each_question_is_asked_once(alpha)
     note, increment = review(alpha, deck)["questions"]
     settings = note["answers"][0]["settings"] | increment["answers"][1]["settings"]
     preview = review(alpha, deck, settings=settings, mode="replace", notice_days=3)["preview"]
-    assert preview["cost"] == {"calls": 11, "before": "10.10", "after": "16.55", "difference": "6.45", "unpriced": 0}
+    assert preview["cost"] == {
+        "calls": 11,
+        "before": "10.10",
+        "after": "16.55",
+        "difference": "6.45",
+        "unpriced": 0,
+        "too_early": 0,
+    }
     changes = {each["prefix"]: (each["kind"], each["is_short_notice"]) for each in preview["changes"]["listed"]}
     assert changes == {
         "447": ("increase", True),
