@@ -344,11 +344,15 @@ def _check_governance(best: NodeAnswers) -> Iterator[DoctorFinding]:
         found += _check_set_change(best, best.producers)
     keys = best.keys or []
     renewed = {key.member_id for key in keys if key.standing == "active" and "node" in key.roles}
+    members = {member.member_id for member in best.members or ()}
     for key in keys:
         if key.standing == "retiring":
             what = f"key {key.key_id[:8]} is being retired but is still in use"
             todo = "Keep both keys on the member's node"
-            if key.member_id not in renewed:
+            if members and key.member_id not in members:
+                what += ", and the member was removed"
+                todo = "Leave its node running"
+            elif key.member_id not in renewed:
                 what += ", and the member has no other node key"
                 todo = "To add one, see docs/operate/keys.md, Change a node key. Leave the node running"
             found.append(

@@ -17,7 +17,8 @@ ASK_ABOUT_THE_KEY: Final = (
     "it with the new one. If the key is active, the peers are still catching up"
 )
 AFTER_REMOVAL: Final = (
-    "Stop the node and its sources, and keep its data as evidence. To return, create new keys and ask to be admitted"
+    "Stop its sources, but stop the node only once ledgerctl producers no longer lists it. Keep its data as evidence. "
+    "To return, create new keys and ask to be admitted"
 )
 STOP_THE_COPY: Final = (
     "Stop the copy now, and resend any CDRs that it received. Two nodes with one key can get you ejected"

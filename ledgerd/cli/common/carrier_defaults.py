@@ -115,6 +115,7 @@ class _Command:
         variables = {name: _variable_of(parameter) for name, parameter in self.parameters.items()}
         self.files = {name: _SETTLEMENT_FILES[each] for name, each in variables.items() if each in _SETTLEMENT_FILES}
         self.has_key = variables.get("key") in _KEY_VARIABLES
+        self.takes_submit_key = self.has_key and SUBMIT_KEY in self.parameters["key"].annotation.__metadata__
         # A command that only takes several addresses compares nodes, and the directory has just one.
         self.address = next((name for name in self.addresses if name != "urls"), "")
         supplied = [*self.files, *([self.address] if self.address else []), *(["key"] if self.has_key else [])]
@@ -139,7 +140,7 @@ class _Command:
             values["partner"] = chain.partner
         if "agent_token_file" in self.parameters:
             values["agent"] = [f"{chain.api_url}/agent"]
-        if self.has_key and SUBMIT_KEY in self.parameters["key"].annotation.__metadata__:
+        if self.takes_submit_key:
             values["key"] = chain.submit_key
         elif self.has_key and "key" not in given and ("key" in self.required or chain.carrier.govern_key.exists()):
             values["key"] = governance_key_of(chain.carrier)
@@ -166,9 +167,13 @@ def _with_defaults(callback: Callable[..., None]) -> Callable[..., None]:
         may_use_node = (is_asked or not names_a_node) and not needs_service
         uses_service = is_in_use(home) and (needs_service or not yields_to_node(home))
         if may_use_node and (node := open_node_directory(home, chain)) is not None:
-            if not names_its_own and not command.files.keys().isdisjoint(command.required):
+            # A separate settlement service may have its default folder in the working directory.
+            lacks_settlement = any(options[name] is None or not Path(options[name]).exists() for name in command.files)
+            if not names_its_own and lacks_settlement:
                 raise needs_billing_error(node.home)
             options |= command.node_defaults(node, given)
+            if command.takes_submit_key and "key" not in given:
+                options["key"] = node.located_config.submit_key
             node_tokens = {node.api_url: node.read_token()}
         elif is_asked or (not names_its_own and uses_service):
             partner = (options.get("partner") or options.get("member") or "") if command.files else ""

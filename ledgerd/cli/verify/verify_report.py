@@ -14,9 +14,12 @@ import typer
 
 from ledger.errors import ConfigError, EncodingError, InvalidProof
 from ledgerd.audit.unchecked import Unchecked, name_unchecked
+from ledgerd.cli.common.ca_file import CaFile, set_trusted_ca
+from ledgerd.cli.common.carrier_defaults import tokens_for
+from ledgerd.cli.common.options import TokenFile, read_token
 from ledgerd.cli.common.output import escape_controls, print_line, read_file
 from ledgerd.cli.verify.subcommands import ArchivePlace, GenesisFile, JsonFile
-from ledgerd.cli.verify.target_detection import NOT_OK, OK, load_genesis, open_source
+from ledgerd.cli.verify.target_detection import NOT_OK, OK, is_url, load_genesis, open_source
 from ledgerd.cli.verify.verdict import print_verdict
 
 if TYPE_CHECKING:
@@ -37,6 +40,9 @@ def report(
     genesis: GenesisFile = None,
     json_file: JsonFile = None,
     archive: ArchivePlace = "",
+    # The shared defaults would add these two, but also your own node as CHAIN, and so leave no way to check offline.
+    token_file: TokenFile = "",
+    ca_file: CaFile = "",
 ) -> None:
     """Check a member's monthly report offline or, given the chain, recount it.
 
@@ -45,6 +51,7 @@ def report(
     Example: ledger-verify report alpha-2027-01.json --genesis genesis.json
     """
     from ledgerd.cli.common.level_output import print_results
+    from ledgerd.client.default_tokens import use_default_tokens
     from ledgerd.levels.report_file import FILE_BYTES_MAX, read_report_file, verify_report
     from ledgerd.levels.report_tables import figures_of
 
@@ -53,9 +60,12 @@ def report(
     except EncodingError as error:
         raise ConfigError(error.what, where=str(file), expected="the JSON file that ledgerctl report wrote") from None
     trusted = load_genesis(None, str(file), genesis)
+    set_trusted_ca(ca_file)
+    tokens = tokens_for([chain], None, read_token("", token_file)) if is_url(chain) else {}
     try:
         checked = verify_report(content, trusted)
-        unchecked, outcome = _recount(checked, trusted, chain, archive) if chain else _unchecked_offline(checked)
+        with use_default_tokens(tokens):
+            unchecked, outcome = _recount(checked, trusted, chain, archive) if chain else _unchecked_offline(checked)
     except InvalidProof as error:
         line = escape_controls(f"NOT OK: {error.sentence()}")
         raise typer.Exit(print_verdict(NOT_OK, line, {"ok": False, "error": error.sentence()}, json_file)) from None

@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import time
 import tomllib
 
 import pytest
@@ -95,7 +96,25 @@ def test_a_backup_of_the_directory_has_the_data_that_is_kept_elsewhere(node):
     assert "No CDRs are marked" in node.succeed("resent")
 
 
+@pytest.mark.usefixtures("token_for_reading")
+def test_the_report_is_signed_with_the_nodes_key_and_recounted_with_a_token(node):
+    node.start().succeed("feed", "kamailio", stdin=lines_of(cdr(1)))
+    (record,) = node.wait_for_records(1)
+    month = time.strftime("%Y-%m", time.gmtime(record["setup_ms"] // 1_000))
+    node.succeed("report", month)
+
+    def verify(*words):
+        check = ("report", f"alpha-{month}.json", "--genesis", "genesis.json")
+        return run_program("ledgerd.cli.verify.verify", *check, *words, folder=node.desk)
+
+    assert "the member's own claim" in verify().stdout
+    assert "401" in verify(node.url).stderr
+    recounted = verify(node.url, "--token-file", node.home / "token")
+    assert (recounted.returncode, "The chain gives the same counts" in recounted.stdout) == (0, True), recounted.stderr
+
+
 def test_a_command_that_needs_billing_says_so(node):
-    for words in (("trunks", "list"), ("books", "close", "2026-12"), ("sources", "confirm", "1"), ("dispute", "list")):
+    commands = ("trunks list", "books close 2026-12", "sources confirm 1", "dispute list", "differences beta")
+    for words in map(str.split, (*commands, "copy-database copy.duckdb")):
         done = node.ctl(*words)
         assert (done.returncode, "this command needs billing" in done.stderr) == (1, True), (words, done.stderr)

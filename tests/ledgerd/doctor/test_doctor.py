@@ -511,6 +511,14 @@ def test_too_few_producers_after_the_next_election_is_reported_in_advance() -> N
     assert (key.about, key.what.endswith("no other node key"), "both keys" in key.todo) == ("delta", True, False)
 
 
+def test_removed_producer_is_asked_to_keep_running_and_not_to_add_a_key() -> None:
+    keys = [answer_of(Key, key_id="ab" * 20, member_id="delta", standing="retiring", roles=["node"])]
+    members = [MemberAnswer(name) for name in NAMES[:3]]
+    removal, key = told(Answers([node("delta", keys=keys, members=members)]))
+    assert "stop the node only once ledgerctl producers no longer lists it" in removal.todo
+    assert (key.what.endswith("the member was removed"), key.todo.startswith("Leave its node running")) == (True, True)
+
+
 @pytest.mark.parametrize(
     ("state", "cause", "advice"),
     [
