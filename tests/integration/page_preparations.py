@@ -21,6 +21,7 @@ from tests.integration.typing_desk import CALLER, Desk, cdr_of
 from tests.waiting import wait_until
 
 FIXTURES = ROOT / "tests" / "ledgerd" / "fixtures"
+OPEN_DECISION = "$(ledgerctl proposals | sed -n 's/^decision //p')"
 
 
 def files(*names: str) -> Callable[[Desk], None]:
@@ -172,23 +173,100 @@ def with_proposal(desk: Desk) -> None:
     keys = [PrivateKey.generate().public_key.hex() for _ in range(3)]
     (desk.terminal.folder / "epsilon.member.json").write_bytes(MemberFile("epsilon", *keys, "", "").to_json())
     shown = "ledgerctl proposals | sed -n 's/^proposal //p'"
-    approval = f"approve $({shown}) --governance-key {desk.beta.home}/govern.pem"
-    desk.terminal.places["approve 3f21c0 --governance-key govern.pem"] = approval
+    compared = "--member-file epsilon.member.json"
+    approval = f"approve $({shown}) {compared} --governance-key {desk.beta.home}/govern.pem"
+    desk.terminal.places[f"approve 3f21c0 {compared} --governance-key govern.pem"] = approval
+
+
+def without_decisions(desk: Desk) -> None:
+    """Withdraw the approvals that other sections gave, because an open decision stops a new one."""
+    for decision in desk.node.client.get("/v1/decisions")["decisions"]:
+        for member in (desk.alpha, desk.beta):
+            if member.member_id in decision["wanted_by"]:
+                desk.govern(member, "upgrade", "withdraw", decision["decision_id"])
 
 
 def with_decision(desk: Desk) -> None:
     """Look at the decision that was proposed, and approve it as the other member."""
-    shown = "ledgerctl proposals | sed -n 's/^decision //p'"
-    approval = f"approve $({shown}) --governance-key {desk.beta.home}/govern.pem"
-    desk.terminal.places["approve 5d01c2 --governance-key govern.pem"] = approval
-    desk.terminal.places["5d01c2"] = f"$({shown})"
+    without_decisions(desk)
+    desk.terminal.places["approve 5d01c2 --governance-key govern.pem"] = approval_by_beta(desk)
+    desk.terminal.places |= {"5d01c2": OPEN_DECISION, "9be410": OPEN_DECISION}
+
+
+def approval_by_beta(desk: Desk) -> str:
+    """Return the arguments of ``ledgerctl`` with which the other member approves the open decision."""
+    return f"approve {OPEN_DECISION} --governance-key {desk.beta.home}/govern.pem"
+
+
+def with_open_decision(desk: Desk) -> None:
+    """Have a decision to which another change can be added."""
+    with_decision(desk)
+    desk.govern(desk.alpha, "upgrade", "propose", "--set", "heartbeat_slots=9")
+
+
+def set_level(desk: Desk, *, is_wanted: bool) -> None:
+    """Have both members adopt or drop the manual's level, unless another section has done so."""
+
+    def is_done() -> bool:
+        # This route follows final blocks, which are all that an audit reads.
+        levels = desk.node.client.get("/v1/levels")["levels"]
+        return any(level["name"] == "good-calls" for level in levels) == is_wanted
+
+    with_decision(desk)
+    if not is_done():
+        change = ("propose", "good-calls", "mos < 3.6", "--max", "2%") if is_wanted else ("drop", "good-calls")
+        desk.govern(desk.alpha, "level", *change, "--after-days", "0")
+        desk.terminal.type("ledgerctl approve 5d01c2 --governance-key govern.pem")
+        wait_until("the vote has taken effect", is_done)
+
+
+def in_this_month(desk: Desk) -> None:
+    """Work from the node's directory, and report on the current month."""
+    desk.terminal.variables["LEDGERD_HOME"] = str(desk.alpha.home)
+    for name in ("LEDGERCTL_URL", "LEDGERCTL_TOKEN"):
+        del desk.terminal.variables[name]
+    desk.terminal.places["2027-01"] = time.strftime("%Y-%m", time.gmtime())
+
+
+def with_first_level(desk: Desk) -> None:
+    """Approve the proposed level as the other member, and wait for it."""
+    set_level(desk, is_wanted=False)
+    in_this_month(desk)
+    listing = "ledgerctl level list"
+    waiting = f"until {listing} | grep good-calls; do sleep 0.2; done"
+    desk.terminal.places[listing] = f"ledgerctl {approval_by_beta(desk)}\n{waiting}"
+
+
+def with_vote_on_levels(desk: Desk) -> None:
+    """Have no level yet, and expect ``try`` to find the breach."""
+    set_level(desk, is_wanted=False)
+    expect_status_1(desk, "--of 'duration > 10s'\n")
+
+
+def with_breached_level(desk: Desk) -> None:
+    """Have the level, which calls without a MOS breach."""
+    set_level(desk, is_wanted=True)
+    expect_status_1(desk, "good-calls --genesis genesis.json")
+
+
+def with_report(desk: Desk) -> None:
+    """Have the report that a member sent."""
+    set_level(desk, is_wanted=True)
+    in_this_month(desk)
+    desk.terminal.type("ledgerctl report 2027-01")
+
+
+def expect_status_1(desk: Desk, ending: str) -> None:
+    """Expect that status from the command that ends so."""
+    command, newline, following = ending.partition("\n")
+    desk.terminal.places[ending] = f"{command} && exit 9 || test $? = 1{newline}{following}"
 
 
 def with_unmeasured_calls(desk: Desk) -> None:
     """Expect status 1 from the commands that report matching calls, because the desk's calls have no MOS."""
-    for ending in ("mos < 3.6' --max-share 2% --genesis genesis.json", "mos < 3.6)' --flag\nledgerctl"):
-        command, newline, following = ending.partition("\n")
-        desk.terminal.places[ending] = f"{command} && exit 9 || test $? = 1{newline}{following}"
+    without_decisions(desk)
+    for ending in ("mos < 3.6' --max-share 2% --genesis genesis.json", "mos < 3.6)'\nledgerctl rule propose"):
+        expect_status_1(desk, ending)
 
 
 def with_admitted_node(desk: Desk) -> None:
@@ -298,6 +376,13 @@ PREPARE: dict[tuple[str, str], Callable[[Desk], None]] = {
     ("docs/operate/settlement-service.md", "Set it up"): with_carrier,
     ("docs/operate/keys.md", "Change a node key"): as_beta,
     ("docs/operate/members.md", "Change the rules"): with_decision,
+    ("docs/operate/members.md", "Several changes at once"): with_open_decision,
+    ("README.md", "Agree on a service level"): with_first_level,
+    ("docs/operate/service-levels.md", "Vote on a level"): with_vote_on_levels,
+    ("docs/operate/service-levels.md", "Verdicts"): in_this_month,
+    ("docs/operate/service-levels.md", "The monthly report"): in_this_month,
+    ("docs/audit/audit.md", "Check a service level"): with_breached_level,
+    ("docs/audit/audit.md", "Check a monthly report"): with_report,
     ("docs/operate/members.md", "Write a rule"): with_unmeasured_calls,
     ("docs/audit/audit.md", "Check a commitment"): with_unmeasured_calls,
     ("docs/operate/numbers.md", "Telephone numbers on the chain"): with_ranges,

@@ -109,7 +109,7 @@ ELSEWHERE = {
     ),
     ("docs/operate/separate-services.md", "Separate services"): (1, "tests/integration/operations/test_runbook.py"),
     ("docs/operate/node.md", "Run it as a service"): (3, NODE_PAGE),
-    ("docs/operate/node.md", "Connect Kamailio"): (2, NODE_PAGE),
+    ("docs/operate/node.md", "Record calls"): (1, NODE_PAGE),
     ("docs/operate/node.md", "Back up and restore"): (1, NODE_PAGE),
     ("docs/operate/node.md", "After a lost disk"): (1, NODE_PAGE),
     ("docs/operate/node.md", "Repair the store"): (1, NODE_PAGE),
