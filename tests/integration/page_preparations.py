@@ -208,9 +208,8 @@ def set_level(desk: Desk, *, is_wanted: bool) -> None:
     """Have both members adopt or drop the manual's level, unless another section has done so."""
 
     def is_done() -> bool:
-        # This route follows final blocks, which are all that an audit reads.
-        levels = desk.node.client.get("/v1/levels")["levels"]
-        return any(level["name"] == "good-calls" for level in levels) == is_wanted
+        # This command follows final blocks, which are all that an audit reads.
+        return ("good-calls" in desk.terminal.type("ledgerctl level list")) == is_wanted
 
     with_decision(desk)
     if not is_done():
