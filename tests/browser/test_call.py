@@ -42,7 +42,11 @@ async def test_browser_call_is_recorded_signed_and_proven(
     token = page.get_by_label("Token from your carrier")
     await token.fill("lt_of-another-node")
     await page.get_by_role("button", name="Sign and submit").click()
-    await expect(page.get_by_role("alert")).to_contain_text("invalid token")
+    await expect(page.get_by_role("alert")).to_contain_text("This token is not valid here")
+    await expect(page.locator(".kept li")).to_contain_text("not on the chain")
+    await page.reload()
+    await expect(page.get_by_role("button", name="Remove")).to_be_visible()
+    await page.get_by_role("button", name="Submit again").click()
     assert [fault for fault in faults if "401" not in fault] == []
     faults.clear()
 
@@ -53,6 +57,7 @@ async def test_browser_call_is_recorded_signed_and_proven(
     await expect(page.locator("[data-proof-of] .said strong")).to_have_text(
         "Proven, provided that you trust this genesis."
     )
+    await expect(page.locator(".kept li .tag")).to_have_text(["final"])
     await the_key_stays_and_cannot_be_taken_out(page, public_key)
     await some_of_it_is_shown_to_somebody(page, node, record, tmp_path)
 
@@ -118,3 +123,41 @@ async def test_short_calls_give_valid_unrated_records_for_each_codec(page: Page)
         assert min(record.packets_sent, record.packets_received, record.octets_sent) > 10
         found.append((CODECS[record.codec].name, record.quality))
     assert found == [("PCMA", None), ("opus", None), ("G722", None)]
+
+
+async def test_deleting_the_key_during_a_call_stops_the_microphone(page: Page, node: DevNode) -> None:
+    await page.goto(f"{node.url}/#/call")
+    await page.evaluate("""() => {
+        const ask = navigator.mediaDevices.getUserMedia.bind(navigator.mediaDevices);
+        navigator.mediaDevices.getUserMedia = async (wanted) => (window.microphone = await ask(wanted));
+    }""")
+    await page.get_by_role("button", name="Create a key").click()
+    await page.get_by_label("Audio").select_option("microphone")
+    await page.get_by_role("button", name="Start the call").click()
+    await expect(page.get_by_role("button", name="Hang up")).to_be_visible()
+    assert await page.evaluate("microphone.active")
+    await page.get_by_role("button", name="Delete this key").click()
+    await page.get_by_role("button", name="Delete the key").click()
+    await expect(page.get_by_text("Create a key first.")).to_be_visible()
+    assert not await page.evaluate("microphone.active")
+
+
+async def test_opus_call_names_its_own_method_and_a_refused_record_can_be_removed(
+    page: Page, node: DevNode, faults: list[str]
+) -> None:
+    await page.goto(f"{node.url}/#/call")
+    await page.get_by_role("button", name="Create a key").click()
+    public_key = await page.locator("[data-public-key]").inner_text()
+    await page.get_by_label("Codec").select_option("opus")
+    await page.get_by_role("button", name="Start the call").click()
+    node.ctl("key", "add", public_key, "--role", "submit", "--key", node.home / "govern.pem")
+    await expect(page.locator("[data-packets]")).to_have_attribute("data-packets", re.compile(r"^([3-9]|\d\d+)\d\d$"))
+    await page.get_by_role("button", name="Hang up").click()
+    await expect(page.get_by_text("(measured, fullband)")).to_be_visible()
+    await page.get_by_label("Token from your carrier").fill("lt_wrong")
+    await page.get_by_role("button", name="Sign and submit").click()
+    await page.get_by_role("button", name="Remove").click()
+    await page.get_by_role("dialog").get_by_role("button", name="Remove").click()
+    await expect(page.get_by_text("No records yet.")).to_be_visible()
+    assert "lt_wrong" not in await page.evaluate("JSON.stringify(sessionStorage)")
+    faults[:] = [fault for fault in faults if "401" not in fault]

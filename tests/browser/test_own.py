@@ -44,7 +44,7 @@ async def test_own_calls_are_found_by_number_without_exposing_it_in_urls(
     await page.get_by_label("Calling or called number").fill("+44 20 7183 8750")
     await page.get_by_label("Token with the private role").fill("lt_wrong")
     await page.keyboard.press("Enter")
-    await expect(page.get_by_role("alert")).to_contain_text("invalid token")
+    await expect(page.get_by_role("alert")).to_contain_text("This token is not valid here")
     assert len(faults) == 1  # the browser's own word for a 401
     faults.clear()
     await page.get_by_label("Token with the private role").fill(node.token)

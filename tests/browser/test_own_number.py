@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 from pathlib import Path
 
 from playwright.async_api import Page, expect
@@ -12,6 +11,7 @@ from ledgerd import check_receipt
 from ledgerd.audit.receipts.receipt import verify_receipt
 from ledgerd.setup.free_ports import free_ports
 from tests.browser.kit import BROWSER, DevNode, running_node
+from tests.waiting import wait_until
 
 pytestmark = BROWSER
 
@@ -51,18 +51,30 @@ async def test_number_page_declines_blocked_callers_and_offers_receipts(
     refused = call(node, NUISANCE)
     state = page.locator(f"[data-call='{refused}']")
     await expect(state).to_contain_text(f"{NUISANCE} · announced by dev")
-    await expect(state.locator("[data-state]")).to_have_text("declined by you")
-    assert verdict(node, NUISANCE, refused) == ("announced", True)
-    await expect(state.locator("[data-state]")).to_have_text("declined · announced")
+    await expect(state.locator("[data-state]")).to_have_text("declining")
+    wait_until("the refusal", lambda: verdict(node, NUISANCE, refused) == ("announced", True))
+    node.client.get(f"/v1/calls/{refused}/ended?sip_code=403")
+    history = page.locator(".history > li")
+    await expect(history).to_contain_text([f"{NUISANCE} · Blocked"])
 
     taken = call(node, FRIEND)
     state = page.locator(f"[data-call='{taken}']")
     await expect(state).to_be_visible()
     assert verdict(node, FRIEND, taken) == ("announced", False)
     node.client.get(f"/v1/calls/{taken}/answered")
+    await page.reload()
+    await expect(page.locator("[data-said]")).to_contain_text("Listening while this page is open. Blocked: +4477.")
+    await expect(page.get_by_label("My SIP address")).to_have_value("sip:anna@192.0.2.7")
     node.client.get(f"/v1/calls/{taken}/ended?sip_code=200")
-    link = state.get_by_role("link", name="receipt")
-    await expect(link).to_have_attribute("download", re.compile(taken))
+    await expect(history.first).to_contain_text("proven")
+    await page.get_by_role("link", name="Blocks").first.click()
+    await page.get_by_role("link", name="My number").click()
+    await expect(page.get_by_label("Block numbers")).to_have_value("+4477")
+    await expect(history).to_contain_text([f"{FRIEND} · Incoming", f"{NUISANCE} · Blocked"])
+    await page.get_by_label("Search by number").fill("+44 (0)20 7946")
+    await expect(history).to_have_count(1)
+    await history.locator("summary").click()
+    link = history.get_by_role("button", name="Save the receipt")
     async with page.expect_download() as waiting:
         await link.click()
     await (await waiting.value).save_as(tmp_path / "receipt.json")
@@ -87,8 +99,10 @@ async def test_ringing_call_can_be_declined_manually(page: Page, node: DevNode) 
     assert verdict(node, FRIEND, ringing) == ("announced", False)
     await expect(state.locator("[data-state]")).to_have_text("ringing \u00b7 announced")
     await state.get_by_role("button", name="Decline").click()
-    await expect(state.locator("[data-state]")).to_have_text("declined by you")
-    assert verdict(node, FRIEND, ringing) == ("announced", True)
+    await expect(state.locator("[data-state]")).to_have_text("declining \u00b7 announced")
+    wait_until("the refusal", lambda: verdict(node, FRIEND, ringing) == ("announced", True))
+    node.client.get(f"/v1/calls/{ringing}/ended?sip_code=487")
+    await expect(page.locator(".history > li")).to_contain_text([f"{FRIEND} · Declined by you"])
 
 
 async def test_customer_page_works_on_the_public_api_port(page: Page, tmp_path: Path) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
+from datetime import UTC, datetime, timedelta
 
 import pytest
 import pytest_asyncio
@@ -151,9 +152,9 @@ async def test_call_from_a_blocked_prefix_never_rings(telephone: Open) -> None:
     await rule.fill("020")
     await rule.press("Enter")
     await expect(ben.get_by_text("Enter number prefixes")).to_be_visible()
-    await rule.fill("+4420718")
+    await rule.fill("+4470 +4420718")
     await rule.press("Enter")
-    await expect(ben.get_by_text("Saved.")).to_be_visible()
+    await expect(ben.get_by_text("Saved. Blocked: +4470, +4420718.")).to_be_visible()
     await expect(ben.locator("[data-line=ready]")).to_be_visible()
     await dial(anna, f"+{BEN}")
     await expect(anna.locator(".last-call")).to_contain_text("declined the call")
@@ -270,7 +271,6 @@ async def test_closing_the_tab_ends_the_call_and_records_it_later(carrier: Stand
     await ben.close()
     await expect(anna.locator("[data-signers='1']")).to_contain_text("Signed by you only")
     await carrier.next_records(1)  # Anna's
-    await second.get_by_role("button", name="Use it here").click()
     await expect(second.locator("[data-line=ready]")).to_be_visible()
     (record,) = await carrier.next_records(1)
     assert (record["leg"], record["released_by"], record["sip_code"]) == ("terminating", "callee", 200)
@@ -283,9 +283,67 @@ async def test_failed_recording_is_reported_and_the_phone_reconnects(carrier: St
     await talk(anna, ben)
     await anna.get_by_role("button", name="Hang up").click()
     await expect(anna.locator("[data-signers='1']")).to_be_visible()
-    await expect(anna.get_by_role("alert")).to_contain_text(
-        "Recording will be retried the next time you open this page"
-    )
+    await expect(anna.get_by_role("alert")).to_contain_text("Retrying automatically")
+    carrier.can_record = True
+    await carrier.next_records(2)
     for socket in list(carrier.sockets.values()):
         await socket.close()
     await expect(anna.locator("[data-line='ready']")).to_be_visible()
+
+
+async def test_cancelled_call_is_listed_as_cancelled_at_its_start(telephone: Open) -> None:
+    anna, ben = await telephone(ANNA), await telephone(BEN)
+    await dial(anna, f"+{BEN}")
+    await expect(ben.get_by_role("button", name="Accept")).to_be_visible()
+    ringing = datetime.now(UTC)
+    await asyncio.sleep(1)
+    await anna.get_by_role("button", name="Cancel the call").click()
+    for page, outcome in ((anna, "Cancelled"), (ben, "Missed")):
+        line = page.locator(".history summary")
+        await expect(line).to_contain_text(outcome)
+        listed = datetime.fromisoformat(await line.locator("time").get_attribute("datetime") or "")
+        assert listed < ringing + timedelta(seconds=0.9)
+
+
+async def test_first_tab_calls_again_once_the_tab_that_took_over_is_closed(carrier: StandIn, telephone: Open) -> None:
+    anna, ben = await telephone(ANNA), await telephone(BEN)
+    second = await anna.context.new_page()
+    await second.goto(f"{carrier.url}#/phone")
+    await second.get_by_role("button", name="Use it here").click()
+    await expect(second.locator("[data-line=ready]")).to_be_visible()
+    await dial(anna, f"+{BEN}")
+    await expect(anna.get_by_text("This phone is not connected.")).to_be_visible()
+    await second.close()
+    await expect(anna.locator("[data-line=ready]")).to_be_visible()
+    await talk(anna, ben)
+
+
+async def test_block_lists_are_read_as_people_write_them(carrier: StandIn, telephone: Open) -> None:
+    page = await telephone(ANNA)
+    expected = {
+        "+4470 +4420": ["+4470", "+4420"],
+        "+4470+4420;+49 (0)30 Withheld": ["+4470", "+4420", "+4930", "withheld"],
+        "(+44) 70, 004420,, 4470": ["+4470", "+4420"],
+        "\u202a+1 (900)\u202c": ["+1900"],
+        " ": [],
+        **dict.fromkeys(["4470 4420", "020", "+4470 and +4420", "+", "+1234567890123456"]),
+    }
+    read = """async (texts) => {
+        const { readBlockList } = await import("./explorer/phone/block_list.js");
+        return texts.map((text) => { try { return readBlockList(text); } catch { return null; } });
+    }"""
+    assert await page.evaluate(read, list(expected)) == list(expected.values())
+
+
+async def test_block_list_of_release_1_8_applies_on_both_pages(carrier: StandIn, telephone: Open) -> None:
+    page = await telephone(ANNA)
+    await page.evaluate("""async () => {
+        const { loadAccount, saveAccount } = await import("./explorer/phone/phone_account.js");
+        const { chain_id: chain } = await (await fetch("v1/genesis")).json();
+        await saveAccount(chain, { ...await loadAccount(chain), refuse: "44 70, +4420 +49, withheld" });
+    }""")
+    await page.reload()
+    await expect(page.get_by_label("Block numbers")).to_have_value("+4470, +4420, +49, withheld")
+    await page.get_by_role("link", name="My number").click()
+    await expect(page.get_by_label("My number")).to_have_value(f"+{ANNA}")
+    await expect(page.get_by_label("Block numbers")).to_have_value("+4470, +4420, +49, withheld")

@@ -143,7 +143,7 @@ async def test_blocked_caller_does_not_ring(phones: Phones) -> None:
     await ben.evaluate(WATCH_FOR_RINGING)
     await dial(anna, BEN)
     await expect(anna.get_by_label("Last call")).to_contain_text(f"{BEN.number} declined the call.")
-    await expect(ben.locator(".history > li").first).to_contain_text(f"{ANNA.number} · Declined by you")
+    await expect(ben.locator(".history > li").first).to_contain_text(f"{ANNA.number} · Blocked")
     assert not await ben.evaluate("hasRung")
 
 

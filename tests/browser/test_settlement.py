@@ -79,7 +79,7 @@ async def test_an_analyst_goes_from_the_day_to_a_call_by_keyboard(
     with serve_socket(settled.folder, settled.ours.tables, pages_of(settled.ours, settled.folder)):
         await show(page, settled.node, "settlement?period=latest")
         await enter(page, "lt_wrong")
-        await expect(page.get_by_role("alert")).to_contain_text("Invalid token")
+        await expect(page.get_by_role("alert")).to_contain_text("This token is not valid here")
         faults.clear()  # the browser's own words for two answers of 401
         await enter(page, settled.node.token)
         table = page.get_by_role("table", name="Calls that differ")

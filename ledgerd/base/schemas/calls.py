@@ -63,9 +63,9 @@ class VerdictRequest(Struct, forbid_unknown_fields=True):
 
 
 class EventRequest(Struct, forbid_unknown_fields=True):
-    """A report that a call was answered or has ended."""
+    """A report that a call rings, was answered or has ended."""
 
-    event: Literal["answered", "ended"]
+    event: Literal["ringing", "answered", "ended"]
     sip_code: Annotated[int, Meta(ge=0, le=SIP_CODE_MAX)] = 0
     """The final SIP response code of a call that has ended."""
 
@@ -107,6 +107,8 @@ class AnnounceResponse(Response, gc=False):
     """Whether this carrier serves the called number. Requires `locate`."""
     date: str | UnsetType = UNSET
     """The `Date` header to send with `identity`."""
+    again_ms: int | UnsetType = UNSET
+    """Present if the called user may reject the call: report `ringing` after this many milliseconds."""
 
 
 class VerdictResponse(Response, gc=False):
@@ -127,9 +129,13 @@ class VerdictResponse(Response, gc=False):
 
 
 class EventResponse(Response, gc=False):
-    """The response to a report that a call was answered or has ended."""
+    """The response to a report that a call rings, was answered or has ended."""
 
     id: ShortId
+    refused: bool | UnsetType = UNSET
+    """For `ringing`: whether the called user has rejected the call, which the proxy should then cancel."""
+    again_ms: int | UnsetType = UNSET
+    """For `ringing`: when to report it again, in milliseconds. 0 if the user can no longer reject the call."""
 
 
 class KeepAliveResponse(Response, gc=False):

@@ -237,6 +237,8 @@ class SubscriptionRequest(Struct, forbid_unknown_fields=True):
     signature: _Signature
     screens: bool = False
     """Whether the client screens calls. If true, proxies wait up to 20 ms for it to accept or reject each call."""
+    rings: bool = False
+    """Whether the client is a browser phone. If true, earlier such streams of the number get the event `moved`."""
 
 
 class UserDecisionRequest(Struct, forbid_unknown_fields=True):
@@ -262,3 +264,5 @@ class OwnRecordRequest(Struct, forbid_unknown_fields=True):
     signature: _Signature
     revealed: list[JsonObject] | None = None
     """`caller` and `callee` with their proofs, as in a receipt. Required for the originating leg and for WebRTC."""
+    ticket: str = ""
+    """From the call's `call` or `placed` event. Required if the node has restarted since."""

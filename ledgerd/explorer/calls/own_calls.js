@@ -41,10 +41,11 @@ export async function showOwn(main) {
 
 /** Search for calls by the values of the form, and further into the past while `isAwaited()` and none is found. */
 async function searchCalls({ number, call_id: callId, from, until, token }, isAwaited) {
-  saveToken(token.value.trim());
   const day = (text, more) => (text ? new Date(Date.parse(text) + more).toISOString().slice(0, 10) : "");
   const wanted = { number: number.value.trim(), call_id: callId.value.trim(), from: day(from.value, 0), until: day(until.value, 86_400_000) };
   let answer = await requestCalls(wanted, token.value.trim());
+  // A refused token must not replace the one with which the user is signed in.
+  saveToken(token.value.trim());
   // For a Call-ID the node looks through some thousand calls at a time.
   while (!answer.records.length && answer.looked_back_to_ms !== null && isAwaited()) {
     answer = await requestCalls({ ...wanted, until: String(answer.looked_back_to_ms) }, token.value.trim());

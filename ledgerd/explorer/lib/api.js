@@ -2,10 +2,21 @@
 
 import { problemHint, problemText } from "./problems.js";
 
+/** Return in plain words why a token was refused; "" for any other problem. */
+function tokenProblem(status, document) {
+  if (![401, 403].includes(status) || document?.field !== "Authorization") return "";
+  const text = document.detail ?? "";
+  const role = /expected:? role ([\w-]+)/.exec(text)?.[1];
+  if (role) return `This token does not have the ${role} role. Ask your operator for one that does.`;
+  if (text.includes("has expired")) return "This token has expired. Ask your operator for a new one.";
+  if (/invalid (token|header format)/.test(text)) return "This token is not valid here. Check that you copied all of it, or ask your operator for a new one.";
+  return text.includes("a token is required") ? "A token is required. You can get one from your operator." : "";
+}
+
 /** A node's answer with an error status; its problem document has the details. */
 export class ApiError extends Error {
   constructor(status, document) {
-    super((document && problemText(document)) || document?.title || `The node returned HTTP status ${status}`);
+    super(tokenProblem(status, document) || (document && problemText(document)) || document?.title || `The node returned HTTP status ${status}`);
     this.status = status;
     this.document = { ...document, ...(document?.hint_parts && { hint: problemHint(document) }) };
   }

@@ -55,9 +55,13 @@ export function dropKeys(chainId) {
   return within("keys", "readwrite", (store) => store.delete(chainId));
 }
 
-/** Store the data of a record: {chainId, memberId, record, private}. */
+/** Store the data of a record: {chainId, memberId, record, private, raw, expiresMs}. */
 export function saveCall(txId, call) {
   return within("calls", "readwrite", (store) => store.put(call, txId));
+}
+
+export function dropCall(txId) {
+  return within("calls", "readwrite", (store) => store.delete(txId));
 }
 
 /** Return the stored calls of a chain: [[tx id, call]]. */

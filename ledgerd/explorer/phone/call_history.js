@@ -31,7 +31,7 @@ export async function showHistory(container) {
 
 /** Return whether the number of a call contains the typed one, written in any common way; "withheld" finds those without. */
 function hasNumber({ other }, typed) {
-  const digits = typed.replace(/\D/g, "").replace(/^0+/, ""); // 0044 and the 0 in front of an area code
+  const digits = typed.replace(/\(\s*0\s*\)/, "").replace(/\D/g, "").replace(/^0+/, ""); // 0044 and the 0 in front of an area code
   if (digits) return other.includes(digits);
   return !typed.trim() || (!other && "withheld".startsWith(typed.trim().toLowerCase()));
 }

@@ -3,22 +3,32 @@
 
 import { ApiError } from "../lib/api.js";
 import { signJointCall } from "../protocol/joint_call.js";
+import { LastingError } from "./own_number.js";
 import { SigningExchange } from "./signing_exchange.js";
 
 const WAITING_MAX = 50;
 /** A receipt that cannot be had for so long is given up. */
 const LIFETIME_MS = 30 * 86_400_000;
 
-/** Return whether the node may accept the same record later: it is busy, or has not heard yet that the call is over. */
-const isTemporary = ({ status, document }) => status >= 500 || status === 429 || (status !== 404 && document.field === "id");
+export const RETRY_MS = 5_000;
+/** How long the node may take to hear that a call is over. */
+const END_REPORT_MS = 3_600_000;
+
+/** Return whether the node may accept the same record later: it is down or busy, or has not heard yet that the call is over. */
+export function isTemporary(error, endMs) {
+  if (!(error instanceof ApiError)) return !(error instanceof LastingError);
+  const { status, document } = error;
+  return status >= 500 || status === 429 || (status !== 404 && document.field === "id" && Date.now() - endMs < END_REPORT_MS);
+}
 
 export class CallRecorder {
   /**
    * chain: hex. own: the OwnNumber that signs.
    * keep(entry, receipt): puts a call into the user's list, first without a receipt (null).
+   * onProgress(id, {state, problem}): says how far the record of a call has come. signal: ends all retries.
    */
-  constructor({ chainId, chain, own, keep }) {
-    Object.assign(this, { chainId, own, keep, key: `ledgerd-phone/${chain}/${own.digits}` });
+  constructor({ chainId, chain, own, keep, onProgress, signal }) {
+    Object.assign(this, { chainId, own, keep, onProgress, signal, key: `ledgerd-phone/${chain}/${own.digits}` });
     /** Ids of the calls that are being recorded. */
     this.submitted = new Set();
   }
@@ -42,7 +52,7 @@ export class CallRecorder {
   }
 
   /**
-   * Save a call: {id, leg, seen, stats}, {call, signatures} once it is signed, and `made` of `proveCall`. This is
+   * Save a call: {id, ticket, leg, seen, stats}, {call, signatures} once it is signed, and `made` of `proveCall`. This is
    * synchronous, because a page that is being closed has no time for anything else.
    */
   save(entry) {
@@ -54,34 +64,36 @@ export class CallRecorder {
     this.store(this.load().filter((one) => one.id !== id));
   }
 
-  /** Have a saved call recorded; return its receipt. Throws Error, saying whether this page tries again. */
-  async submit(entry, onState = () => {}) {
-    this.submitted.add(entry.id);
-    // A list that is full keeps no call from being recorded; that it is full is said at the end.
-    await this.keep(entry, null).catch(() => {});
-    let receipt;
+  /** Have a saved call recorded, and keep its receipt. This is retried while the node is down. */
+  async submit(entry) {
+    const { id } = entry;
+    let { made } = entry;
+    const onMade = (latest) => {
+      made = latest;
+      this.save({ ...entry, made });
+    };
+    this.submitted.add(id);
     try {
-      receipt = await this.own.proveCall({ ...entry, onState, onMade: (made) => this.save({ ...entry, made }) });
+      // A list that is full keeps no call from being recorded; that it is full is said at the end.
+      await this.keep(entry, null).catch(() => {});
+      await this.keep(entry, await this.own.proveCall({ ...entry, onMade, onState: (state) => this.onProgress(id, { state, problem: "" }) }));
     } catch (error) {
-      if (!(error instanceof ApiError) || isTemporary(error)) {
-        throw new Error(`The call has not been recorded yet: ${error.message} Recording will be retried the next ` +
-          "time you open this page.");
+      if (isTemporary(error, entry.seen.end_ms)) {
+        this.onProgress(id, { problem: `The call has not been recorded yet: ${error.message.replace(/\.?$/, ".")} Retrying automatically.` });
+        setTimeout(() => this.signal.aborted || this.submit({ ...entry, made }), RETRY_MS);
+        return;
       }
-      this.remove(entry);
-      throw new Error(`Your carrier did not record this call: ${error.message}`);
-    } finally {
-      this.submitted.delete(entry.id);
+      this.onProgress(id, { problem: `Your carrier did not record this call: ${error.message}` });
     }
-    await this.keep(entry, receipt);
+    this.submitted.delete(id);
     this.remove(entry);
-    return receipt;
   }
 
   /** Have the calls recorded that earlier visits left. Of a call that the page was closed in, only this end signs. */
   async submitWaiting() {
     for (const entry of this.load().filter(({ id }) => !this.submitted.has(id))) {
       if (Date.now() - entry.seen.end_ms > LIFETIME_MS) this.remove(entry);
-      else await this.submit(entry.call ? entry : { ...entry, ...await this.signAlone(entry) }).catch(() => {});
+      else await this.submit(entry.call ? entry : { ...entry, ...await this.signAlone(entry) });
     }
   }
 

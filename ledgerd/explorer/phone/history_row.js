@@ -9,8 +9,9 @@ import { readProvenCall } from "./proven_call.js";
 import { signatureText } from "../protocol/receipt.js";
 
 const KINDS = {
-  in: { answered: "Incoming", missed: "Missed", refused: "Declined by you", busy: "Missed, line busy", failed: "Failed" },
-  out: { answered: "Outgoing", missed: "No answer", refused: "Declined", busy: "Busy", failed: "Failed" },
+  in: { answered: "Incoming", missed: "Missed", refused: "Declined by you", busy: "Missed, line busy", failed: "Failed",
+    blocked: "Blocked", barred: "Rejected before ringing", elsewhere: "Answered elsewhere", announced: "Announced, no end reported" },
+  out: { answered: "Outgoing", missed: "No answer", refused: "Declined", busy: "Busy", failed: "Failed", cancelled: "Cancelled", barred: "Not allowed" },
 };
 
 export class HistoryRow {
@@ -60,8 +61,8 @@ export class HistoryRow {
     setContent(this.line, h("strong", null, call.other || "Withheld"), parts.filter(Boolean).map((part) => [" · ", part]),
       " ", h("span", { class: `tag ${kind}` }, state));
     setContent(this.details, fault ? h("p", { class: "warn" }, fault) : null, this.facts(call), this.measured(call),
-      h("p", null, this.call.has_receipt ? [downloadButton("Save the receipt", `receipt-${call.id}.json`, async () => new Blob([await loadReceipt(this.call)])), " "] : null,
-        h("button", { type: "button", class: "plain", onclick: this.onDelete }, "Delete")));
+      h("p", { class: "actions" }, this.call.has_receipt ? [downloadButton("Save the receipt", `receipt-${call.id}.json`, async () => new Blob([await loadReceipt(this.call)])), " "] : null,
+        h("button", { type: "button", class: "delete", onclick: this.onDelete }, "Delete")));
   }
 
   facts(call) {

@@ -48,7 +48,7 @@ export function saveCalls(calls) {
  * receipt.
  *
  * id: the node's, of the call. receipt: text, null if there is none (yet). other, own: numbers as +442071838750, "" if
- * withheld or not known. direction: "in" or "out". outcome: "answered", "missed", "refused", "busy" or "failed".
+ * withheld or not known. direction: "in" or "out". outcome: "answered", or one of `UNANSWERED`.
  * talk_ms: for an answered call without a receipt.
  */
 export async function saveReceipt(chain, { id, receipt, at_ms, other, direction, outcome, own = "", talk_ms = 0 }) {

@@ -21,6 +21,8 @@ export class LoopbackCall {
   async start() {
     this.setupMs = Date.now();
     const stream = await this.listen();
+    // The browser may have asked for the microphone for longer than the call was wanted.
+    if (this.isEnded) throw new Error("The call was cancelled.");
     this.caller = new RTCPeerConnection();
     this.callee = new RTCPeerConnection();
     this.caller.onicecandidate = ({ candidate }) => this.callee.addIceCandidate(candidate ?? undefined).catch(() => {});
@@ -35,6 +37,7 @@ export class LoopbackCall {
     transceiver.setCodecPreferences(this.preferred());
     await this.negotiate();
     await this.connected();
+    if (this.isEnded) throw new Error("The call was cancelled.");
     this.answerMs = Date.now();
     this.timer = setInterval(() => this.measure(), STATS_INTERVAL_MS);
   }
@@ -99,14 +102,16 @@ export class LoopbackCall {
   /** Hang up; return all statistics reports, with a last one from just before. */
   async end() {
     clearInterval(this.timer);
-    if (this.answerMs) {
+    const wasRunning = this.answerMs && !this.isEnded;
+    this.isEnded = true;
+    if (wasRunning) {
       await this.measure();
       this.endMs = Date.now();
     }
     this.caller?.close();
     this.callee?.close();
     this.stream?.getTracks().forEach((track) => track.stop());
-    await this.audio?.close();
+    if (this.audio && this.audio.state !== "closed") await this.audio.close();
     return this.reports;
   }
 }

@@ -2,22 +2,27 @@
 // signed here, handed in, and followed until it is final.
 // Source: docs/start/explorer.md, "A record of my own call".
 
-import { fetchJson, fetchText, savedToken, saveToken } from "../lib/api.js";
-import { dropKeys, loadCalls, loadKeys, saveCall, saveKeys } from "./browser_storage.js";
+import { ApiError, fetchJson, fetchText, readStored, request, savedToken, store } from "../lib/api.js";
+import { dropCall, dropKeys, loadCalls, loadKeys, saveCall, saveKeys } from "./browser_storage.js";
 import * as records from "../protocol/callrecord.js";
 import { field } from "../lib/components.js";
 import { ask, factList, h, link, setContent } from "../lib/dom.js";
+import * as f from "../lib/format.js";
 import { readGenesis } from "../protocol/genesis.js";
+import { asStruct } from "../protocol/joint_call.js";
 import { LoopbackCall } from "./loopback_call.js";
 import { generateKey, keyIdOf, publicKeyOf } from "../protocol/p256.js";
 import { addStyle, mountProof, whyNotSecure } from "../chain/proof.js";
 import { revealFields } from "../protocol/receipt.js";
-import { PRIVATE_FIELDS } from "../protocol/structs.js";
+import { CallRecord, PRIVATE_FIELDS } from "../protocol/structs.js";
 import { toHex } from "../protocol/wire.js";
 
 const POLL_MS = 1_500;
 const STATES = ["stored", "accepted", "included", "final"];
 const END_STATES = ["final", "void", "expired"];
+/** Apart from the token with which the user is signed in, because this one may be unable to read. */
+const TOKEN_KEY = "ledgerd-transactions-token";
+const PROMISES_AT_ONCE = 50;
 
 /** Show the steps from creating a key to a final record in `container`. */
 export async function mountCall(container) {
@@ -87,7 +92,11 @@ class CallPage {
 
   async forgetKey() {
     if (!await ask("Delete this key permanently? Records that it signed remain valid. Ask your carrier to revoke it.", "Delete the key")) return;
+    await this.call?.end();
     await dropKeys(this.chain);
+    this.memberId = "";
+    this.signed = null;
+    setContent(this.recordBox, h("p", { class: "note" }, "Available once the call has ended."));
     await this.showKey(undefined);
     this.keyBox.focus();
   }
@@ -148,12 +157,14 @@ class CallPage {
   async startCall() {
     this.formValues = Object.fromEntries(new FormData(this.form));
     const { codec, source } = this.formValues;
-    this.call = new LoopbackCall({ codec, source, onStats: (report, ms) => this.showStats(report, ms) });
+    const call = this.call = new LoopbackCall({ codec, source, onStats: (report, ms) => this.showStats(report, ms) });
     this.button.disabled = true;
+    // Other views have no button to hang up.
+    addEventListener("hashchange", () => call.end(), { once: true });
     try {
-      await this.call.start();
+      await call.start();
     } catch (error) {
-      await this.call.end();
+      await call.end();
       setContent(this.meter, h("p", { class: "warn" }, error.message));
       this.button.disabled = false;
       return;
@@ -165,11 +176,6 @@ class CallPage {
   }
 
   showStats(report, ms) {
-    if (!this.container.isConnected) {
-      // The user opened another view, which has no button to hang up.
-      this.call.end();
-      return;
-    }
     const of = (type) => report.find((one) => one.type === type && (one.kind ?? "audio") === "audio") ?? {};
     const received = of("inbound-rtp");
     setContent(this.meter, factList(
@@ -185,21 +191,23 @@ class CallPage {
     this.button.disabled = true;
     const { call, formValues } = this;
     const stats = await call.end();
-    this.private = records.makePrivatePart({
+    const fields = records.makePrivatePart({
       caller: formValues.caller,
       callee: formValues.callee,
       call_id: crypto.randomUUID(),
       from_tag: toHex(crypto.getRandomValues(new Uint8Array(8))),
       to_tag: toHex(crypto.getRandomValues(new Uint8Array(8))),
     });
-    const { call_id: { value: callId }, from_tag: { value: fromTag } } = records.privateToJson(this.private);
+    this.private = records.privateToJson(fields);
+    this.signed = null;
+    const { call_id: { value: callId }, from_tag: { value: fromTag } } = this.private;
     this.record = records.recordFromStats(stats, {
       leg: "originating",
       setup_ms: call.setupMs,
       answer_ms: call.answerMs,
       end_ms: call.endMs,
       released_by: "caller",
-      party_commitment: await records.partyCommitment(this.private),
+      party_commitment: await records.partyCommitment(fields),
       call_commitment: await records.callCommitment(this.keys.recordKey, callId, fromTag),
     });
     this.showCallForm();
@@ -213,7 +221,7 @@ class CallPage {
     const readable = records.readableRecord(this.record);
     const { quality } = readable;
     this.token = h("input", {
-      type: "password", name: "token", autocomplete: "off", value: savedToken(), placeholder: "lt_…", maxlength: 512,
+      type: "password", name: "token", autocomplete: "off", value: readStored("sessionStorage", TOKEN_KEY) || savedToken(), placeholder: "lt_…", maxlength: 512,
     });
     this.submitButton = h("button", { type: "submit", class: "primary", disabled: !this.memberId }, "Sign and submit");
     const onsubmit = (event) => {
@@ -226,7 +234,7 @@ class CallPage {
         ["Duration", `${((readable.end_ms - readable.answer_ms) / 1000).toFixed(1)} s`],
         ["Packets", `${readable.packets_sent} sent, ${readable.packets_received} received`],
         ["Quality", quality
-          ? `MOS ${(quality.mean.mos_milli / 1000).toFixed(2)}, R ${(quality.r_milli / 1000).toFixed(2)} (g107)`
+          ? `MOS ${f.milli(quality.mean.mos_milli)}, R ${f.milli(quality.r_milli)} (${f.methodName(quality.method)}, ${f.words(quality.band)})`
           : "not rated: the call is too short or its codec cannot be rated"],
         ["Energy", "not available in a browser"]),
       h("details", null, h("summary", null, "Record to be signed"),
@@ -241,7 +249,6 @@ class CallPage {
   async submit() {
     this.submitButton.disabled = true;
     const token = this.token.value.trim();
-    saveToken(token);
     const { said } = this;
     const { txId, raw } = await this.sign();
     try {
@@ -249,23 +256,28 @@ class CallPage {
     } catch (error) {
       setContent(said, h("p", { class: "warn", role: "alert" }, error.message));
       this.submitButton.disabled = false;
+      await this.showSavedCalls();
       return;
     }
+    store("sessionStorage", TOKEN_KEY, token);
     await this.showSavedCalls();
     await this.followTransaction(txId, said);
+    await this.showSavedCalls();
   }
 
   /** Return the signed transaction: the same one each time, so that submitting it twice creates no second record. */
   async sign() {
     const { record, memberId, signed } = this;
     const nowMs = Date.now();
-    if (signed && signed.record === record && nowMs < signed.expiresMs) return signed;
+    if (signed && nowMs < signed.expiresMs) return signed;
     const made = await records.signRecord(record, { pair: this.keys.pair, memberId, chainId: this.chainId, nowMs });
     // Saved before it is submitted: without the salts nobody can ever show whose call it was.
     await saveCall(made.txId, {
-      chainId: this.chain, memberId, record: records.readableRecord(record), private: records.privateToJson(this.private),
+      chainId: this.chain, memberId, record: records.readableRecord(record), private: this.private, raw: made.raw, expiresMs: made.expiresMs,
     });
-    this.signed = { ...made, record };
+    // The earlier transaction has expired. It may have reached the chain if the node's answer was lost.
+    if (signed && isOffChain((await fetchStates([signed.txId])).get(signed.txId))) await dropCall(signed.txId);
+    this.signed = made;
     return this.signed;
   }
 
@@ -301,15 +313,50 @@ class CallPage {
 
   async showSavedCalls() {
     const calls = await loadCalls(this.chain);
+    const states = await fetchStates(calls.map(([txId]) => txId));
+    const view = ([txId, call]) => (isOffChain(states.get(txId)) ? this.unrecordedCallView(txId, call) : savedCallView(txId, call, states.get(txId)));
     setContent(this.savedCallsBox, calls.length
-      ? h("ul", { class: "kept" }, calls.map(([txId, call]) => savedCallView(txId, call)))
+      ? h("ul", { class: "kept" }, calls.map(view))
       : h("p", { class: "note" }, "No records yet. Phone numbers and salts are stored only in this browser. Download " +
         "each record's private part: without it, you cannot prove whose call it was."));
   }
+
+  /** Show a signed record that the node does not have. */
+  unrecordedCallView(txId, call) {
+    const retry = () => {
+      this.record = asStruct(CallRecord, call.record);
+      this.private = call.private;
+      this.signed = { txId, raw: call.raw, expiresMs: call.expiresMs ?? 0 };
+      this.showRecord();
+      this.token.focus();
+    };
+    const remove = async () => {
+      if (!await ask("Remove this record and its private part from this browser?", "Remove")) return;
+      await dropCall(txId);
+      // Submitting it after all must save its private part again.
+      if (this.signed?.txId === txId) this.signed = null;
+      await this.showSavedCalls();
+    };
+    return h("li", null, `${f.localTime(call.record.setup_ms)} \u00b7 `, h("span", { class: "tag bad" }, "not on the chain"), " ",
+      h("button", { type: "button", onclick: retry }, "Submit again"), " ", h("button", { type: "button", onclick: remove }, "Remove"));
+  }
+}
+
+const isOffChain = (state) => ["unknown", "expired"].includes(state);
+
+/** Return the states of transactions by their ids, without those that the node did not tell. */
+async function fetchStates(txIds) {
+  const states = new Map();
+  for (let first = 0; first < txIds.length; first += PROMISES_AT_ONCE) {
+    const some = txIds.slice(first, first + PROMISES_AT_ONCE);
+    const { promises } = await fetchJson(`v1/promises?tx_ids=${some}`).catch(() => ({ promises: [] }));
+    promises.forEach((promise, place) => states.set(some[place], promise.void?.includes(0) ? "void" : promise.state));
+  }
+  return states;
 }
 
 /** Show a record of the user's own call: its place on the chain, its private part, and a receipt. */
-function savedCallView(txId, { record, private: kept }) {
+function savedCallView(txId, { record, private: kept }, state = "status not available") {
   const boxes = PRIVATE_FIELDS.filter((name) => kept[name].value).map((name) =>
     h("label", null, h("input", { type: "checkbox", name: "field", value: name }), " ", name.replace("_", " ")));
   const said = h("div", { role: "status" });
@@ -319,7 +366,8 @@ function savedCallView(txId, { record, private: kept }) {
     setContent(said, names.length ? await partialReceiptView(txId, kept, names) : h("p", { class: "warn" }, "Select the fields to disclose."));
   };
   return h("li", null,
-    link(`record/${txId}/0`, h("code", null, txId)), ` \u00b7 ${new Date(record.setup_ms).toLocaleString()} \u00b7 `,
+    link(`record/${txId}/0`, h("code", null, txId)), ` \u00b7 ${f.localTime(record.setup_ms)} \u00b7 `,
+    h("span", { class: `tag ${state === "final" ? "good" : ""}` }, state), " \u00b7 ",
     h("a", { href: jsonFileUrl(JSON.stringify(kept, null, 2)), download: `private-${txId.slice(0, 16)}.json` }, "private part"),
     h("details", null, h("summary", null, "Disclose selected fields"),
       h("form", { class: "fields", onsubmit }, boxes, h("button", { type: "submit" }, "Create the receipt")), said));
@@ -349,13 +397,11 @@ async function copy(text, button) {
 }
 
 async function postTransaction(raw, token) {
-  const response = await fetch("v1/transactions", {
+  const response = await request("v1/transactions", {
     method: "POST",
     credentials: "omit",
     headers: { Authorization: `Bearer ${token}`, "Content-Type": "application/msgpack" },
     body: raw,
   });
-  if (response.ok) return;
-  const problem = await response.json().catch(() => ({}));
-  throw new Error([problem.detail ?? `The node returned HTTP status ${response.status}`, problem.hint].filter(Boolean).join(". "));
+  if (!response.ok) throw new ApiError(response.status, await response.json().catch(() => null));
 }

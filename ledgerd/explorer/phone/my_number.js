@@ -1,17 +1,23 @@
 // "My number": creates a key, reads its certificate, shows calls as they arrive, and stores a receipt of each.
 // Source: docs/connect/own-number.md.
 
-import { fetchText } from "../lib/api.js";
+import { fetchText, readStored, store } from "../lib/api.js";
+import { BlockList, readBlockList } from "./block_list.js";
 import { loadKeys, replaceKeys, saveKeys } from "./browser_storage.js";
+import { showHistory } from "./call_history.js";
 import { field } from "../lib/components.js";
 import { factList, h, setContent } from "../lib/dom.js";
 import { readGenesis } from "../protocol/genesis.js";
-import { OwnNumber, readCertificate } from "./own_number.js";
+import { NumberCalls } from "./number_calls.js";
+import { digitsOf, isLasting, OwnNumber, readCertificate, wait } from "./own_number.js";
 import { generateKey, publicKeyOf } from "../protocol/p256.js";
+import { loadAccount, lockName } from "./phone_account.js";
 import { addStyle, whyNotSecure } from "../chain/proof.js";
 import { toHex } from "../protocol/wire.js";
 
-const CALLS_MAX = 50;
+const RETRY_MS = 3_000;
+/** Set while this tab listens, so that it goes on after a reload. */
+const LISTENING_KEY = "ledgerd-listening";
 
 /** Show the steps from creating a key to calls and their receipts in `container`. */
 export async function mountNumber(container) {
@@ -31,7 +37,7 @@ class NumberPage {
     this.chainId = chainId;
     // Beside the key of "My call", which signs records.
     this.place = `number/${toHex(chainId)}`;
-    this.calls = new Map();
+    this.chain = toHex(chainId);
     this.list = h("ul", { class: "kept", "data-calls": true });
     this.said = h("div", { role: "status", "data-said": true });
   }
@@ -39,113 +45,133 @@ class NumberPage {
   async show() {
     this.keys = await loadKeys(this.place) ?? await saveKeys(this.place, { pair: await generateKey() });
     const typed = await loadKeys(`${this.place}/typed`) ?? {};
+    this.account = await loadAccount(this.chain);
     this.publicKey = toHex(await publicKeyOf(this.keys.pair));
     const number = h("input", {
-      name: "number", type: "tel", required: true, value: typed.number ?? "", placeholder: "+442071838750",
+      name: "number", type: "tel", required: true, value: typed.number ?? this.account?.number ?? "", placeholder: "+442071838750",
+      oninput: () => this.showNumber(),
     });
+    this.linkNote = h("p", { class: "note" });
     const onsubmit = (event) => {
       event.preventDefault();
-      this.listen(Object.fromEntries(new FormData(event.target)));
+      this.listen();
     };
+    const history = h("div", { class: "below" });
     this.button = h("button", { type: "submit", class: "primary" }, "Listen for calls");
     setContent(this.container,
       h("p", null, "Get notified of calls to your number before your phone rings, decline unwanted calls, and keep a " +
         "tamper-proof receipt for each call."),
       factList(["Public key", h("code", { "data-public-key": true }, this.publicKey)]),
-      h("form", { onsubmit },
+      this.form = h("form", { onsubmit },
         h("div", { class: "call-form" }, field("My number", number),
           field("My SIP address", h("input", {
             name: "address", required: true, maxlength: 200, value: typed.address ?? "",
             placeholder: "sip:anna@192.0.2.7",
           })),
-          field("Block numbers starting with", h("input", { name: "refuse", placeholder: "+4470, withheld" }))),
+          field("Block numbers starting with", h("input", { name: "refuse", placeholder: "+4470, withheld", autocomplete: "off" }))),
+        this.linkNote,
         h("p", null, "Send your number and the public key above to your carrier, and paste the number certificate that you receive."),
         h("div", { class: "call-form" }, field("Number certificate",
-          h("textarea", { name: "certificate", rows: 4, required: true }, typed.certificate ?? typed.card ?? ""))),
+          h("textarea", { name: "certificate", rows: 4 }, typed.certificate ?? typed.card ?? ""))),
         this.button),
-      this.said, h("h2", { class: "below" }, "Calls"), this.list);
+      this.said, this.list, history);
+    showHistory(history);
+    await this.showNumber();
+    if (readStored("sessionStorage", LISTENING_KEY)) this.listen();
   }
 
-  async listen({ number, address, refuse, certificate }) {
-    this.button.disabled = true;
-    // Stop listening when the user opens another view, because the calls are only shown in this one.
-    const stop = new AbortController();
-    const watch = setInterval(() => this.container.isConnected || stop.abort(), 1_000);
+  /** Show what this browser has stored for the number in the form. */
+  async showNumber() {
+    const { number: input, refuse, certificate } = this.form.elements;
+    const typed = input.value;
+    let number = "";
     try {
-      const isRefused = parseRefusalRule(refuse);
-      const given = { number, address, certificate: readCertificate(certificate) };
-      this.own = new OwnNumber({ chainId: this.chainId, pair: this.keys.pair, ...given });
-      // For the next visit.
-      await replaceKeys(`${this.place}/typed`, { number, address, certificate });
-      for await (const event of this.own.calls({ screens: Boolean(refuse.trim()), signal: stop.signal })) {
-        // The next call does not wait until this one is dealt with.
-        this.handle(event, isRefused).catch((error) => this.showError(error.message));
-      }
+      number = `+${digitsOf(typed)}`;
+    } catch {
+      // The number is not complete yet.
+    }
+    const isFromLink = number === this.account?.number;
+    certificate.required = !isFromLink;
+    setContent(this.linkNote, isFromLink ? `This browser has the key and certificate of ${number} from your carrier's link, so you can leave the certificate ` +
+      "empty. While this page listens, the Phone page does not ring." : null);
+    const text = number ? (await new BlockList(this.chain, number).load()).text : "";
+    // What the user has typed into the list stays.
+    if (input.value === typed && refuse.value === refuse.defaultValue) refuse.value = refuse.defaultValue = text;
+  }
+
+  /** Return the user's number with the key that fits its certificate. Throws Error. */
+  ownNumber({ number, address, certificate: text }) {
+    const { account, chainId } = this;
+    const certificate = text.trim() || !account ? readCertificate(text) : account.certificate;
+    const pair = certificate.public_key === account?.certificate.public_key ? account.pair : this.keys.pair;
+    return new OwnNumber({ chainId, pair, number, address, certificate });
+  }
+
+  /** Listen with the values of the form, instead of any earlier ones. */
+  async listen() {
+    const { refuse, ...typed } = Object.fromEntries(new FormData(this.form));
+    let own;
+    try {
+      own = this.ownNumber(typed);
+      readBlockList(refuse);
     } catch (error) {
-      this.showError(error.message);
-    } finally {
-      clearInterval(watch);
-      this.button.disabled = false;
+      this.showError(`${error.message}${this.stop?.signal.aborted === false ? " The earlier settings still apply." : ""}`);
+      return;
+    }
+    const earlier = this.stop;
+    const stop = this.stop = new AbortController();
+    // Calls are only shown in this view.
+    const leave = () => {
+      stop.abort();
+      store("sessionStorage", LISTENING_KEY, "");
+    };
+    addEventListener("hashchange", leave, { signal: stop.signal });
+    setContent(this.said, h("p", null, "Connecting…"));
+    try {
+      const blockList = new BlockList(this.chain, `+${own.digits}`);
+      await blockList.save(refuse);
+      this.form.elements.refuse.value = this.form.elements.refuse.defaultValue = blockList.text;
+      await replaceKeys(`${this.place}/typed`, typed);
+      // Only one page may record a number's calls. The Phone page takes over again when this one stops.
+      await navigator.locks.request(lockName(this.chain, blockList.number), { steal: true }, () => {
+        earlier?.abort();
+        return this.follow(own, blockList, stop.signal);
+      });
+    } catch (error) {
+      earlier?.abort();
+      if (stop.signal.aborted || this.stop !== stop) return;
+      leave();
+      this.showError(error.name === "AbortError" ? "Not listening: this number is now in use in another tab or window." : error.message);
+    }
+  }
+
+  async follow(own, blockList, signal) {
+    const calls = new NumberCalls({ chain: this.chain, own, blockList, list: this.list, signal, onError: (text) => this.showError(text) });
+    const onInterrupted = () => {
+      calls.clearRows();
+      this.showError("Not listening: the node is not responding. Calls are neither shown nor blocked. Retrying automatically.");
+    };
+    blockList.follow(signal);
+    signal.addEventListener("abort", () => calls.clearRows());
+    while (!signal.aborted) {
+      try {
+        for await (const event of own.calls({ screens: blockList.entries.length > 0, signal, onInterrupted })) {
+          // The next call does not wait until this one is dealt with.
+          if (event.event !== "listening") calls.handle(event).catch((error) => this.showError(error.message));
+          else {
+            store("sessionStorage", LISTENING_KEY, "yes");
+            setContent(this.said, h("p", null, `Listening while this page is open. ${blockList.summary}`));
+          }
+        }
+      } catch (error) {
+        if (isLasting(error)) throw error;
+        onInterrupted();
+        await wait(RETRY_MS);
+      }
     }
   }
 
   showError(text) {
-    setContent(this.said, h("p", { class: "warn", role: "alert" }, text));
+    if (this.said.textContent !== text) setContent(this.said, h("p", { class: "warn", role: "alert" }, text));
   }
-
-  async handle(event, isRefused) {
-    if (event.event === "listening") {
-      setContent(this.said, h("p", null, "Listening. Calls are shown while this page is open."));
-      return;
-    }
-    if (event.event === "call") this.add(event);
-    const call = this.calls.get(event.id);
-    if (!call) return;
-    if (event.event === "call" && isRefused) await this.answer(call, isRefused(event.caller));
-    if (event.event === "arrived") {
-      setContent(call.state, event.refused ? "declined" : "ringing", " \u00b7 ", h("span", { class: "tag" }, event.verdict));
-      if (event.refused) setContent(call.buttons);
-    }
-    if (event.event === "ended") {
-      setContent(call.buttons);
-      await this.prove(call, event);
-    }
-  }
-
-  add(event) {
-    const call = { event, state: h("span", { "data-state": true }, "incoming"), buttons: h("span") };
-    setContent(call.buttons, h("button", { type: "button", onclick: () => this.answer(call, true) }, "Decline"));
-    call.row = h("li", { "data-call": event.id }, h("strong", null, event.caller || "withheld"),
-      ` \u00b7 announced by ${event.carrier} \u00b7 `, call.state, " ", call.buttons);
-    this.calls.set(event.id, call);
-    this.list.prepend(call.row);
-    if (this.calls.size > CALLS_MAX) {
-      const [oldest, { row }] = this.calls.entries().next().value;
-      this.calls.delete(oldest);
-      row.remove();
-    }
-  }
-
-  async answer(call, isRefused) {
-    setContent(call.buttons);
-    const isInTime = await this.own.answer(call.event.id, isRefused);
-    if (isRefused) setContent(call.state, isInTime ? "declined by you" : "declined too late");
-  }
-
-  async prove(call, ended) {
-    setContent(call.state, "ended, creating the receipt");
-    const receipt = await this.own.prove(call.event, ended);
-    const href = URL.createObjectURL(new Blob([receipt], { type: "application/json" }));
-    setContent(call.state, "ended \u00b7 ", h("a", { href, download: `receipt-${call.event.id}.json` }, "receipt"));
-  }
-}
-
-/** Return a function that refuses callers whose number begins with a prefix in `text`; null if there are none. */
-export function parseRefusalRule(text) {
-  const parts = text.split(",").map((part) => part.trim()).filter(Boolean);
-  if (!parts.length) return null;
-  const beginnings = parts.filter((part) => part !== "withheld").map((part) => part.replace(/[^\d]/g, ""));
-  // In international form no number begins with 0.
-  if (beginnings.some((one) => !one || one.startsWith("0"))) throw new Error("Enter number prefixes such as +4470, or the word withheld.");
-  return (caller) => (caller ? beginnings.some((one) => caller.slice(1).startsWith(one)) : parts.includes("withheld"));
 }

@@ -2,7 +2,7 @@
 // it. Other pages can use this module too, if they have the same origin as the node.
 // Source: docs/connect/own-number.md; docs/spec/protocol.md, "Registrations" and "What users say of calls".
 
-import { ApiError, fetchAnswer, fetchJson, request } from "../lib/api.js";
+import { ApiError, fetchAnswer, fetchJson, fetchText } from "../lib/api.js";
 import { makePrivatePart, partyCommitment, privateToJson, readableRecord, recordFromStats, userCallCommitment } from "../protocol/callrecord.js";
 import { readGenesis } from "../protocol/genesis.js";
 import { asStruct, checkSide, jointCallText, provenKeys } from "../protocol/joint_call.js";
@@ -49,6 +49,11 @@ export const readCard = readCertificate;
 /** An error that repeating the request does not solve. */
 export class LastingError extends Error {}
 
+/** Another phone gets the calls of the number now. */
+export class MovedError extends LastingError {}
+
+export const isLasting = (error) => error instanceof LastingError || (error instanceof ApiError && error.status < 500);
+
 export class OwnNumber {
   /**
    * chainId: bytes. pair: of `generateKey`. number, address: as people write them. certificate: of `readCertificate`;
@@ -69,8 +74,8 @@ export class OwnNumber {
   async register() {
     const { certificate, chainId, digits } = this;
     const number = (await hashOf("number", [chainId, digits])).slice(0, 16);
-    if (certificate.number !== toHex(number)) throw new Error("This certificate is for a different number or chain.");
-    if (certificate.public_key !== toHex(await publicKeyOf(this.pair))) throw new Error("This certificate is for a different key.");
+    if (certificate.number !== toHex(number)) throw new LastingError("This certificate is for a different number or chain.");
+    if (certificate.public_key !== toHex(await publicKeyOf(this.pair))) throw new LastingError("This certificate is for a different key.");
     // The node's clock is used, because the user's may be wrong.
     const askedMs = Date.now();
     const { now_ms: fromMs, member_id: memberId, phone: proxy } = await fetchJson(`${REGISTRATION_PATH}/challenge`);
@@ -109,14 +114,15 @@ export class OwnNumber {
   /**
    * Yield events of calls until `signal` is aborted: {event: "listening" | "call" | "placed" | "arrived" | "ended", ...}.
    *
-   * screens: each call is answered at once; the carrier waits for that, for a moment.
+   * screens: each call is answered at once; the carrier waits for that, for a moment. rings: this is a phone, and a
+   * later one takes its calls. onInterrupted: called whenever the connection is lost, or cannot be made again.
    */
-  async *calls({ screens = false, signal } = {}) {
+  async *calls({ screens = false, rings = false, signal, onInterrupted = () => {} } = {}) {
     let hasBegun = false;
     while (!signal?.aborted) {
       try {
         await this.register();
-        const response = await this.listen(screens, signal);
+        const response = await this.listen(screens, signal, rings);
         hasBegun = true;
         yield { event: "listening" };
         for await (const event of eventsIn(response.body)) {
@@ -124,23 +130,24 @@ export class OwnNumber {
             throw new LastingError("This number is now in use elsewhere with a newer link or certificate. If you did " +
               "not set this up, contact your carrier.");
           }
+          if (event?.event === "moved") throw new MovedError("This number was opened on another device or in another browser. Calls ring there now.");
           if (event) yield event;
           if (Date.now() > this.renewMs) await this.register();
         }
       } catch (error) {
         if (signal?.aborted) return;
-        const isLasting = error instanceof LastingError || (error instanceof ApiError && error.status < 500);
-        if (!hasBegun || isLasting) throw error;
+        if (!hasBegun || isLasting(error)) throw error;
       }
+      onInterrupted();
       await wait(RETRY_PAUSE_MS);
     }
   }
 
-  async listen(screens, signal) {
+  async listen(screens, signal, rings = false) {
     const { challenge } = await fetchJson(`${REGISTRATION_PATH}/challenge`);
     const number = fromHex(this.certificate.number);
     const signature = await this.sign("userstream", [this.chainId, number, fromHex(challenge)]);
-    return fetchAnswer(`${REGISTRATION_PATH}/calls`, { body: { number: `+${this.digits}`, challenge, signature, screens }, signal });
+    return fetchAnswer(`${REGISTRATION_PATH}/calls`, { body: { number: `+${this.digits}`, challenge, signature, screens, rings }, signal });
   }
 
   /** Accept or refuse a call; return false if it is too late. */
@@ -153,8 +160,9 @@ export class OwnNumber {
    * Record the user's half of a call; return its receipt (text) once it is final, with both numbers shown.
    *
    * call: its event "call"; ended: its event "ended", or {answer_ms, end_ms, sip_code} as you measured them.
+   * made, onMade: see `proveCall`.
    */
-  async prove(call, ended) {
+  async prove(call, ended, { made = null, onMade } = {}) {
     const fields = makePrivatePart({ caller: call.caller, callee: `+${this.digits}`, call_id: call.id });
     const record = {
       version: 1, service: "voice", leg: "terminating",
@@ -166,21 +174,21 @@ export class OwnNumber {
       packets_sent: 0, packets_received: 0, octets_sent: 0, octets_received: 0,
       quality: null, levels: null, energy: null,
     };
-    return this.record(call.id, { record: readableRecord(record), kept: privateToJson(fields) });
+    return this.record(call.id, made ?? { record: readableRecord(record), kept: privateToJson(fields) }, { onMade, ticket: call.ticket });
   }
 
   /**
    * Record the user's half of a call that both ends have stated; return its receipt (text) once it is final.
    *
-   * id: of the node's event `call` or `placed`. leg: "terminating" or "originating". call, signatures: of
+   * id: of the node's event `call` or `placed`, as is `ticket`. leg: "terminating" or "originating". call, signatures: of
    * `joint_call.js`; a signature that does not hold, or whose certificate no member signed, is left out. stats: as for
    * `recordFromStats`. onState: called with each state of the record: stored, accepted, included, final.
    *
    * A call can have only one record of a user. So that a page which is closed too early can get the receipt later, it stores
    * what `onMade` is called with, as JSON, and passes the latest of these as `made` when it calls this method again.
    */
-  async proveCall({ id, leg, call, signatures, stats = [], made = null, onMade, onState }) {
-    return this.record(id, made ?? await this.makeRecord({ id, leg, call, signatures, stats }), { onMade, onState });
+  async proveCall({ id, ticket, leg, call, signatures, stats = [], made = null, onMade, onState }) {
+    return this.record(id, made ?? await this.makeRecord({ id, leg, call, signatures, stats }), { onMade, onState, ticket });
   }
 
   /** Return the record of a joint call for `record`. */
@@ -212,34 +220,34 @@ export class OwnNumber {
    * made: {record, kept, keyIds, place}: the readable record; its private fields as {name: {salt, value}}; the ids of keys
    * that the receipt is to prove, unless the genesis file does; {tx_id, index} if the carrier has the record already.
    */
-  async record(id, made, { onMade = () => {}, onState = () => {} } = {}) {
+  async record(id, made, { onMade = () => {}, onState = () => {}, ticket } = {}) {
     let { place } = made;
     if (!place) {
       onMade(made);
-      place = await this.submitRecord(id, made);
+      place = await this.submitRecord(id, made, ticket);
       onMade({ ...made, place });
     }
     await untilFinal(place.tx_id, onState);
     const { record, kept, keyIds = [] } = made;
-    const genesis = await (await request("v1/genesis")).text();
+    const genesis = await fetchText("v1/genesis");
     const known = await provenKeys((await readGenesis(genesis)).genesis);
     const later = keyIds.filter((one) => !known.has(one));
     const query = later.length ? `?keys=${later}` : "";
-    const given = await (await request(`v1/records/${place.tx_id}/${place.index}/receipt${query}`)).text();
+    const given = await fetchText(`v1/records/${place.tx_id}/${place.index}/receipt${query}`);
     const receipt = await revealFields(given, kept, Object.keys(kept).filter((name) => kept[name].value), genesis);
     if (!sameBytes(encodeAs(AnyRecord, readReceipt(receipt).file.record), encodeAs(CallRecord, asStruct(CallRecord, record)))) {
-      throw new Error("The carrier's record does not match the call.");
+      throw new LastingError("The carrier's record does not match the call.");
     }
     return receipt;
   }
 
   /** Give the carrier a record; return its place {tx_id, index}. */
-  async submitRecord(id, { record, kept }) {
+  async submitRecord(id, { record, kept }, ticket) {
     const signed = [this.chainId, fromHex(id), CallRecord.toWire(asStruct(CallRecord, record))];
     const signature = await this.sign("userrecord", signed);
     // The carrier knows both numbers, and checks that a telephone's record commits to no others.
     const numbers = record.service === "webrtc" ? { revealed: await revealedEntries(kept, ["caller", "callee"]) } : {};
-    const { tx_id, index } = await post(`${REGISTRATION_PATH}/record`, { id, record, signature, ...numbers });
+    const { tx_id, index } = await post(`${REGISTRATION_PATH}/record`, { id, record, signature, ticket, ...numbers });
     return { tx_id, index };
   }
 }

@@ -2,13 +2,13 @@
 // Source: docs/start/explorer.md, "Phone".
 
 import { fetchText } from "../lib/api.js";
+import { BlockList } from "./block_list.js";
 import { saveReceipt, showHistory } from "./call_history.js";
 import { CallRecorder } from "./call_recorder.js";
 import { readNumber, shownNumber } from "./dialled_number.js";
 import { ask, h, setContent, update } from "../lib/dom.js";
 import { readGenesis } from "../protocol/genesis.js";
-import { parseRefusalRule } from "./my_number.js";
-import { dropAccount, loadAccount, readPastedLink, saveAccount } from "./phone_account.js";
+import { dropAccount, loadAccount, lockName, readPastedLink, saveAccount } from "./phone_account.js";
 import { PhoneCall } from "./phone_call.js";
 import { PhoneLine } from "./phone_line.js";
 import { readPhoneLink } from "./phone_link.js";
@@ -90,7 +90,7 @@ class Phone {
   }
 
   async open() {
-    this.account = await loadAccount(this.chain);
+    await this.useAccount(await loadAccount(this.chain));
     const permission = await navigator.permissions.query({ name: "microphone" }).catch(() => null);
     this.asksForMicrophone = permission?.state !== "granted";
     if (this.account) this.connect();
@@ -104,6 +104,7 @@ class Phone {
     this.history.replaceWith(history);
     this.history = history;
     showHistory(history);
+    this.showSettings();
     if (!this.call) return;
     // A call that arrived while another view was shown gets the title and the focus now.
     this.title = null;
@@ -126,7 +127,11 @@ class Phone {
   async useLink() {
     this.problem = "";
     try {
-      await this.setAccount({ refuse: "", ...this.account, ...this.link });
+      // A list of release 1.8 is stored with the account, which is about to be replaced.
+      await this.blockList?.save(this.blockList.text);
+      await saveAccount(this.chain, this.link);
+      await this.useAccount(this.link);
+      await this.reconnect();
       this.link = null;
     } catch {
       this.problem = "This browser cannot store your number. If you are using a private window, open the link in a " +
@@ -135,62 +140,94 @@ class Phone {
     this.show();
   }
 
-  async setAccount(account) {
-    await saveAccount(this.chain, account);
+  async useAccount(account) {
+    this.following?.abort();
+    this.following = new AbortController();
+    this.blockList = account && await new BlockList(this.chain, account.number).load();
+    this.blockList?.follow(this.following.signal);
     this.account = account;
+  }
+
+  async reconnect() {
+    this.waiting?.abort();
     this.line?.stop();
     await this.connection;
     this.connect();
   }
 
-  /** Refuse callers by a rule, as typed. Throws Error if it cannot be read. */
-  async setRefusals(refuse) {
-    parseRefusalRule(refuse);
-    await this.setAccount({ ...this.account, refuse });
+  /** Block callers by a list, as typed. Throws Error if it cannot be read. */
+  async setRefusals(text) {
+    await this.blockList.save(text);
+    await this.reconnect();
   }
 
   async removeAccount() {
     const question = `Remove ${this.account.number} from this browser? To use it here again, you will need the link from your carrier. `
       + "Your call history will be kept.";
     if (!(await ask(question, "Remove"))) return;
+    this.waiting?.abort();
     this.line?.stop();
     this.records?.store([]);
+    await this.blockList.save("");
     await dropAccount(this.chain);
-    this.account = undefined;
+    await this.useAccount(undefined);
     this.show();
   }
 
   // -- the connection
 
-  /** Connect, unless another page of this browser has the telephone open; `steal` takes it from that one. */
+  /** Connect as soon as no other page of this browser uses the number; `steal` takes it from that one. */
   connect(steal = false) {
-    const name = `ledgerd-phone/${this.chain}/${this.account.number}`;
+    const name = lockName(this.chain, this.account.number);
+    this.waiting?.abort();
+    const { signal } = this.waiting = new AbortController();
     this.lineState = { isReady: false, problem: "" };
-    this.connection = navigator.locks.request(name, steal ? { steal } : { ifAvailable: true }, async (lock) => {
+    const run = async (lock) => {
       this.isElsewhere = !lock;
       this.showStatus();
       if (lock) await this.runLine();
-    }).catch(() => {
-      // Another page took the telephone over. A call goes on here until it ends.
-      this.isElsewhere = true;
-      // That page must not take the call for one that was cut off, and record it.
-      if (this.call) this.records.remove(this.call);
-      else this.line?.stop();
-      this.showStatus();
-    });
+      return Boolean(lock);
+    };
+    const resume = async (lock) => {
+      // The other page may have changed or removed the number.
+      const { number } = this.account;
+      await this.useAccount(await loadAccount(this.chain));
+      // The lock may have been taken again meanwhile.
+      if (signal.aborted) return;
+      this.show();
+      if (this.account?.number === number) await run(lock);
+      else if (this.account) this.connect();
+    };
+    this.connection = navigator.locks.request(name, steal ? { steal } : { ifAvailable: true }, run)
+      .then((hasRun) => hasRun || navigator.locks.request(name, { signal }, resume))
+      .catch(() => {
+        if (signal.aborted) return;
+        // Another page took the telephone over. A call goes on here until it ends.
+        this.isElsewhere = true;
+        // That page must not take the call for one that was cut off, and record it.
+        if (this.call) this.records.remove(this.call);
+        else this.reconnect();
+        this.showStatus();
+      });
   }
 
   async runLine() {
     const { chain, chainId, account } = this;
-    this.isRefused = parseRefusalRule(account.refuse ?? "");
-    this.line = new PhoneLine({
-      chainId, account, screens: Boolean(this.isRefused),
+    const line = this.line = new PhoneLine({
+      chainId, account, screens: this.blockList.entries.length > 0,
       onState: (state) => this.setLineState(state),
       onEvent: (event) => this.receiveEvent(event),
       onSession: (session, request) => this.receiveCall(session, request),
     });
-    this.records = new CallRecorder({ chainId, chain, own: this.line.own, keep: (entry, receipt) => this.keep(entry, receipt) });
-    await this.line.run();
+    this.records = new CallRecorder({
+      chainId, chain, own: line.own, signal: line.stopping.signal, keep: (entry, receipt) => this.keep(entry, receipt),
+      onProgress: (id, changes) => {
+        if (this.last?.call.id !== id) return;
+        Object.assign(this.last, changes);
+        this.showLast();
+      },
+    });
+    await line.run();
   }
 
   setLineState(state) {
@@ -206,25 +243,31 @@ class Phone {
 
   receiveEvent(event) {
     const known = { ...this.events.get(event.id), ...event };
+    known.startMs ??= event.at_ms;
     this.events.set(event.id, known);
-    if (event.event === "call" && this.isRefused) {
-      known.isRefused = this.isRefused(event.caller);
-      this.line.own.answer(event.id, known.isRefused).catch(() => {});
+    // Other calls are left undecided, so that the user can still decline them in another program.
+    if (event.event === "call" && this.blockList.blocks(event.caller)) {
+      known.outcome = "blocked";
+      this.line.own.answer(event.id, true).catch(() => {});
     }
     if (event.event === "placed") this.receivePlaced(event);
-    if (this.call?.id === event.id) this.updateVouching();
+    if (this.call?.id === event.id) {
+      this.call.ticket = known.ticket;
+      this.updateVouching();
+    }
     if (event.event !== "ended") return;
     this.events.delete(event.id);
     // A call that did not ring here: refused by the user's rule, or the telephone was not connected, or in use.
     if (known.caller !== undefined && !known.isHandled) {
-      this.log({ id: event.id, other: known.caller, direction: "in", outcome: known.outcome ?? (known.refused ? "refused" : "missed") });
+      const outcome = event.answer_ms ? "elsewhere" : known.outcome ?? (known.refused ? "barred" : "missed");
+      this.log({ id: event.id, other: known.caller, direction: "in", outcome, at_ms: known.startMs });
     }
   }
 
-  receivePlaced({ id, callee }) {
+  receivePlaced({ id, callee, ticket }) {
     const call = this.dialled;
     // A slow node may tell of a call that is over already.
-    if (call?.session && !call.id && callee.replace("+", "") === call.other) call.id = id;
+    if (call?.session && !call.id && callee.replace("+", "") === call.other) Object.assign(call, { id, ticket });
     else {
       this.notice = `Someone called ${callee} from your number, but not from this page. If that was not you, contact your carrier.`;
       this.showStatus();
@@ -245,10 +288,10 @@ class Phone {
     const id = request.getHeader("X-Call-Announcement") ?? "";
     const digits = /^\+?([1-9]\d{6,14})$/.exec(request.from.uri.user ?? "")?.[1] ?? "";
     const known = this.events.get(id) ?? {};
-    const isRefused = known.isRefused || this.isRefused?.(digits && `+${digits}`);
+    const isRefused = known.outcome === "blocked" || this.blockList.blocks(digits && `+${digits}`);
     if (isRefused || this.call) {
       session.terminate({ status_code: isRefused ? 603 : 486 });
-      const outcome = isRefused ? "refused" : "busy";
+      const outcome = isRefused ? "blocked" : "busy";
       // The node says when a call ends that it knows.
       if (id) this.events.set(id, { ...known, outcome });
       else this.log({ other: digits && `+${digits}`, direction: "in", outcome });
@@ -257,7 +300,7 @@ class Phone {
     if (id) this.events.set(id, { ...known, isHandled: true });
     this.call = this.makeCall("in", digits);
     const { carrier = "", verdict = request.getHeader("X-Call-Verdict") ?? "" } = known;
-    Object.assign(this.call, { id, carrier, verdict });
+    Object.assign(this.call, { id, carrier, verdict, ticket: known.ticket });
     this.call.readAbilities(request);
     this.call.follow(session);
     this.tones.play("incoming");
@@ -277,7 +320,7 @@ class Phone {
 
   /** Call a number. Throws Error if that is not possible now. */
   dial(digits) {
-    if (!this.lineState.isReady) throw new Error("This phone is not connected yet. See the message above.");
+    if (this.isElsewhere || !this.lineState.isReady) throw new Error("This phone is not connected. See the message above.");
     if (digits === this.line.own.digits) throw new Error("You cannot call your own number.");
     this.typed = shownNumber(digits);
     this.call = this.dialled = this.makeCall("out", digits);
@@ -325,25 +368,20 @@ class Phone {
     this.call = null;
     this.show();
     if (this.isElsewhere || this.lineState.isOver || call.line !== this.line) call.line.stop();
+    if (this.isElsewhere) this.reconnect();
     this.spoken.textContent = result.text || "The call has ended.";
     const { signed, outcome } = result;
     if (!call.session) return;
     if (!signed || !call.id) {
       const talkMs = call.answerMs ? call.endMs - call.answerMs : undefined;
-      this.log({ id: call.id, other: call.other && `+${call.other}`, direction: call.direction, outcome, talk_ms: talkMs });
+      this.log({ id: call.id, other: call.other && `+${call.other}`, direction: call.direction, outcome, talk_ms: talkMs, at_ms: call.setupMs });
       if (signed) this.last.problem = "Your carrier was not notified of this call, so it was not recorded.";
       this.showLast();
       return;
     }
-    const follow = (changes) => {
-      if (this.last?.call !== call) return;
-      Object.assign(this.last, changes);
-      this.showLast();
-    };
     const entry = { ...call.entry(), call: signed.call, signatures: signed.signatures };
     this.records.save(entry);
-    await this.records.submit(entry, (state) => follow({ state }))
-      .catch((error) => follow({ problem: error.message }));
+    await this.records.submit(entry);
   }
 
   /** The page is being closed: end the call, and save what is known of it. */
@@ -377,9 +415,13 @@ class Phone {
     this.showStatus();
     this.showStage();
     this.showLast();
+    this.showSettings();
+  }
+
+  showSettings() {
     // Saving them connects again, which would end a call.
     setContent(this.settings, this.account && !this.link && !this.call ? panels.settingsPanel({
-      account: this.account, onRefuse: (refuse) => this.setRefusals(refuse), onRemove: () => this.removeAccount(),
+      blockList: this.blockList, onRefuse: (refuse) => this.setRefusals(refuse), onRemove: () => this.removeAccount(),
     }) : null);
   }
 

@@ -12,12 +12,15 @@ export async function readPastedLink(text) {
   return readPhoneLink(fragment).catch(() => readPhoneLink(find(text.replace(/\s/g, ""))));
 }
 
+/** Return the name of the lock that the one page holds which receives and records the calls of a number. */
+export const lockName = (chain, number) => `ledgerd-phone/${chain}/${number}`;
+
 const storageName = (chain) => `phone/${chain}`;
 
-/** Return the account {number, pair, certificate, refuse} of a chain (hex), undefined if there is none. */
+/** Return the account {number, pair, certificate} of a chain (hex), undefined if there is none. */
 export const loadAccount = (chain) => loadKeys(storageName(chain));
 
-/** Store an account in the place of an earlier one. `refuse`: which callers the user does not want, as typed. */
+/** Store an account in the place of an earlier one. */
 export const saveAccount = (chain, account) => replaceKeys(storageName(chain), account);
 
 export const dropAccount = (chain) => dropKeys(storageName(chain));

@@ -21,11 +21,19 @@ const LOST = ["RTP Timeout", "Connection Error", "Request Timeout", "Dialog Erro
 /** What a call that was not answered ended with, by its SIP response: outcome, and words for the user. */
 const ENDINGS = [
   [[486, 600], "busy", "is on another call."],
-  [[403, 603, 607, 608], "refused", "declined the call."],
+  [[603, 607], "refused", "declined the call."],
+  [[403, 608], "barred", "cannot be called: a carrier does not allow this call."],
   [[404, 484, 604], "failed", "cannot be reached: the number does not exist or is not served by a connected carrier."],
   [[408, 480, 487], "missed", "did not answer."],
   [[488, 415, 606], "failed", "is using an incompatible phone."],
 ];
+
+/** Reason phrases of the carriers' proxies that say more than their status codes. See docs/kamailio. */
+const PHRASES = new Map([
+  ["Barred", ["barred", "cannot be called: your carrier does not allow calls to this number."]],
+  ["Call refused", ["refused", "declined the call."]],
+  ["Network Blocked", ["barred", "cannot be called: a carrier does not allow this call."]],
+]);
 
 export class PhoneCall {
   /**
@@ -153,7 +161,7 @@ export class PhoneCall {
 
   /** Return what is needed to record this call, for `CallRecorder`. */
   entry() {
-    return { id: this.id, leg: this.leg, seen: this.seen(), stats: this.sound.reports };
+    return { id: this.id, ticket: this.ticket, leg: this.leg, seen: this.seen(), stats: this.sound.reports };
   }
 
   sendInfo(text) {
@@ -183,7 +191,7 @@ export class PhoneCall {
     if (["ending", "over"].includes(this.phase)) return;
     this.releasedBy = this.side;
     if (!this.session) {
-      this.finish({ outcome: "missed", text: "You cancelled the call." });
+      this.finish({ outcome: "cancelled", text: "You cancelled the call." });
       return;
     }
     if (!this.answerMs) {
@@ -245,8 +253,8 @@ export class PhoneCall {
       else this.finish({ outcome: "failed", text: "The call could not be connected.", detail: cause });
       return;
     }
-    const [, outcome, text] = ENDINGS.find(([codes]) => codes.includes(code)) ?? [];
-    if (this.isGivenUp) this.finish({ outcome: "missed", text: "You cancelled the call." });
+    const [outcome, text] = PHRASES.get(message?.reason_phrase) ?? ENDINGS.find(([codes]) => codes.includes(code))?.slice(1) ?? [];
+    if (this.isGivenUp) this.finish({ outcome: "cancelled", text: "You cancelled the call." });
     else if (outcome) this.finish({ outcome, text: `${who} ${text}`, detail: `${code} ${cause}` });
     else {
       const text = "Your carrier could not connect the call. Try again in a moment.";

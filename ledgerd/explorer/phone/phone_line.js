@@ -2,8 +2,8 @@
 // the carrier's telephone server, over which calls are made and taken.
 // Source: docs/connect/phone.md; docs/connect/own-number.md.
 
-import { ApiError, fetchJson } from "../lib/api.js";
-import { LastingError, OwnNumber, wait } from "./own_number.js";
+import { fetchJson } from "../lib/api.js";
+import { isLasting, LastingError, MovedError, OwnNumber, wait } from "./own_number.js";
 
 const RETRY_PAUSE_MS = 3_000;
 const REGISTRATION_S = 600;
@@ -12,7 +12,8 @@ const RECONNECT_S = { connection_recovery_min_interval: 1, connection_recovery_m
 export class PhoneLine {
   /**
    * account: of `loadAccount`. screens: the user refuses some calls, so each has to be answered at once.
-   * onState(state): {isReady, problem, isOver, detail} whenever it changes; isOver: there are no further attempts.
+   * onState(state): {isReady, problem, isOver, isMoved, detail} whenever it changes; isOver: there are no further attempts;
+   * isMoved: that is because another phone has the number.
    * onEvent(event): an event of `OwnNumber.calls`. onSession(session, request): a call that arrives.
    */
   constructor({ chainId, account, screens, onState, onEvent, onSession }) {
@@ -35,13 +36,13 @@ export class PhoneLine {
     while (!signal.aborted) {
       try {
         await this.askNode();
-        for await (const event of this.own.calls({ screens: this.screens, signal })) {
+        for await (const event of this.own.calls({ screens: this.screens, rings: true, signal })) {
           if (event.event === "listening") await this.connect();
           else this.onEvent(event);
         }
       } catch (error) {
-        const isOver = error instanceof LastingError || (error instanceof ApiError && error.status < 500);
-        this.tell({ problem: error.message, isOver });
+        const isOver = isLasting(error);
+        this.tell({ problem: error.message, isOver, isMoved: error instanceof MovedError });
         if (isOver) return;
       }
       if (!signal.aborted) await wait(RETRY_PAUSE_MS);
@@ -105,8 +106,11 @@ export class PhoneLine {
     this.ua.register();
   }
 
-  tell({ isReady = false, problem = "", isOver = false, detail = "" }) {
-    if (!this.stopping.signal.aborted) this.onState({ isReady, problem, isOver, detail });
+  tell({ isReady = false, problem = "", isOver = false, isMoved = false, detail = "" }) {
+    // The proxy may still accept this phone, but that does not make it ready again.
+    if (this.isOver) return;
+    this.isOver = isOver;
+    if (!this.stopping.signal.aborted) this.onState({ isReady, problem, isOver, isMoved, detail });
   }
 
   /** Begin a call with the microphone's sound; return its session. */

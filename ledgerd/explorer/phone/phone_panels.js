@@ -34,40 +34,41 @@ const CERTIFICATE_WARNING_MS = 5 * 86_400_000;
 
 /** Return the number, whether it can be called, and what to do if not. */
 export function statusPanel({ account, state, notice, isElsewhere, canRing, onRetry, onTake }) {
-  const { isReady, problem, isOver, detail } = state;
+  const { isReady, problem, isOver, isMoved, detail } = state;
   const untilMs = account.certificate.until_ms;
-  const word = isElsewhere ? "open elsewhere" : isReady ? "ready" : problem ? "not connected" : "connecting";
+  const word = isElsewhere || isMoved ? "open elsewhere" : isReady ? "ready" : problem ? "not connected" : "connecting";
   return [
     h("p", { class: "own-number" }, h("span", { class: "soft" }, "Your number "), h("strong", null, account.number), " ",
       h("span", { class: `tag ${isReady && !isElsewhere ? "good" : ""}`, "data-line": word }, word)),
-    isElsewhere ? h("div", { class: "banner" }, h("p", null, "This phone is open in another tab or window. Calls will ring there."),
+    isElsewhere ? h("div", { class: "banner" }, h("p", null, "This number is in use in another tab or window, so calls do not ring here."),
       button("Use it here", onTake)) : null,
     !isElsewhere && problem ? h("div", { class: "banner warn" },
       h("p", null, navigator.onLine ? problem : "This device is offline. You can make calls again once it reconnects."),
-      detail ? h("details", null, h("summary", null, "Technical details"), detail) : null, isOver ? button("Try again", onRetry) : null) : null,
+      detail ? h("details", null, h("summary", null, "Technical details"), detail) : null, isOver ? button(isMoved ? "Use it here" : "Try again", onRetry) : null) : null,
     notice ? h("p", { class: "banner warn" }, notice) : null,
-    isReady && !canRing ? h("p", { class: "note" }, "Click anywhere on this page to enable the ringtone.") : null,
+    isReady && !isElsewhere && !canRing ? h("p", { class: "note" }, "Click anywhere on this page to enable the ringtone.") : null,
     isReady && untilMs - Date.now() < CERTIFICATE_WARNING_MS
       ? h("p", { class: "note warn" }, `You can use this number until ${f.localTime(untilMs)}. Ask your carrier for a new link before then.`) : null,
   ];
 }
 
 /** onRefuse(text): throws if the text cannot be read. */
-export function settingsPanel({ account, onRefuse, onRemove }) {
+export function settingsPanel({ blockList, onRefuse, onRemove }) {
   const said = h("p", { class: "note", role: "status" });
   const onsubmit = async (event) => {
     event.preventDefault();
     try {
       await onRefuse(new FormData(event.target).get("refuse"));
-      said.textContent = "Saved.";
+      event.target.elements.refuse.value = blockList.text;
+      said.textContent = `Saved. ${blockList.summary}`;
     } catch (error) {
       said.textContent = error.message;
     }
   };
   return h("details", { class: "settings" }, h("summary", null, "Settings"),
-    h("form", { class: "dial", onsubmit },
+    h("form", { class: "dial", onsubmit, oninput: () => said.replaceChildren() },
       field("Block numbers starting with",
-        h("input", { name: "refuse", value: account.refuse ?? "", placeholder: "+4470, withheld", autocomplete: "off" })),
+        h("input", { name: "refuse", value: blockList.text, placeholder: "+4470, withheld", autocomplete: "off" })),
       h("button", null, "Save")), said,
     h("p", { class: "note" }, "Calls from these numbers will not ring."),
     h("p", null, button("Remove this number from this browser", onRemove)));

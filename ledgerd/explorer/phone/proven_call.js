@@ -5,8 +5,8 @@ import { talkMs } from "../lib/format.js";
 import { explainFailure } from "../chain/proof.js";
 import { verifyReceipt } from "../protocol/receipt.js";
 
-/** Outcomes of a call that was not answered; the record does not tell them apart. */
-export const UNANSWERED = ["missed", "refused", "busy", "failed"];
+/** Outcomes of a call that was not answered here; the record does not tell them apart. */
+export const UNANSWERED = ["missed", "refused", "busy", "failed", "cancelled", "blocked", "barred", "elsewhere", "announced"];
 
 /**
  * Return {call, carrier, joint} of a receipt, given as text or bytes.

@@ -1,5 +1,6 @@
 // The offline page that verifies a statement. ledgerd/audit/statements/page.py builds it into one file.
 
+import { rereadChosenFiles } from "../lib/file_inputs.js";
 import { ProofError } from "../protocol/wire.js";
 import { Unreadable } from "./archive.js";
 import { checkSeries } from "./series.js";
@@ -116,6 +117,7 @@ async function update() {
   if (run === latestRun) show(verdict);
 }
 
+rereadChosenFiles();
 addEventListener("change", update);
 addEventListener("dragover", (event) => event.preventDefault());
 addEventListener("drop", (event) => {

@@ -45,7 +45,7 @@ class ApiParts:
         witnesses: keys of the witnesses whose cosignatures are accepted.
         has_records_table: if not, requests that need the table of final records are refused.
         records: directory for the table of final records; None: a temporary one.
-        records_secret: authenticates the table's catalogue.
+        records_secret: authenticates the table's catalogue, and the tickets of users' calls.
         records_retention_ms: age at which the table's partitions are dropped; None: never.
         records_archive: where closed partitions are copied to.
         shortens_links: as in ``RecordTable``.

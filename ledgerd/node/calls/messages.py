@@ -178,7 +178,10 @@ class CallDecision(IntEnum):
 
 
 class UserDecision(Wire, frozen=True):
-    """Tells the other nodes of the sender's member what a user has decided, because proxies may ask any of them."""
+    """Tells the other nodes of the sender's member what a user has decided, because proxies may ask any of them.
+
+    A refusal also goes to a member that has sent the call straight to the user's phone.
+    """
 
     announcement_id: Bytes16
     callee: Digits

@@ -9,7 +9,7 @@ import secrets
 import subprocess
 import sys
 import time
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -86,8 +86,8 @@ class PhoneCarrier:
             "numbers", "certificate", self.customer.number, "--link", f"{self.node.url}/", "--key", str(key)
         ).splitlines()[0]
 
-    async def open_proxy(self, other: PhoneCarrier) -> None:
-        """Start Kamailio and rtpengine, as docs/connect/phone.md has a carrier set them up."""
+    async def open_proxy(self, other: PhoneCarrier, changes: Mapping[str, str]) -> None:
+        """Start Kamailio and rtpengine, as docs/connect/phone.md has a carrier set them up, but for ``changes``."""
         settings = {
             "LISTEN_ON": self._address,
             "DOWNSTREAM": f'"sip:{other._address}"',
@@ -100,14 +100,16 @@ class PhoneCarrier:
             "PHONE_ORIGIN": f'"{self.node.url}"',
             "PHONE_SECRET": f'"{self._secret}"',
         }
-        await self.border.open(settings, ROUTING)
+        await self.border.open({**settings, **changes}, ROUTING)
 
 
 @asynccontextmanager
-async def phone_carriers(nodes: Sequence[ClusterNode]) -> AsyncIterator[list[PhoneCarrier]]:
+async def phone_carriers(
+    nodes: Sequence[ClusterNode], changes: Mapping[str, Mapping[str, str]] | None = None
+) -> AsyncIterator[list[PhoneCarrier]]:
     """Run a carrier for each of CUSTOMERS, whose browsers can call each other, until the end. Raises NotHeld, LabError.
 
-    nodes: of a cluster with the carriers as members.
+    nodes: of a cluster with the carriers as members. changes: to the settings of each carrier's proxy.
     """
     parts = zip(nodes, own_addresses(len(CUSTOMERS)), CUSTOMERS, strict=True)
     carriers = [PhoneCarrier(node, Border(place, node.home / "proxy"), customer) for node, place, customer in parts]
@@ -119,7 +121,7 @@ async def phone_carriers(nodes: Sequence[ClusterNode]) -> AsyncIterator[list[Pho
         granted = (asyncio.to_thread(carrier.grant, customer) for carrier in carriers for customer in CUSTOMERS)
         await asyncio.gather(*granted)
         for carrier, other in zip(carriers, reversed(carriers), strict=True):
-            await carrier.open_proxy(other)
+            await carrier.open_proxy(other, (changes or {}).get(carrier.customer.carrier, {}))
         yield carriers
     finally:
         for carrier in carriers:
@@ -165,6 +167,7 @@ class Phones:
             self._screen.title(
                 "Open the two links in separate windows, and call one number from the other. Press Ctrl-C to stop."
             )
+            print("If a page is closed, its carrier's test phone answers calls to that number instead.", flush=True)
             for number in INTERRUPTIONS:
                 loop.add_signal_handler(number, ended.set)
             with suppress(TimeoutError):

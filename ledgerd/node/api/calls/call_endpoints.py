@@ -228,12 +228,13 @@ class CallEndpoints:
         """Find the called user's SIP address, which takes up to LOCATE_S, then announce the call."""
         digits = self._verification.numbers.digits(call.callee)
         user = await self._find_user(digits, LOCATE_S) if digits and self._find_user else None
-        response = self._announce_now(call if user is None else msgspec.structs.replace(call, route=user.address))
+        routed = call if user is None else msgspec.structs.replace(call, route=user.address)
+        response = self._announce_now(routed, is_located=user is not None)
         response.user = None if user is None else numbers.UserLocation(*user)
         response.own = bool(digits) and self._verification.serves(digits or "")
         return response
 
-    def _announce_now(self, call: AnnounceRequest) -> AnnounceResponse:
+    def _announce_now(self, call: AnnounceRequest, *, is_located: bool = False) -> AnnounceResponse:
         result = self._verification.announce(
             call.caller,
             call.callee,
@@ -243,6 +244,7 @@ class CallEndpoints:
             identity=call.identity,
             is_withheld=is_number_withheld(call.privacy),
             to_header=restore_plus(call.to),
+            is_located=is_located,
         )
         return AnnounceResponse(
             id=result.announcement_id.hex() if result.announcement_id else None,
@@ -253,6 +255,7 @@ class CallEndpoints:
             refused=result.is_refused,
             identity=result.identity or msgspec.UNSET,
             date=formatdate(usegmt=True) if result.identity else msgspec.UNSET,
+            again_ms=result.again_ms or msgspec.UNSET,
         )
 
     def _verdict(self, request: VerdictRequest) -> Answer:
@@ -282,6 +285,8 @@ class CallEndpoints:
         announcement_id = _parse_announcement_id(text)
         if not announcement_id or len(text) != ID_DIGITS:
             raise EncodingError("invalid announcement id", where="id", expected="32 hex digits", actual=text)
+        if request.event == "ringing":
+            return EventResponse(text.lower(), *self._verification.direct.on_call_ringing(announcement_id))
         if request.event == "answered":
             is_known = self._verification.on_call_answered(announcement_id)
         else:

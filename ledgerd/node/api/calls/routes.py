@@ -128,8 +128,8 @@ ROUTES: Final = (
         "POST",
         "/v1/calls/{id}",
         "tellOfCall",
-        "Report that a call was answered or has ended",
-        "Called by the proxies of both carriers.",
+        "Report that a call rings, was answered or has ended",
+        "Called by the proxies of both carriers. Report `ringing` only if the announcement returned `again_ms`.",
         parameters=[_CALL_ID],
         body=Content(calls.EventRequest, media_types=[JSON, FORM_TYPE], example={"event": "ended", "sip_code": 200}),
         response=calls.EventResponse,
@@ -218,8 +218,8 @@ ROUTES: Final = (
         user_endpoints.post_subscription,
         "listenToCalls",
         "Stream call events for a user's number",
-        "Sends `call`, `placed`, `arrived`, `ended` and `replaced` events until the registration expires, and a "
-        "comment every 15 seconds.",
+        "Sends `call`, `placed`, `arrived`, `ended`, `moved` and `replaced` events until the registration expires, "
+        "and a comment every 15 seconds.",
         body=Content(
             numbers.SubscriptionRequest,
             example={"number": "+442071838750", "challenge": "c4" * 32, "signature": "5e" * 64},

@@ -22,6 +22,7 @@ from ledgerd.base.schemas import numbers as schemas
 from ledgerd.client.errors import InvalidReceipt
 from ledgerd.client.receipt_file import check_revealed
 from ledgerd.node.api.calls.call_endpoints import read_json_body
+from ledgerd.node.api.calls.call_tickets import TicketedEvents, read_ticket
 from ledgerd.node.api.chain.streamed_responses import stream_events
 from ledgerd.node.api.context import CONTEXT
 from ledgerd.node.api.ingest.batch import BatchDocument, store_documents
@@ -81,7 +82,8 @@ async def post_subscription(request: web.Request) -> web.StreamResponse:
         hint = "Register with one of this carrier's nodes first. Only the most recent registration of a number is valid"
         raise Forbidden("the signature does not match the key registered for this number", where="signature", hint=hint)
     challenges.invalidate(challenge, now_ms=steady_ms())
-    return await stream_events(request, await node.calls.subscribe(digits, key, message.screens))
+    events = await node.calls.subscribe(digits, key, message.screens, message.rings)
+    return await stream_events(request, TicketedEvents(events, request.app[CONTEXT].parts.records_secret, digits, key))
 
 
 async def post_decision(request: web.Request) -> schemas.UserDecisionResult:
@@ -104,8 +106,11 @@ async def post_own_record(request: web.Request) -> web.Response:
     record = from_readable(message.record, CallRecord)
     digest = record_digest(node.chain_id, announcement_id, record)
     is_caller = record.leg == Leg.ORIGINATING
-    await _check_user_signature(request, announcement_id, digest, message.signature, is_caller=is_caller)
-    call = await node.calls.request(UserSubscriptions.wait_for_end, announcement_id, is_caller)
+    earlier = read_ticket(context.parts.records_secret, announcement_id, message.ticket, is_caller=is_caller)
+    call = None
+    if earlier is None or await node.calls.request(UserSubscriptions.restore_call, announcement_id, is_caller, earlier):
+        await _check_user_signature(request, announcement_id, digest, message.signature, is_caller=is_caller)
+        call = await node.calls.request(UserSubscriptions.wait_for_end, announcement_id, is_caller)
     if call is None or call.end is None:
         hint = "Hang up, then retry"
         raise FieldError("the carrier's proxy has not reported the end of this call", where="id", hint=hint)

@@ -153,14 +153,18 @@ class CallClient:
         except TimeoutError:
             raise ServiceDown("the call service process is not responding", hint="Check the node's log") from None
 
-    async def subscribe(self, digits: str, public_key: bytes, is_screening: bool) -> CallSubscription:
+    async def subscribe(
+        self, digits: str, public_key: bytes, is_screening: bool, rings: bool = False
+    ) -> CallSubscription:
         """Begin to notify the user of a phone number of calls to and from it. Raises LedgerError.
 
-        public_key: the user's key, which was already checked. is_screening: see ``UserSubscriptions.subscribe``.
+        public_key: the user's key, which was already checked. is_screening, rings: see ``UserSubscriptions.subscribe``.
         """
         subscription = CallSubscription(self, next(self._subscriptions))
         try:
-            await self.request(UserSubscriptions.subscribe, subscription.number, digits, public_key, is_screening)
+            await self.request(
+                UserSubscriptions.subscribe, subscription.number, digits, public_key, is_screening, rings
+            )
         except BaseException:
             subscription.close()
             raise

@@ -37,6 +37,8 @@ class AnnouncementResult(msgspec.Struct, frozen=True):
     """This carrier refuses the call because of a warning."""
     identity: str = ""
     """The header ``Identity`` for the INVITE; empty if this node signs no calls."""
+    again_ms: int = 0
+    """When to ask whether the called user has refused the call; 0 if there is no such user."""
 
     @property
     def announcement_id(self) -> bytes | None:

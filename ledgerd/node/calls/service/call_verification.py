@@ -45,6 +45,7 @@ from ledgerd.node.calls.registrations import UserLocation
 from ledgerd.node.calls.sent_calls import SentCall, SentCalls
 from ledgerd.node.calls.service.call_messenger import CallMessenger
 from ledgerd.node.calls.service.call_results import VERDICT_NAMES, AnnouncementResult, CallCounters, VerdictResult
+from ledgerd.node.calls.service.direct_calls import DirectCalls
 from ledgerd.node.calls.service.fraud_monitor import FraudMonitor
 from ledgerd.node.calls.service.mismatch_alarms import MismatchAlarms
 from ledgerd.node.calls.service.number_lookup import NumberReader
@@ -85,6 +86,7 @@ class CallVerification:
         fraud: watches the carrier's outgoing calls; None if the carrier's country is unknown.
         sensitive: numbers whose calls are not passed to ``fraud``.
         subscriptions: users who are notified of calls to them.
+        direct: calls that proxies take straight to users' phones.
         refused: verdicts and reasons of warnings for which proxies are told to refuse a call.
         proxies: knows whether proxies may have sent calls without announcing them.
         protection: knows why forged calls may currently pass.
@@ -114,6 +116,7 @@ class CallVerification:
         self.fraud: FraudMonitor | None = None
         self.sensitive = NO_LIST
         self.subscriptions = subscriptions or UserSubscriptions()
+        self.direct = DirectCalls(self.subscriptions, self._send, self._carrier_of)
         self.counters = CallCounters()
         self.announcements = Announcements()
         self.sent = SentCalls()
@@ -147,12 +150,14 @@ class CallVerification:
         identity: str = "",
         is_withheld: bool = False,
         to_header: str = "",
+        is_located: bool = False,
     ) -> AnnouncementResult:
         """Announce a call to the callee's carrier, before the proxy sends it.
 
         came_by: the announcement id of a call that another carrier sent and that is now forwarded.
         identity: the headers ``Identity`` that the call has. is_withheld: no other carrier is told the caller's number.
         to_header: the URI in ``To``, which the signature names; empty if it is the callee.
+        is_located: the proxy is given the address of the called user.
         """
         to = self.numbers.digits(callee)
         by = self.numbers.digits(caller)
@@ -194,7 +199,8 @@ class CallVerification:
         reached = self._send_to_either(member_id, also_id, message)
         if reached:
             self.counters.announced += 1
-            return replace(result, member_id=reached)
+            is_direct = is_located or (reached == self._member_id() and self._locate_user(to) is not None)
+            return replace(result, member_id=reached, again_ms=self.direct.add(name, reached, to) if is_direct else 0)
         self.counters.not_announced += 1
         self.sent.on_announcement_failed(name)
         return replace(result, why=f"no node of {member_id} can be reached")
@@ -354,8 +360,12 @@ class CallVerification:
 
     def serves(self, digits: str) -> bool:
         """Return whether a number is this carrier's."""
+        member_id = self._carrier_of(digits)
+        return member_id is not None and member_id == self._member_id()
+
+    def _carrier_of(self, digits: str) -> str | None:
         held = self.numbering().holder_of(digits)
-        return held is not None and held.member_id == self._member_id()
+        return None if held is None else held.member_id
 
     def _ask_caller_carrier(self, call: IncomingCall, found: Assessment, on_answer: OnAnswer) -> None:
         """Ask the caller's carrier about a call. If it confirms the call, that counts like an announcement."""
@@ -420,6 +430,7 @@ class CallVerification:
         mismatch = self.sent.on_call_answered(announcement_id, now_ms=time_ms)
         self.subscriptions.decisions.on_call_answered(announcement_id)
         self.subscriptions.on_call_answered(announcement_id)
+        self.direct.on_call_answered(announcement_id)
         self._alarms.process_mismatch(mismatch)
         is_watched = self.fraud is not None and self.fraud.on_call_answered(announcement_id)
         return is_here or is_sent or is_watched
@@ -439,6 +450,9 @@ class CallVerification:
             self.subscriptions.on_call_ended(end)
             if placed is not None or self.subscriptions.decisions.is_notified_elsewhere(announcement_id):
                 self._send_to_own_nodes(end)
+        self.direct.on_call_ended(announcement_id, sip_code)
+        if not (is_sent or is_here):
+            self.subscriptions.on_unknown_call_ended(announcement_id, sip_code)
         self._alarms.process_mismatch(mismatch)
         is_watched = self.fraud is not None and self.fraud.on_call_ended(announcement_id)
         return is_sent or is_here or is_watched
@@ -528,12 +542,14 @@ class CallVerification:
             self.pending.wake_all_requests()
         elif isinstance(message, UserDecision) and member_id == self._member_id():
             self.subscriptions.decisions.receive(message)
+        elif isinstance(message, UserDecision):
+            self.direct.on_decision(member_id, message)
         elif isinstance(message, PlacedCall) and member_id == self._member_id():
             self.subscriptions.on_call_placed(message)
 
     def _process_report(self, member_id: str, report: CallArrival | CallEnd) -> None:
         """Process another carrier's report that a call which this carrier has sent has arrived there, or has ended."""
-        if member_id == self._member_id():
+        if not self.direct.on_report(member_id, report) and member_id == self._member_id():
             self.subscriptions.on_report(report)
         if isinstance(report, CallArrival):
             self._alarms.on_arrival_report(member_id)

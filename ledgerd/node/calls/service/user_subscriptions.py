@@ -70,12 +70,16 @@ class UserCall(msgspec.Struct, gc=False):
     """When the user was notified, by the wall clock."""
     decide_until_ms: int = 0
     """Time by the monotonic clock until which a proxy waits for the decision of a program that screens calls."""
+    carrier: str = ""
+    """The member that announced the call to the called user."""
     answer_ms: int = 0
     """When the call that the user placed was answered."""
     is_refused: bool | None = None
     """None before the decision."""
     has_arrived: bool = False
-    """A proxy has asked for the verdict."""
+    """A proxy has asked for the verdict, or has sent the call straight to the user's phone."""
+    is_direct: bool = False
+    """Only the announcing member has reported the arrival; see ``direct_calls``."""
     end: CallEnd | None = None
     commitment: bytes = b""
     """The call's commitment in the record that the user has submitted; empty if there is none."""
@@ -91,7 +95,8 @@ def _call_end_key(announcement_id: bytes, is_caller: bool) -> bytes:
 class _Subscription:
     """One stream of events for the user of a number."""
 
-    def __init__(self, digits: str, public_key: bytes, is_screening: bool) -> None:
+    def __init__(self, digits: str, public_key: bytes, is_screening: bool, rings: bool) -> None:
+        self.rings = rings
         self.digits = digits
         self.public_key = public_key
         self.is_screening = is_screening
@@ -113,25 +118,33 @@ class _Subscription:
 
 
 class UserSubscriptions:
-    """The subscriptions of users to events about their calls, and the calls of which users were notified."""
+    """The subscriptions of users to events about their calls, and the calls of which users were notified.
+
+    Attributes:
+        on_direct_refusal: called with a call's id, announcing member and callee if the user refuses a direct call.
+    """
 
     def __init__(self, user_key: UserKey = lambda _digits: None) -> None:
         self.decisions = UserDecisions()
+        self.on_direct_refusal: Callable[[bytes, str, str], None] = lambda _id, _member_id, _callee: None
         self._user_key = user_key
         self._subscriptions: dict[int, _Subscription] = {}
         self._by_number: dict[str, list[_Subscription]] = {}
         self._calls: TTLCache[UserCall] = TTLCache(CALLS_MAX)
         """Ends of calls, by ``_call_end_key``."""
+        self._unclaimed_ends: TTLCache[CallEnd] = TTLCache(CALLS_MAX)
+        """Ends of calls that began before this node restarted."""
         self._limits: TTLCache[RateLimit] = TTLCache(NUMBERS_MAX)
 
     # -- for the API ---------------------------------------------------------------------------------------------------
 
-    def subscribe(self, number: int, digits: str, public_key: bytes, is_screening: bool) -> None:
+    def subscribe(self, number: int, digits: str, public_key: bytes, is_screening: bool, rings: bool = False) -> None:
         """Add a subscription of the user with the phone number ``digits`` to calls to and from it. Raises Overloaded.
 
         public_key: the user's key, which was already checked.
         number: an id for the subscription, for ``next_event`` and ``unsubscribe``.
         is_screening: the subscriber is a program that decides about each call within milliseconds.
+        rings: the subscriber is a browser phone. The proxy rings only the latest one, so earlier ones are told.
         """
         same = self._by_number.get(digits, [])
         if len(same) >= SAME_NUMBER_MAX or len(self._subscriptions) >= SUBSCRIPTIONS_MAX:
@@ -139,7 +152,10 @@ class UserSubscriptions:
             raise Overloaded(
                 "too many subscriptions", where="number", expected=expected, hint="Close a subscription, or retry later"
             )
-        subscription = self._subscriptions[number] = _Subscription(digits, public_key, is_screening)
+        for earlier in same:
+            if rings and earlier.rings:
+                earlier.notify({"event": "moved"})
+        subscription = self._subscriptions[number] = _Subscription(digits, public_key, is_screening, rings)
         self._by_number.setdefault(digits, []).append(subscription)
 
     async def next_event(self, number: int) -> dict[str, Any] | None:
@@ -173,6 +189,24 @@ class UserSubscriptions:
         """Return one end of a call, or None if no user was notified there."""
         return self._calls.get(_call_end_key(announcement_id, is_caller))
 
+    def on_unknown_call_ended(self, announcement_id: bytes, sip_code: int) -> None:
+        """Keep the end of a call that this node does not know, for ``restore_call``."""
+        if self.find_call(announcement_id, is_caller=False) or self.find_call(announcement_id, is_caller=True):
+            return
+        time_ms = steady_ms()
+        self._unclaimed_ends.expire(time_ms)
+        self._unclaimed_ends.put(announcement_id, CallEnd(announcement_id, 0, now_ms(), sip_code), time_ms + RECORD_MS)
+
+    def restore_call(self, announcement_id: bytes, is_caller: bool, call: UserCall) -> bool:
+        """Know again one end of a call from before a restart; return False if no proxy has reported its end since."""
+        if self.find_call(announcement_id, is_caller) is not None:
+            return True
+        self._unclaimed_ends.expire(steady_ms())
+        call.end = self._unclaimed_ends.get(announcement_id)
+        if call.end is not None:
+            self._calls.put(_call_end_key(announcement_id, is_caller), call, steady_ms() + RECORD_MS)
+        return call.end is not None
+
     async def wait_for_end(self, announcement_id: bytes, is_caller: bool) -> UserCall | None:
         """Return one end of a call as soon as the call has ended, or None if it goes on for more than ``END_MS``."""
         until_ms = steady_ms() + END_MS
@@ -194,6 +228,8 @@ class UserSubscriptions:
         if call.is_refused is None:
             call.is_refused = is_refused
             self.decisions.add(announcement_id, call.number, CallDecision.REFUSED if is_refused else CallDecision.TAKEN)
+            if is_refused and call.is_direct:
+                self.on_direct_refusal(announcement_id, call.carrier, call.number)
         return True
 
     def reserve_record(self, announcement_id: bytes, is_caller: bool, commitment: bytes) -> bool:
@@ -245,7 +281,7 @@ class UserSubscriptions:
         self._calls.expire(steady_ms())
         if self._calls.get(message.announcement_id) is not None or subscriptions[0].is_flooded(steady_ms()):
             return
-        call = UserCall(message.callee, message.caller, subscriptions[0].public_key, now_ms(), until_ms)
+        call = UserCall(message.callee, message.caller, subscriptions[0].public_key, now_ms(), until_ms, member_id)
         self._calls.put(message.announcement_id, call, steady_ms() + ANSWERED_CALL_TTL_MS)
         self.decisions.add(
             message.announcement_id, message.callee, CallDecision.ASKED if until_ms else CallDecision.TOLD
@@ -310,16 +346,18 @@ class UserSubscriptions:
             await asyncio.sleep(POLL_MS / 1000)
 
     def on_call_arrived(
-        self, announcement_id: bytes, callee: str | None, verdict: Verdict, *, is_refused: bool
+        self, announcement_id: bytes, callee: str | None, verdict: Verdict, *, is_refused: bool, is_direct: bool = False
     ) -> bool:
         """Notify the called user that a call has arrived, and of its verdict; return whether the user refuses it.
 
         is_refused: the carrier refuses it anyway.
+        is_direct: see ``UserCall``. A proxy's verdict supersedes such a report.
         """
         is_refused_by_user = self.decisions.is_refused(announcement_id, callee)
         call = self._calls.get(announcement_id)
-        if call is not None and not call.has_arrived:
+        if call is not None and (not call.has_arrived or (call.is_direct and not is_direct)):
             call.has_arrived = True
+            call.is_direct = is_direct
             event = {"event": "arrived", "verdict": verdict.name.lower(), "refused": is_refused or is_refused_by_user}
             self._notify(call.number, announcement_id, event)
         return is_refused_by_user
