@@ -362,7 +362,7 @@ PREPARE: dict[tuple[str, str], Callable[[Desk], None]] = {
         "cucm/cdr_StandAloneCluster_01_202611211506_17 as cdr_Cluster1_01_202611211506_17"
     ),
     ("docs/settle/disputes.md", "1. Verify their receipt"): with_receipt,
-    ("docs/start/explorer.md", "A record of my own call"): with_receipt,
+    ("docs/develop/browser-records.md", "A record of my own call"): with_receipt,
     ("docs/start/explorer.md", "Verify in the browser"): with_receipt,
     ("docs/connect/freeswitch.md", "4. Recover failed posts (10 minutes)"): with_failed_posts,
     ("docs/connect/kafka.md", "From a topic to final records"): without_letters,

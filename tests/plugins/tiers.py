@@ -118,6 +118,8 @@ CI_TESTS = (
     # The main pages.
     "tests/browser/test_explorer.py",
     "tests/browser/chain/test_energy.py",
+    "tests/browser/chain/test_linked_counts.py",
+    "tests/browser/chain/test_verify_page.py",
     "tests/browser/test_governance.py",
     "tests/browser/test_month.py",
     "tests/browser/service/test_closing.py",

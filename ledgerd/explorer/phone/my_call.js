@@ -1,6 +1,6 @@
 // A record of one's own WebRTC call: a key that never leaves the browser, admitted by a carrier; a call; its record,
 // signed here, handed in, and followed until it is final.
-// Source: docs/start/explorer.md, "A record of my own call".
+// Source: docs/develop/browser-records.md, "A record of my own call".
 
 import { ApiError, fetchJson, fetchText, readStored, request, savedToken, store } from "../lib/api.js";
 import { dropCall, dropKeys, loadCalls, loadKeys, saveCall, saveKeys } from "./browser_storage.js";

@@ -1,5 +1,5 @@
 // "Phone": a telephone in the browser. Connects the number, the calls and their records, and shows what state they are in.
-// Source: docs/start/explorer.md, "Phone".
+// Source: docs/start/using-the-phone.md.
 
 import { fetchText } from "../lib/api.js";
 import { BlockList } from "./block_list.js";

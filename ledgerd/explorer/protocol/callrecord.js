@@ -1,5 +1,5 @@
 // Creates a call record from the statistics of a browser's getStats(), and the transaction that contains it.
-// Source: docs/start/explorer.md, "A record of my own call"; docs/spec/protocol.md, "Call record", "Private part", "Transaction".
+// Source: docs/develop/browser-records.md, "A record of my own call"; docs/spec/protocol.md, "Call record", "Private part", "Transaction".
 
 import { ONE_WAY_US_MAX, rate, rateFullband } from "./e_model.js";
 import { rootOf } from "./merkle.js";

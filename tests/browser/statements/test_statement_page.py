@@ -113,3 +113,16 @@ async def test_page_prices_calls_as_the_account_does(page, tmp_path):
         return calls.map(([rate, seconds]) => Number(computePrice(rate, BigInt(seconds))));
     }"""
     assert await page.evaluate(script, calls) == [units for _, _, units in calls]
+
+
+async def test_file_that_is_chosen_again_is_read_again(page, tmp_path):
+    await open_offline(page, tmp_path)
+    file, result = tmp_path / "statement.zip", page.locator("#result")
+    file.write_bytes(b"not an archive")
+    await page.locator("#statement").set_input_files(file)
+    await expect(result).to_contain_text("Not ")
+    async with page.expect_file_chooser() as chooser:
+        await page.locator("#statement").click()
+    await expect(result).to_be_empty()
+    await (await chooser.value).set_files(file)
+    await expect(result).to_contain_text("Not ")
