@@ -126,7 +126,9 @@ async def test_barred_number_is_not_shown_as_declined(phones):
 
 
 async def test_first_device_says_that_a_second_one_has_the_number(browser, phones):
+    phones.beta.customer = owner = BEN._replace(number="+493023125103")
     link = await asyncio.to_thread(phones.beta.link)
+    phones.beta.customer = BEN
     async with await browser.new_context() as first_device, await browser.new_context() as second_device:
         first, second = await first_device.new_page(), await second_device.new_page()
         for page in (first, second):
@@ -139,13 +141,11 @@ async def test_first_device_says_that_a_second_one_has_the_number(browser, phone
                 await first.get_by_role("button", name="Use it here").click()
                 await expect(first.locator("[data-line=ready]")).to_be_visible()
             await expect(silent.locator("[data-line='open elsewhere']")).to_be_visible()
-            await dial(phones.anna, BEN)
+            await dial(phones.anna, owner)
             await ringing.get_by_role("button", name="Decline").click()
             await expect(phones.anna.get_by_label("Last call")).to_contain_text("declined the call")
         for page in (first, second):
             await expect(page.locator(".history summary")).to_have_text([re.compile("Declined by you")])
-    await phones.ben.get_by_role("button", name="Try again").click()
-    await expect(phones.ben.locator("[data-line=ready]")).to_be_visible()
 
 
 async def test_call_that_ends_while_the_node_is_down_gets_its_receipt(phones, tmp_path):

@@ -37,7 +37,8 @@ def read_ticket(secret: bytes, announcement_id: bytes, ticket: str, *, is_caller
         data = bytes.fromhex(ticket)
     except ValueError:
         return None
-    mac, content = data[:MAC_BYTES], data[MAC_BYTES:]
+    mac = data[:MAC_BYTES]
+    content = data[MAC_BYTES:]
     if not secret or not hmac.compare_digest(mac, _mac(secret, announcement_id, is_caller, content)):
         return None
     return UserCall(*msgspec.msgpack.decode(content, type=tuple[str, str, bytes, int]))

@@ -153,7 +153,8 @@ class UserSubscriptions:
                 "too many subscriptions", where="number", expected=expected, hint="Close a subscription, or retry later"
             )
         for earlier in same:
-            if rings and earlier.rings:
+            # The user of another key gets the graver event "replaced".
+            if rings and earlier.rings and earlier.public_key == public_key:
                 earlier.notify({"event": "moved"})
         subscription = self._subscriptions[number] = _Subscription(digits, public_key, is_screening, rings)
         self._by_number.setdefault(digits, []).append(subscription)
