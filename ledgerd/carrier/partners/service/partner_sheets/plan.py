@@ -108,9 +108,13 @@ def plan_sheet(carrier: Carrier, sheet: Sheet) -> SheetPlan:
     """Return what a sheet would add, with the problems of all its rows. Raises LedgerError."""
     plan = SheetPlan(unused=sheet.unused)
     by_partner = defaultdict[str, list[SheetRow]](list)
+    # Like the terms, a short name is needed in only one of a partner's rows.
+    named_rows = [row.cells for row in reversed(sheet.rows) if {"partner", "short_name"} <= row.cells.keys()]
+    first_named = {cells["partner"].casefold(): cells for cells in named_rows}
     for row in sheet.rows:
         with _noting_problem(plan, row.number):
-            by_partner[short_name_of(row.cells)].append(row)
+            named = first_named.get(row.cells.get("partner", "").casefold(), {})
+            by_partner[short_name_of({**named, **row.cells})].append(row)
     titles = read_titles(carrier)
     order = find_date_order(row.cells.get("first_day", "") for row in sheet.rows)
     for partner, rows in by_partner.items():

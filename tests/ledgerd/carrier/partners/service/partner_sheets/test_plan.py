@@ -181,3 +181,13 @@ def test_other_rows_show_the_order_of_day_and_month(carrier, form, day):
     plan = plan_of(carrier, f"Partner,Currency,First day\nbeta,EUR,01/02/{year}\ngamma,EUR,{form.format(year)}\n")
     days = {each.partner: each.first_day for each in plan.partners}
     assert (days.get("beta", ""), len(plan.problems)) == (day.format(year), not day)
+
+
+@pytest.mark.parametrize("name", ["Gamma Ltd", "Internationale Telekommunikationsgesellschaft mbH", "Гамма"])
+@pytest.mark.parametrize("short_names", [("gam", ""), ("", "gam"), ("gam", "gam")])
+def test_one_row_of_a_partner_gives_its_short_name(carrier, name, short_names):
+    rows = [[name, short, "EUR", f"192.0.2.{number}"] for number, short in enumerate(short_names, 1)]
+    plan = plan_of(carrier, csv_of([["Partner", "Short name", "Currency", "Addresses"], *rows]))
+    assert plan.problems == []
+    assert [(each.partner, each.title) for each in plan.partners] == [("gam", name)]
+    assert [each.trunk.partner for each in plan.trunks] == ["gam", "gam"]
