@@ -175,3 +175,18 @@ def test_a_sample_of_the_acc_modules_cdrs_asks_about_ringing(
     else:
         assert "ledgerctl sources answer kamailio talk" in result.output
         assert "sources" not in read_toml(config)
+
+
+@pytest.mark.parametrize("typed", ["Asia/Tokyo", " asia/tokyo ", "\nTokyo time\n+9\nAsia/Tokyo"])
+def test_the_time_zone_is_asked_for_until_it_is_known(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, typed: str
+) -> None:
+    start = time.gmtime(NOW_S - 86_400)
+    row = f"{time.strftime('%F', start)} 12:34:56,+442079460101,+12125550142,65"
+    (tmp_path / "calls.csv").write_text(f"Start,Caller,Called,Billsec\n{row}\n")
+    terminal = SimpleNamespace(isatty=lambda: True)
+    monkeypatch.setattr("ledgerd.cli.agent.connect.sys", SimpleNamespace(stdin=terminal, stdout=terminal))
+    words = ["connect", str(tmp_path / "calls.csv"), "--config", str(tmp_path / "agent.toml")]
+    result = CliRunner().invoke(ledgerctl.app, words, input=f"{typed}\n")
+    assert "03:34:56" in result.output
+    assert read_toml(tmp_path / "calls.profile.toml")["timezone"] == "Asia/Tokyo"
