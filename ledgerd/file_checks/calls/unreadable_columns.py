@@ -86,7 +86,9 @@ def _find_unreadable_time(roles: ColumnRoles, field: str) -> Column | None:
         is_passed_over = chosen is None or is_stand_in or (is_better_named and not is_named_utc(chosen))
         if is_passed_over and column.mostly(_LIKE_DATE.search, column.time_cells):
             return column
-        if field == "start" and is_stand_in and _has_known_name(column, field) and not column.duration_formats:
+        is_start = field == "start" and _has_known_name(column, field) and not column.duration_formats
+        # Without figures, it may be a flag or a weekday beside the real time.
+        if is_start and (is_stand_in or (is_passed_over and column.mostly(_has_figures, column.time_cells))):
             return column
     return None
 
@@ -96,11 +98,15 @@ def refuse_named_durations(file: str, roles: ColumnRoles, source: TalkSource) ->
     if source.is_certain:
         return
     for column in roles.named("talk"):
-        has_figures = column.mostly(lambda cell: any(map(str.isdigit, cell)))
+        has_figures = column.mostly(_has_figures)
         if _has_known_name(column, "talk") and has_figures and not (column.duration_formats or column.is_time):
             raise unreadable_column_error(file, "talk", column)
         if column is source.column:
             return
+
+
+def _has_figures(cell: str) -> bool:
+    return any(map(str.isdigit, cell))
 
 
 def _has_known_name(column: Column, field: str) -> bool:

@@ -44,6 +44,14 @@ def test_no_other_date_replaces_an_unreadable_start(tmp_path, other, columns):
         calls_of(table(tmp_path, f"Start Time,From,To,Duration,{other}", *rows), columns=columns)
 
 
+@pytest.mark.parametrize("other", ["Date", "Timestamp", "End Time", "Invoice Date"])
+@pytest.mark.parametrize("start", ["wk53 d3 13h1{}", "30XII26 1{}h", "D364T1{}"])
+def test_no_other_time_replaces_a_start_that_does_not_even_look_like_a_date(tmp_path, other, start):
+    rows = (f"{start.format(n)},+33199001234,+1202555014{n},65,2027-01-04 03:0{n}:00" for n in range(3))
+    with pytest.raises(InputError, match="column Start Time"):
+        calls_of(table(tmp_path, f"Start Time,From,To,Duration,{other}", *rows))
+
+
 @pytest.mark.parametrize(
     ("cells", "columns"),
     [
