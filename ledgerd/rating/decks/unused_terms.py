@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledgerd.base.tables.amounts import CURRENCY
-from ledgerd.base.tables.column_names import guess_columns, split_column_name
+from ledgerd.base.tables.column_names import guess_columns, normalize_column_name, split_column_name
 from ledgerd.base.tables.guesses import Alternative, Guess
 from ledgerd.rating.decks.column_names import DECK_COLUMNS
 from ledgerd.rating.decks.deck_choices import DeckChoices
@@ -208,7 +208,9 @@ class UnusedTerms:
             # Further columns of rates are guesses of their own, but one figure for all destinations is no rate.
             is_rate = column in rates and (len(set(cells)) > 1 or len(rows) == 1 or "rate" in self._given)
             field = _field_of_column(name, cells) if is_numeric and column not in used and not is_rate else ""
-            if not field and cells and column not in used and self._may_have_seconds(rows, column):
+            # Under a name such as "Cost", whole numbers are rates too. Under "Rate interval", they may be seconds.
+            is_only_rate = is_rate and normalize_column_name(name) in DECK_COLUMNS.names["rate"]
+            if not field and cells and column not in used and not is_only_rate and self._may_have_seconds(rows, column):
                 reading = f"{self._file}: the values in {name}, such as {cells[0]}, are not applied"
                 yield column, Guess(DECK_COLUMN, reading, self._readings_of_seconds(rows, column), confirm=confirm)
             elif not field and is_numeric and column not in used and not is_rate and self._is_unexplained(rows, column):

@@ -259,3 +259,14 @@ def test_an_unused_column_is_asked_about_once(tmp_path, name, cell):
     with duckdb.connect() as db:
         answered = load_price_list(db, tmp_path / "deck.csv", tmp_path, add_options(Choices(), question.confirm))
     assert (answered.questions, answered.warnings) == ((), ())
+
+
+@pytest.mark.parametrize("name", ["Cost", "Price", "Tariff"])
+@pytest.mark.parametrize("cells", [(60, 30, 60), (6, 6, 30), (60, 60, 60)])
+def test_a_rival_column_of_rates_that_look_like_seconds_is_asked_about_once(tmp_path, name, cells):
+    deck = "Prefix,Rate,Increment,{}\n44,0.03,1/1,{}\n49,0.04,1/1,{}\n33,0.06,1/1,{}\n".format(name, *cells)
+    (question,) = load(tmp_path, deck).questions
+    assert name in repr(question)
+    with duckdb.connect() as db:
+        answered = load_price_list(db, tmp_path / "deck.csv", tmp_path, add_options(Choices(), question.confirm))
+    assert (answered.questions, answered.warnings) == ((), ())
