@@ -1,5 +1,6 @@
 """However calls are spread over live CDRs and exports, each side is recorded once, or a person is asked."""
 
+import csv
 import io
 import json
 import random
@@ -47,6 +48,13 @@ def draw_bursts(draw):
     return bursts
 
 
+def count_repeated_rows(path):
+    """Return how many answered rows of a file repeat every cell of an earlier one, with nothing to tell them apart."""
+    rows = csv.DictReader(path.read_text().splitlines())
+    plain = [row for row in rows if "Call-ID" not in row and "." not in row["Setup Time"] and row["Billsec"] != "0"]
+    return len(plain) - len({tuple(row.values()) for row in plain})
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 async def test_any_mix_of_sources_gives_the_true_calls(tmp_path, seed):
@@ -55,6 +63,7 @@ async def test_any_mix_of_sources_gives_the_true_calls(tmp_path, seed):
     async with Carrier(tmp_path) as alpha:
         live = [call for burst in bursts for call in burst if draw.random() < 0.6]
         pieces, covered = [(alpha.post, [call.cdr() for call in live[first::3]]) for first in range(3)], set(live)
+        repeated_rows = 0
         for _ in range(3):
             first = draw.randrange(20)
             calls = [call for burst in bursts[first : first + 25] for call in burst]
@@ -65,6 +74,7 @@ async def test_any_mix_of_sources_gives_the_true_calls(tmp_path, seed):
                 has_milliseconds=draw.random() < 0.3,
                 rounding_ms=draw.choice([0, 500]),
             )
+            repeated_rows += count_repeated_rows(tmp_path / "calls.csv")
             pieces.append((lambda *own: alpha.store_rows(own), rows))
         for store, documents in draw.sample(pieces + pieces[::2], 9):
             await store(*documents)
@@ -74,7 +84,9 @@ async def test_any_mix_of_sources_gives_the_true_calls(tmp_path, seed):
         assert not alpha.sides() - sides_of(covered)
         assert (sides_of(covered) - alpha.sides()).total() <= 2 * len(alpha.doubts())
         # Two calls of a burst may have the same cells in a file without Call-IDs.
-        assert len([doubt for doubt in alpha.doubts() if doubt != IDENTICAL_ROWS]) <= 2
+        identical = alpha.doubts().count(IDENTICAL_ROWS)
+        assert identical <= repeated_rows
+        assert len(alpha.doubts()) - identical <= 2
 
 
 @pytest.mark.parametrize("first", [None, [], NO_ID, NO_SETUP, NO_ID + NO_SETUP])
