@@ -109,6 +109,7 @@ def _replies(job: _Job) -> Iterator[_Reply]:
                 for row in batch:
                     if sampler is not None and row.call is not None:
                         sampler.add(msgspec.structs.replace(row.call, raw=bytes(row.document).decode()))
+                summary.unreadable += sum(bool(row.fault) for row in batch)
                 yield batch
             summary.stated = sampler.sample if sampler else None
             yield summary

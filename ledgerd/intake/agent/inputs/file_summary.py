@@ -114,6 +114,8 @@ class FileSummary(msgspec.Struct, kw_only=True):
     """In the whole export, answered or not."""
     skipped: int = 0
     """The rows that are neither stored nor dead letters."""
+    unreadable: int = 0
+    """The rows of an export that cannot be read as calls."""
     doubts: list[CallDoubt] = []
     stated: StatedSample | None = None
     numbers: RecordNumbers | None = None
@@ -139,7 +141,8 @@ class FileSummary(msgspec.Struct, kw_only=True):
                 added_s = max(doubt.seconds - seconds, 0)
                 doubts.append(msgspec.structs.replace(doubt, calls=doubt.calls - calls, seconds=added_s))
         skipped = max(self.skipped - earlier.skipped, 0)
-        return msgspec.structs.replace(self, skipped=skipped, doubts=doubts, is_continued=True)
+        unreadable = max(self.unreadable - earlier.unreadable, 0)
+        return msgspec.structs.replace(self, skipped=skipped, unreadable=unreadable, doubts=doubts, is_continued=True)
 
 
 class MovedFile(NamedTuple):

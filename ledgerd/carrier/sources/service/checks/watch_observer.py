@@ -10,7 +10,7 @@ from pathlib import Path
 
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.installation.directory import Carrier
-from ledgerd.carrier.routed_calls.manifests import RowSource
+from ledgerd.carrier.routed_calls.manifests import RowCount, RowSource
 from ledgerd.carrier.router.router import Router
 from ledgerd.carrier.service.partner_rates import ChainHost
 from ledgerd.carrier.sources.file_log import WatchedFile, without_numbers
@@ -38,7 +38,8 @@ class WatchObserver:
         number = summary.export
         doubts = summary.doubts
         mapping = adapter.name.partition("@")[0] if adapter.kind is DocumentKind.MAPPED else ""
-        source = source_name(RowSource(int(adapter.kind), number, mapping))
+        origin = RowSource(int(adapter.kind), number, mapping)
+        source = source_name(origin)
         check = None
         if summary.stated is not None:
             check = check_charges(self._accounts, route_charges(summary.stated, self._router.table, self._region))
@@ -52,6 +53,9 @@ class WatchObserver:
             sources.files.note_without_calls([name], now_ms(), is_empty=False)
         with self._router.vault.transaction() as db:
             sources.files.add_watched(db, WatchedFile(number, source, shown, summary.skipped, now_ms()))
+            if summary.unreadable:
+                # They became dead letters before the spool, so no manifest counts them.
+                sources.counts.add_rows(db, [RowCount(origin, "rejected", summary.unreadable)], now_ms())
             if not summary.is_continued:
                 sources.doubts.forget(db, number)
             sources.doubts.add(db, number, source, doubts, accounts)
