@@ -264,6 +264,54 @@ async def test_slow_signing_is_awaited(page: Page, settled: Settled, faults: lis
     assert faults == []
 
 
+@pytest.mark.parametrize(
+    ("start", "zone", "period", "effect"),
+    [
+        ("2025-10-14T10:00:00Z", "UTC", "2025-10", "also sends your statement for October 2025 to the partner"),
+        ("2025-09-30T23:30:00Z", "Europe/Vienna", "2025-10", "also sends your statement for October 2025"),
+        ("2025-10-01T01:00:00Z", "America/New_York", "2025-09", "only the claim is sent"),
+        ("2025-11-02T10:00:00Z", "UTC", "2025-11-02", "To avoid that, choose November 2025 once it has ended"),
+    ],
+    ids=["ended", "later in the account's zone", "agreed", "running"],
+)
+async def test_a_dispute_from_a_call_uses_its_billing_period_or_warns_of_a_split(
+    page: Page, settled: Settled, faults: list[str], *, start: str, zone: str, period: str, effect: str
+) -> None:
+    months = ("2025-11", 30, "running"), ("2025-10", 31, "due"), ("2025-09", 30, "agreed")
+    periods = [
+        {"period": name, "first_day": f"{name}-01", "last_day": f"{name}-{days}", "state": state, "payments": []}
+        for name, days, state in months
+    ]
+    answers = {
+        "session": {"name": "analyst", "roles": ["settle"], "member_id": "alfa", "steps": ["dispute"]},
+        "accounts": {"accounts": [{"partner": "bravo", "time_zone": zone, "periods": periods}], "problems": []},
+        "disputes": {"disputes": [], "reasons": {"duration": "calls that are longer"}},
+        "claim": {"calls": [], "total": 0, "unpriced": 0, "amount": "0.00"},
+    }
+
+    async def answer(route: Route) -> None:
+        await route.fulfill(json=answers[route.request.url.partition("?")[0].rpartition("/")[2]])
+
+    async def move_call(route: Route) -> None:
+        call = await (await route.fetch()).json()
+        await route.fulfill(json=call | {"start": start, "outcome": "differs", "why": "talk"})
+
+    (record,) = settled.ours.tables.db.execute("SELECT min(record_ours) FROM book.settled").fetchall()[0]
+    form = page.get_by_role("form", name="Open a dispute")
+    with serve_socket(settled.folder, settled.ours.tables, pages_of(settled.ours, settled.folder)):
+        await show(page, settled.node, f"settlement/call/{record}")
+        await enter(page, settled.node.token)
+        await expect(page.get_by_role("heading", level=1)).to_have_text("Call with bravo")
+        await page.route(re.compile(f"/v1/settlement/({'|'.join(answers)})"), answer)
+        await page.route(f"**/v1/settlement/calls/{record}", move_call)
+        await page.reload()
+        faults.clear()
+        await page.get_by_role("link", name="Open a dispute").click()
+        await expect(form.get_by_label("Period")).to_have_value(period)
+        await expect(form).to_contain_text(effect)
+        await expect(form.locator(".banner.warn")).to_have_count(int(period == start[:10]))
+
+
 async def test_a_comparison_of_two_files_prints_legibly(page: Page, tmp_path: Path) -> None:
     places = range(4_910, 4_970)
     files = [tmp_path / f"{side}, as our billing has them.csv" for side in ("ours", "theirs")]

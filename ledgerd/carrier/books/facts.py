@@ -86,7 +86,7 @@ class OpenAmount(msgspec.Struct, frozen=True):
     is_anticipated: bool = False
     """Whether the period's statement already counts the claimant's records, so that only a failed claim changes it."""
     additions: int = 0
-    """What the period's draft adds to ``amount``, such as adjustments and fees. The totals count these elsewhere."""
+    """What the draft asks for beyond ``amount``: adjustments and fees, less credit. The totals have these elsewhere."""
 
 
 class OpenOffer(msgspec.Struct, frozen=True):

@@ -157,6 +157,7 @@ def _statement_tasks(accounts: Accounts) -> Iterator[MoneyTask]:
     for (kind, chain, partner, currency, _), group in groups.items():
         amount = sum(item.amount for item in group)
         total = amount + sum(item.additions for item in group)
+        asked = TaskTotal(_direction_of(total or amount), format_money(abs(total), currency))
         yield MoneyTask(
             kind=kind,
             partner=partner,
@@ -168,7 +169,7 @@ def _statement_tasks(accounts: Accounts) -> Iterator[MoneyTask]:
             chain=chain,
             dispute_id=group[0].dispute_id,
             deadline_ms=group[0].deadline_ms,
-            total=None if total == amount else TaskTotal(_direction_of(total), format_money(abs(total), currency)),
+            total=None if total == amount else asked,
         )
 
 

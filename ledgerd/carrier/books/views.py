@@ -71,7 +71,7 @@ class MoneyTask(msgspec.Struct, frozen=True):
     dispute_id: str = ""
     deadline_ms: int | None = None
     total: TaskTotal | None = None
-    """With adjustments, fees, notes, and days that another statement has too; null if that equals ``amount``."""
+    """With adjustments, fees, notes and days that another statement has too, less credit; null if ``amount``."""
 
 
 class DayTotal(msgspec.Struct, frozen=True):

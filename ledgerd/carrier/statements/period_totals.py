@@ -128,40 +128,49 @@ def _move_adjustments(account: Account, periods: list[AccountPeriod], own: str) 
 
 
 def with_due_totals(account: AccountFacts, books: CarrierBooks, journal: OwnJournal) -> AccountFacts:
-    """Return an account whose ended periods have their entries and adjustments in their totals, even without calls.
+    """Return an account whose ended periods, even those without calls, add up to what their drafts ask for.
 
     Raises StoreError.
     """
     if account.problem:
         return account
     part = read_account_books(journal, books)
-    if not (_has_charges(part) or account.has_adjustments):
+    if not (part.log or account.has_adjustments):
         return account
     with_calls = account.list_periods("running", "due")
     periods = sorted([*account.list_periods("due"), *_find_periods_without_calls(account, part, with_calls)])
-    items = account.open
-    amounts = Counter[tuple[str, str]]()
-    if periods and periods[0] < min(with_calls, default=UNBILLED):
-        # The earliest period bills the adjustments.
-        items = [replace(item, additions=0) for item in items]
-        for item in (item for item in items if item.state == "adjustments"):
-            amounts[format_period(periods[0]), item.currency] += item.amount
     biller = Biller(part, account.partner, read_bills(journal), with_calls)
-    no_calls = {days: dict.fromkeys(account.currencies, 0) for days in periods}
-    for days, bills in _bill_in_order(biller, account.partner, no_calls, account.earlier_costs):
-        for bill in (bill for bill in bills if bill.fees):
-            amounts[format_period(days), bill.currency] += bill.total
+    signed = _sum_signed_amounts(account, periods, with_calls)
+    asked = {
+        (format_period(days), bill.currency): bill.amount_to_pay
+        for days, bills in _bill_in_order(biller, account.partner, signed, account.earlier_costs)
+        for bill in bills
+        if bill.fees or bill.total
+    }
     items = [
-        replace(item, additions=item.additions + amounts.pop((item.period, item.currency), 0))
+        replace(item, additions=asked.pop((item.period, item.currency), 0) - item.amount)
         if item.state == "due"
         else item
-        for item in items
+        for item in account.open
     ]
-    items += (
-        OpenAmount("due", currency, 0, period, additions=amount) for (period, currency), amount in amounts.items()
-    )
+    items += (OpenAmount("due", currency, 0, period, additions=amount) for (period, currency), amount in asked.items())
     items.sort(key=lambda item: parse_period_days(item.period) if item.period else UNBILLED)
     return replace(account, open=items)
+
+
+def _sum_signed_amounts(
+    account: AccountFacts, periods: Sequence[Days], with_calls: Sequence[Days]
+) -> dict[Days, Counter[str]]:
+    """Return the calls and adjustments of the ended periods, in each currency. The earliest bills the adjustments."""
+    amounts = {days: Counter(dict.fromkeys(account.currencies, 0)) for days in periods}
+    starts_without_calls = bool(periods) and periods[0] < min(with_calls, default=UNBILLED)
+    for item in account.open:
+        if item.state == "due":
+            adjustments = 0 if starts_without_calls else item.additions
+            amounts[parse_period_days(item.period)][item.currency] += item.amount + adjustments
+        elif item.state == "adjustments" and starts_without_calls:
+            amounts[periods[0]][item.currency] += item.amount
+    return amounts
 
 
 def _find_periods_without_calls(account: AccountFacts, part: CarrierBooks, with_calls: Sequence[Days]) -> list[Days]:

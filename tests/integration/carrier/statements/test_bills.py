@@ -50,6 +50,13 @@ def check_bill(alpha, partner, day, previous):
     return bill
 
 
+def check_task(alpha, partner):
+    """Check that the task to prepare the statements has what their drafts ask for."""
+    (account,) = alpha.request("GET", f"/chains/{partner}-own/v1/settlement/accounts")["accounts"]
+    drafts = [bill for row in account["periods"] if row["state"] == "due" for bill in row["bill"]]
+    assert alpha.task_total(partner) == sum(Decimal(bill["amount_to_pay"]) for bill in drafts)
+
+
 def model_balance(history):
     """Return the balance after the closings so far, from what was entered."""
     in_force = [entry for entry_id, entry in history.entries.items() if entry_id not in history.undone]
@@ -68,6 +75,7 @@ def test_generated_histories_keep_the_rules_of_a_bill(alpha, seed):
         for _ in DAYS:
             for _ in range(history.draw.randint(0, 7)):
                 history.act()
+            check_task(alpha, partner)
             draft = alpha.review(partner, history.order[len(history.closed)])["bill"]
             previous = Decimal([*bills.values()][-1]["balance"]) if bills else 0
             day = history.close_next()
@@ -153,6 +161,14 @@ def test_the_commands_and_the_closing_report_have_the_amount_to_pay(alpha, custo
         report = alpha.request("POST", "/v1/books/closing", {"last_day": str(DAY), "is_preview": is_preview})
         assert [row["bill"][0]["amount_to_pay"] for row in report["periods"]] == ["70.00", "100.00", "100.00"]
     assert "partner0 pays alpha 70.00 EUR" in alpha.command("statement", "show", "partner0", DAYS[1])
+
+
+@pytest.mark.parametrize(("prepaid", "asked"), [(130, 270), (1000, 0)])
+def test_the_task_to_prepare_statements_deducts_a_prepayment(alpha, customer, prepaid, asked):
+    """The four periods have calls of 400, and no fees."""
+    receive(alpha, prepaid, DAYS[0], "TR-1")
+    (task,) = alpha.request("GET", "/v1/money")["tasks"]
+    assert (task["amount"], task["total"]) == ("400.00", {"direction": "receivable", "amount": f"{asked}.00"})
 
 
 def test_each_currency_has_its_own_bill(alpha):
