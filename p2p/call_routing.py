@@ -13,7 +13,6 @@ from enum import Enum
 
 from p2p import limits
 from p2p.call_messages import Reaches, Sealed
-from p2p.messages import CALLS_SINCE
 from p2p.peer_scores import PeerId
 from p2p.rate_limit import RateLimit
 
@@ -56,15 +55,12 @@ class CallRouting:
 
     @property
     def peers(self) -> list[PeerId]:
-        """Return the connected peers that support calls."""
+        """Return the connected peers."""
         return list(self._peers)
 
-    def peer_up(self, peer_id: PeerId, version: int) -> bool:
-        """Add a peer that has connected; return whether the negotiated protocol ``version`` supports calls."""
-        if version < CALLS_SINCE:
-            return False
+    def peer_up(self, peer_id: PeerId) -> None:
+        """Add a peer that has connected."""
         self._peers[peer_id] = _Peer()
-        return True
 
     def peer_down(self, peer_id: PeerId) -> None:
         """Remove a peer that has disconnected."""

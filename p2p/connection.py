@@ -24,7 +24,7 @@ from ledger.errors import LedgerError, PeerError
 from p2p import limits
 from p2p.handshake import AuthenticatedPeer, Side
 from p2p.links import LinkReport, LinkState
-from p2p.messages import SLOW_LINKS_SINCE, CloseCode, Message, Piece, close_message, decode_message, encode_message
+from p2p.messages import CloseCode, Message, Piece, close_message, decode_message, encode_message
 from p2p.send_queue import PieceAssembler, SendQueue, socket_room
 from p2p.tcp import TcpFigures, TcpSocket
 from p2p.tunnel import Tunnel
@@ -32,8 +32,6 @@ from p2p.tunnel import Tunnel
 WebSocket: TypeAlias = ClientWebSocketResponse | web.WebSocketResponse
 Channel: TypeAlias = WebSocket | Tunnel
 
-FRAMING_BYTES: Final = 32
-"""The most that WebSocket and TLS add to a short frame."""
 LOSS_PACKETS_MIN: Final = 200
 """Fewer packets than this do not show how many are lost."""
 
@@ -65,8 +63,7 @@ class Connection:
         self.ws = ws
         self.side = side
         self.is_open_plaintext = is_open_plaintext
-        self._has_pieces = peer.version >= SLOW_LINKS_SINCE
-        self.queue = SendQueue(has_pieces=self._has_pieces)
+        self.queue = SendQueue()
         self._loop = asyncio.get_running_loop()
         self.end: asyncio.Future[CloseReason] = self._loop.create_future()
         self._wake = asyncio.Event()
@@ -75,8 +72,6 @@ class Connection:
         self._socket = None if transport is None else TcpSocket(transport)
         self._waiting_since_ms: int | None = None
         """Since when ``receive`` has waited without a sign of life; None while this node is not reading."""
-        self._short_frame_bytes = 0
-        """The size of the received short frames, with their framing."""
         self._loss_marks: deque[tuple[int, TcpFigures]] = deque(maxlen=2)
         """The figures at the start of the last two periods of ``limits.LOSS_WINDOW_MS``, with their times."""
 
@@ -152,8 +147,6 @@ class Connection:
             frame = await receive_frame(self.ws, self._note_sign_of_life)
         finally:
             self._waiting_since_ms = None
-        if len(frame) <= limits.SHORT_BYTES_MAX:
-            self._short_frame_bytes += len(frame) + FRAMING_BYTES
         message = decode_message(frame)
         if not isinstance(message, Piece):
             return message, len(frame)
@@ -218,9 +211,6 @@ class Connection:
         figures = self._figures()
         if figures is None:
             return state
-        if not self._has_pieces:
-            # An earlier release sends a large frame whole, so only the kernel sees it arriving.
-            state = state._replace(received_bytes=figures.received_bytes - self._short_frame_bytes)
         return state._replace(round_trip_ms=figures.round_trip_us // 1000, bytes_per_s=figures.bytes_per_s)
 
     def report(self) -> LinkReport:

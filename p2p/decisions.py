@@ -10,9 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from consensus.engine_output import MessageVerdict
-from ledger.rules.written_rule_compiler import uses_has
 from p2p import limits
-from p2p.messages import DECISIONS_SINCE, HAS_RULES_SINCE, DecisionConsents, Decisions, Message
+from p2p.messages import DecisionConsents, Decisions, Message
 from p2p.peer_scores import PeerId
 
 
@@ -30,23 +29,20 @@ class DecisionExchange:
     ) -> None:
         self._decisions = decisions
         self._on_decisions = on_decisions
-        self._peers: dict[PeerId, int] = {}
-        """The peering version of each peer."""
+        self._peers: set[PeerId] = set()
         self._due_ms: int | None = None
         self._sends: list[tuple[PeerId, Message]] = []
 
-    def peer_up(self, peer_id: PeerId, version: int, *, now_ms: int) -> None:
-        """Add a peer that has connected, with the negotiated protocol version."""
-        if version < DECISIONS_SINCE:
-            return
-        self._peers[peer_id] = version
+    def peer_up(self, peer_id: PeerId, *, now_ms: int) -> None:
+        """Add a peer that has connected."""
+        self._peers.add(peer_id)
         self._send([peer_id])
         if self._due_ms is None:
             self._due_ms = now_ms + limits.DECISIONS_INTERVAL_MS
 
     def peer_down(self, peer_id: PeerId) -> None:
         """Remove a peer that has disconnected."""
-        self._peers.pop(peer_id, None)
+        self._peers.discard(peer_id)
 
     def receive(self, message: Decisions, sender: PeerId, *, now_ms: int) -> MessageVerdict:
         """Process a message, and forward new decisions. Raises LedgerError for an invalid signature."""
@@ -80,10 +76,6 @@ class DecisionExchange:
         return sends
 
     def _send(self, peers: Sequence[PeerId]) -> None:
-        """Send each of ``peers`` the decisions that it can read, if there are any."""
-        wanted = list(self._decisions())
-        without_has = [one for one in wanted if not uses_has(one.decision.written or ())]
-        for peer_id in peers:
-            readable = wanted if self._peers[peer_id] >= HAS_RULES_SINCE else without_has
-            if readable:
-                self._sends.append((peer_id, Decisions(readable)))
+        """Send each of ``peers`` the decisions, if there are any."""
+        if wanted := list(self._decisions()):
+            self._sends += [(peer_id, Decisions(wanted)) for peer_id in peers]

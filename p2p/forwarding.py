@@ -24,7 +24,7 @@ from ledger.block import Block, Vote, block_id_of
 from ledger.codec import encode
 from ledger.util.caches import drop_oldest
 from p2p import limits
-from p2p.messages import SLOW_LINKS_SINCE, Have, Message, Neighbours, Votes, Want
+from p2p.messages import Have, Message, Neighbours, Votes, Want
 from p2p.peer_scores import PeerId
 
 
@@ -49,16 +49,15 @@ class Forwarding:
         self.sends: list[tuple[PeerId, Message]] = []
         self._direct_peers: set[PeerId] = set()
         self._neighbours: dict[PeerId, frozenset[bytes]] = {}
-        """For each peer that knows ``Neighbours``, the keys of the nodes to which it is connected directly."""
+        """For each peer, the keys of the nodes to which it is connected directly."""
         self._known: OrderedDict[bytes, None] = OrderedDict()
         self._offers: OrderedDict[bytes, _Offer] = OrderedDict()
         self._unsent_digests: list[bytes] = []
         self._offer_ms: int | None = None
 
-    def peer_up(self, peer: PeerId, *, version: int, is_direct: bool) -> None:
+    def peer_up(self, peer: PeerId, *, is_direct: bool) -> None:
         """Add a peer that has connected. is_direct: False for a tunnel, in which votes may wait behind bulk."""
-        if version >= SLOW_LINKS_SINCE:
-            self._neighbours[peer] = frozenset()
+        self._neighbours[peer] = frozenset()
         if is_direct:
             self._direct_peers.add(peer)
         self._send_neighbours()
@@ -104,7 +103,7 @@ class Forwarding:
 
     def receive(self, message: Neighbours | Have | Want, sender: PeerId) -> bool:
         """Process a message from a connected peer; return whether it was of any use."""
-        # [IGNORE] The sender's peering version supports ``Neighbours``, ``Have`` and ``Want``.
+        # [IGNORE] The sender is still connected.
         if sender not in self._neighbours:
             return False
         if isinstance(message, Neighbours):

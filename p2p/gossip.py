@@ -113,13 +113,13 @@ class Gossip:
 
     # --- Peers --------------------------------------------------------------------------------------------------
 
-    def peer_up(self, peer_id: PeerId, key_id: bytes, *, now_ms: int, version: int = 1, is_direct: bool = True) -> None:
+    def peer_up(self, peer_id: PeerId, key_id: bytes, *, now_ms: int, is_direct: bool = True) -> None:
         """Add a peer that has connected, and send it stored transactions and recent votes.
 
-        version: the negotiated peering version. is_direct: False for a connection through a relay.
+        is_direct: False for a connection through a relay.
         """
-        self._inventory.peer_up(peer_id, key_id, version=version, now_ms=now_ms)
-        self._forwarding.peer_up(peer_id, version=version, is_direct=is_direct)
+        self._inventory.peer_up(peer_id, key_id, now_ms=now_ms)
+        self._forwarding.peer_up(peer_id, is_direct=is_direct)
         recent = list(self._valid_votes)[-limits.VOTES_TO_NEW_PEER_MAX :]
         if recent:
             self._send_votes({peer_id: recent})

@@ -56,7 +56,6 @@ class AuthenticatedPeer:
         key_id: id of its node key (20 bytes).
         member_id: the member that owns the key; empty if the key is not known yet.
         endpoint: the address that it announces; may be empty.
-        version: the negotiated protocol version.
         host: the host at the other end of the connection.
         is_direct: False if the connection runs in a tunnel through another peer.
     """
@@ -64,7 +63,6 @@ class AuthenticatedPeer:
     key_id: bytes
     member_id: str
     endpoint: str
-    version: int
     host: str = ""
     is_direct: bool = True
 
@@ -203,8 +201,14 @@ class Handshake:
             )
         # [REJECT] The nodes have a peering version in common.
         if not set(VERSIONS) & set(hello.versions):
-            expected = list(VERSIONS)
-            raise _peer_error("no common protocol version", "hello.versions", expected=expected, actual=hello.versions)
+            is_older = max(hello.versions) < min(VERSIONS)
+            raise _peer_error(
+                "no common protocol version",
+                "hello.versions",
+                expected=list(VERSIONS),
+                actual=hello.versions,
+                hint="The peer needs release 1.6 or later" if is_older else "Upgrade this node to the peer's release",
+            )
         # [REJECT] The node did not dial itself.
         if hello.public_key == self._key.public_key:
             raise SelfDialError("both sides use the same node key", where="handshake.hello.public_key")
@@ -239,8 +243,7 @@ class Handshake:
                     "a signature over both Hello messages and the TLS fingerprints, made with the key in the Hello"
                 ),
             )
-        version = max(set(VERSIONS) & set(hello.versions))
-        self.peer = AuthenticatedPeer(key_id_of(hello.public_key), self._member_id, hello.endpoint, version)
+        self.peer = AuthenticatedPeer(key_id_of(hello.public_key), self._member_id, hello.endpoint)
 
     def _digest(self, side: Side) -> bytes:
         assert self._peer_hello is not None or side is self._side

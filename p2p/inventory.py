@@ -58,7 +58,7 @@ from p2p.inventory_entries import (
     raw_transaction_ids,
 )
 from p2p.links import Deadline, LinkOf
-from p2p.messages import SLOW_LINKS_SINCE, Announce, GetTransactions, Message, Stored, Transactions
+from p2p.messages import Announce, GetTransactions, Message, Stored, Transactions
 from p2p.peer_scores import PeerId
 from p2p.seal_filter import SealFilter
 from p2p.transaction_sender import TransactionSender
@@ -135,14 +135,14 @@ class Inventory:
 
     # --- Peers --------------------------------------------------------------------------------------------------
 
-    def peer_up(self, peer_id: PeerId, key_id: bytes, *, version: int, now_ms: int) -> None:
+    def peer_up(self, peer_id: PeerId, key_id: bytes, *, now_ms: int) -> None:
         """Add a peer that has connected, and send it the ids of stored transactions that are not final."""
         self.peer_down(peer_id)
 
         # Each connection has one bit in the bitmap of holders. Adding 1 carries into the lowest bit that is not set.
         used_bits = sum(peer.bit for peer in self._peers.values())
         lowest_free_bit = (used_bits + 1) & ~used_bits
-        self._peers[peer_id] = Peer(peer_id, key_id, bit=lowest_free_bit, is_current=version >= SLOW_LINKS_SINCE)
+        self._peers[peer_id] = Peer(peer_id, key_id, bit=lowest_free_bit)
         self._connected_ms = now_ms
 
         # The transactions of old blocks (``quiet``) are not announced.

@@ -85,8 +85,6 @@ class Peer:
     key_id: bytes
     bit: int
     """Its bit in ``InventoryEntry.holders``, reused after the connection is closed."""
-    is_current: bool
-    """Whether the connection has peering version 5 or later."""
     up: bool = True
     offers: deque[bytes] = field(default_factory=deque)
     """Ids of wanted transactions that it has."""
@@ -109,8 +107,7 @@ class Peer:
 
     def has_room_for_request(self, *, is_urgent: bool) -> bool:
         """Return whether it may get another request now. One place is reserved for an urgent request."""
-        # An earlier release that is reading its archive answers NotFound to any further request.
-        if not self.is_current or self.failures:
+        if self.failures:
             return not self.requests
         is_slow = self.answer_ms > limits.PULL_SLOW_MS
         return len(self.requests) < (limits.PULL_REQUESTS_SLOW_MAX if is_slow else limits.PULL_REQUESTS_MAX) + is_urgent
@@ -119,9 +116,9 @@ class Peer:
         """Adapt the next requests to an answer. is_partial: the last transactions did not fit into it."""
         self.failures = 0
         self.answer_ms = took_ms
-        most = limits.TRANSACTIONS_MAX if self.is_current else limits.GET_TRANSACTIONS_MAX
         # One more than fits: every answer is full, and the remaining ids stay available for other peers.
-        self.request_ids_max = min(answered + 1 if is_partial else max(self.request_ids_max, 4 * asked), most)
+        wanted = answered + 1 if is_partial else max(self.request_ids_max, 4 * asked)
+        self.request_ids_max = min(wanted, limits.TRANSACTIONS_MAX)
 
 
 _NOBODY: frozenset[bytes] = frozenset()

@@ -57,7 +57,7 @@ TRANSACTIONS_BYTES_MAX = 1024 * 1024
 ANNOUNCE_IDS_MAX = 4_096
 """Ids in an Announce, Stored or NotFound message: 140 kB."""
 GET_TRANSACTIONS_MAX = 64
-"""Ids in the first request to a peer, and the most that peering versions before 5 accept."""
+"""Ids in the first request to a peer."""
 VOTES_MAX = 256
 """Votes in one message: twelve heights of 21 producers."""
 HEADERS_MAX = 256

@@ -24,14 +24,8 @@ from ledger.transaction import TRANSACTION_BYTES_MAX
 from p2p import limits
 from p2p.call_messages import CallFrame, Cards, GetNotices, NoticeDigests, Notices, Reaches, Sealed
 
-VERSIONS = (1, 2, 3, 4, 5)
-"""Supported versions of the peering. Version 2 added ``Decisions``, snapshots and calls, version 3 relays."""
-DECISIONS_SINCE = SNAPSHOTS_SINCE = CALLS_SINCE = 2
-RELAYS_SINCE = 3
-HAS_RULES_SINCE = 4
-"""Earlier peers cannot parse a written rule with ``has``, and would ban whoever sends a decision with one."""
-SLOW_LINKS_SINCE = 5
-"""Version 5 added ``Piece``, ``Neighbours``, ``Have`` and ``Want``, and larger and concurrent requests."""
+VERSIONS = (5,)
+"""Supported versions of the peering. Releases from 1.6 speak version 5."""
 
 Text = Annotated[
     str,

@@ -18,7 +18,7 @@ from ledger.errors import PeerError
 from p2p import limits
 from p2p.connection import Connection
 from p2p.handshake import Side
-from p2p.messages import RELAYS_SINCE, Message, Relay, Relayed, TunnelStep
+from p2p.messages import Message, Relay, Relayed, TunnelStep
 from p2p.peer_scores import PeerId
 from p2p.tunnel import Tunnel
 
@@ -81,7 +81,7 @@ class Relays:
 
     def receive(self, message: Relay | Relayed, sender: PeerId) -> None:
         """Pass a step of a tunnel on, or deliver it. Raises PeerError if the sender may not send it."""
-        # [REJECT] The message came over a direct connection whose peering version has relays
+        # [REJECT] The message came over a direct connection.
         if self._relay(sender) is None:
             raise PeerError("unexpected relay message", where="frame")
         if isinstance(message, Relayed):
@@ -165,8 +165,7 @@ class Relays:
     def _relay(self, peer: PeerId) -> Connection | None:
         """Return the connection to a peer if it can carry tunnels."""
         connection = self._connections.get(peer)
-        is_able = connection is not None and connection.peer.version >= RELAYS_SINCE and not connection.is_relayed
-        return connection if is_able else None
+        return None if connection is None or connection.is_relayed else connection
 
     def _start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = asyncio.get_running_loop().create_task(work, name="tunnel")

@@ -58,17 +58,14 @@ class Lane(IntEnum):
     """All other bulk."""
 
 
-def lane_of(message: Message, size: int, *, has_pieces: bool) -> Lane:
-    """Return the lane of a message with a frame of ``size`` bytes. has_pieces: whether the peer knows ``Piece``."""
+def lane_of(message: Message, size: int) -> Lane:
+    """Return the lane of a message with a frame of ``size`` bytes."""
     if isinstance(message, _CONSENSUS):
         return Lane.CONSENSUS
     is_short = size <= limits.SHORT_BYTES_MAX
     if is_short and isinstance(message, Headers):
-        # An earlier release compares the headers with the last Status, which therefore must not overtake them.
+        # A peer may compare the headers with the last Status, which therefore must not overtake them.
         return Lane.CONSENSUS
-    if not has_pieces:
-        # An earlier release penalises a late answer to sync, and requests a transaction if its Stored overtakes it.
-        return Lane.SHORT if isinstance(message, Headers | Bodies | NotFound) else Lane.LONG
     if is_short and isinstance(message, Stored | Announce | NotFound):
         return Lane.CONSENSUS
     return Lane.SHORT if is_short and isinstance(message, Transactions | Bodies) else Lane.LONG
@@ -86,13 +83,9 @@ class _Queued(NamedTuple):
 
 
 class SendQueue:
-    """The frames that wait to be written to one connection.
+    """The frames that wait to be written to one connection."""
 
-    has_pieces: whether the peer knows ``Piece``; otherwise no frame is split.
-    """
-
-    def __init__(self, *, has_pieces: bool) -> None:
-        self._has_pieces = has_pieces
+    def __init__(self) -> None:
         self._lanes: list[deque[_Queued]] = [deque() for _ in Lane]
         self._lane_bytes = [0 for _ in Lane]
         self._offset = 0
@@ -122,7 +115,7 @@ class SendQueue:
 
     def put(self, message: Message, frame: bytes, *, now_ms: int) -> None:
         """Queue the frame of a message."""
-        self._append(lane_of(message, len(frame), has_pieces=self._has_pieces), frame, now_ms)
+        self._append(lane_of(message, len(frame)), frame, now_ms)
 
     def put_call_frame(self, frame: bytes, *, now_ms: int) -> bool:
         """Queue a frame ahead of all others; return False if too many of these wait."""
@@ -145,7 +138,7 @@ class SendQueue:
             return self._pop(Lane.SHORT)
         piece_bytes = max(room, limits.PIECE_BYTES_MIN)
         fits = not self._offset and len(self._lanes[Lane.LONG][0].frame) <= piece_bytes
-        return self._pop(Lane.LONG) if fits or not self._has_pieces else self._take_piece(piece_bytes, full_ms)
+        return self._pop(Lane.LONG) if fits else self._take_piece(piece_bytes, full_ms)
 
     def full_ms(self, *, now_ms: int) -> int:
         """Return for how long the link has been full (see ``limits.LINK_FULL_WAIT_MS``); 0 if it is not full."""

@@ -19,7 +19,6 @@ from ledger.errors import EncodingError, InvalidProof, LedgerError, PeerError
 from p2p import limits
 from p2p.links import Deadline, LinkOf, ideal_link
 from p2p.messages import (
-    SNAPSHOTS_SINCE,
     GetPart,
     GetSnapshot,
     Message,
@@ -48,7 +47,6 @@ class _Peer:
         failures: how often it did not answer, or its snapshot expired.
     """
 
-    version: int
     status: Status | None = None
     refusal: str = ""
     retry_ms: int | None = 0
@@ -114,13 +112,10 @@ class SnapshotClient:
 
     # -- peers -----------------------------------------------------------------------------------------------------
 
-    def peer_up(self, peer_id: PeerId, version: int, *, now_ms: int) -> None:
-        """Add a peer that has connected, with the negotiated protocol version."""
-        peer = self._peers[peer_id] = _Peer(version)
-        if version < SNAPSHOTS_SINCE:
-            peer.refusal = "a peer's release is too old to send snapshots"
-            peer.retry_ms = None
-        elif peer_id in self._invalid_peers:
+    def peer_up(self, peer_id: PeerId, *, now_ms: int) -> None:
+        """Add a peer that has connected."""
+        peer = self._peers[peer_id] = _Peer()
+        if peer_id in self._invalid_peers:
             peer.refusal = self._invalid_peers[peer_id]
             peer.retry_ms = None
         self._request_snapshot(now_ms)

@@ -43,8 +43,6 @@ from p2p import limits
 from p2p.chain_download import BranchSwitchError, ChainDownload, ChainView
 from p2p.links import Deadline, LinkOf, ideal_link
 from p2p.messages import (
-    SLOW_LINKS_SINCE,
-    SNAPSHOTS_SINCE,
     Begins,
     BlockBody,
     Bodies,
@@ -140,26 +138,18 @@ class Sync:
             return range(0)
         return range(peer.first_height, peer.status.final_height + 1)
 
-    def version_of(self, peer_id: PeerId) -> int:
-        """Return the peering version that was negotiated with a peer; 1 if it is not connected."""
-        peer = self._peers.get(peer_id)
-        return peer.version if peer else 1
-
     def set_first_height(self, height: int) -> None:
         """Tell the peers that this node can send the blocks from a lower height on, because it has fetched them."""
         if height != self._first_height:
             self._first_height = height
-            peer_ids = [peer_id for peer_id, peer in self._peers.items() if peer.version >= SNAPSHOTS_SINCE]
-            self._sends += [(peer_id, Begins(height)) for peer_id in peer_ids]
+            self._sends += [(peer_id, Begins(height)) for peer_id in self._peers]
 
     # --- Peers ------------------------------------------------------------------------------------------------------
 
-    def peer_up(self, peer_id: PeerId, *, now_ms: int, version: int = 1) -> None:
-        """Add a peer that has connected, with the negotiated protocol version, and send it this node's status."""
-        # An earlier release that is reading its archive answers NotFound to any further request.
-        body_requests_max = limits.SYNC_BODY_REQUESTS_MAX if version >= SLOW_LINKS_SINCE else 1
-        self._peers[peer_id] = SyncPeer(version=version, body_requests_max=body_requests_max)
-        if self._first_height > 1 and version >= SNAPSHOTS_SINCE:
+    def peer_up(self, peer_id: PeerId, *, now_ms: int) -> None:
+        """Add a peer that has connected, and send it this node's status."""
+        self._peers[peer_id] = SyncPeer()
+        if self._first_height > 1:
             self._sends.append((peer_id, Begins(self._first_height)))
         self._sends.append((peer_id, self._chain.status()))
         if self._status_due_ms is None:
@@ -673,7 +663,7 @@ class Sync:
         for open_max in range(1, limits.SYNC_BODY_REQUESTS_MAX + 1):
             for peer_id in best_first:
                 peer = peers[peer_id]
-                if peer.status is None or len(peer.body_requests) >= min(open_max, peer.body_requests_max):
+                if peer.status is None or len(peer.body_requests) >= open_max:
                     continue
                 asked_bytes = sum(request.size for request in peer.body_requests)
                 ids, size = download.next_body_ids(peer_id, peer.status.head_height, asked_bytes=asked_bytes)

@@ -61,14 +61,10 @@ class SyncPeer:
     """The last status of a peer, and the open requests to it."""
 
     status: Status | None = None
-    version: int = 1
-    """The negotiated peering version."""
     first_height: int = 1
     """Height of the lowest block that it can serve: higher than 1 if it joined by a snapshot."""
     unknown_since_ms: int | None = None
     """Since when this node has not known the latest block of the peer; None if it knows the block."""
-    body_requests_max: int = 1
-    """How many requests for bodies may be open at once."""
     headers_asked: int = 0
     """Number of headers requested and not received yet."""
     headers_deadline: Deadline | None = None

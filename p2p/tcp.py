@@ -15,8 +15,8 @@ BBR: Final = "bbr"
 """The congestion control that peers ask for. Cubic, the usual default, takes every lost packet for congestion: with 2 %
 loss and a round trip of 250 ms, it sends about 0.4 Mbit/s on any link."""
 
-_TCP_INFO: Final = struct.Struct("=52x I 12x I 28x I Q 16x Q 8x I 8x I")
-"""The fields tcpi_last_data_recv, rtt, total_retrans, pacing_rate, bytes_received, notsent_bytes and data_segs_out."""
+_TCP_INFO: Final = struct.Struct("=52x I 12x I 28x I Q 32x I 8x I")
+"""The fields tcpi_last_data_recv, rtt, total_retrans, pacing_rate, notsent_bytes and data_segs_out."""
 _ALGORITHM_BYTES_MAX: Final = 16
 _RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
 
@@ -30,7 +30,6 @@ class TcpFigures(NamedTuple):
     resent_packets: int
     bytes_per_s: int
     """The rate at which the congestion control lets the socket send."""
-    received_bytes: int
     unsent_bytes: int
     """What was written to the socket, and has not been sent yet."""
     sent_packets: int

@@ -86,8 +86,8 @@ class TransactionSender:
                     messages[ids] = list(_bundles([raws[tx_id] for tx_id in ids]))
                 self.sends += [(peer.peer_id, message) for message in messages[ids]]
                 pushed.update(ids)
-            # A current peer takes a push as proof that the transaction is stored here.
-            unreported = [tx_id for tx_id in raws if not (peer.is_current and tx_id in pushed)]
+            # The peer takes a push as proof that the transaction is stored here.
+            unreported = [tx_id for tx_id in raws if tx_id not in pushed]
             self.sends += [(peer.peer_id, Stored(ids)) for ids in chunks(unreported)]
 
     def _choose_pushes(self, raws: Mapping[bytes, bytes], peer: Peer) -> tuple[tuple[bytes, ...], tuple[bytes, ...]]:
@@ -97,7 +97,7 @@ class TransactionSender:
         """
         link = self._link_of(peer.peer_id)
         room = link.burst_bytes - link.queued_bytes
-        short_room = limits.SHORT_BYTES_MAX // 2 - link.short_bytes if peer.is_current else 0
+        short_room = limits.SHORT_BYTES_MAX // 2 - link.short_bytes
         fitting: list[bytes] = []
         overtaking: list[bytes] = []
         for tx_id, raw in raws.items():

@@ -27,7 +27,7 @@ from ledgerd.node.core.driver import Driver
 from ledgerd.node.service import node as node_module
 from ledgerd.node.service.node import Node
 from p2p.handshake import AuthenticatedPeer
-from p2p.messages import VERSIONS, Message, decode_message, encode_message
+from p2p.messages import Message, decode_message, encode_message
 
 
 class Clock:
@@ -96,7 +96,7 @@ class VirtualNode:
     def __init__(self, network: Network, key_id: bytes, real: Node) -> None:
         self.network = network
         self.real = real
-        self.peer = AuthenticatedPeer(key_id, real.member_id, "", 1)
+        self.peer = AuthenticatedPeer(key_id, real.member_id, "")
         self.peers: list[AuthenticatedPeer] = []
         self.final_ms: dict[int, float] = {}
         self.cpu_s = 0.0
@@ -176,7 +176,7 @@ class Network:
             self._plan(here, float(start_ms))
         for one, other in itertools.permutations(self.nodes, 2):
             one.peers.append(other.peer)
-            one.driver.peer_up(other.peer.key_id, max(VERSIONS))
+            one.driver.peer_up(other.peer.key_id)
 
     def carry(self, sender: bytes, to: bytes, frame: bytes) -> None:
         """Take a frame along, to arrive later."""

@@ -100,10 +100,10 @@ class Net:
             self.genesis, self.store, message.proof, message.sealed, message.body, check_version=BOOK.check_version
         )
 
-    def connect(self, *, version: int = 2) -> None:
+    def connect(self) -> None:
         """Have all peers come up and say what they have."""
         for peer, store in self.stores.items():
-            self.joining.peer_up(peer, version, now_ms=self.now_ms)
+            self.joining.peer_up(peer, now_ms=self.now_ms)
             self.joining.receive(status_of(store), peer, now_ms=self.now_ms)
 
     def step(self) -> None:

@@ -9,7 +9,6 @@ import pytest
 from consensus.engine_output import MessageVerdict
 from ledger.errors import BadSignature
 from ledger.state.decision import Decision
-from ledger.state_entries import RuleEffect, WrittenRule
 from p2p import limits
 from p2p.decisions import DecisionExchange
 from p2p.messages import DecisionConsents, Decisions
@@ -37,10 +36,10 @@ class Bench:
         return bool(fresh)
 
 
-def test_new_decisions_are_relayed_to_capable_peers_then_periodically() -> None:
+def test_new_decisions_are_relayed_to_peers_then_periodically() -> None:
     bench = Bench()
-    for peer, version in ((A, 1), (B, 2), (C, 2)):
-        bench.exchange.peer_up(peer, version, now_ms=100)
+    for peer in (B, C):
+        bench.exchange.peer_up(peer, now_ms=100)
     assert bench.exchange.take_sends() == []
     message = Decisions([wanted(1)])
     assert bench.exchange.next_timer_ms() == 100 + limits.DECISIONS_INTERVAL_MS
@@ -61,7 +60,7 @@ def test_new_decisions_are_relayed_to_capable_peers_then_periodically() -> None:
 def test_new_peer_gets_decisions_and_a_disconnected_peer_is_ignored() -> None:
     bench = Bench()
     bench.known = [wanted(1)]
-    bench.exchange.peer_up(B, 2, now_ms=0)
+    bench.exchange.peer_up(B, now_ms=0)
     assert bench.exchange.take_sends() == [(B, Decisions([wanted(1)]))]
     bench.exchange.peer_down(B)
     assert bench.exchange.receive(Decisions([wanted(2)]), B, now_ms=1) is MessageVerdict.IGNORE
@@ -70,20 +69,7 @@ def test_new_peer_gets_decisions_and_a_disconnected_peer_is_ignored() -> None:
 
 def test_invalid_message_is_left_to_the_caller_to_penalise() -> None:
     bench = Bench()
-    bench.exchange.peer_up(B, 2, now_ms=0)
+    bench.exchange.peer_up(B, now_ms=0)
     with pytest.raises(BadSignature):
         bench.exchange.receive(Decisions([wanted(666)]), B, now_ms=1)
     assert bench.exchange.take_sends() == []
-
-
-def test_rule_with_has_is_not_sent_to_peers_that_would_ban_its_sender() -> None:
-    rule = WrittenRule("no-mos", RuleEffect.FLAG, "not has(quality.mean.mos_milli)")
-    with_has = DecisionConsents(Decision(1, 5, None, None, 0, 9, [rule]), [], [], 0)
-    bench = Bench()
-    bench.known = [with_has]
-    bench.exchange.peer_up(A, 3, now_ms=0)
-    assert bench.exchange.take_sends() == []
-    bench.known.append(wanted(1))
-    bench.exchange.peer_up(B, 3, now_ms=0)
-    bench.exchange.peer_up(C, 4, now_ms=0)
-    assert bench.exchange.take_sends() == [(B, Decisions([wanted(1)])), (C, Decisions([with_has, wanted(1)]))]

@@ -17,6 +17,7 @@ from p2p.messages import (
     GetBlock,
     GetTransactions,
     MissingType,
+    Neighbours,
     NotFound,
     Status,
     Stored,
@@ -55,7 +56,8 @@ class Bench:
         self.gossip.handle_timer(now_ms=now_ms)
 
     def sends(self):
-        return self.gossip.take_ready().sends
+        """Return the messages to send, without Neighbours, which test_slow_links.py checks."""
+        return [send for send in self.gossip.take_ready().sends if not isinstance(send[1], Neighbours)]
 
     def keep(self, *pairs, own=False, now_ms=0):
         self.store.update(pairs)
@@ -96,12 +98,12 @@ def test_batch_id_computation_matches_single_id_computation():
 
 
 def test_own_transactions_are_pushed():
-    """A locally submitted transaction is pushed to every peer at once, together with a ``Stored`` message."""
+    """A locally submitted transaction is pushed to every peer at once, which also says that it is stored."""
     bench = Bench(A, B)
     tx_id, raw = transaction(1)
     bench.keep((tx_id, raw), own=True)
-    push, stored = Transactions([raw]), Stored([tx_id])
-    assert sorted(bench.sends(), key=str) == sorted([(A, push), (B, push), (A, stored), (B, stored)], key=str)
+    push = Transactions([raw])
+    assert sorted(bench.sends(), key=str) == sorted([(A, push), (B, push)], key=str)
 
 
 def test_pushes_are_bundled_to_a_bounded_size():
@@ -194,13 +196,13 @@ def test_body_that_did_not_fit_is_not_a_failed_attempt():
     bench.timer(0)
     came, asked = [], []
     while requests := bench.sends():
-        [(_, request)] = requests
-        asked.append(len(request.tx_ids))
-        answer = request.tx_ids[:2]
-        came += answer
-        bench.receive(Transactions([pairs[tx_id] for tx_id in answer]), A)
-    assert came == list(pairs)
-    assert asked == [40, *[3] * 18, 2]
+        for _, request in requests:
+            asked.append(len(request.tx_ids))
+            answer = request.tx_ids[:2]
+            came += answer
+            bench.receive(Transactions([pairs[tx_id] for tx_id in answer]), A)
+    assert sorted(came) == sorted(pairs)
+    assert (asked[0], max(asked[1:])) == (40, 3)
 
 
 def test_skipped_body_is_a_failed_attempt():
@@ -328,6 +330,7 @@ def test_invalid_body_is_requested_from_another_peer():
     tx_id, raw = transaction(1)
     bench.receive(Announce([tx_id]), B)
     bench.receive(Transactions([raw[:-1] + b"\xff"]), A)
+    bench.sends()
     bench.gossip.transaction_refused(tx_id, A, invalid=True, now_ms=0)
     assert bench.sends() == [(B, GetTransactions([tx_id]))]
     assert bench.receive(Transactions([raw]), B) is MessageVerdict.ACCEPT

@@ -40,11 +40,11 @@ def refusal(handshake, *frames):
 
 
 def test_two_members_authenticate_each_other():
-    """After a handshake, each side knows the other's key, member, endpoint and version."""
+    """After a handshake, each side knows the other's key, member and endpoint."""
     a, b = pair(endpoint="ws://127.0.0.1:9090")
     run(a, b)
-    assert a.peer == AuthenticatedPeer(KEYS["carrier-b"].key_id, "carrier-b", "ws://127.0.0.1:9090", 5)
-    assert b.peer == AuthenticatedPeer(KEYS["carrier-a"].key_id, "carrier-a", "", 5)
+    assert a.peer == AuthenticatedPeer(KEYS["carrier-b"].key_id, "carrier-b", "ws://127.0.0.1:9090")
+    assert b.peer == AuthenticatedPeer(KEYS["carrier-a"].key_id, "carrier-a", "")
 
 
 def test_handshake_succeeds_in_any_frame_order():
@@ -71,18 +71,17 @@ def test_unknown_key_is_refused():
     assert (error.where, error.actual) == ("handshake.hello.public_key", f"key id {STRANGER.key_id.hex()}")
 
 
-def test_peer_without_a_common_version_is_refused():
-    """A peer without a common protocol version is refused, and the error lists both sides' versions."""
-    hello = encode_message(Hello(CHAIN, [7, 9], KEYS["carrier-b"].public_key, bytes(32), ""))
+@pytest.mark.parametrize(("offered", "hint"), [([7, 9], "Upgrade this node"), ([1, 2, 3, 4], "needs release 1.6")])
+def test_peer_without_a_common_version_is_refused(offered, hint):
+    """The error lists both sides' versions, and says which side must upgrade."""
+    hello = encode_message(Hello(CHAIN, offered, KEYS["carrier-b"].public_key, bytes(32), ""))
     error = refusal(side(Side.DIALLER), hello)
-    assert (error.where, error.expected, error.actual) == ("handshake.hello.versions", "[1, 2, 3, 4, 5]", "[7, 9]")
+    assert (error.where, error.expected, error.actual) == ("handshake.hello.versions", "[5]", str(offered))
+    assert hint in str(error)
 
 
-@pytest.mark.parametrize(
-    ("offered", "spoken"), [([1], 1), ([1, 2], 2), ([1, 2, 3], 3), ([1, 2, 3, 4], 4), ([5, 6], 5), ([1, 6], 1)]
-)
-def test_the_highest_common_version_is_spoken(offered: list[int], spoken: int) -> None:
-    """The highest common version is chosen, also with an earlier release that offers only version 1."""
+@pytest.mark.parametrize("offered", [[5], [1, 2, 3, 4, 5], [5, 6]])
+def test_a_peer_may_offer_further_versions(offered: list[int]) -> None:
     key, asked = KEYS["carrier-b"], side(Side.DIALLER)
     hello = encode_message(Hello(CHAIN, offered, key.public_key, bytes(32), ""))
     asked.start()
@@ -90,7 +89,6 @@ def test_the_highest_common_version_is_spoken(offered: list[int], spoken: int) -
     digest = proof_digest(Side.ACCEPTOR, encode(asked._hello), hello[1:], [])
     asked.receive(encode_message(Proof(key.sign(digest))))
     assert asked.peer is not None
-    assert asked.peer.version == spoken
 
 
 def test_connection_to_self_is_refused():
@@ -208,7 +206,7 @@ def test_unknown_key_is_accepted_only_if_explicitly_allowed():
     )  # fmt: skip
     b = side(Side.ACCEPTOR, STRANGER)
     run(a, b)
-    assert a.peer == AuthenticatedPeer(STRANGER.key_id, "", "", 5)
+    assert a.peer == AuthenticatedPeer(STRANGER.key_id, "", "")
     a = Handshake(
         Side.DIALLER, key=KEYS["carrier-a"], chain_id=CHAIN, nonce=b"\x03" * 32, node_key=known.get,
         nonces=NonceMemory(), accepts_unknown_key=lambda key_id: key_id == STRANGER.key_id,

@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from ledger.errors import PeerError
 from p2p import limits
 from p2p.links import Deadline
-from p2p.messages import Headers, Piece, Stored, Transactions, Votes, decode_message, encode_message
-from p2p.send_queue import Lane, PieceAssembler, SendQueue, lane_of
+from p2p.messages import Piece, Stored, Transactions, Votes, decode_message, encode_message
+from p2p.send_queue import PieceAssembler, SendQueue, lane_of
 from tests.p2p.gossip_network import vote_of
 
 VOTE = Votes([vote_of(1)])
@@ -27,20 +27,19 @@ def put(queue, *messages, now_ms=0):
         queue.put(message, encode_message(message), now_ms=now_ms)
 
 
-@given(st.lists(MESSAGES | st.integers(-1, 30_000), max_size=30), st.booleans())
-def test_messages_arrive_once_and_in_the_order_of_their_lane(steps, has_pieces):
+@given(st.lists(MESSAGES | st.integers(-1, 30_000), max_size=30))
+def test_messages_arrive_once_and_in_the_order_of_their_lane(steps):
     """Every message arrives once, and in order within its lane, however little room the socket has.
 
     Each of ``steps`` is a message to queue, or the socket's free space when the next frame is taken.
     """
-    queue = SendQueue(has_pieces=has_pieces)
+    queue = SendQueue()
     assembler = PieceAssembler()
     arrived = []
 
     def take(room):
         frame = queue.take(room=room, now_ms=0)
         if frame is not None and isinstance(piece := decode_message(frame), Piece):
-            assert has_pieces
             assert len(piece.data) <= max(room, limits.PIECE_BYTES_MIN)
             frame = assembler.add(piece, now_ms=0)
         if frame is not None:
@@ -53,13 +52,13 @@ def test_messages_arrive_once_and_in_the_order_of_their_lane(steps, has_pieces):
     assert queue.size == 0
 
     def lane(message):
-        return lane_of(message, len(encode_message(message)), has_pieces=has_pieces)
+        return lane_of(message, len(encode_message(message)))
 
     assert sorted(arrived, key=lane) == sorted((step for step in steps if not isinstance(step, int)), key=lane)
 
 
 def test_a_vote_goes_between_the_pieces_of_bulk_even_without_room():
-    queue = SendQueue(has_pieces=True)
+    queue = SendQueue()
     put(queue, LARGE)
     assert isinstance(decode_message(queue.take(room=1, now_ms=0)), Piece)
     put(queue, VOTE)
@@ -68,22 +67,14 @@ def test_a_vote_goes_between_the_pieces_of_bulk_even_without_room():
 
 
 def test_short_and_long_bulk_take_turns():
-    queue = SendQueue(has_pieces=True)
+    queue = SendQueue()
     put(queue, LARGE, *[Transactions([b"call"])] * 3)
     kinds = [type(decode_message(queue.take(room=1, now_ms=0))) for _ in range(6)]
     assert kinds == [Transactions, Piece] * 3
 
 
-def test_an_earlier_release_gets_stored_behind_its_push_and_headers_ahead_of_it():
-    queue = SendQueue(has_pieces=False)
-    stored = Stored([bytes(32)])
-    put(queue, LARGE, stored, Headers([]))
-    assert [decode_message(queue.take(room=1, now_ms=0)) for _ in range(3)] == [Headers([]), LARGE, stored]
-    assert lane_of(Headers([]), 100_000, has_pieces=False) is Lane.SHORT
-
-
 def test_a_link_is_full_while_bulk_keeps_waiting_and_the_receiver_learns_it():
-    queue = SendQueue(has_pieces=True)
+    queue = SendQueue()
     assembler = PieceAssembler()
     put(queue, LARGE, now_ms=1_000)
     assert queue.full_ms(now_ms=1_000 + limits.LINK_FULL_WAIT_MS - 1) == 0

@@ -11,7 +11,6 @@ from p2p.forwarding import digest_of
 from p2p.gossip import Gossip
 from p2p.links import LinkState
 from p2p.messages import (
-    SLOW_LINKS_SINCE,
     Announce,
     GetTransactions,
     Have,
@@ -46,7 +45,7 @@ class Bench:
             link_of=self.links.__getitem__,
         )
         for peer in peers:
-            self.gossip.peer_up(peer, peer, now_ms=0, version=SLOW_LINKS_SINCE)
+            self.gossip.peer_up(peer, peer, now_ms=0)
         self.gossip.take_ready()
 
     def receive(self, message, sender, now_ms=0):
@@ -136,14 +135,14 @@ def test_a_transaction_is_announced_only_to_peers_that_are_not_connected_to_its_
     assert bench.sends(100) == [(C, Announce([tx_id]))]
 
 
-def test_neighbours_are_the_direct_peers_and_only_current_peers_get_them():
+def test_neighbours_are_the_direct_peers():
     bench = Bench(A)
-    bench.gossip.peer_up(B, B, now_ms=0, version=SLOW_LINKS_SINCE - 1)
-    assert bench.sends() == [(A, Neighbours([A, B]))]
-    bench.gossip.peer_up(C, C, now_ms=0, version=SLOW_LINKS_SINCE, is_direct=False)
-    assert bench.sends() == [(A, Neighbours([A, B])), (C, Neighbours([A, B]))]
+    bench.gossip.peer_up(B, B, now_ms=0)
+    assert bench.sends() == [(A, Neighbours([A, B])), (B, Neighbours([A, B]))]
+    bench.gossip.peer_up(C, C, now_ms=0, is_direct=False)
+    assert bench.sends() == [(peer, Neighbours([A, B])) for peer in (A, B, C)]
     bench.gossip.peer_down(A, now_ms=0)
-    assert bench.sends() == [(C, Neighbours([B]))]
+    assert bench.sends() == [(B, Neighbours([B])), (C, Neighbours([B]))]
 
 
 @pytest.mark.parametrize("kind", ["vote", "block"])

@@ -254,11 +254,6 @@ def test_peer_without_a_snapshot_gives_the_reason() -> None:
     assert not net.run(200)
     assert net.joining.problem == "snapshots require protocol version 2"
     assert len(net.sent[ALFA]) == 1
-    old = Net({ALFA: cluster_of_version_1})
-    old.connect(version=1)
-    assert not old.run(20)
-    assert old.joining.problem == "a peer's release is too old to send snapshots"
-    assert old.sent[ALFA] == []
 
 
 # -- crashes -----------------------------------------------------------------------------------------------------------

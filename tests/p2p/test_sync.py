@@ -17,7 +17,6 @@ from ledger.errors import InvalidBlock, LedgerError, PeerError, StoreDamaged
 from p2p import limits
 from p2p.gossip import Gossip
 from p2p.messages import (
-    SLOW_LINKS_SINCE,
     Announce,
     Begins,
     BlockBody,
@@ -187,7 +186,12 @@ def test_bodies_come_from_several_peers():
     assert request == GetHeaders(1, limits.HEADERS_MAX)
     bench.receive(headers_of(blocks), leader)
     ids = [id_of(block) for block in blocks]
-    assert bench.sends() == [(A, GetBodies(ids[:32])), (B, GetBodies(ids[32:64])), (C, GetBodies(ids[64:70]))]
+    assert bench.sends() == [
+        (A, GetBodies(ids[:32])),
+        (B, GetBodies(ids[32:64])),
+        (C, GetBodies(ids[64:70])),
+        (A, GetBodies(ids[70:])),
+    ]
 
 
 def test_a_partial_answer_is_continued():
@@ -317,7 +321,7 @@ def test_a_status_that_overtakes_the_answer_is_not_held_against_the_peer():
 def test_a_current_peer_has_several_requests_for_bodies_open():
     blocks = chain_of(4 * limits.BODIES_MAX)
     bench = Bench(Chain())
-    bench.sync.peer_up(A, now_ms=0, version=SLOW_LINKS_SINCE)
+    bench.sync.peer_up(A, now_ms=0)
     bench.hear(blocks, A)
     bench.sends()
     bench.receive(headers_of(blocks), A)
@@ -725,10 +729,11 @@ def thousand():
     return chain_of(1_000, transactions=1), dict(transaction(number) for number in numbers)
 
 
-def cluster(thousand, *twists, seed=0):
+def cluster(thousand, *twists, seed=0, lags=()):
     """Return a network of one node without blocks and one with all for each of ``twists``."""
     blocks, store = thousand
     network = Network(seed)
+    network.lags.update(lags)
     late = network.add(b"\xff" * 20, [])
     for n, twist in enumerate(twists):
         node = network.add(bytes([n]) * 20, blocks, twist)
@@ -838,7 +843,9 @@ def test_fabricated_chain_does_not_hold_back_sync(thousand, gives_bodies):
                 return Bodies([bodies[block_id] for block_id in message.ids]) if gives_bodies else None
         return message
 
-    network, late = cluster(thousand, None, twist, None)
+    # The liar is heard first, so that it is asked first.
+    lags = {(bytes([honest]) * 20, Status): 100 for honest in (0, 2)}
+    network, late = cluster(thousand, None, twist, None, lags=lags)
     # One that has nothing either cannot say what it lacks.
     network.connect(late, network.add(b"\xfe" * 20, []))
     assert network.run(lambda: len(late.chain.blocks) == 1_000, for_ms=60_000)
@@ -948,14 +955,15 @@ def test_one_dishonest_peer_does_not_make_a_node_report_missing_blocks():
 def test_snapshot_peer_is_not_asked_for_blocks_it_lacks():
     """A node that began from a snapshot announces its first height, and is not asked for earlier blocks.
 
-    A peer of version 1 gets no response to such a request, so that it asks elsewhere.
+    A peer that asks anyway gets no response, so that it asks elsewhere.
     """
     blocks = chain_of(9)
     late = Sync(Chain(blocks), request_transactions=lambda *_, **__: None, first_height=6)
-    late.peer_up(A, now_ms=0, version=2)
-    late.peer_up(B, now_ms=0, version=1)
+    late.peer_up(A, now_ms=0)
+    late.peer_up(B, now_ms=0)
     assert [(peer, message) for peer, message in late.take_ready().sends if isinstance(message, Begins)] == [
-        (A, Begins(6))
+        (A, Begins(6)),
+        (B, Begins(6)),
     ]
     late.receive(GetHeaders(5, 3), B, now_ms=0)
     assert late.take_ready().sends == []

@@ -18,9 +18,8 @@ from ledgerd.node.simulator.plan_events import LoseConnections, NarrowLink
 from ledgerd.node.simulator.sim_chain import GENESIS_MS, SLOT_MS, make_record
 from p2p import limits
 from p2p.inventory_entries import raw_transaction_id
-from p2p.messages import SLOW_LINKS_SINCE, Transactions
+from p2p.messages import Transactions
 
-EARLIER = SLOW_LINKS_SINCE - 1
 NARROW_KBIT_PER_S = 1_000
 WARM_SLOTS = 4
 
@@ -41,7 +40,7 @@ def large_blocks(monkeypatch):
 class Cluster:
     """Producers with round trips of 80 to 250 ms, which records when each transaction is submitted and final."""
 
-    def __init__(self, producers=4, *, earlier=(), cut=(), one_way_ms=(40, 125)):
+    def __init__(self, producers=4, *, cut=(), one_way_ms=(40, 125)):
         self.simulation = Simulation(draw_plan(1, producers, frozenset(), slots=200, peering=True))
         self.nodes = self.simulation.nodes
         self.clock = self.simulation.clock
@@ -56,7 +55,6 @@ class Cluster:
         self._calls = itertools.count(1)
         self._watch_finality()
         for node in self.nodes:
-            node.peering_version = EARLIER if node.number in earlier else SLOW_LINKS_SINCE
             self._watch_messages(node)
         self.simulation.start()
         self.simulation.schedule_transactions(1, 1)
@@ -156,9 +154,8 @@ def test_full_links_cause_back_pressure_and_an_outage_does_not(monkeypatch):
     assert len(cluster.waits_ms([3])) == 8
 
 
-@pytest.mark.parametrize("earlier", [(), (0, 1, 2)], ids=["current peers", "earlier peers"])
-def test_catching_up_over_a_narrow_link_downloads_everything_once(earlier):
-    cluster = Cluster(earlier=earlier)
+def test_catching_up_over_a_narrow_link_downloads_everything_once():
+    cluster = Cluster()
     cluster.nodes[3].stop()
     size = sum(len(cluster.submit(0, 1_000)) for _ in range(9))
     cluster.run(6)
@@ -223,25 +220,24 @@ def test_a_full_mesh_forwards_nothing():
 
 
 @pytest.mark.parametrize("records", [1, 300])
-def test_a_ring_is_as_quick_as_with_the_earlier_peering(records):
+def test_a_ring_is_as_quick_as_if_producers_did_not_wait_for_a_quorum(records):
     """No node hears from a quorum that it has stored a transaction."""
     chords = [(a, b) for a in range(5) for b in range(5) if (a - b) % 5 in {2, 3}]
     medians_ms = {}
-    for earlier in ((), range(5)):
-        cluster = Cluster(5, earlier=earlier, cut=chords, one_way_ms=(20, 60))
-        if earlier:
+    for never_waits in (False, True):
+        cluster = Cluster(5, cut=chords, one_way_ms=(20, 60))
+        if never_waits:
             for node in cluster.nodes:
                 node.engine.pending.new_spread_check = lambda: lambda _tx_id, _size: True
         for step in range(9):
             cluster.clock.call_later(1_111 * step, cluster.submit, step % 5, records)
         cluster.run(14)
-        medians_ms[bool(earlier)] = cluster.waits_ms(range(5))[4]
+        medians_ms[never_waits] = cluster.waits_ms(range(5))[4]
     assert medians_ms[False] <= medians_ms[True] + 100
 
 
-@pytest.mark.parametrize("earlier", [(), (0, 1, 2)], ids=["current peers", "earlier peers"])
-def test_a_full_link_with_a_deep_queue_is_not_taken_for_a_wrong_clock(earlier):
-    cluster = Cluster(earlier=earlier)
+def test_a_full_link_with_a_deep_queue_is_not_taken_for_a_wrong_clock():
+    cluster = Cluster()
     cluster.narrow(3, queue_ms=2_000)
     for _ in range(24):
         cluster.submit(3, 1_000)

@@ -77,24 +77,6 @@ class Reports(Wire, frozen=True):
     ended: Annotated[list[CallEnd], Meta(max_length=REPORTS_MAX)]
 
 
-class Ping(Wire, frozen=True):
-    """Asks another carrier's node whether its proxies may have sent calls that it did not announce.
-
-    Answered by a Pong. Only nodes of release 0.1.0 ask; if the answer is no, they treat calls that were not
-    announced as forged.
-    """
-
-    number: Count
-
-
-class Pong(Wire, frozen=True):
-    """Answers a Ping: whether the sender's proxies may have sent calls that were not announced."""
-
-    number: Count
-    is_late: Annotated[int, Meta(ge=0, le=1)]
-    """1: the sender may have sent calls without announcing them."""
-
-
 QUESTIONS_MAX: Final = 32
 """Largest number of questions in one message."""
 
@@ -266,8 +248,6 @@ CallMessage: TypeAlias = (
     | CallArrival
     | CallEnd
     | Reports
-    | Ping
-    | Pong
     | ForwardedCall
     | CallConfirmation
     | UserDecision
@@ -279,11 +259,11 @@ CallMessage: TypeAlias = (
 )
 
 TYPE_BYTES: Final[dict[type[Any], int]] = {
-    CallAnnouncement: 1, CallArrival: 2, CallEnd: 3, Reports: 4, Ping: 5, Pong: 6, ForwardedCall: 7,
+    CallAnnouncement: 1, CallArrival: 2, CallEnd: 3, Reports: 4, ForwardedCall: 7,
     CallConfirmation: 8, UserDecision: 9, DirectPort: 10, FindUser: 11, FoundUser: 12, Register: 13, RegisterResult: 14,
     KeptRegistration: 15, NumberQuestions: 16, NumberAnswers: 17, PlacedCall: 18, CalledNumbers: 19,
 }  # fmt: skip
-"""The first byte of a message."""
+"""The first byte of a message. 5 and 6 are reserved."""
 _KINDS: Final = {number: kind for kind, number in TYPE_BYTES.items()}
 
 

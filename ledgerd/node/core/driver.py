@@ -263,15 +263,15 @@ class Driver:
         self._wake.set()
         return self._inbox.put(message, peer_id, octets)
 
-    def peer_up(self, peer_id: PeerId, version: int = 1, *, is_direct: bool = True) -> None:
-        """Add a peer that has connected, with the negotiated protocol version; a peer's id is its key id."""
-        self.gossip.peer_up(peer_id, peer_id, now_ms=steady_ms(), version=version, is_direct=is_direct)
+    def peer_up(self, peer_id: PeerId, *, is_direct: bool = True) -> None:
+        """Add a peer that has connected; a peer's id is its key id."""
+        self.gossip.peer_up(peer_id, peer_id, now_ms=steady_ms(), is_direct=is_direct)
         self.engine.note_message_from(peer_id, now_ms=self._clock())
         # The peer may run another release now, so its earlier support for decisions no longer counts.
         self.engine.set_supported_decisions(peer_id, ())
-        self.sync.peer_up(peer_id, now_ms=steady_ms(), version=version)
+        self.sync.peer_up(peer_id, now_ms=steady_ms())
         self.seen.peer_up(peer_id, now_ms=steady_ms())
-        self.decisions.peer_up(peer_id, version, now_ms=steady_ms())
+        self.decisions.peer_up(peer_id, now_ms=steady_ms())
         self._wake.set()
 
     def peer_down(self, peer_id: PeerId) -> None:

@@ -31,7 +31,6 @@ from p2p import limits
 from p2p.inventory_entries import raw_transaction_id, raw_transaction_ids
 from p2p.links import Deadline, LinkOf, ideal_link
 from p2p.messages import (
-    SLOW_LINKS_SINCE,
     Bodies,
     GetBodies,
     GetHeaders,
@@ -50,10 +49,9 @@ SILENT_S: Final = 60.0
 
 
 class FetchPeer(NamedTuple):
-    """A connected peer, its peering version, and the heights of the final blocks that it claims to have."""
+    """A connected peer, and the heights of the final blocks that it claims to have."""
 
     peer_id: PeerId
-    version: int
     heights: range
 
 
@@ -179,8 +177,7 @@ class PeerFetcher:
         lacking: dict[PeerId, set[bytes]] = {peer.peer_id: set() for peer in peers}
         while missing and peers:
             peer = peers.popleft()
-            ids_max = limits.TRANSACTIONS_MAX if peer.version >= SLOW_LINKS_SINCE else limits.GET_TRANSACTIONS_MAX
-            tx_ids = [tx_id for tx_id in missing if tx_id not in lacking[peer.peer_id]][:ids_max]
+            tx_ids = [tx_id for tx_id in missing if tx_id not in lacking[peer.peer_id]][: limits.TRANSACTIONS_MAX]
             if not tx_ids or self._is_skipped(peer.peer_id):
                 continue
             peers.append(peer)

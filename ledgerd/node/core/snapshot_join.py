@@ -119,9 +119,9 @@ class SnapshotJoin:
 
     # -- for the transport -----------------------------------------------------------------------------------------
 
-    def peer_up(self, peer_id: PeerId, version: int) -> None:
+    def peer_up(self, peer_id: PeerId) -> None:
         """Add a peer that has connected."""
-        self._client.peer_up(peer_id, version, now_ms=steady_ms())
+        self._client.peer_up(peer_id, now_ms=steady_ms())
         self._wake.set()
 
     def peer_down(self, peer_id: PeerId) -> None:

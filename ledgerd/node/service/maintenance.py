@@ -75,7 +75,7 @@ def _make_fetcher(node: Node) -> PeerFetcher:
 
     def peers() -> list[FetchPeer]:
         peer_ids = [peer.key_id for peer in driver.transport.peers] if driver.transport is not None else []
-        return [FetchPeer(peer_id, sync.version_of(peer_id), sync.final_heights_of(peer_id)) for peer_id in peer_ids]
+        return [FetchPeer(peer_id, sync.final_heights_of(peer_id)) for peer_id in peer_ids]
 
     fetcher = PeerFetcher(
         key_of=node.engine.key_entry, peers=peers, send=driver.send, reject=driver.reject, link_of=driver.link_state

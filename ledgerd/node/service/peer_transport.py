@@ -30,8 +30,8 @@ def make_transport(
 
     def on_peer_up(peer: AuthenticatedPeer) -> None:
         log.info("peer up", peer=peer.key_id.hex(), member=peer.member_id, endpoint=peer.endpoint)
-        node.driver.peer_up(peer.key_id, peer.version, is_direct=peer.is_direct)
-        node.calls.peer_up(peer.key_id, peer.version, peer.host)
+        node.driver.peer_up(peer.key_id, is_direct=peer.is_direct)
+        node.calls.peer_up(peer.key_id, peer.host)
 
     def on_peer_down(peer_id: bytes, reason: str) -> None:
         log.info("peer down", peer=peer_id.hex(), reason=reason)

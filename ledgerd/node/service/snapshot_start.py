@@ -86,7 +86,7 @@ async def fetch_snapshot(
 
     def on_peer_up(peer: AuthenticatedPeer) -> None:
         log.info("peer up", peer=peer.key_id.hex(), member=peer.member_id, endpoint=peer.endpoint)
-        joining.peer_up(peer.key_id, peer.version)
+        joining.peer_up(peer.key_id)
 
     def on_peer_down(peer_id: bytes, reason: str) -> None:
         log.info("peer down", peer=peer_id.hex(), reason=reason)

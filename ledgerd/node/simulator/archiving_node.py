@@ -44,7 +44,6 @@ from ledgerd.node.simulator.plan_events import ReplaceDisk
 from ledgerd.node.simulator.sim_archive import ArchiveState, SimArchiveStorage
 from ledgerd.node.simulator.sim_chain import SLOT_MS, member_name, producer_key, real_key
 from p2p.messages import (
-    SNAPSHOTS_SINCE,
     Bodies,
     GetPart,
     GetSnapshot,
@@ -173,7 +172,7 @@ class SnapshotJoin:
             is_there = peer.engine is not None and self._reaches(peer.number)
             if is_there and key_id not in self._connections:
                 self._connections[key_id] = SnapshotConnection(self, peer, self._network, self._clock)
-                self._client.peer_up(key_id, SNAPSHOTS_SINCE, now_ms=self.node.now_ms)
+                self._client.peer_up(key_id, now_ms=self.node.now_ms)
                 self._inbox.append((key_id, peer.sync_status()))
             elif not is_there and key_id in self._connections:
                 self._connections.pop(key_id).is_cut = True
@@ -403,9 +402,7 @@ class ArchivingNode(PeeringNode):
         """Return the connected peers. A short chain needs few requests, so dishonest peers get the first turns."""
         liars = [peer.number for peer in self.peers if not peer.is_honest and peer.number in self.connections]
         key_ids = map(self._key_id_of, [*liars * LIAR_TURNS, *self.connections])
-        return [
-            FetchPeer(key_id, self.sync.version_of(key_id), self.sync.final_heights_of(key_id)) for key_id in key_ids
-        ]
+        return [FetchPeer(key_id, self.sync.final_heights_of(key_id)) for key_id in key_ids]
 
     def _reject_false_answer(self, sender: bytes, error: LedgerError) -> None:
         self.false_answers += self.store.get(BACKFILL) is not None

@@ -66,7 +66,6 @@ from ledgerd.node.simulator.sim_chain import (
     rotated_producer_key,
 )
 from ledgerd.node.simulator.transcript import Transcript
-from p2p.messages import SLOW_LINKS_SINCE
 
 __all__ = ["ALL_FAULTS", "Fault", "Report", "Simulation", "run_plan"]
 
@@ -166,8 +165,6 @@ class Simulation:
             if node.number in plan.old:
                 node.program = SimProgram(OLD_VERSION)
             node.next_key = None if node.number in plan.unready else rotated_producer_key(node.number)
-            if isinstance(node, PeeringNode) and node.number in plan.earlier_peers:
-                node.peering_version = SLOW_LINKS_SINCE - 1
             if isinstance(node, ByzantineNode):
                 node.lies = frozenset(plan.lies)
                 node.governance = self.governance

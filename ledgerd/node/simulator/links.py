@@ -12,9 +12,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ledgerd.node.simulator.clock import SimClock
-from p2p import limits
 from p2p.links import LinkState
-from p2p.messages import SLOW_LINKS_SINCE, TYPE_BYTES, Piece, decode_message, encode_message
+from p2p.messages import TYPE_BYTES, Piece, decode_message, encode_message
 from p2p.send_queue import PieceAssembler, SendQueue, socket_room
 
 PACKET_BYTES = 4_096
@@ -69,17 +68,15 @@ class SimConnection:
         clock: SimClock,
         links: tuple[AccessLink, AccessLink],
         *,
-        version: int,
         delay_ms: Callable[[], int],
         deliver: Callable[[Any], None],
     ) -> None:
         self.is_dead = False
         self._clock = clock
         self._links = links
-        self._has_pieces = version >= SLOW_LINKS_SINCE
         self._delay_ms = delay_ms
         self._deliver = deliver
-        self._queue = SendQueue(has_pieces=self._has_pieces)
+        self._queue = SendQueue()
         self._pieces = PieceAssembler()
         self._socket: deque[bytes] = deque()
         self._unsent_bytes = 0
@@ -88,8 +85,6 @@ class SimConnection:
         self._is_sending = False
         self._arrival_ms = clock.now_ms
         self._one_way_ms = 0
-        self._long_frame_bytes = 0
-        """How much of frames larger than ``limits.SHORT_BYTES_MAX`` has arrived."""
 
     def close(self) -> None:
         """Drop everything that is under way, now and from now on."""
@@ -116,7 +111,7 @@ class SimConnection:
             bytes_per_s=self._bytes_per_s(),
             queued_bytes=self._queue.bulk_bytes,
             short_bytes=self._queue.short_bytes,
-            received_bytes=opposite._pieces.received_bytes if self._has_pieces else opposite._long_frame_bytes,
+            received_bytes=opposite._pieces.received_bytes,
             full_ms=self._queue.full_ms(now_ms=self._clock.now_ms),
         )
 
@@ -151,12 +146,11 @@ class SimConnection:
         size = min(len(frame) - self._sent_offset, PACKET_BYTES + FRAMING_BYTES)
         self._sent_offset += size
         self._unsent_bytes -= size
-        is_last = self._sent_offset == len(frame)
-        if is_last:
+        arrival_ms = self._next_arrival_ms(max(link.carry(size + FRAMING_BYTES, now_ms) for link in self._links))
+        if self._sent_offset == len(frame):
             self._socket.popleft()
             self._sent_offset = 0
-        passed_ms = max(link.carry(size + FRAMING_BYTES, now_ms) for link in self._links)
-        self._clock.call_at(self._next_arrival_ms(passed_ms), self._arrive_packet, frame, size, is_last)
+            self._clock.call_at(arrival_ms, self._arrive_frame, frame)
 
     def _next_arrival_ms(self, passed_ms: int) -> int:
         """Return when a packet arrives that has passed the links at ``passed_ms``; it overtakes no earlier one."""
@@ -164,12 +158,8 @@ class SimConnection:
         self._one_way_ms = self._arrival_ms - self._clock.now_ms
         return self._arrival_ms
 
-    def _arrive_packet(self, frame: bytes, size: int, is_last: bool) -> None:
+    def _arrive_frame(self, frame: bytes) -> None:
         if self.is_dead:
-            return
-        if len(frame) > limits.SHORT_BYTES_MAX:
-            self._long_frame_bytes += size
-        if not is_last:
             return
         message = decode_message(frame)
         if not isinstance(message, Piece):

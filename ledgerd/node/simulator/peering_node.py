@@ -38,7 +38,7 @@ from p2p import limits
 from p2p.clock_and_signature_reports import PeerReportExchange
 from p2p.gossip import Gossip
 from p2p.links import LinkState
-from p2p.messages import VERSIONS, Seen, Votes
+from p2p.messages import Seen, Votes
 from p2p.sync import Sync, is_for_sync
 
 
@@ -51,7 +51,6 @@ class PeeringNode(SimNode):
     is_cautious = True
     interceptors: list[Callable[[Any, bytes], bool]]
     """Functions that get each message first. They return whether they have processed it."""
-    peering_version = max(VERSIONS)
     _planned_ms = 0
 
     @property
@@ -133,18 +132,16 @@ class PeeringNode(SimNode):
         return next(peer.key.key_id for peer in self.peers if peer.number == number)
 
     def _connect(self, peer: PeeringNode) -> None:
-        version = min(self.peering_version, peer.peering_version)
         for sender, receiver in ((self, peer), (peer, self)):
             sender.connections[receiver.number] = SimConnection(
                 self._clock,
                 (self._network.uplinks[sender.number], self._network.downlinks[receiver.number]),
-                version=version,
                 delay_ms=partial(self._network.delay_ms, sender.number, receiver.number),
                 deliver=partial(receiver.deliver_on_connection, sender.key.key_id),
             )
         for one, other in ((self, peer), (peer, self)):
-            one.gossip.peer_up(other.key.key_id, other.key.key_id, now_ms=one.clock.steady_ms, version=version)
-            one.sync.peer_up(other.key.key_id, now_ms=one.clock.steady_ms, version=version)
+            one.gossip.peer_up(other.key.key_id, other.key.key_id, now_ms=one.clock.steady_ms)
+            one.sync.peer_up(other.key.key_id, now_ms=one.clock.steady_ms)
             one.seen.peer_up(other.key.key_id, now_ms=one.clock.steady_ms)
         self._clock.call_later(1, peer.run_turn)
 

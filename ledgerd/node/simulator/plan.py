@@ -136,7 +136,6 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         old: nodes whose program does not support the newest rules at the start.
         keepers: nodes that archive old blocks.
         is_one_archive: whether all nodes share one archive.
-        earlier_peers: nodes that speak the peering of an earlier release.
         allowances: whether a few transactions use up the daily allowance of a member.
     """
 
@@ -156,7 +155,6 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     keepers: list[NodeNumber] = msgspec.field(default_factory=list)
     is_one_archive: bool = False
     allowances: bool = False
-    earlier_peers: list[NodeNumber] = msgspec.field(default_factory=list)
 
 
 def draw_plan(
@@ -209,7 +207,6 @@ def draw_plan(
     lies += [Attack.ALTERED] if liars and archiving else []
     link_random = Random(f"links {seed}")  # noqa: S311 - the same
     events += _draw_link_faults(link_random, nodes, slots, kinds) if peering else []
-    earlier_peers = [n for n in range(nodes) if link_random.randrange(5) == 0] if peering else []
     jumping = [n for n in range(nodes) if n not in liars] if far_jumps and Fault.DRIFT in faults else []
     events += _draw_far_jumps(Random(f"jumps {seed}"), jumping, slots)  # noqa: S311 - the same
     events.sort(key=lambda event: event.at_ms)
@@ -231,7 +228,6 @@ def draw_plan(
         keepers=storage.keepers,
         is_one_archive=storage.is_one_archive,
         allowances=allowances,
-        earlier_peers=earlier_peers,
     )
 
 

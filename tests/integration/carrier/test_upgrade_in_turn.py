@@ -39,6 +39,8 @@ from tests.waiting import WAIT_S, wait_until
 AGREED, SENT_BY_NEW, SENT_BY_OLD, DISPUTED, HELD, BUSY = range(TODAY - 7, TODAY - 1)
 CURRENCIES = dict.fromkeys(("1.8.0", "1.7.0", "1.6.0", "1.5.0", "1.4.0"), "EUR") | {"1.2.0": "KWD", "1.1.0": "EUR"}
 """By the release to upgrade from. Only later releases can read a statement with the dinar's three decimals."""
+MIXED_RELEASES = "1.8.0", "1.7.0", "1.6.0"
+"""The releases that can peer with this one. From the others, both carriers upgrade before they settle again."""
 SPARE_TRUNK = "198.51.100.7"
 EARLIER_MODULES = "ledgerd.cli.ledgerd", "ledgerd.cli.settle.settle", "duckdb"
 CREATE_CARRIERS = """
@@ -64,11 +66,8 @@ class UpgradingParty(Party):
             self.service = self._running.enter_context(self._serving())
 
     def upgrade(self):
-        self.change_release(None)
-
-    def change_release(self, programs):
         self.stop()
-        self.programs = programs
+        self.programs = None
         self.start()
         self.wait_until_running(self.partner)
 
@@ -126,11 +125,11 @@ class Standby:
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
 
-    def change_release(self, programs):
+    def upgrade(self):
         self.process.terminate()
         assert self.process.wait(WAIT_S) == 0, self.log.read_text()
         self._running.close()
-        self._programs = programs
+        self._programs = None
         self._start()
 
     def wait_for_update(self):
@@ -227,6 +226,7 @@ def settle(sender, receiver, *days):
 @pytest.mark.timeout(600)
 def test_held_calls_a_dispute_and_balances_survive_upgrades_under_load(parties, request):
     alpha, beta = parties
+    release = request.node.callspec.params["parties"]
     calls = {
         day: [Call(day, 100 + 10 * index), Call(day, 11 + index, "beta")]
         for index, day in enumerate(range(AGREED, BUSY))
@@ -249,10 +249,13 @@ def test_held_calls_a_dispute_and_balances_survive_upgrades_under_load(parties, 
 
     with arriving_calls(parties) as calls[BUSY]:
         alpha.upgrade()
+        if release not in MIXED_RELEASES:
+            beta.upgrade()
         wait_for_calls(parties, (AGREED, HELD), 8)
         assert settle(alpha, beta, SENT_BY_NEW) == owed_by_alpha(calls[SENT_BY_NEW])
         assert settle(beta, alpha, SENT_BY_OLD) == owed_by_alpha(calls[SENT_BY_OLD])
-        beta.upgrade()
+        if release in MIXED_RELEASES:
+            beta.upgrade()
 
     for party in parties:
         party.run("ledgerctl", "trunks", "assign", party.partner, SPARE_TRUNK)
@@ -270,16 +273,14 @@ def test_held_calls_a_dispute_and_balances_survive_upgrades_under_load(parties, 
         assert cents_from_alpha(kept["payments"]) == owed_by_alpha(calls[AGREED])
         assert json.loads(party.run("ledger-settle", "account", party.partner, "--json"))["adjustments"] == []
     alpha.stop()
-    release = request.node.callspec.params["parties"]
     assert check_schemas(alpha.carrier.path, release) >= {"vault", "calls-shared", "call-keys", "catalogue"}
 
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("parties", [LATEST_RELEASE], indirect=True)
-def test_carriers_with_standbys_upgrade_and_one_returns_without_a_backup(parties):
-    """A standby follows through upgrades and a rollback, and takes over with every call and each signed balance."""
+def test_carriers_with_standbys_upgrade_and_fail_over(parties):
+    """A standby follows through the upgrades, and takes over with every call and each signed balance."""
     alpha, beta = parties
-    earlier = beta.programs
     settled = [Call(AGREED, 100), Call(AGREED, 11, "beta")]
     with ExitStack() as stack:
         standbys = {party: Standby(party, stack) for party in parties}
@@ -287,15 +288,13 @@ def test_carriers_with_standbys_upgrade_and_one_returns_without_a_backup(parties
             party.send(settled)
         with arriving_calls(parties) as calls:
             for party, standby in standbys.items():
-                standby.change_release(None)
+                standby.upgrade()
                 party.upgrade()
                 standby.wait_for_update()
             wait_for_calls(parties, (AGREED, AGREED), len(settled))
             agreed = agree_on_balance(alpha, beta, [AGREED])
             assert cents_from_alpha(agreed["payments"]) == owed_by_alpha(settled)
 
-            beta.change_release(earlier)
-            standbys[beta].change_release(earlier)
             for party, standby in standbys.items():
                 standby.take_over(party)
 

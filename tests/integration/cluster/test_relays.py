@@ -8,10 +8,10 @@ import msgspec
 import pytest
 import tomlkit
 
-from p2p import handshake, limits
+from p2p import limits
 from p2p.addresses import announced_endpoint
 from p2p.handshake import Side
-from p2p.messages import Announce, Relay, Relayed, Transactions, TunnelStep, encode_message
+from p2p.messages import Announce, Relayed, Transactions, TunnelStep, encode_message
 from p2p.relays import _Route
 from p2p.tunnel import Tunnel
 from tests.integration.cluster.test_transport import HIGH, LOW, MIDDLE, make, quick
@@ -170,17 +170,6 @@ async def test_a_tunnel_that_is_not_read_is_closed_and_the_relay_stays_connected
     right.gate.set()
     await until(lambda: len(left.events) > before and are_paired(left, right))
     assert [event[0] for event in relay.events] == ["up", "up"]
-
-
-async def test_peers_of_the_earlier_version_are_never_sent_relay_messages(make, monkeypatch):
-    monkeypatch.setattr(handshake, "VERSIONS", (1, 2))
-    relay = await make(MIDDLE)
-    left, _ = await make(LOW, peers=[relay.url]), await make(HIGH, peers=[relay.url])
-    await until(lambda: any(kind == "Peers" and flow.messages for _, kind, flow in left.transport.traffic.counts()))
-    assert left.transport._relays.tasks == set()
-    left.transport.send(MIDDLE.key_id, Relay(HIGH.key_id, bytes(16), TunnelStep.OPEN, bytes(32)))
-    await until(lambda: relay.faults)
-    assert "unexpected relay message" in relay.faults[0][1]
 
 
 @pytest.mark.parametrize(

@@ -626,7 +626,7 @@ async def test_addresses_of_candidates_are_learned(make):
 async def test_invalid_or_unreachable_learned_address_is_dropped(make):
     """One where nobody listens, or that is no candidate's, or may not be dialled."""
     a = await make(LOW)
-    dead, sender = "ws://127.0.0.1:9", AuthenticatedPeer(MIDDLE.key_id, "carrier-b", "", 2)
+    dead, sender = "ws://127.0.0.1:9", AuthenticatedPeer(MIDDLE.key_id, "carrier-b", "")
     a.transport._dial_candidates(
         Peers(
             [

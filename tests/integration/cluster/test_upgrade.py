@@ -1,17 +1,17 @@
-"""A chain of the first release is upgraded node by node, under load, then switched to the newest protocol version."""
+"""A chain of the first release is upgraded, then switched to the newest protocol version under load."""
 
 from __future__ import annotations
 
 import io
 import threading
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import Self
 
 import pytest
-from harness.local_processes import LocalNode
+from harness.local_processes import LocalNode, stop_all
 from harness.warm_start import run_program
 
 from ledger.block import Header, SealedHeader
@@ -20,9 +20,9 @@ from ledger.genesis import VERSION_SHARED, Genesis, genesis_to_json
 from ledgerd.audit.chain.source import NodeSource
 from ledgerd.audit.chain.verify import verify_chain
 from ledgerd.audit.reference.chain import verify_export
-from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.setup import founding
 from ledgerd.setup.cluster import ClusterNode
+from tests.integration.cluster.kit import is_in_step
 from tests.integration.cluster_kit import Feeder, get, is_final, running_cluster, statuses, wall_ms
 from tests.integration.release_kit import WarmRelease, warm_release
 from tests.unpacking import install_release
@@ -146,41 +146,27 @@ def version_of(node: LocalNode) -> int:
     return found["protocol"]["version"] if found else 0
 
 
-def lost_slots(headers: Sequence[Header], ended: Mapping[bytes, int], epoch_slots: int) -> list[int]:
-    """Return the slots without a block, but for those of nodes that were restarting.
-
-    ended: by the key of each of the four nodes, when it was ended. It restarts until it seals again.
-    """
-    sealed = {header.slot: header.producer_key_id for header in headers}
-    lost = []
-    for slot in sorted(set(range(headers[0].slot, headers[-1].slot)) - set(sealed)):
-        # Within an epoch the four take turns.
-        first = slot // epoch_slots * epoch_slots
-        turns = {other % 4: sealed[other] for other in range(first, first + epoch_slots) if other in sealed}
-        owners = {turns[slot % 4]} if slot % 4 in turns else set(ended) - set(turns.values())
-        before = max((other for other in sealed if other < slot and sealed[other] in owners), default=0)
-        if not any(before <= ended[owner] <= slot for owner in owners):
-            lost.append(slot)
-    return lost
+def lost_slots(headers: Sequence[Header]) -> set[int]:
+    """Return the slots without a block between the first header and the last."""
+    return set(range(headers[0].slot, headers[-1].slot)) - {header.slot for header in headers}
 
 
-def test_rolling_upgrade_and_protocol_switch_lose_no_record(
+def test_upgrade_and_protocol_switch_lose_no_record(
     stalls: Stalls, founded: tuple[Feeder, list[LocalNode], list[LocalNode]]
 ) -> None:
     feeder, old, nodes = founded
     genesis = feeder.cluster.genesis
-    running, ended = list(old), dict[bytes, int]()
+    running = list(old)
     with Load(feeder, running):
         wait_until("blocks", lambda: (get(old[0], "/v1/head") or {"final": {"height": 0}})["final"]["height"] > 3)
-        for place, node in enumerate(nodes):
-            key = read_key(node.place.home / "node.pem", is_dev=False)
-            ended[key.key_id] = (wall_ms() - genesis.genesis_time_ms) // genesis.parameters.slot_ms
-            old[place].terminate()
-            assert old[place].wait_stopped() == 0
+        assert set(stop_all(old).values()) == {0}
+        for node in nodes:
             node.start()
+        for node in nodes:
             node.wait_ready()
-            running[place] = node
-            time.sleep(2)
+        running[:] = nodes
+        wait_until("all sign", lambda: all(map(is_in_step, nodes)))
+        upgraded_height = get(nodes[0], "/v1/head")["head"]["height"]
         said = ledgerctl(nodes[0], "propose", "--key", str(nodes[0].place.home / "govern.pem"), "--after-days", "0")
         decision = said.split("approves decision ")[1].split()[0]
         wait_until("told", lambda: bool((get(nodes[1], "/v1/decisions") or {}).get("decisions")))
@@ -202,4 +188,6 @@ def test_rolling_upgrade_and_protocol_switch_lose_no_record(
     assert report.totals.void == 0
     export = nodes[2].client.get_bytes("/v1/export?from=1", bytes_max=1 << 30)
     assert verify_export(io.BytesIO(export), genesis_to_json(genesis)).ok
-    assert set(lost_slots(headers, ended, genesis.parameters.epoch_slots)) - stalls.slots(genesis) == set()
+    assert (
+        lost_slots([header for header in headers if header.height > upgraded_height]) - stalls.slots(genesis) == set()
+    )

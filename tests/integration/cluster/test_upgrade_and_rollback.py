@@ -1,10 +1,11 @@
-"""A network is upgraded from each earlier release under load and rolled back, as the manual describes."""
+"""A network is upgraded as the manual describes: from the latest release in turn and back, from others at once."""
 
 from __future__ import annotations
 
 import json
 import re
 import subprocess
+import sys
 import time
 import urllib.request
 from collections.abc import Iterator
@@ -15,7 +16,7 @@ from chaoslab.judge import check_promises
 from chaoslab.load import Sender
 from chaoslab.machines import Machine
 from chaoslab.releases import Release
-from harness.earlier_releases import RELEASES
+from harness.earlier_releases import LATEST_RELEASE, RELEASES
 from harness.local_processes import stop_all
 from harness.warm_start import run_program
 
@@ -60,43 +61,47 @@ def files_in(folder: Path) -> dict[str, bytes]:
     return {str(path): path.read_bytes() for path in folder.rglob("*") if path.is_file() and path.name != "LOCK"}
 
 
+def upgrade_stopped(node: Machine) -> None:
+    if node.name == MEMBERS[0]:
+        check_backup(node.place.data)
+    type_section("Upgrade a node or agent", node)
+    node.release = None
+
+
 def change_release(node: Machine, earlier: Release) -> None:
     """Upgrade a node, or set it back to the earlier release; return when the next one may follow."""
-    data = node.place.data
     node.terminate()
     assert node.wait_stopped() == 0
     if node.release is not None:
-        earlier.note_format(data)
-        if node.name == MEMBERS[0]:
-            check_backup(data)
-        type_section("Upgrade a node or agent", node)
-        node.release = None
+        upgrade_stopped(node)
     else:
         type_section("Roll back a node or agent", node)
         node.release = earlier
-        if not earlier.can_read(data):
-            outside = data.with_name("moved out")
-            outside.mkdir()
-            for path in [path for path in data.iterdir() if path.name not in {"vault", "archive"}]:
-                path.rename(outside / path.name)
     node.start()
     node.wait_ready()
     wait_until("it signs", lambda: is_in_step(node))
 
 
-def private_calls(node: Machine, program: Path) -> int:
-    """Return how many calls of CALLER an earlier release finds in a node's vault."""
-    command = [program / ".venv/bin/python", program / ".venv/bin/ledger-agent", "vault", "find", "--subject", CALLER]
+def start_all(nodes: list[Machine]) -> None:
+    for node in nodes:
+        node.start()
+    for node in nodes:
+        node.wait_ready()
+
+
+def private_calls(node: Machine, programs: Path) -> int:
+    """Return how many calls of CALLER the release that is installed in ``programs`` finds in a node's vault."""
+    command = [programs / "python", programs / "ledgerctl", "vault", "find", "--subject", CALLER]
     places = {"LEDGER_AGENT_VAULT": node.place.data / "vault", "LEDGER_AGENT_MEMBER_SECRET": node.place.home / "secret"}
     environment = {name: str(path) for name, path in places.items()}
     found = subprocess.run(command, env=environment, capture_output=True, check=True)
     return len(re.findall(rb"^[0-9a-f]{32}", found.stdout, re.MULTILINE))
 
 
-@pytest.fixture(params=RELEASES.values(), ids=RELEASES)
+@pytest.fixture
 def program(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     """The folder in which an earlier release is installed."""
-    return install_release(request.param, tmp_path / "program")
+    return install_release(RELEASES[request.param], tmp_path / "program")
 
 
 @pytest.fixture
@@ -105,15 +110,34 @@ def earlier(program: Path) -> Iterator[Release]:
         yield release
 
 
+@pytest.mark.parametrize("program", [name for name in RELEASES if name != LATEST_RELEASE], indirect=True)
+def test_a_stopped_network_upgrades_with_its_records_and_private_fields(earlier: Release, tmp_path: Path) -> None:
+    cluster = earlier.found(tmp_path / "network", MEMBERS, slot_ms=500, epoch_slots=8)
+    nodes = [Machine(place, release=earlier) for place in cluster.nodes]
+    try:
+        for number, when in enumerate(("before", "after"), 1):
+            start_all(nodes)
+            for node in nodes:
+                hand_in(node, f"{when}@{node.name}")
+            expected = number * len(nodes)
+            for node in nodes:
+                wait_until("final", lambda node=node, count=expected: check_promises(node.url, {})[1] == count)
+            assert set(stop_all(nodes).values()) == {0}
+            if when == "before":
+                for node in nodes:
+                    upgrade_stopped(node)
+    finally:
+        stop_all(nodes)
+    assert private_calls(nodes[0], Path(sys.executable).parent) == 2
+
+
+@pytest.mark.parametrize("program", [LATEST_RELEASE], indirect=True)
 def test_upgrade_and_rollback_under_load_lose_no_record(program: Path, earlier: Release, tmp_path: Path) -> None:
     cluster = earlier.found(tmp_path / "network", MEMBERS, slot_ms=500, epoch_slots=8)
     nodes = [Machine(place, release=earlier) for place in cluster.nodes]
     senders = [Sender(cluster, member, nodes, seed=member, every_s=0.5) for member in range(2)]
     try:
-        for node in nodes:
-            node.start()
-        for node in nodes:
-            node.wait_ready()
+        start_all(nodes)
         for sender in senders:
             sender.start()
         for when in ("before", "between", "after"):
@@ -134,4 +158,4 @@ def test_upgrade_and_rollback_under_load_lose_no_record(program: Path, earlier: 
         statuses = stop_all(nodes)
     assert set(statuses.values()) == {0}
     # From before the upgrade and from after the return.
-    assert private_calls(nodes[0], program) == 2
+    assert private_calls(nodes[0], program / ".venv/bin") == 2

@@ -1,4 +1,4 @@
-"""Four producers of an old chain, of which one archives, upgrade from the latest release in turn, and return to it."""
+"""Four producers of an old chain, of which one archives, upgrade from the latest release in turn."""
 
 import pytest
 from chaoslab.judge import check_promises
@@ -30,8 +30,8 @@ def wait_for_a_new_record(node, sender):
 
 
 @pytest.mark.timeout(600)
-def test_both_releases_serve_the_archive_of_the_other_and_lose_no_record(earlier, tmp_path):
-    """Each acknowledged record is final exactly once, and each archived one keeps its receipt, under both releases."""
+def test_the_upgrade_keeps_the_archive_and_loses_no_record(earlier, tmp_path):
+    """Each acknowledged record is final exactly once, and each archived one keeps its receipt."""
     cluster, old_ids = make_old_chain(tmp_path / "net", MEMBERS)
     nodes = [Machine(place) for place in cluster.nodes]
     archiver = nodes[1]
@@ -45,15 +45,14 @@ def test_both_releases_serve_the_archive_of_the_other_and_lose_no_record(earlier
 
         sender.start()
         try:
-            for release in (None, earlier):
-                for node in nodes:
-                    stop(node)
-                    start(node, release, **({"retention": "2d"} if node is archiver else {}))
-                    wait_for_a_new_record(node, sender)
-                wait_until("this release has archived", lambda: len(events(archiver, "archived blocks deleted")) > 1)
-                assert archived(archive) == FILES
-                assert all(get(archiver, f"/v1/records/{tx_id}/0/receipt") for tx_id in old_ids)
-                audit("chain", archiver.url, cluster)
+            for node in nodes:
+                stop(node)
+                start(node, None, **({"retention": "2d"} if node is archiver else {}))
+                wait_for_a_new_record(node, sender)
+            wait_until("this release has archived", lambda: len(events(archiver, "archived blocks deleted")) > 1)
+            assert archived(archive) == FILES
+            assert all(get(archiver, f"/v1/records/{tx_id}/0/receipt") for tx_id in old_ids)
+            audit("chain", archiver.url, cluster)
         finally:
             sender.stop()
 

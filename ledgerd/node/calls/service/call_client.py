@@ -58,7 +58,7 @@ class CallClient:
         self.numbers = NumberReader(lambda: identity.member_id, self.numbering)
         self._identity = identity
         self._driver = driver
-        self._peers: dict[PeerId, tuple[int, str]] = {}
+        self._peers: dict[PeerId, str] = {}
         self._state = EMPTY_STATE
         self._key_id = b""
         self._member_id: str | None = None
@@ -72,8 +72,8 @@ class CallClient:
         self._key_id = b""
         self.actions.silent_updates = 0
         self.send_changes()
-        for peer_id, peer in self._peers.items():
-            service.notify(CallService.peer_up, peer_id, *peer)
+        for peer_id, host in self._peers.items():
+            service.notify(CallService.peer_up, peer_id, host)
 
     async def run(self) -> None:
         """Send the call service the changes on the chain, several times a second, until cancelled."""
@@ -111,10 +111,10 @@ class CallClient:
 
     # -- for the transport -------------------------------------------------------------------------------------------
 
-    def peer_up(self, peer_id: PeerId, version: int, host: str) -> None:
-        """Tell the call service of a new connection to a peer at ``host``; version: the negotiated protocol version."""
-        self._peers[peer_id] = version, host
-        self.service.notify(CallService.peer_up, peer_id, version, host)
+    def peer_up(self, peer_id: PeerId, host: str) -> None:
+        """Tell the call service of a new connection to a peer at ``host``."""
+        self._peers[peer_id] = host
+        self.service.notify(CallService.peer_up, peer_id, host)
 
     def peer_down(self, peer_id: PeerId) -> None:
         """Tell the call service that the connection to a peer has ended."""

@@ -29,8 +29,6 @@ from ledgerd.node.calls.messages import (
     NumberAnswers,
     NumberQuestion,
     NumberQuestions,
-    Ping,
-    Pong,
     RegistrationMessage,
     decode_call_message,
     encode_call_message,
@@ -217,11 +215,11 @@ class CallMessenger:
 
     # -- for the node ------------------------------------------------------------------------------------------------
 
-    def peer_up(self, peer_id: PeerId, version: int) -> None:
-        """Begin to exchange messages over a new connection to a peer; version: the negotiated protocol version."""
-        if self._routing.peer_up(peer_id, version):
-            self._renew_key()
-            self._introduce(peer_id)
+    def peer_up(self, peer_id: PeerId) -> None:
+        """Begin to exchange messages over a new connection to a peer."""
+        self._routing.peer_up(peer_id)
+        self._renew_key()
+        self._introduce(peer_id)
 
     def _introduce(self, peer_id: PeerId) -> None:
         """Send a new peer what it needs to exchange messages with other nodes through this one.
@@ -441,10 +439,7 @@ class CallMessenger:
             # It may be a message of a later version.
             self.dropped["unreadable"] += 1
             return
-        if isinstance(message, Ping):
-            # An earlier release takes silence for a denial, and this node denies no call without knowing its number.
-            self.send_to_node(node_id, Pong(message.number, is_late=1))
-        elif isinstance(message, NumberQuestions):
+        if isinstance(message, NumberQuestions):
             self.on_questions(member_id, message, partial(self.send_to_node, node_id))
         elif isinstance(message, NumberAnswers):
             self._questions.receive(member_id, node_id, message, now_ms=steady_ms())

@@ -88,11 +88,11 @@ class CallService:
 
     # -- for the node ------------------------------------------------------------------------------------------------
 
-    def peer_up(self, peer_id: PeerId, version: int, host: str) -> None:
-        """Record that the node has a new connection to a peer at ``host``; version: the negotiated protocol version."""
+    def peer_up(self, peer_id: PeerId, host: str) -> None:
+        """Record that the node has a new connection to a peer at ``host``."""
         if self.view.connections is not None:
             self.view.connections.peer_up(peer_id, host)
-        self.messenger.peer_up(peer_id, version)
+        self.messenger.peer_up(peer_id)
 
     def peer_down(self, peer_id: PeerId) -> None:
         """Record that the node's connection to a peer has ended."""
@@ -128,7 +128,6 @@ class CallService:
         stack.callback(calls.stop_reporting_forged_calls)
         await calls.subscriptions.decisions.load(data)
         users.keys.own = frozenset(map(bytes.fromhex, options.certificate_keys))
-        stack.callback(run_in_background(users.keys.keep_publishing(self.messenger.publish_notice)).cancel)
         if options.revoked_certificates is not None:
             revoked = ReloadableFile(options.revoked_certificates, read_revocations)
             users.registrations.set_revocations(revoked.value)

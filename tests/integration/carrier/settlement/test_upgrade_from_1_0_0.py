@@ -191,17 +191,19 @@ def try_post(carrier, call):
     return True
 
 
-def upgrade(node, carrier):
-    """Upgrade a node, together with its carrier's agent and settlement service if it has them."""
-    stopped = [*(carrier.services if carrier else ()), node]
-    assert set(stop_all(stopped).values()) == {0}
-    node.release = None
-    node.start()
-    node.wait_ready()
-    if carrier:
+def upgrade(nodes, carriers):
+    """Stop all nodes, agents and settlement services, and start them with this release."""
+    services = [service for carrier in carriers for service in carrier.services]
+    assert set(stop_all([*services, *nodes]).values()) == {0}
+    for node in nodes:
+        node.release = None
+        node.start()
+    for node in nodes:
+        node.wait_ready()
+    for carrier in carriers:
         carrier.programs = None
         carrier.start_services()
-    wait_until("it signs", lambda: is_in_step(node))
+    wait_until("they sign", lambda: all(map(is_in_step, nodes)))
 
 
 def test_agreements_disputes_and_balances_survive_an_upgrade_under_load(network, tmp_path):
@@ -217,8 +219,7 @@ def test_agreements_disputes_and_balances_survive_an_upgrade_under_load(network,
     with ThreadPoolExecutor(1) as pool:
         posting = pool.submit(post_until, stop, (alpha, beta))
         try:
-            for node, carrier in zip(nodes, (alpha, beta, None, None), strict=True):
-                upgrade(node, carrier)
+            upgrade(nodes, (alpha, beta))
         finally:
             stop.set()
     posted = posting.result()

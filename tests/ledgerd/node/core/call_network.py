@@ -84,12 +84,12 @@ class Network:
         """Give back the clock."""
         self._patch.undo()
 
-    def connect(self, one: int, other: int, version: int = 2) -> None:
+    def connect(self, one: int, other: int) -> None:
         """Connect two nodes that are not."""
         a, b = self.nodes[one], self.nodes[other]
         self.links.add(frozenset((a.peer_id, b.peer_id)))
-        a.wire.peer_up(b.peer_id, version)
-        b.wire.peer_up(a.peer_id, version)
+        a.wire.peer_up(b.peer_id)
+        b.wire.peer_up(a.peer_id)
 
     def cut(self, one: int, other: int) -> None:
         """End a connection; what is under way on it is lost."""
@@ -112,7 +112,7 @@ class Network:
         """Have a node begin anew with calls alone: its connections stay."""
         self.nodes[number].start()
         for other in self.linked(number):
-            self.nodes[number].wire.peer_up(self.nodes[other].peer_id, 2)
+            self.nodes[number].wire.peer_up(self.nodes[other].peer_id)
 
     def linked(self, number: int) -> list[int]:
         """Return the peers of a node."""

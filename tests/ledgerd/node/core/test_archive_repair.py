@@ -24,7 +24,7 @@ from tests.ledgerd.audit.archive.archive_kit import HEIGHTS, opened
 from tests.ledgerd.audit.chains import GENESIS_MS, Cluster, fill, make_genesis
 
 FLOOR = 12
-PEER = FetchPeer(b"peer", 1, range(1, 100))
+PEER = FetchPeer(b"peer", range(1, 100))
 SECOND = "000000000004-000000000007.archive"
 
 

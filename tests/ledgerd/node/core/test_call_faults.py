@@ -14,9 +14,6 @@ from ledgerd.node.calls.messages import (
     NumberAnswer,
     NumberAnswers,
     NumberQuestion,
-    Ping,
-    Pong,
-    decode_call_message,
 )
 from ledgerd.node.calls.service import call_messenger
 from ledgerd.node.calls.service.call_messenger import CallMessenger
@@ -48,10 +45,10 @@ def make() -> Iterator[Make]:
     """Return a function that makes a network of members' nodes with these links; time has passed on it."""
     made: list[Network] = []
 
-    def network(*members: str, links: str, version: int = 2) -> Network:
+    def network(*members: str, links: str) -> Network:
         made.append(Network(*members))
         for link in links.split():
-            made[-1].connect(int(link[0]), int(link[1]), version)
+            made[-1].connect(int(link[0]), int(link[1]))
         made[-1].deliver()
         made[-1].pass_time(2)
         return made[-1]
@@ -73,14 +70,6 @@ def signed_notice(node: VirtualNode, name: int, **fields: object) -> Notice:
     bare = Notice(node.key.key_id, name.to_bytes(16, "little"), START_MS, START_MS + 3_600_000, b"", bytes(64))
     bare = replace(bare, **fields)
     return replace(bare, signature=node.key.sign(notice_digest(CHAIN_ID, bare)))
-
-
-def test_version_1_peer_is_sent_nothing(make: Make) -> None:
-    network = make("alba", "bora", links="01", version=1)
-    one, other = network.nodes
-    one.wire.publish_notice(b"here", until_ms=START_MS + 60_000)
-    assert not one.wire.send("bora", call(1))
-    assert (list(network.under_way), other.published, one.wire.is_reachable("bora")) == ([], [], False)
 
 
 def test_messages_are_spread_over_a_members_reachable_nodes(make: Make) -> None:
@@ -390,19 +379,6 @@ def test_member_can_query_its_own_nodes(make: Make) -> None:
     network.cut(1, 2)
     assert not one.wire.has_all_messages("alba")
     assert not other.wire.is_reachable("")
-
-
-def test_ping_from_the_previous_release_gets_a_pong_marked_as_late(make: Make) -> None:
-    """It asks with a Ping, and takes silence for a denial unless ``is_late`` is 1."""
-    network = make("alba", "bora", links="01")
-    old, new = network.nodes
-    network.pass_time(5)
-    received: list[bytes] = []
-    old.wire._process_content = lambda _node_id, _member_id, content: received.append(content)
-    old.wire.send("bora", Ping(7))
-    network.deliver()
-    assert [decode_call_message(content) for content in received] == [Pong(7, 1)]
-    assert new.heard == []
 
 
 def test_lost_and_restarted_nodes_trigger_their_callbacks(make: Make) -> None:

@@ -20,7 +20,7 @@ from ledger.transaction import Transaction, tx_id_of
 from ledgerd.node.core.peer_fetcher import FetchPeer, PeerFetcher
 from ledgerd.node.core.scrubber import describe_damage
 from ledgerd.node.core.segment_repair import SegmentRepair
-from p2p.limits import GET_TRANSACTIONS_MAX
+from p2p.limits import TRANSACTIONS_MAX
 from p2p.messages import GetTransactions, Message, MissingType, NotFound, Transactions
 from tests.ledgerd.audit.chains import GENESIS_MS, Cluster, make_genesis, make_raw
 
@@ -75,7 +75,7 @@ class Peers:
     def send(self, peer_id: bytes, message: Message) -> None:
         assert isinstance(message, GetTransactions)
         assert self.fetcher is not None
-        assert len(message.tx_ids) <= GET_TRANSACTIONS_MAX
+        assert len(message.tx_ids) <= TRANSACTIONS_MAX
         self.asked.append(peer_id)
         if peer_id in self.silent:
             return
@@ -95,7 +95,7 @@ def mender(store: LevelStore, genesis: Genesis, peers: Peers) -> SegmentRepair:
 
     peers.fetcher = PeerFetcher(
         key_of=Cluster(genesis).peers[0].engine.key_entry,
-        peers=lambda: [FetchPeer(peer_id, 1, range(0)) for peer_id in peers.have],
+        peers=lambda: [FetchPeer(peer_id, range(0)) for peer_id in peers.have],
         reject=lambda *_: None,
         send=peers.send,
         answer_s=0.01,
@@ -233,7 +233,7 @@ async def test_a_silent_peer_is_waited_for_only_once(
     path.write_bytes(bytes(path.stat().st_size))
     found(store)
     peers = Peers({b"silent": bodies, b"a": bodies}, silent={b"silent"})
-    assert await mender(store, genesis, peers).repair(0) == COUNT > GET_TRANSACTIONS_MAX
+    assert await mender(store, genesis, peers).repair(0) == COUNT
     assert peers.asked.count(b"silent") == 1
 
 

@@ -51,7 +51,7 @@ async def test_node_joins_from_a_snapshot_and_bans_a_lying_peer() -> None:
     wires = Wires(joining, {LIAR: store_of(rows), GIVER: store_of(rows)})
     desks = [asyncio.create_task(desk.run()) for desk in wires.desks.values()]
     for peer in wires.desks:
-        joining.peer_up(peer, 2)
+        joining.peer_up(peer)
         joining.receive(peer, status_of(store_of(rows)))
     try:
         async with asyncio.timeout(30):

@@ -34,7 +34,7 @@ def make_node(*connected):
     genesis = genesis_from_json((ROOT / "genesis.json").read_bytes())
     node = Node(genesis, MemoryStore(), key=read_key(KEYS / "alpha-node.pem", is_dev=True))
     transport = OnePeer()
-    transport.peers = [AuthenticatedPeer(node.state.candidates[name].key_id, name, "", 1) for name in connected]
+    transport.peers = [AuthenticatedPeer(node.state.candidates[name].key_id, name, "") for name in connected]
     node.driver.attach(transport)
     return node
 

@@ -6,16 +6,12 @@ import asyncio
 import threading
 from collections.abc import AsyncIterator
 from itertools import permutations
-from typing import get_args
 
 import pytest
 
 from ledger.errors import FieldError
 from ledger.storage.store import KeySpace, MemoryStore, WriteBatch
 from ledgerd.base.runtime.clock import now_ms
-from p2p import handshake
-from p2p.call_messages import CallFrame
-from p2p.messages import Announce
 from tests.ledgerd.node.core.call_kit import End, Start, announced, ends
 from tests.waiting import until
 
@@ -57,25 +53,6 @@ async def test_four_nodes_tell_each_other(start: Start) -> None:
     await until(lambda: all(len(node.heard) == 3 for node in nodes))
     for node in nodes:
         assert {member_id for member_id, _ in node.heard} == {n.member_id for n in nodes} - {node.member_id}
-
-
-async def test_a_peer_of_version_1_hears_nothing_of_calls(start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It would take such a message for a fault, and leave."""
-    one = await start(0)
-    other = await start(1, one)
-    await until(lambda: one.wire.is_reachable(other.member_id))
-    monkeypatch.setattr(handshake, "VERSIONS", (1,))
-    old = await start(2, one)
-    await until(lambda: len(one.transport.peers) == 2)
-    assert one.wire.publish_notice(b"here", until_ms=now_ms() + 60_000)
-    assert not one.wire.send(old.member_id, announced())
-    assert one.wire.send(other.member_id, announced())
-    await until(lambda: other.published and other.heard)
-    # Behind everything else.
-    one.transport.send(old.key.key_id, Announce([bytes(32)]))
-    await until(lambda: old.transport.traffic._flows["in", Announce].messages)
-    sent = {kind for (direction, kind), flow in old.transport.traffic._flows.items() if flow.messages}
-    assert not {kind.__name__ for kind in sent} & {kind.__name__ for kind in get_args(CallFrame)}
 
 
 class StuckStore(MemoryStore):

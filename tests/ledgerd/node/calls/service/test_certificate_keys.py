@@ -2,16 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
-from typing import Any
-
-import pytest
-
-from ledger.codec import decode
 from ledger.genesis import Role
 from ledger.state_entries import KeyEntry, KeyStatus
-from ledgerd.node.calls.service import certificate_keys
-from ledgerd.node.calls.service.certificate_keys import NO_KEY, CardKeys, CertificateSigningKeys
+from ledgerd.node.calls.service.certificate_keys import CertificateSigningKeys
 
 OFFICE, CUSTOMER, OTHER = (bytes([number]) * 20 for number in (1, 2, 3))
 KEYS = {
@@ -30,24 +23,3 @@ def test_own_key_may_sign_certificates_only_if_listed() -> None:
     assert who_may(keys) == [OTHER]
     keys.own = frozenset([OFFICE])
     assert who_may(keys) == [OFFICE, OTHER]
-
-
-@pytest.mark.parametrize("named", [[], [OFFICE]])
-async def test_own_key_list_is_published_again_after_a_failure(
-    monkeypatch: pytest.MonkeyPatch, named: list[bytes]
-) -> None:
-    published: list[dict[str, Any]] = []
-
-    def publish(raw: bytes, **how: object) -> bool:
-        # The chain knows this node a moment later.
-        published.append({"raw": raw, **how})
-        return len(published) > 1
-
-    keys = CertificateSigningKeys(lambda: "alfa", KEYS.get)
-    keys.own = frozenset(named)
-    monkeypatch.setattr(certificate_keys, "RETRY_S", 0)
-    publishing = asyncio.create_task(keys.keep_publishing(publish))
-    while len(published) < 2:  # noqa: ASYNC110 - it sleeps as well
-        await asyncio.sleep(0)
-    publishing.cancel()
-    assert decode(published[-1]["raw"], CardKeys).key_ids == (named or [NO_KEY])

@@ -20,7 +20,7 @@ from ledgerd.node.core.backfill.goal import set_backfill_goal
 from ledgerd.node.core.block_archiver import BlockArchiver
 from ledgerd.node.core.peer_fetcher import FetchPeer, PeerFetcher
 from ledgerd.node.core.store_with_archive import StoreWithArchive
-from p2p.messages import SLOW_LINKS_SINCE, BlockBody, Bodies, GetBodies, GetHeaders, Headers, Transactions
+from p2p.messages import BlockBody, Bodies, GetBodies, GetHeaders, Headers, Transactions
 from tests.p2p.snapshot_kit import Net, catch_up
 
 HEIGHTS = 4
@@ -89,7 +89,7 @@ class JoinedNode:
 
         fetcher = PeerFetcher(
             key_of=self.peer.engine.key_entry,
-            peers=lambda: [FetchPeer(peer_id, SLOW_LINKS_SINCE, heights) for peer_id, heights in self.peers.items()],
+            peers=lambda: [FetchPeer(peer_id, heights) for peer_id, heights in self.peers.items()],
             send=send,
             reject=lambda peer_id, _error: self.rejected.append(peer_id),
             run_in_thread=in_this_thread,
