@@ -37,7 +37,7 @@ if TYPE_CHECKING:
         WrongArgument,
     )
     from ledgerd.client.found_records import Filters, FollowedRecord, FoundRecord
-    from ledgerd.client.outcome import Handed, SubmitResult
+    from ledgerd.client.outcome import SubmitResult
     from ledgerd.client.receipt import Receipt, check_receipt
 
     __version__: str
@@ -51,7 +51,6 @@ __all__ = [
     "Filters",
     "FollowedRecord",
     "FoundRecord",
-    "Handed",
     "InvalidReceipt",
     "LedgerdError",
     "Levels",
@@ -83,7 +82,7 @@ _MODULES = {
     ),
     "client": ("Client",),
     "found_records": ("Filters", "FollowedRecord", "FoundRecord"),
-    "outcome": ("Handed", "SubmitResult"),
+    "outcome": ("SubmitResult",),
     "receipt": ("Receipt", "check_receipt"),
 }
 

@@ -10,11 +10,6 @@ import sys
 from ledgerd.client.joint_call import CallSignature, JointCall, Measured, SignedCall, check_signature, sign_joint_call
 from ledgerd.client.own_number import Call, CallScreener, OwnNumber, ScreeningRule, main, refuse_callers
 
-# Their names in earlier releases.
-Screen = CallScreener
-Takes = ScreeningRule
-refusing = refuse_callers
-
 __all__ = [
     "Call",
     "CallScreener",
@@ -22,14 +17,11 @@ __all__ = [
     "JointCall",
     "Measured",
     "OwnNumber",
-    "Screen",
     "ScreeningRule",
     "SignedCall",
-    "Takes",
     "check_signature",
     "main",
     "refuse_callers",
-    "refusing",
     "sign_joint_call",
 ]
 

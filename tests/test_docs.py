@@ -28,8 +28,8 @@ from ledgerd.node.api.openapi import openapi_document
 from ledgerd.node.calls.messages import TYPE_BYTES as CALL_TYPES
 from p2p import messages
 from tests.ledger import ledger_samples
-from tests.manual import DOCS, page_path
-from tests.project_files import PACKAGES, anchors_of, named, tracked_files
+from tests.manual import DOCS
+from tests.project_files import PACKAGES, named, tracked_files
 
 ROOT = Path(__file__).parent.parent
 PROTOCOL = (ROOT / "docs" / "spec" / "protocol.md").read_text()
@@ -171,7 +171,7 @@ def test_referenced_documentation_pages_exist() -> None:
     missing = {
         (named(path), page)
         for path in tracked_files()
-        if path.name not in {"CHANGELOG.md", "released_links.txt"}
+        if path.name != "CHANGELOG.md"
         for page in re.findall(rb"\bdocs/[\w/-]+\.md", path.read_bytes())
         if not (ROOT / page.decode()).exists()
     }
@@ -209,7 +209,7 @@ def packages_in_order() -> list[str]:
 
 
 def test_the_architecture_lists_every_package() -> None:
-    beside = {"explorer", "released_imports"}
+    beside = {"explorer"}
     folders = {f"ledgerd/{path.parent.name}" for path in (ROOT / "ledgerd").glob("*/__init__.py")}
     found = {*folders, "ledger", "consensus", "p2p"} - {f"ledgerd/{name}" for name in beside}
     assert sorted(packages_in_order()) == sorted(found)
@@ -229,13 +229,6 @@ def test_generated_tables_match_the_code() -> None:
     pages = [ROOT / "README.md", *DOCS.rglob("*.md")]
     blocks = [block[2] for page in pages for block in GENERATED.finditer(page.read_text())]
     assert sorted(blocks) == sorted(GENERATORS)
-
-
-def test_pages_and_sections_that_release_1_0_names_still_exist() -> None:
-    """Its hints, alert rules and units name a page without its directory, so file names must be unique."""
-    links = (ROOT / "tests" / "interface" / "released_links.txt").read_text().split()
-    targets = [Path(link).name.partition("#")[::2] for link in links]
-    assert [(name, anchor) for name, anchor in targets if anchor not in {"", *anchors_of(page_path(name))}] == []
 
 
 def test_pages_are_in_sections_and_have_unique_names() -> None:

@@ -126,13 +126,12 @@ def test_every_dependency_has_its_reason_above_it() -> None:
 
 def test_every_package_is_listed_and_typed() -> None:
     patterns = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]["packages"]["find"]["include"]
-    released_imports = ["node", "audit*"]
-    assert patterns == [*(f"{package}*" for package in PACKAGES), *released_imports]
+    assert patterns == [f"{package}*" for package in PACKAGES]
     assert [package for package in PACKAGES if not (ROOT / package / "py.typed").is_file()] == []
 
 
 def test_every_package_has_a_folder_of_tests() -> None:
-    packages = {named(path.parent) for path in package_modules() if "released_imports" not in path.parts}
+    packages = {named(path.parent) for path in package_modules()}
     folders = {
         package: (f"tests/{package}", f"tests/integration/{package.removeprefix('ledgerd/')}") for package in packages
     }

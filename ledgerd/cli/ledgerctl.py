@@ -13,19 +13,6 @@ from ledgerd.cli.common.command_groups import Program, make_program, run_program
 from ledgerd.cli.common.output import print_error
 from ledgerd.commands import is_interrupted_query
 
-RENAMED_OPTIONS = {
-    "with-key": "node-key",
-    "with-node-key": "node-key",
-    "with-submit-key": "submit-key",
-    "with-govern-key": "govern-key",
-    "print": "dry-run",
-    "over": "withdraw",
-    "under": "prefix",
-    "no-seat": "observer",
-    "base": "base-port",
-}
-"""The present name of each renamed option, by its name in earlier releases."""
-
 
 class LedgerctlCommands(Program):
     """The commands of ``ledgerctl``."""
@@ -143,7 +130,6 @@ app = make_program(
     LedgerctlCommands,
     "Run a node of a ledger of call records: connect your platform, search its calls, and govern the chain. "
     "The groups from Billing on are for carriers that also bill their calls.",
-    RENAMED_OPTIONS,
     "Start a node with ledgerd --config FILE, or a carrier with ledgerd serve. To audit, see ledger-verify --help.",
 )
 

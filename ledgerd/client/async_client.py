@@ -343,8 +343,6 @@ class AsyncClient(BaseClient):
         """
         return await self._run(self._get_response(path, bytes_max))
 
-    look = get_response  # its name in earlier releases
-
     async def post(self, path: str, body: bytes, *, content_type: str = "application/json") -> Any:
         """Send a POST request.
 

@@ -350,8 +350,6 @@ class Client(BaseClient):
         """
         return self._run(self._get_response(path, bytes_max))
 
-    look = get_response  # its name in earlier releases
-
     def post(self, path: str, body: bytes, *, content_type: str = "application/json") -> Any:
         """Send a POST request.
 

@@ -43,7 +43,3 @@ class SubmitResult:
     def may_be_taken_later(self) -> bool:
         """Return whether a rejected record is valid and can be resubmitted later."""
         return self.problem is not None and self.problem.get("status") in TEMPORARY_STATUSES
-
-
-Handed = SubmitResult
-"""The name of ``SubmitResult`` in earlier releases."""

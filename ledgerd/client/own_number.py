@@ -75,7 +75,6 @@ class OwnNumber(Client):
     address: the user's SIP address.
     key, certificate: paths or contents of files.
     genesis: the chain's genesis file, for receipts.
-    card: old name of ``certificate``.
     """
 
     def __init__(
@@ -85,9 +84,8 @@ class OwnNumber(Client):
         address: str,
         *,
         key: Source,
-        certificate: Source | None = None,
+        certificate: Source,
         genesis: Source | None = None,
-        card: Source | None = None,
     ) -> None:
         """Read the files. Raises WrongArgument."""
         super().__init__(url, "", genesis=genesis)
@@ -100,12 +98,7 @@ class OwnNumber(Client):
             )
         self.address = address
         self.key = UserKey.read(key)
-        source = certificate if certificate is not None else card
-        if source is None:
-            raise WrongArgument(
-                "a certificate is required", where="certificate", expected="your carrier's certificate for this key"
-            )
-        self._certificate = source
+        self._certificate = certificate
         self._chain_id = b""
         self._renew_s = 0.0
 
@@ -353,9 +346,7 @@ def _arguments() -> argparse.ArgumentParser:
     listen.add_argument("address", help="SIP address at which calls reach you, e.g. sip:anna@192.0.2.7")
     listen.add_argument("--url", required=True, help="URL of your carrier's node")
     listen.add_argument("--key", required=True, help="key file created by the key command")
-    certificate = listen.add_mutually_exclusive_group(required=True)
-    certificate.add_argument("--certificate", help="certificate file from your carrier")
-    certificate.add_argument("--card", dest="certificate", help=argparse.SUPPRESS)
+    listen.add_argument("--certificate", required=True, help="certificate file from your carrier")
     listen.add_argument(
         "--refuse", action="append", default=[], help=f"caller prefix to reject (e.g. +4470), or '{WITHHELD}'"
     )

@@ -39,7 +39,6 @@ const TITLES = new Map([
   ["account", "Statement of account"],
   ["closing", "Closing"],
   ["traffic", "Traffic"],
-  ["transit", "Traffic"],
   ["exchange-rates", "Exchange rates"],
   ["energy", "Energy"],
   ["add-partner", "Add partner"],

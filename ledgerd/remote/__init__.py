@@ -3,7 +3,7 @@
 from ledgerd.client.base_client import DEFAULT_URL
 from ledgerd.client.live_events import read_events
 from ledgerd.client.node_requests import problem_message
-from ledgerd.client.outcome import Handed, SubmitResult
+from ledgerd.client.outcome import SubmitResult
 from ledgerd.client.submission import RECORDS_PER_REQUEST
 from ledgerd.remote.api_client import ApiFault, Client, response_fault
 
@@ -12,7 +12,6 @@ __all__ = [
     "RECORDS_PER_REQUEST",
     "ApiFault",
     "Client",
-    "Handed",
     "SubmitResult",
     "problem_message",
     "read_events",

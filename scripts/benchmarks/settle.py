@@ -1,4 +1,4 @@
-"""Times ``ledger-settle compare`` on two carriers' files of a day, beside a plain SQL join.
+"""Times ``ledgerctl compare`` on two carriers' files of a day, beside a plain SQL join.
 
 The files are made by DuckDB: half of the calls are answered, numbers are spread over a price list of 250,000 rows with
 prices for callers from within and outside the EEA, the other side's clock is 41 s ahead, and a third of its calls have
@@ -74,7 +74,7 @@ def compare_files(folder: Path, calls: int) -> Run:
     """Make the files of two carriers and compare them. Raises RuntimeError if a difference was not found."""
     make_files(folder, calls)
     summary = folder / "summary.json"
-    command = ["-m", "ledgerd.cli.settle.settle", "files", "--ours", "ours.csv", "--theirs", "theirs.csv"]
+    command = ["-m", "ledgerd.cli.ledgerctl", "compare", "--ours", "ours.csv", "--theirs", "theirs.csv"]
     settled = run_python([*command, "--prices", "deck.csv", "--json", summary.name], folder)
     _check(json.loads(summary.read_text()), calls)
     return settled

@@ -217,7 +217,7 @@ def _serve_statement(directory: Path, genesis: Genesis) -> Cost:
 
 
 def _make_statement(directory: Path, genesis: Genesis) -> Cost:
-    """Compute the lines and the trees of the month's statement, as ``ledger-settle statement send`` does."""
+    """Compute the lines and the trees of the month's statement, as ``ledgerctl statement send`` does."""
     days, began_s, began_cpu_s = (FIRST_DAY, FIRST_DAY + DAYS - 1), time.perf_counter(), time.process_time()
     with open_database(directory) as reader, reader.snapshot() as tables:
         breakdown = Breakdown(PARTNERS[0], 0, (), (), days[1] + 1)

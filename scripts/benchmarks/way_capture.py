@@ -1,4 +1,4 @@
-"""Reading a packet capture: ``ledger-agent check`` beside tshark, each as a whole process."""
+"""Reading a packet capture: ``ledgerctl check`` beside tshark, each as a whole process."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def run() -> list[Figure]:
             with path.open("wb") as file:
                 dpkt.pcap.Writer(file, snaplen=65_535).writepkts(_frames(calls, talk_s))
             megabytes = path.stat().st_size / 1e6
-            cpu_s, output = _run(sys.executable, "-m", "ledgerd.cli.agent.agent", "check", str(path))
+            cpu_s, output = _run(sys.executable, "-m", "ledgerd.cli.ledgerctl", "check", str(path))
             if f"{calls:,} calls, 0 refused" not in output or (talk_s and "calculated by G.107" not in output):
                 raise RuntimeError(f"the capture was not read as expected: {output[-500:]}")
             note = f"{megabytes:.0f} MB, {calls:,} calls"

@@ -1,4 +1,4 @@
-"""Checking a supplier's call file against its account, beside ``ledger-settle compare`` with an export of our calls."""
+"""Checking a supplier's call file against its account, beside ``ledgerctl compare`` with an export of our calls."""
 
 from __future__ import annotations
 
@@ -45,10 +45,10 @@ def run() -> list[Figure]:
         _write_calls(folder / "ours.csv", service.calls)
         (folder / "deck.csv").write_text(next(tariff.decks()).text)
         files = ["--ours=ours.csv", "--theirs=theirs.csv", "--prices=deck.csv"]
-        compare_s = run_python(["-m", "ledgerd.cli.settle.settle", "compare", *files], folder).cpu_s
+        compare_s = run_python(["-m", "ledgerd.cli.ledgerctl", "compare", *files], folder).cpu_s
     return [
         Figure("wholesale_file_s", f"CPU time to check a supplier's file of {CALLS:,} calls", check_s, "s"),
-        Figure("wholesale_file_ratio", "over ledger-settle compare", check_s / compare_s, "", target=3, at_most=True),
+        Figure("wholesale_file_ratio", "over ledgerctl compare", check_s / compare_s, "", target=3, at_most=True),
     ]
 
 

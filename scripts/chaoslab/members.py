@@ -105,7 +105,7 @@ class Members:
     @staticmethod
     def _type(founder: Machine, *words: object) -> None:
         home = founder.place.home
-        signing = ["--key", home / "govern.pem", "--node", founder.url, "--token-file", home / "token"]
+        signing = ["--governance-key", home / "govern.pem", "--node", founder.url, "--token-file", home / "token"]
         environment = {name: value for name, value in os.environ.items() if not name.endswith(TRUST)}
         run_program("ledgerd.cli.ledgerctl", *words, *signing, environment=environment, timeout=COMMAND_S)
 

@@ -42,4 +42,4 @@ with tempfile.TemporaryDirectory() as directory:
         Path(directory, f"{name}.csv").write_text(text)
     options = [f"--{name}={directory}/{name}.csv" for name in (*inputs, "differences")]
     options += [f"--{kind}={directory}/report.{kind}" for kind in ("json", "html", "xlsx")]
-    run(import_module("ledgerd.cli.settle.settle").app, "files", *options)
+    run(import_module("ledgerd.cli.ledgerctl").app, "compare", *options)

@@ -28,7 +28,7 @@ async def test_browser_call_is_recorded_signed_and_proven(
 
     await page.get_by_role("button", name="Start the call").press("Enter")
     await expect(page.get_by_role("button", name="Hang up")).to_be_focused()
-    node.ctl("key", "add", public_key, "--role", "submit", "--key", node.home / "govern.pem")
+    node.ctl("key", "add", public_key, "--role", "submit", "--governance-key", node.home / "govern.pem")
     await expect(page.locator("[data-standing]")).to_have_text("active, belongs to dev")
     await page.wait_for_selector("[data-packets]")
     at_least_250 = re.compile(r"^(2[5-9]|[3-9]\d|\d{3,})\d$")

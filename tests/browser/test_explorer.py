@@ -126,7 +126,9 @@ async def test_block_links_to_its_transactions_and_their_records(page: Page, nod
 
 async def test_governance_transaction_is_shown_with_its_payload(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     public_key = PrivateKey.from_seed(b"of a browser test").public_key.hex()
-    node.ctl("key", "add", public_key, "--role", "submit", "--key", node.home / "govern.pem", "--node", node.url)
+    node.ctl(
+        "key", "add", public_key, "--role", "submit", "--governance-key", node.home / "govern.pem", "--node", node.url
+    )
     await show(page, node)
     await page.get_by_role("searchbox").fill(public_key)
     await page.keyboard.press("Enter")

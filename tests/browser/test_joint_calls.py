@@ -34,15 +34,15 @@ def carrier(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevNode]:
     options = ("--phone-url", "ws://127.0.0.1:9", "--phone-address", "sip.dev.example:5060")
     options += ("--certificate-keys", key.key_id.hex())
     with running_node(folder / "data", *options, "--phone-secret", str(folder / "phone.secret")) as node:
-        node.ctl("key", "add", key.public_key.hex(), "--role", "submit", "--key", node.home / "govern.pem")
-        node.ctl("numbers", "grant", "dev", "+44", "--key", node.home / "govern.pem")
+        node.ctl("key", "add", key.public_key.hex(), "--role", "submit", "--governance-key", node.home / "govern.pem")
+        node.ctl("numbers", "grant", "dev", "+44", "--governance-key", node.home / "govern.pem")
         yield node
 
 
 OPEN = """async (fragment) => {
-    const { readPhoneLink } = await import("/explorer/phone_link.js");
-    const { OwnNumber } = await import("/explorer/own_number.js");
-    const { readGenesis } = await import("/explorer/genesis.js");
+    const { readPhoneLink } = await import("/explorer/phone/phone_link.js");
+    const { OwnNumber } = await import("/explorer/phone/own_number.js");
+    const { readGenesis } = await import("/explorer/protocol/genesis.js");
     const { chainId } = await readGenesis(await (await fetch("v1/genesis")).text());
     const given = await readPhoneLink(`#${fragment}`);
     window.me = new OwnNumber({ chainId, address: "sip:anna@192.0.2.7", ...given });
@@ -52,7 +52,7 @@ OPEN = """async (fragment) => {
 
 def link_for(node: DevNode, number: str) -> str:
     key = node.home.parent.parent / "numbers.pem"
-    return node.ctl("numbers", "certificate", number, "--link", f"{node.url}/", "--key", key).splitlines()[0]
+    return node.ctl("numbers", "certificate", number, "--link", f"{node.url}/", "--submit-key", key).splitlines()[0]
 
 
 async def open_link(page: Page, node: DevNode, number: str) -> None:
@@ -65,7 +65,7 @@ async def test_phone_link_provides_a_key_and_sip_credentials(page: Page, carrier
     await open_link(page, carrier, ANNA)
     script = """async () => {
         const until = await me.register();
-        const { readPhoneLink } = await import("/explorer/phone_link.js");
+        const { readPhoneLink } = await import("/explorer/phone/phone_link.js");
         const damaged = await readPhoneLink("#/phone/take/k6w0").catch((error) => error.message);
         return [me.pair.privateKey.extractable, until, me.phone, damaged, await readPhoneLink("#/number")];
     }"""
@@ -80,7 +80,7 @@ async def test_phone_link_provides_a_key_and_sip_credentials(page: Page, carrier
 
 
 TWO_ENDS = """async ([id, times]) => {
-    const joint = await import("/explorer/joint_call.js");
+    const joint = await import("/explorer/protocol/joint_call.js");
     const { chainId } = me;
     const call = { id, caller: other.digits, callee: me.digits, ...times, sip_code: 200, released_by: "caller",
         caller_measured: null, callee_measured: null };

@@ -29,13 +29,13 @@ def verdict(node: DevNode, caller: str, call_id: str) -> tuple[str, bool]:
 
 
 def certify(node, public_key):
-    return node.ctl("numbers", "certificate", NUMBER, public_key, "--key", node.home / "submit.pem")
+    return node.ctl("numbers", "certificate", NUMBER, public_key, "--submit-key", node.home / "submit.pem")
 
 
 async def test_number_page_declines_blocked_callers_and_offers_receipts(
     page: Page, node: DevNode, tmp_path: Path
 ) -> None:
-    node.ctl("numbers", "grant", "dev", "+44", "--key", node.home / "govern.pem")
+    node.ctl("numbers", "grant", "dev", "+44", "--governance-key", node.home / "govern.pem")
     await page.goto(f"{node.url}/#/number")
     await page.get_by_label("My number").fill(NUMBER)
     public_key = await page.locator("[data-public-key]").inner_text()
@@ -85,7 +85,7 @@ async def test_number_page_declines_blocked_callers_and_offers_receipts(
 
 
 async def test_ringing_call_can_be_declined_manually(page: Page, node: DevNode) -> None:
-    node.ctl("numbers", "grant", "dev", "+4420", "--key", node.home / "govern.pem")
+    node.ctl("numbers", "grant", "dev", "+4420", "--governance-key", node.home / "govern.pem")
     await page.goto(f"{node.url}/#/number")
     await page.get_by_label("My number").fill(NUMBER)
     public_key = await page.locator("[data-public-key]").inner_text()
@@ -111,7 +111,7 @@ async def test_customer_page_works_on_the_public_api_port(page: Page, tmp_path: 
     with running_node(tmp_path / "data", "--public-api", f"127.0.0.1:{port}") as node:
         await page.goto(f"http://127.0.0.1:{port}/")
         await expect(page.get_by_role("heading", name="My number")).to_be_visible()
-        node.ctl("numbers", "grant", "dev", "+4420", "--key", node.home / "govern.pem")
+        node.ctl("numbers", "grant", "dev", "+4420", "--governance-key", node.home / "govern.pem")
         await page.get_by_label("My number").fill(NUMBER)
         public_key = await page.locator("[data-public-key]").inner_text()
         await page.get_by_label("Number certificate").fill(certify(node, public_key))

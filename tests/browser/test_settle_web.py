@@ -1,4 +1,4 @@
-"""An analyst checks an invoice on the page of ``ledger-settle web``, corrects it, and downloads a dispute package."""
+"""An analyst checks an invoice on the page of ``ledgerctl web``, corrects it, and downloads a dispute package."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class Server(NamedTuple):
 
 @contextmanager
 def running(temporary, *options):
-    command = [sys.executable, "-m", "ledgerd.cli.settle.settle", "web", "--listen", "127.0.0.1:0", *options]
+    command = [sys.executable, "-m", "ledgerd.cli.ledgerctl", "web", "--listen", "127.0.0.1:0", *options]
     with subprocess.Popen(
         command, stdout=subprocess.PIPE, text=True, env=os.environ | {"TMPDIR": str(temporary)}
     ) as process:

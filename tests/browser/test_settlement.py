@@ -46,7 +46,7 @@ def settled(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Settled]:
     home = tmp_path_factory.mktemp("settled")
     (home / "settle").mkdir()
     ours, _ = follow(make_day(77, lambda _: 41_200, calls=100, common_ids=0.5), steps=1)
-    with running_node(home / "data", "--settle", str(home / "settle")) as node:
+    with running_node(home / "data", "--settle-folder", str(home / "settle")) as node:
         (tx_id,) = node.submit_records(100)
         time_ms = time.time_ns() // 1_000_000
         _move_to_day(ours, tx_id, time_ms)

@@ -42,7 +42,7 @@ def with_dead_letter(desk: Desk) -> None:
     desk.terminal.variables["LEDGER_AGENT_SPOOL"] = str(desk.agent_home.spool)
     for call_id in ("5f0c6f2e9d3b1a77", "c41e07d2b8569fa3"):
         desk.hand_to_agent(json.dumps({"call_id": call_id}).encode())
-        desk.terminal.places[call_id] = desk.terminal.type("ledger-agent dead list").splitlines()[-1].split()[0]
+        desk.terminal.places[call_id] = desk.terminal.type("ledgerctl dead list").splitlines()[-1].split()[0]
 
 
 def with_question(desk: Desk) -> None:
@@ -119,7 +119,7 @@ def without_letters(desk: Desk) -> None:
 
     # A document that waits for the rest of its call stays in the backlog.
     wait_until("the agent has read all documents", lambda: count("backlog_records") == count("waiting_documents"))
-    desk.terminal.type("ledger-agent dead drop --all --spool /var/lib/ledger-agent")
+    desk.terminal.type("ledgerctl dead drop --all --spool /var/lib/ledger-agent")
     wait_until("the agent has no dead letters", lambda: count("dead_letters") == 0)
 
 
@@ -334,7 +334,7 @@ def with_stopped_agent(desk: Desk) -> None:
 def with_erasure(desk: Desk) -> None:
     """Have the same vault, from which the caller was deleted, and a backup that was made afterwards."""
     with_stopped_agent(desk)
-    desk.terminal.type('ledger-agent vault shred --subject - --region GB --reason "a letter"', stdin=CALLER)
+    desk.terminal.type('ledgerctl vault shred --subject - --region GB --reason "a letter"', stdin=CALLER)
     shutil.copytree(desk.terminal.folder / "spool", desk.terminal.folder / "root" / "backup" / "monday")
 
 

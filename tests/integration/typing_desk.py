@@ -75,7 +75,7 @@ class Desk:
             self.agent.start()
             for member in self.cluster.nodes:
                 self.govern(member, "numbers", "grant", "alpha", "+44", "+49")
-            self.govern(self.beta, "candidate", "stand", "--with-key", self.beta.home / "node.pem")
+            self.govern(self.beta, "candidate", "stand", "--node-key", self.beta.home / "node.pem")
             self.agent.wait_ready()
             stored = post(self.node, "/v1/ingest/kamailio", cdr_of(CALL_ID))
             self.place = f"{stored['tx_id']}/{stored['index']}"
@@ -107,7 +107,7 @@ class Desk:
 
     def govern(self, member: ClusterNode, *words: object, or_not: str = "\0") -> None:
         """Sign something as one of the members. or_not: what may be said against it."""
-        options = ("--key", member.home / "govern.pem", "--url", self.alpha.url, "--token", self.alpha.token)
+        options = ("--governance-key", member.home / "govern.pem", "--url", self.alpha.url, "--token", self.alpha.token)
         done = run_program("ledgerd.cli.ledgerctl", *words, *options)
         assert done.returncode == 0 or or_not in done.stderr, done.stderr
 

@@ -13,7 +13,6 @@ import inspect
 import json
 import re
 import sys
-import warnings
 from collections import defaultdict
 from importlib import import_module
 from pathlib import Path
@@ -25,9 +24,7 @@ from manual.metrics import collect_families, kind_of, labels_of, name_of
 from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
 from ledgerd.carrier.app import gateway
 from ledgerd.carrier.app.gateway import PAGE_ROUTES
-from ledgerd.cli.common.option_spelling import current_flags
 from ledgerd.node.api.openapi import openapi_document
-from tests.interface.helps import visible_commands
 from tests.interface.http_interface import http_interface
 
 PROGRAMS = {
@@ -36,11 +33,8 @@ PROGRAMS = {
     "ledger-agent": "agent.agent",
     "ledger-settle": "settle.settle",
     "ledger-verify": "verify.verify",
-    "ledger-verify TARGET": "verify.earlier_command_line",
 }
-IN_MANUAL_ONLY = {"ledger-settle transit"}
-"""Commands that the manual teaches, although the help omits them."""
-PUBLIC_MODULES = ("ledgerd", "ledgerd.own_number", "ledgerd.remote", "ledgerd.audit.light", "node.client")
+PUBLIC_MODULES = ("ledgerd", "ledgerd.own_number", "ledgerd.remote", "ledgerd.audit.light")
 REQUIRED = "required by "
 """Prefix of the entries that may shrink, but not grow: the arguments that a command or function cannot do without."""
 
@@ -93,14 +87,12 @@ def all_commands():
 
 
 def commands():
-    everything = dict(all_commands())
-    for words in visible_commands(everything).keys() | IN_MANUAL_ONLY:
-        command = everything[words]
+    for words, command in all_commands():
         arguments = [each for each in command.params if each.param_type_name == "argument"]
-        options = [each for each in command.params if each.param_type_name == "option" and not each.hidden]
+        options = [each for each in command.params if each.param_type_name == "option"]
         parts = [f"argument {place}" for place in range(len(arguments))]
         for option in options:
-            names = [*current_flags(option), *option.secondary_opts]
+            names = [*option.opts, *option.secondary_opts]
             parts += names if option.is_flag else [f"{name}=" for name in names]
             parts += [f"{name}=..." for name in names if option.multiple]
             variables = [option.envvar] if isinstance(option.envvar, str) else option.envvar or []
@@ -192,10 +184,8 @@ def documented_imports(root):
 
 
 def signatures(module_name):
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore", DeprecationWarning)
-        module = import_module(module_name)
-    names = getattr(module, "__all__", None) or import_module(f"ledgerd.{module_name}").__all__
+    module = import_module(module_name)
+    names = module.__all__
     yield f"module {module_name}", names
     for name in names:
         value, full_name = getattr(module, name), f"{module_name}.{name}"

@@ -69,10 +69,12 @@ def test_the_help_of_every_everyday_command_ends_with_an_example(commands, helps
     assert [words for words in leaves if not helps[words].splitlines()[-1].startswith(f"  {words}")] == []
 
 
-@pytest.mark.parametrize("program", ["ledger-settle", "ledger-agent"])
-def test_the_separate_services_list_only_their_run_command(helps, program):
-    assert [words for words in helps if words.startswith(f"{program} ")] == [f"{program} run"]
-    assert re.findall(r"^  (\w[\w-]*)  ", helps[program].partition("Commands:")[2], re.MULTILINE) == ["run"]
+def test_no_command_or_option_is_hidden(commands):
+    hidden = [words for words, each in commands.items() if each.hidden]
+    hidden += [
+        (words, one.name) for words, each in commands.items() for one in each.params if getattr(one, "hidden", 0)
+    ]
+    assert hidden == []
 
 
 def test_the_first_screen_of_the_help_has_the_everyday_commands(helps):
@@ -121,27 +123,3 @@ def test_every_released_command_accepts_its_options_and_arguments(parse):
             if type(error).__name__ != "NoArgsIsHelpError":
                 refused.append((line, str(error)))
     assert refused == []
-
-
-@pytest.mark.parametrize(
-    ("line", "old", "new"),
-    [
-        ("ledger-settle {} beta 2027-01 --json", "statement", "traffic"),
-        ("ledger-settle {} --folder data beta", "statement", "traffic"),
-        *((f"ledger-settle {{}} {step} beta 2027-01", "balance", "statement") for step in ("send", "agree", "show")),
-        ("ledger-settle {} --ours a.csv --theirs b.csv", "files", "compare"),
-        ("ledger-settle {} calls.duckdb", "copy", "copy-database"),
-        ("ledger-settle dispute {} ab award.json", "decide", "submit-award"),
-        ("ledger-settle dispute reject ab {} No", "--words", "--comment"),
-        ("ledger-settle dispute evidence ab {} evidence.json", "--for-arbiter", "--out"),
-        ("ledger-settle agreement end beta {} govern.pem", "--key", "--governance-key"),
-        ("ledger-settle arbiter evidence.json {} arbiter.pem", "--key", "--arbiter-key"),
-        ("ledgerctl approve ab {} govern.pem", "--key", "--governance-key"),
-        ("ledgerctl numbers warn +44 pumped {} submit.pem", "--key", "--submit-key"),
-        ("ledgerctl propose admit gamma --weight 1 {} node.pub", "--with-key", "--new-node-key"),
-        ("ledgerctl propose admit gamma --weight 1 --node-key ab {} a.pub", "--govern-key", "--new-governance-key"),
-        ("ledger-verify note a.note {} VKEY", "--key", "--verifier-key"),
-    ],
-)
-def test_a_former_name_does_the_same_as_the_present_one(parse, line, old, new):
-    assert parse(line.format(old)) == parse(line.format(new)) is not None

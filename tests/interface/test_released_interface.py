@@ -40,8 +40,8 @@ def test_the_released_interface_is_complete(current):
         ("configuration carrier.toml [mail]", "host"),
         ("configuration carrier.toml [node]", "retention"),
         ("error codes", "allowance-exceeded"),
-        ("function node.client.Client.submit", "documents"),
-        ("class node.client.Client", "pieces"),
+        ("function ledgerd.remote.Client.submit", "records"),
+        ("class ledgerd.remote.Client", "stream_body"),
     ],
 )
 def test_a_removed_part_is_a_break(current, name, part):

@@ -13,9 +13,6 @@ from ledgerd.audit.light.client import (
     point_of,
 )
 
-OtherHistory = HistoryMismatch
-"""The name of ``HistoryMismatch`` in earlier releases."""
-
 __all__ = [
     "HEADERS_MAX",
     "SET_CHANGES_MAX",
@@ -23,7 +20,6 @@ __all__ = [
     "LightCheckpoint",
     "LightClient",
     "LightSource",
-    "OtherHistory",
     "check_history",
     "checkpoint_from_json",
     "checkpoint_to_json",

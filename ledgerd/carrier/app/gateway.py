@@ -72,7 +72,6 @@ from ledgerd.carrier.statements.service.statement_mails import STATEMENT_MAIL_RO
 from ledgerd.carrier.traffic.service.energy_routes import ENERGY_ROUTES
 from ledgerd.carrier.traffic.service.exchange_routes import EXCHANGE_ROUTES
 from ledgerd.carrier.traffic.service.routes import TRAFFIC_ROUTES
-from ledgerd.carrier.traffic.service.transit_routes import TRANSIT_ROUTES
 from ledgerd.carrier.trunks.service.moves.release import release_calls
 from ledgerd.carrier.trunks.service.moves.waiting_readers import wait_for_moving_calls
 from ledgerd.carrier.trunks.service.routes import TRUNK_ROUTES
@@ -353,7 +352,6 @@ ROUTES: Final[tuple[Route, ...]] = (
     *TRAFFIC_ROUTES,
     *EXCHANGE_ROUTES,
     *ENERGY_ROUTES,
-    *TRANSIT_ROUTES,
     *ERASURE_ROUTES,
     Route(
         "GET",

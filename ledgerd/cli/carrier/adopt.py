@@ -39,7 +39,6 @@ def adopt(
         Path | None,
         typer.Option(
             "--governance-key",
-            "--key",
             metavar="FILE",
             help="Your governance key, to copy into the directory. [default: keep it offline]",
         ),

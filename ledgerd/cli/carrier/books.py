@@ -62,7 +62,6 @@ def _enter(home: Path | None, partner: str, day: str, *, period: str = "", **fie
     print_entry(post(home, "/v1/books/entries", partner=partner, period=period, date=date, **fields))
 
 
-@books_app.command("statement", hidden=True)
 @books_app.command("show")
 def statement(
     partner: Partner,
@@ -132,46 +131,32 @@ def _print_fees(result: dict[str, Any]) -> None:
     print_rows(result["monthly_fees"], empty="none")
 
 
-def _add_charge_command(kind: str, purpose: str, example: str, *, is_hidden: bool = False) -> None:
-    """Add the command for a kind of entry that one party issues to the other."""
+@books_app.command()
+def fee(
+    partner: Partner,
+    amount: Amount,
+    issued_by: IssuedBy,
+    reference: Reference,
+    period: Period = "",
+    day: Day = "today",
+    currency: Currency = "",
+    home: Home = None,
+) -> None:
+    """Enter a one-off fee.
 
-    def enter(
-        partner: Partner,
-        amount: Amount,
-        issued_by: IssuedBy,
-        reference: Reference,
-        period: Period = "",
-        day: Day = "today",
-        currency: Currency = "",
-        home: Home = None,
-    ) -> None:
-        _enter(
-            home,
-            partner,
-            day,
-            kind=kind,
-            reference=reference,
-            currency=currency,
-            amount=amount,
-            creditor=issued_by,
-            period=period,
-        )
-
-    name = kind.replace("_", "-")
-    enter.__doc__ = f"{purpose}\n\nExample: ledgerctl books {name} {example}"
-    books_app.command(name, hidden=is_hidden)(enter)
-
-
-_add_charge_command(
-    "credit_note",
-    "Enter a credit note. A supplier's note first reduces what you hold back for its period.",
-    "beta 12.50 --issued-by us --period 2027-01 --reference CN-4",
-    is_hidden=True,
-)
-_add_charge_command(
-    "debit_note", "Enter a debit note.", "beta 12.50 --issued-by us --period 2027-01 --reference DN-2", is_hidden=True
-)
-_add_charge_command("fee", "Enter a one-off fee.", 'beta 150 --issued-by us --reference "Trunk set-up"')
+    Example: ledgerctl books fee beta 150 --issued-by us --reference "Trunk set-up"
+    """
+    _enter(
+        home,
+        partner,
+        day,
+        kind="fee",
+        reference=reference,
+        currency=currency,
+        amount=amount,
+        creditor=issued_by,
+        period=period,
+    )
 
 
 @books_app.command()

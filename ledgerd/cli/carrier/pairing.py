@@ -55,7 +55,6 @@ GovernanceKey = Annotated[
     Path | None,
     typer.Option(
         "--governance-key",
-        "--key",
         envvar="LEDGERCTL_KEY",
         help="Governance key file (PEM), if it is not in the carrier's directory.",
     ),

@@ -11,8 +11,9 @@ import typer
 
 from ledger.errors import ConfigError
 from ledgerd.carrier.installation.own_chains import keeps_own_accounts
-from ledgerd.cli.carrier import partner as own_account
+from ledgerd.cli.carrier import own_rates
 from ledgerd.cli.carrier.deck_upload import UploadOptions, upload_decks
+from ledgerd.cli.carrier.partner import Name
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.options import refuse_unused_options
 from ledgerd.cli.settle import rates as notices
@@ -25,7 +26,7 @@ rates_app = command_group("Change, list and look up rates.")
 @rates_app.command()
 @add_settlement_options
 def change(
-    partner: own_account.Name,
+    partner: Name,
     *,
     first_day: Annotated[
         str,
@@ -91,12 +92,12 @@ def list_(
     if not keeps_own_accounts(at.folder):
         notices.list_(at, partner)
     elif partner:
-        own_account.uploads(partner, at.as_json, at.find_home())
+        own_rates.uploads(partner, at.as_json, at.find_home())
     else:
         raise ConfigError("a partner is required", where="PARTNER")
 
 
 rates_app.command("show")(add_settlement_options(notices.show))
-rates_app.command("undo")(own_account.undo)
-rates_app.command("lookup")(own_account.lookup)
-rates_app.command("rate-by")(own_account.rate_by)
+rates_app.command("undo")(own_rates.undo)
+rates_app.command("lookup")(own_rates.lookup)
+rates_app.command("rate-by")(own_rates.rate_by)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from copy import copy
 from functools import cache
@@ -96,13 +96,12 @@ class CommandGroup(_Group):
 class LazyCommands(Mapping[str, Any]):
     """The commands of a group, each of which is imported only when it is used, for a faster start."""
 
-    def __init__(self, import_paths: Mapping[str, str], hidden: Collection[str] = ()) -> None:
+    def __init__(self, import_paths: Mapping[str, str]) -> None:
         """import_paths: for each command, the module and name of its function or group, as ``module:name``."""
         self._import_paths = import_paths
-        self._hidden = hidden
 
     def __getitem__(self, name: str) -> Any:
-        return _load_command(name, self._import_paths[name], is_hidden=name in self._hidden)
+        return _load_command(name, self._import_paths[name])
 
     def __iter__(self) -> Iterator[str]:
         return iter(self._import_paths)
@@ -112,14 +111,14 @@ class LazyCommands(Mapping[str, Any]):
 
 
 @cache
-def _load_command(name: str, import_path: str, *, is_hidden: bool) -> Any:
+def _load_command(name: str, import_path: str) -> Any:
     module, _, attribute = import_path.partition(":")
     found = getattr(import_module(f"ledgerd.cli.{module}"), attribute)
     app = typer.Typer(rich_markup_mode=None)
     if isinstance(found, typer.Typer):
-        app.add_typer(copy_group(found), name=name, hidden=is_hidden)
+        app.add_typer(copy_group(found), name=name)
     else:
-        app.command(name, hidden=is_hidden)(found)
+        app.command(name)(found)
     add_ca_file_option(app)
     complete_commands(app)
     return typer.main.get_group(app).commands[name]
@@ -152,16 +151,14 @@ class Program(_Group):
 
     Attributes:
         sections: by title, the commands, each with its import path (as in LazyCommands) and description.
-        aliases: the import paths of commands that still work, but that the help omits.
     """
 
     sections: ClassVar[Mapping[str, Mapping[str, tuple[str, str]]]] = {}
-    aliases: ClassVar[Mapping[str, str]] = {}
 
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
         places = {name: place for section in self.sections.values() for name, (place, _) in section.items()}
-        self.commands = LazyCommands({**places, **self.aliases}, self.aliases)  # type: ignore[assignment]
+        self.commands = LazyCommands(places)  # type: ignore[assignment]
 
     def format_commands(self, ctx: Any, formatter: Any) -> None:  # noqa: ARG002 - as typer calls it
         """Write the list of commands to the help text, by section."""
@@ -173,16 +170,6 @@ class Program(_Group):
 def command_group(purpose: str) -> typer.Typer:
     """Return an empty group of commands. ``purpose``: the first sentence of its help."""
     return typer.Typer(cls=CommandGroup, rich_markup_mode=None, no_args_is_help=True, help=purpose)
-
-
-def accept_old_options(renamed: Mapping[str, str]) -> dict[str, Any]:
-    """Return settings with which a program also accepts old names of options, without showing them in its help.
-
-    renamed: the new name of each option, by its old name.
-    """
-    names = {old.replace("_", "-"): new.replace("_", "-") for old, new in renamed.items()}
-    names |= {f"no-{old}": f"no-{new}" for old, new in names.items()}
-    return {"token_normalize_func": lambda name: names.get(name, name)}
 
 
 def _print_version(context: typer.Context, is_asked: bool) -> None:
@@ -200,20 +187,14 @@ Version = Annotated[
 ]
 
 
-def make_program(
-    commands: type[TyperGroup], purpose: str, renamed: Mapping[str, str], elsewhere: str = ""
-) -> typer.Typer:
-    """Return a program with these commands.
-
-    renamed: the new names of options by their old names. elsewhere: a sentence on related tasks in other programs.
-    """
+def make_program(commands: type[TyperGroup], purpose: str, elsewhere: str = "") -> typer.Typer:
+    """Return a program with these commands. elsewhere: a sentence on related tasks in other programs."""
     app = typer.Typer(
         cls=commands,
         add_completion=False,
         rich_markup_mode=None,
         pretty_exceptions_enable=False,
         no_args_is_help=True,
-        context_settings=accept_old_options(renamed),
         help=purpose,
         epilog=f"Run COMMAND --help for help on a command. {elsewhere}".strip(),
     )

@@ -6,7 +6,6 @@ import re
 from collections.abc import Iterator
 from typing import Any, Final
 
-from ledgerd.cli.common.option_spelling import current_flags
 from ledgerd.cli.common.options import typer_parameters
 from ledgerd.cli.common.value_names import argument_names, option_value_name
 
@@ -91,14 +90,13 @@ def _of_kind(parameters: list[Any], kind: str) -> list[Any]:
 
 
 def _option_label(command: Any, option: Any) -> str:
-    flags = current_flags(option)
-    label = ", ".join(sorted(flags, key=lambda flag: flag.startswith("--")))
+    label = ", ".join(sorted(option.opts, key=lambda flag: flag.startswith("--")))
     if option.is_flag:
         return " / ".join([label, *option.secondary_opts])
     if option.metavar:
         return f"{label} {option.metavar}"
     declared = next(each for each in typer_parameters(command.callback.__wrapped__) if each.name == option.name)
-    return f"{label} {option_value_name(flags[0], declared.annotation, option.help or '')}"
+    return f"{label} {option_value_name(option.opts[0], declared.annotation, option.help or '')}"
 
 
 def _section_of(command: Any, parameter: Any) -> str:

@@ -17,14 +17,7 @@ from ledger.errors import LedgerError
 
 ARGUMENTS_KEY: Final = "ledgerd.arguments"
 """The key in a context's ``meta`` under which a program keeps its unparsed command line."""
-FORMER_FLAGS: Final = frozenset({"--key", "--words", "--for-arbiter", "--node-key", "--submit-key", "--govern-key"})
-"""Flags that an option keeps after its present one, so that scripts continue to work. The help omits them."""
 _FLAG: Final = re.compile(r"(?:^|(?<=, )|(?<= or ))--[a-z0-9-]+(?=$|[ ,])")
-
-
-def current_flags(option: Any) -> list[str]:
-    """Return the flags of an option, without those that it had in earlier releases."""
-    return [option.opts[0], *(flag for flag in option.opts[1:] if flag not in FORMER_FLAGS)]
 
 
 @contextmanager
@@ -54,19 +47,17 @@ def options_as_given(find_spellings: Callable[[], Mapping[str, str]]) -> Iterato
 def command_line_spellings(context: Any) -> dict[str, str]:
     """Return the flag or environment variable that set each option of the running command, by each of its flags."""
     root = context.find_root()
-    normalise = root.token_normalize_func or str
     command = root.command
-    typed = {}
+    typed = set()
     for argument in root.meta[ARGUMENTS_KEY]:
         if argument.startswith("--"):
-            flag = argument.partition("=")[0]
-            typed[f"--{normalise(flag[2:])}"] = flag
+            typed.add(argument.partition("=")[0])
         else:
-            command = getattr(command, "commands", {}).get(normalise(argument), command)
+            command = getattr(command, "commands", {}).get(argument, command)
     spellings: dict[str, str] = {}
     for parameter in command.params:
         variables = [parameter.envvar] if isinstance(parameter.envvar, str) else parameter.envvar or []
-        given = [typed[flag] for flag in parameter.opts if flag in typed]
+        given = [flag for flag in parameter.opts if flag in typed]
         given += [variable for variable in variables if os.environ.get(variable)]
         if given:
             spellings |= dict.fromkeys(parameter.opts, given[0])

@@ -130,17 +130,15 @@ def admit(
     ],
     weight: Annotated[int, typer.Option(min=1, max=10**9, help="Voting weight.")],
     node_key: Annotated[
-        str, typer.Option("--new-node-key", "--node-key", help="The new member's node key: a .pub or PEM file, or hex.")
+        str, typer.Option("--new-node-key", help="The new member's node key: a .pub or PEM file, or hex.")
     ] = "",
     submit_key: Annotated[
         str,
-        typer.Option("--new-submit-key", "--submit-key", help="The new member's submit key. [default: the node key]"),
+        typer.Option("--new-submit-key", help="The new member's submit key. [default: the node key]"),
     ] = "",
     govern_key: Annotated[
         str,
-        typer.Option(
-            "--new-governance-key", "--govern-key", help="The new member's governance key. [default: the node key]"
-        ),
+        typer.Option("--new-governance-key", help="The new member's governance key. [default: the node key]"),
     ] = "",
     days: Days = 7,
 ) -> Change:
@@ -165,7 +163,6 @@ def admit(
 
 
 @propose_app.command("weight")
-@propose_app.command("reweigh", hidden=True)
 @signing_command
 def weight(
     member: MemberArgument,

@@ -216,7 +216,5 @@ def format_prefixes(prefixes: list[str]) -> str:
 numbers_app.command("warn")(signing_command(_warn, SubmitKeyOptions))
 numbers_app.command("list")(list_numbers)
 numbers_app.command("lookup")(lookup)
-numbers_app.command("who", hidden=True)(lookup)
 numbers_app.command("certificate")(certificate)
 numbers_app.command("revoke-certificate")(revoke_certificate)
-numbers_app.command("card", hidden=True)(certificate)

@@ -32,7 +32,6 @@ from ledgerd.cli.common.output import (
     print_rows,
     write_new_file,
 )
-from ledgerd.cli.ctl import members
 from ledgerd.remote import Client
 
 show_app = command_group("Show blocks, transactions, records and peers.")
@@ -118,9 +117,6 @@ def record(
         # Print each version of the video separately, numbered from 0.
         stream["video"] = {str(place): version for place, version in enumerate(stream["video"])}
     print_facts(add_readable_times(answer))
-
-
-show_app.command(hidden=True)(members.producers)
 
 
 @show_app.command()

@@ -52,7 +52,6 @@ KeyFile = Annotated[
     Path,
     typer.Option(
         "--governance-key",
-        "--key",
         envvar="LEDGERCTL_KEY",
         help="PEM file of the governance key to sign with.",
         readable=False,
@@ -61,7 +60,7 @@ KeyFile = Annotated[
 SubmitKeyFile = Annotated[
     Path,
     typer.Option(
-        "--submit-key", "--key", envvar="LEDGERCTL_KEY", help="PEM file of the submit key to sign with.", readable=False
+        "--submit-key", envvar="LEDGERCTL_KEY", help="PEM file of the submit key to sign with.", readable=False
     ),
     SUBMIT_KEY,
 ]

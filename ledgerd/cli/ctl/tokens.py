@@ -117,7 +117,6 @@ def list_tokens(file: File = None, as_json: Json = False, home: Home = None) -> 
 
 
 @token_app.command("expire")
-@token_app.command("until", hidden=True)
 def expire(
     name: Name,
     when: Annotated[str, typer.Argument(metavar="WHEN", help=f"Expiry time: {WHEN}, or never.")],

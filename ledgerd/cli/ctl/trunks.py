@@ -148,7 +148,7 @@ def add(
     """
     has_options = any((direction != "both", product, address, port, tech_prefix, field, number_format, since, until))
     if not (has_options or billed_elsewhere or replace or preview) and _ADDRESS_OR_PATTERN.search(trunks[0]):
-        assign(partner, trunks, home)
+        _assign(partner, trunks, home)
         return
     if len(trunks) > 1:
         raise typer.BadParameter("specify one name with options, or addresses and patterns without options")
@@ -203,14 +203,8 @@ def _declare(
     _warn_of_unknown_partner(carrier, trunk.partner)
 
 
-@trunks_app.command(hidden=True)
-def assign(
-    partner: Partner, trunks: Annotated[list[str], typer.Argument(help=_TRUNKS_HELP)], home: Home = None
-) -> None:
-    """Assign addresses or field patterns to a partner. Calls that are held for them are delivered too.
-
-    Example: ledgerctl trunks add beta 203.0.113.0/24 'outgoing:dstchannel=PJSIP/beta-*'
-    """
+def _assign(partner: str, trunks: list[str], home: Home) -> None:
+    """Assign addresses or field patterns to a partner. Calls that are held for them are delivered too."""
     carrier = Carrier.open(home)
     parsed = [parse_trunk(text) for text in trunks]
     before = read_trunks(carrier)

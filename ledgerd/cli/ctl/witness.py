@@ -28,7 +28,7 @@ def push(
     witness: Annotated[
         str, typer.Argument(metavar="WITNESS", help="The witness's base URL for submissions, e.g. https://HOST/PREFIX.")
     ],
-    key: Annotated[str, typer.Option("--verifier-key", "--key", metavar="VKEY", help="The witness's verifier key.")],
+    key: Annotated[str, typer.Option("--verifier-key", metavar="VKEY", help="The witness's verifier key.")],
     node: PrivateQueryOptions,
     every: Annotated[
         int, typer.Option(help="Repeat at this interval in seconds, until interrupted; 0 runs once.", min=0)

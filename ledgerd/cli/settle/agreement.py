@@ -56,7 +56,6 @@ class SettlementOptions:
         Path | None,
         typer.Option(
             "--governance-key",
-            "--key",
             envvar="LEDGER_SETTLE_KEY",
             help="Your governance key file (PEM), used to sign agreements.",
         ),
@@ -285,7 +284,7 @@ def decline(
     member: Partner,
     terms: Annotated[str, typer.Argument(help="The offer's terms ID, as listed by show; at least the first 8 digits.")],
     at: SettlementOptionsWithJson,
-    words: Annotated[str, typer.Option("--comment", "--words", help="Comment for the partner.")] = "",
+    words: Annotated[str, typer.Option("--comment", help="Comment for the partner.")] = "",
 ) -> None:
     """Decline another carrier's offer, and notify that carrier.
 

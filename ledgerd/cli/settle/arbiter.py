@@ -37,11 +37,9 @@ def arbiter(
     ] = "",
     key: Annotated[
         Path | None,
-        typer.Option("--arbiter-key", "--key", metavar="FILE", help="With --award: your private key file (PEM)."),
+        typer.Option("--arbiter-key", metavar="FILE", help="With --award: your private key file (PEM)."),
     ] = None,
-    words: Annotated[
-        str, typer.Option("--comment", "--words", help="Your reasons, which both carriers can read.")
-    ] = "",
+    words: Annotated[str, typer.Option("--comment", help="Your reasons, which both carriers can read.")] = "",
     out: Annotated[
         Path | None, typer.Option(metavar="FILE", help="File to write the award to. [default: award.json]")
     ] = None,

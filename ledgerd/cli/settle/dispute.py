@@ -29,7 +29,7 @@ AWARD_BYTES_MAX: Final = 100_000
 ID_DIGITS_SHOWN: Final = 8
 """Number of digits of an id that are shown."""
 DisputeId = Annotated[str, typer.Argument(metavar="ID", help="Dispute ID, as shown by dispute list.")]
-Comment = Annotated[str, typer.Option("--comment", "--words", help="Your comment. Do not include phone numbers.")]
+Comment = Annotated[str, typer.Option("--comment", help="Your comment. Do not include phone numbers.")]
 
 
 def open_(
@@ -197,9 +197,7 @@ def refer(dispute_id: DisputeId, at: SettlementOptionsWithJson, comment: Comment
 def evidence(
     dispute_id: DisputeId,
     at: SettlementOptionsWithJson,
-    file: Annotated[
-        Path, typer.Option("--out", "--for-arbiter", metavar="FILE", help="Evidence file to write for the arbiter.")
-    ],
+    file: Annotated[Path, typer.Option("--out", metavar="FILE", help="Evidence file to write for the arbiter.")],
     most: Annotated[
         int, typer.Option("--calls", help="Maximum number of calls to include, most expensive first.", min=1, max=1000)
     ] = 100,
@@ -364,4 +362,3 @@ _COMMANDS: Final[dict[str, Callable[..., None]]] = {
 }
 for _name, _command in _COMMANDS.items():
     app.command(_name)(add_settlement_options(_command))
-app.command("decide", hidden=True)(add_settlement_options(submit_award))

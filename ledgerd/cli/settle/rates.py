@@ -11,18 +11,14 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.common.day_names import resolve_days
-from ledgerd.cli.settle.agreement import Partner, SettlementOptionsWithJson, add_settlement_options
+from ledgerd.cli.settle.agreement import Partner, SettlementOptionsWithJson
 from ledgerd.cli.settle.balance import current_user, open_tables
 
 if TYPE_CHECKING:
     from ledgerd.carrier.billing.terms.rate_views import RateView
     from ledgerd.carrier.settlement.agreements.rates import NoticeDetails
 
-app = typer.Typer(
-    cls=CommandGroup, no_args_is_help=True, help="Change your rates, and view your partners' rate changes."
-)
 
 CHANGES_SHOWN: Final = 50
 
@@ -30,21 +26,14 @@ CHANGES_SHOWN: Final = 50
 def send(
     partner: Partner,
     at: SettlementOptionsWithJson,
-    prices: Annotated[Path, typer.Option(help="Your new rates: CSV or Excel.")],
-    effective: Annotated[
-        str,
-        typer.Option(
-            metavar="DATE", help="Effective date in UTC, e.g. 2027-02-01. [default: the earliest that allows increases]"
-        ),
-    ] = "",
-    is_complete: Annotated[bool, typer.Option("--complete", help="Remove prefixes that are not in the file.")] = False,
-    product: Annotated[str, typer.Option(metavar="NAME", help="The product, if it is not the default one.")] = "",
-    is_dry: Annotated[bool, typer.Option("--dry-run", help="Show the changes, but send nothing.")] = False,
+    *,
+    prices: Path,
+    effective: str,
+    is_complete: bool,
+    product: str,
+    is_dry: bool,
 ) -> None:
-    """Send a partner a rate notice. It is signed with your submit key and does not have to be accepted.
-
-    Example: ledger-settle rates send beta --prices february.csv --dry-run
-    """
+    """Send a partner a rate notice. It is signed with your submit key and does not have to be accepted."""
     from ledgerd.carrier.settlement.agreements.rates import describe_notice, draft_notice, send_notice
 
     settlement = at.open_shared(partner)
@@ -64,14 +53,8 @@ def send(
         raise typer.Exit(1)
 
 
-def list_(
-    at: SettlementOptionsWithJson,
-    partner: Annotated[str, typer.Argument(help="Only notices to and from this partner.")] = "",
-) -> None:
-    """List the rate notices that you have sent and received, newest first.
-
-    Example: ledgerctl rates list beta
-    """
+def list_(at: SettlementOptionsWithJson, partner: str) -> None:
+    """List the rate notices to and from a partner, or all partners, newest first."""
     import msgspec
 
     from ledgerd.carrier.settlement.agreements.rates import list_notices, summarize_notice
@@ -151,7 +134,3 @@ def _format_rate(rate: RateView | None) -> str:
 
 def _format_minute(time_ms: int) -> str:
     return f"{datetime.fromtimestamp(time_ms // 1000, UTC):%Y-%m-%d %H:%M}"
-
-
-for _command in (send, list_, show):
-    app.command(_command.__name__.rstrip("_"))(add_settlement_options(_command))

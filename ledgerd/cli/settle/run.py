@@ -5,6 +5,7 @@ Source: docs/settle/partners.md, "Follow the calls".
 
 from __future__ import annotations
 
+import os
 from decimal import Decimal
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
@@ -33,7 +34,7 @@ AutomaticBalances = Annotated[
 Tolerance = Annotated[
     str,
     typer.Option(
-        envvar=["LEDGER_SETTLE_TOLERANCE", "LEDGER_SETTLE_LET_GO"],
+        envvar="LEDGER_SETTLE_TOLERANCE",
         metavar="AMOUNT",
         help="With --balances: agree automatically if the differences total no more than this amount.",
     ),
@@ -110,10 +111,12 @@ def run(
     from ledgerd.carrier.service.settlement_settings import SettleSettings
     from ledgerd.cli.common.options import read_token, warn_unused_options
     from ledgerd.intake.config.options import parse_address
+    from ledgerd.intake.config.renamed_options import refuse_renamed_variables
     from ledgerd.rating.money import format_amount, parse_amount
     from ledgerd.remote import Client
 
     set_up_logs(log_level, log_format)
+    refuse_renamed_variables({"let_go": "tolerance"}, "LEDGER_SETTLE_", os.environ)
     if not balances:
         warn_unused_options("it only applies with --balances", {"--tolerance": tolerance != TOLERANCE_DEFAULT})
     if not agent:
@@ -145,7 +148,6 @@ def run(
 def differences(
     partner: Annotated[str, typer.Argument(help="Only differences with this partner.")] = "",
     folder: Folder = Path("ledger-settle"),
-    member: Annotated[str, typer.Option("--partner", hidden=True)] = "",
     last: Annotated[int, typer.Option(help="Number of most recent differences to show; 0 shows all.", min=0)] = SHOWN,
     follow: Annotated[
         bool, typer.Option("--follow", "-f", help="Keep printing new differences as they are found.")
@@ -158,12 +160,9 @@ def differences(
     """
     import time
 
-    from ledger.errors import ConfigError, StoreError
+    from ledger.errors import StoreError
     from ledgerd.carrier.account_pages.database_socket import DatabaseRequest, request_database
 
-    if partner and member and partner != member:
-        raise ConfigError("only one partner is allowed", where="--partner", expected=partner, actual=member)
-    partner = partner or member
     found = request_database(folder, DatabaseRequest(partner=partner, most=last))
     _print_differences(found.differences, as_json=as_json, is_first=True)
     after_ms = found.time_ms

@@ -7,31 +7,21 @@ from __future__ import annotations
 
 from decimal import Decimal
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Any
 
 import typer
 
 from ledgerd.base.runtime.clock import now_utc
 from ledgerd.carrier.installation.own_chains import keeps_own_accounts
 from ledgerd.cli.common.day_names import resolve_days, stored_billing_today
-from ledgerd.cli.settle.agreement import Partner
-from ledgerd.cli.settle.run import Folder
 from ledgerd.rating.periods import parse_period, parse_period_days
 
 if TYPE_CHECKING:
     from ledgerd.carrier.billing.sums.billing_totals import Balance, CarrierTotals, DestinationLine
 
 
-def traffic(
-    partner: Partner,
-    period: Annotated[str, typer.Argument(help="A period, e.g. 2027-01 or yesterday. [default: this month]")] = "",
-    folder: Folder = Path("ledger-settle"),
-    as_json: Annotated[bool, typer.Option("--json", help="Print JSON.")] = False,
-) -> None:
-    """Show a partner's calls by destination, as each side recorded them, before disputes and adjustments.
-
-    Example: ledger-settle traffic beta yesterday
-    """
+def traffic(partner: str, period: str, folder: Path, as_json: bool) -> None:
+    """Show a partner's calls by destination, as each side recorded them, before disputes and adjustments."""
     import msgspec
 
     from ledgerd.carrier.account_pages.database_socket import DatabaseRequest, request_database

@@ -83,7 +83,6 @@ Keys = Annotated[
     list[str] | None,
     typer.Option(
         "--verifier-key",
-        "--key",
         metavar="VKEY",
         help="Verifier key of a log or witness whose signature is required; may be repeated.",
     ),

@@ -6,7 +6,6 @@ Exit status: 0 everything holds, 1 something does not, 2 no verdict.
 from __future__ import annotations
 
 import sys
-from pathlib import Path
 from typing import Any
 
 import typer
@@ -14,7 +13,6 @@ import typer
 from ledger.errors import LedgerError, StoreDamaged, WorkInterrupted
 from ledgerd.cli.common.ca_file import add_ca_file_option
 from ledgerd.cli.common.command_groups import CommandGroup, Version, complete_commands
-from ledgerd.cli.verify import earlier_command_line
 from ledgerd.cli.verify.subcommands import archive, chain, compare, consistency, export, note, receipt, reference
 from ledgerd.cli.verify.target_detection import NOT_OK, UNREADABLE
 from ledgerd.cli.verify.trust_anchor import OtherChain, add_chain_id_option
@@ -27,35 +25,20 @@ from ledgerd.cli.verify.verify_statement import statement, statement_page
 
 
 class VerifyCommand(CommandGroup):
-    """A group of subcommands that also accepts ``ledger-verify TARGET``, the form of earlier releases."""
+    """The subcommands of ``ledger-verify``, whose errors also go into the JSON report."""
 
     def make_context(self, info_name: Any, args: Any, parent: Any = None, **extra: Any) -> Any:
-        """Parse the arguments, which may begin with a subcommand or have the form of earlier releases."""
-        args = ["--help" if argument == "-h" else argument for argument in args]
-        if "--help" in args and args[0] not in self.commands:
-            args = ["--help"]
+        """Parse the arguments, and keep them for the report."""
         with reporting_errors(args):
-            if args[:1] in (["--help"], ["--version"]) or self._has_subcommand(args):
-                context = super().make_context(info_name, list(args), parent, **extra)
-            else:
-                earlier = typer.main.get_command(earlier_command_line.app)
-                context = earlier.make_context(info_name, list(args), parent, **extra)
+            context = super().make_context(info_name, list(args), parent, **extra)
         context.meta["arguments"] = args
         return context
-
-    def _has_subcommand(self, args: list[str]) -> bool:
-        """Return whether the first argument is a subcommand, and not a target file with the same name."""
-        command = self.commands.get(args[0]) if args else None
-        if command is None or not Path(args[0]).exists() or "--help" in args:
-            return command is not None
-        parsed = command.make_context(args[0], args[1:], resilient_parsing=True)
-        return bool(parsed.params.get(str(command.params[0].name)))
 
     def invoke(self, ctx: Any) -> Any:
         """Run the command. Raises WorkInterrupted if the user interrupts it: this means "no verdict", not "invalid"."""
         try:
             with reporting_errors(ctx.meta["arguments"]):
-                return super().invoke(ctx) if ctx.command is self else ctx.command.invoke(ctx)
+                return super().invoke(ctx)
         except KeyboardInterrupt:
             raise WorkInterrupted("interrupted") from None
 
@@ -63,6 +46,7 @@ class VerifyCommand(CommandGroup):
 app = typer.Typer(
     cls=VerifyCommand,
     add_completion=False,
+    no_args_is_help=True,
     rich_markup_mode=None,
     pretty_exceptions_enable=False,
     help=(

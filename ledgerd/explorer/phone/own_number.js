@@ -43,9 +43,6 @@ export function readCertificate(text) {
   return certificate;
 }
 
-/** The old name of `readCertificate`. */
-export const readCard = readCertificate;
-
 /** An error that repeating the request does not solve. */
 export class LastingError extends Error {}
 
@@ -56,10 +53,9 @@ export const isLasting = (error) => error instanceof LastingError || (error inst
 
 export class OwnNumber {
   /**
-   * chainId: bytes. pair: of `generateKey`. number, address: as people write them. certificate: of `readCertificate`;
-   * earlier releases called it card.
+   * chainId: bytes. pair: of `generateKey`. number, address: as people write them. certificate: of `readCertificate`.
    */
-  constructor({ chainId, pair, number, address, card, certificate = card }) {
+  constructor({ chainId, pair, number, address, certificate }) {
     Object.assign(this, { chainId, pair, digits: digitsOf(number), address, certificate });
     /** How far the clock of the carrier's node is ahead of this device's, as measured at each registration. */
     this.clockOffsetMs = 0;

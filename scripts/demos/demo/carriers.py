@@ -111,7 +111,7 @@ class Carrier(Terminal):
 
     def fetch_links(self, partner: str) -> None:
         """Look at what became of an offer: that also gets the one who made it the file for its agents."""
-        self._run("ledgerd.cli.settle.settle", "agreement", "show", partner)
+        self._run("ledgerd.cli.ledgerctl", "agreement", "show", partner)
 
     def know_partner(self, name: str, address: str) -> None:
         """Tell the agent how calls with the other carrier are recognised, and who may ask it where they went."""
@@ -161,12 +161,12 @@ class ServedCarrier(Terminal):
 
     def differences(self) -> list[dict[str, Any]]:
         """Return the calls that this carrier found to differ."""
-        said = self._run("ledgerd.cli.settle.settle", "differences", "--last", "0", "--json")
+        said = self._run("ledgerd.cli.ledgerctl", "differences", "--last", "0", "--json")
         return [json.loads(line) for line in said.splitlines()]
 
     def review(self, partner: str, period: str) -> Any:
         """Return the statement of a period, with everything that stops this carrier from signing it."""
-        return json.loads(self._run("ledgerd.cli.settle.settle", "statement", "review", partner, period, "--json"))
+        return json.loads(self._run("ledgerd.cli.ledgerctl", "statement", "review", partner, period, "--json"))
 
     def invite(self) -> Any:
         """Invite the partner to a chain that makes blocks faster than usual; return the invitation."""

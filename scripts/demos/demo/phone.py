@@ -77,13 +77,13 @@ class PhoneCarrier:
     def grant(self, customer: Customer) -> None:
         """Agree that a carrier serves a range."""
         key = self.node.place.home / "govern.pem"
-        self.control("numbers", "grant", customer.carrier, customer.prefix, "--key", str(key))
+        self.control("numbers", "grant", customer.carrier, customer.prefix, "--governance-key", str(key))
 
     def link(self) -> str:
         """Return the address that gives the customer the number."""
         key = self.node.place.home / "submit.pem"
         return self.control(
-            "numbers", "certificate", self.customer.number, "--link", f"{self.node.url}/", "--key", str(key)
+            "numbers", "certificate", self.customer.number, "--link", f"{self.node.url}/", "--submit-key", str(key)
         ).splitlines()[0]
 
     async def open_proxy(self, other: PhoneCarrier, changes: Mapping[str, str]) -> None:

@@ -252,11 +252,12 @@ class Settlement:
         self.screen.say(f"{'':<5}" + "".join(f"{title:>19}" for title in month.COLUMNS.values()))
         for name in sorted({name for name, _ in shown}):
             self.screen.say(f"{name:<5}" + "".join(f"{shown.get((name, each), '-'):>19}" for each in month.COLUMNS))
-        routes = ours.get(f"/v1/transit?period={self._date(month.DAYS)}..{self._date(1)}")["routes"]
-        margin, margins = sum(Decimal(route["margin"]) for route in routes), self.transit.margins()
-        held("the margin covers each answered call", sum(route["calls"] for route in routes) == len(margins))
-        # The revenue and the cost of each destination are rounded to cents.
-        held(f"the transit margin of {margin} is {sum(margins)}", abs(margin - sum(margins)) <= CENT * len(routes))
+        days = f"first_day={self._date(month.DAYS)}&last_day={self._date(1)}"
+        (route,) = ours.get(f"/v1/traffic?{days}&customer=gamma&supplier=delta&by=customer")["groups"]
+        margin, margins = Decimal(route["margin"]), self.transit.margins()
+        held("the margin covers each answered call", route["answered"] == len(margins))
+        # The revenue and the cost are rounded to cents.
+        held(f"the transit margin of {margin} is {sum(margins)}", abs(margin - sum(margins)) <= CENT)
         self.screen.say(f"the margin on the calls from gamma to delta is {margin} EUR")
 
     def keep(self) -> None:

@@ -363,7 +363,14 @@ class Scenario:
     def signing(self, name: str) -> list[object]:
         """Return the options with which a member signs, and hands in at its own node."""
         place = self.node(name).place
-        return ["--key", place.home / "govern.pem", "--node", place.url, "--token-file", place.home / "token"]
+        return [
+            "--governance-key",
+            place.home / "govern.pem",
+            "--node",
+            place.url,
+            "--token-file",
+            place.home / "token",
+        ]
 
     # -- commands -------------------------------------------------------------------------------------------------
 

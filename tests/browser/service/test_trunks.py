@@ -13,7 +13,7 @@ pytestmark = BROWSER
 @pytest.fixture
 def alpha(tmp_path, monkeypatch):
     with running_wholesaler(tmp_path, monkeypatch) as service:
-        service.command("trunks", "assign", "gamma", GAMMA)
+        service.command("trunks", "add", "gamma", GAMMA)
         service.call(f"770200{FRENCH}", f"+{FRENCH}")
         service.call(DANISH, source=OWN_ADDRESS)
         until_equal(service.tasks, {"no_customer": (1, "1.00"), "number_format": (1, "0.50")})

@@ -87,7 +87,7 @@ def twins(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Twins]:
     (folder / "log.pem").write_bytes(key.to_pem())
     shutil.copy(folder / "net" / "genesis.json", folder / "genesis.json")
     place = cluster.nodes[0]
-    options = ("--log-key", str(folder / "log.pem"))
+    options = ("--checkpoint-key", str(folder / "log.pem"))
     nodes = [WarmNode(place, options)]
     origin = log_name_of(chain_id_of(cluster.genesis))
     try:
@@ -168,7 +168,7 @@ def test_a_node_signs_notes_with_its_log_key(twins: Twins) -> None:
     note.write_bytes(twins.nodes[0].client.get_bytes("/checkpoint"))
     key = LogKey.from_pem((twins.folder / "log.pem").read_bytes(), where="").note_key(twins.origin).to_text()
     assert key in twins.nodes[0].log.read_text()
-    status, lines, _ = twins.verify("note", note, "--key", key)
+    status, lines, _ = twins.verify("note", note, "--verifier-key", key)
     assert (status, lines[0].endswith(f"; final by voting set 0; signed by {twins.origin}")) == (0, True)
     assert twins.verify("consistency", twins.nodes[0].url, "--since", note)[0] == 0
     assert twins.verify("consistency", twins.nodes[1].url, "--since", note)[0] == 1

@@ -27,7 +27,7 @@ def test_cosignature_survives_a_node_kill(tmp_path: Path) -> None:
     log, witness = LogKey.generate(), LogKey.generate()
     (tmp_path / "log.pem").write_bytes(log.to_pem())
     known = witness.note_key(NAME, COSIGNATURE)
-    options = ("--log-key", str(tmp_path / "log.pem"), "--witnesses", known.to_text())
+    options = ("--checkpoint-key", str(tmp_path / "log.pem"), "--witnesses", known.to_text())
     node = WarmNode(cluster.nodes[0], options)
     feeder = Feeder(cluster)
 

@@ -21,7 +21,7 @@ ADDRESSES = {"alpha": "192.0.2.1", "beta": "192.0.2.2"}
 TRUNKS = {"alpha": {"beta": {"address": ADDRESSES["beta"]}}, "beta": {"alpha": {"address": ADDRESSES["alpha"]}}}
 PROGRAMS = {
     "ledgerctl": "ledgerd.cli.ledgerctl",
-    "ledger-settle": "ledgerd.cli.settle.settle",
+    "ledger-settle": "ledgerd.cli.ledgerctl",
     "ledger-verify": "ledgerd.cli.verify.verify",
 }
 SUBSCRIBERS = "10.0.0.1"
@@ -91,7 +91,7 @@ class Party:
         attempts = []
 
         def is_decided():
-            attempts.append(done := self._run("ledger-settle", ("balance", step, *arguments)))
+            attempts.append(done := self._run("ledgerctl", ("statement", step, *arguments)))
             return not ON_THEIR_WAY.fullmatch(done.stderr)
 
         wait_until(lambda: attempts[-1].stderr, is_decided, pause_max_s=POLL_S)
@@ -137,8 +137,8 @@ def agree_on_rates(alpha, beta, first_day, folder=None, currency="EUR"):
     rates = (folder or alpha.carrier.path.parent) / "rates.csv"
     rates.write_text(f"prefix,destination,rate,currency,increment\n33,France,0.60,{currency},1/1\n")
     prices = ("--prices", rates, "--their-prices", rates, "--from", format_day(first_day))
-    offer = alpha.run("ledger-settle", "agreement", "propose", "beta", *prices)
-    beta.run("ledger-settle", "agreement", "accept", "alpha", re.search(r"accept alpha (\w+)", offer)[1])
+    offer = alpha.run("ledgerctl", "agreement", "propose", "beta", *prices)
+    beta.run("ledgerctl", "agreement", "accept", "alpha", re.search(r"accept alpha (\w+)", offer)[1])
 
 
 def agree_on_balance(sender, receiver, days, *accepted):
@@ -146,4 +146,4 @@ def agree_on_balance(sender, receiver, days, *accepted):
     period = "..".join(dict.fromkeys(map(format_day, days)))
     sender.sign_balance("send", receiver.name, period)
     receiver.sign_balance("agree", sender.name, period, *accepted)
-    return json.loads(receiver.run("ledger-settle", "balance", "show", sender.name, period, "--json"))
+    return json.loads(receiver.run("ledgerctl", "statement", "show", sender.name, period, "--json"))

@@ -9,8 +9,8 @@ from typer.testing import CliRunner
 from ledgerd.base.runtime.keyfile import read_tokens
 from ledgerd.cli.common.carrier_defaults import tokens_for
 from ledgerd.cli.common.options import LOCAL_URL
+from ledgerd.cli.ledgerctl import app as ledger_settle
 from ledgerd.cli.ledgerctl import app as ledgerctl
-from ledgerd.cli.settle.settle import app as ledger_settle
 from ledgerd.cli.verify.verify import app as ledger_verify
 from tests.carrier_kit import make_carrier, make_chain
 
@@ -109,7 +109,7 @@ def test_commands_report_a_missing_governance_key(alpha, server, tmp_path):
     for app, command in [(ledgerctl, "propose seats 4"), (ledger_settle, "agreement mailbox")]:
         assert "requires the governance key" in str(run(app, command).exception)
         assert server.requests == []
-        run(app, f"{command} --key {offline}")
+        run(app, f"{command} --governance-key {offline}")
         assert server.requests.pop()[0].startswith("/chains/beta/")
         server.requests.clear()
     run(ledgerctl, "numbers warn 4470 pumped")

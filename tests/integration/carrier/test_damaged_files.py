@@ -116,7 +116,7 @@ def scene(tmp_path_factory):
             alpha.start()
             alpha.wait_until_running("beta")
             beta.wait_until_running("alpha")
-            beta.run("ledger-settle", "agreement", "mailbox")
+            beta.run("ledgerctl", "agreement", "mailbox")
             agree_on_rates(alpha, beta, day)
             drop_file(inbox, calls)
             beta.send(calls)
@@ -154,11 +154,11 @@ def test_a_backup_from_before_an_agreement_is_completed_from_files_and_the_partn
     assert "lacks the CDRs from" in said
     assert 'ledgerd_service_chain_blocked{chain="beta",reason="link_keys"} 1' in alpha.service.get("/metrics")
 
-    beta.run("ledger-settle", "agreement", "export-keys", "alpha", "keys.txt")
+    beta.run("ledgerctl", "agreement", "export-keys", "alpha", "keys.txt")
     assert "did not export it for you" in beta.run(
-        "ledger-settle", "agreement", "import-keys", "alpha", "keys.txt", status=1
+        "ledgerctl", "agreement", "import-keys", "alpha", "keys.txt", status=1
     )
-    assert "of agreement 2." in alpha.run("ledger-settle", "agreement", "import-keys", "beta", "keys.txt")
+    assert "of agreement 2." in alpha.run("ledgerctl", "agreement", "import-keys", "beta", "keys.txt")
     alpha.wait_for_calls("beta", (FIRST, SECOND), 6, 6)
     wait_for_balance(alpha, OLD + RECENT + NEW)
     alpha.run("ledgerctl", "resent")

@@ -26,8 +26,8 @@ from ledgerd.carrier.installation.invitations.messages import PATH
 from ledgerd.carrier.installation.invitations.server import routes
 from ledgerd.cli.carrier import pairing
 from ledgerd.cli.common import command_groups
+from ledgerd.cli.ledgerctl import app as ledger_settle
 from ledgerd.cli.ledgerctl import app as ledgerctl
-from ledgerd.cli.settle.settle import app as ledger_settle
 from ledgerd.doctor.service_findings import examine_service
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from tests.carrier_kit import make_carrier

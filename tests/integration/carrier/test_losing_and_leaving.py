@@ -42,7 +42,7 @@ def parties(tmp_path):
             party.start()
         beta.wait_until_running("alpha")
         alpha.wait_until_running("beta")
-        beta.run("ledger-settle", "agreement", "mailbox")
+        beta.run("ledgerctl", "agreement", "mailbox")
         agree_on_rates(alpha, beta, FIRST)
         yield alpha, beta
 
@@ -68,7 +68,7 @@ def test_a_destroyed_machine_is_restored_and_reaches_the_same_balance(parties):
 
     # Beta's new call is final, so alpha votes again. It has read its own lost records, which have no price.
     alpha.wait_for_calls("beta", (SECOND, THIRD), 2, 5)
-    assert json.loads(alpha.run("ledger-settle", "balance", "show", "beta", format_day(FIRST), "--json")) == agreed
+    assert json.loads(alpha.run("ledgerctl", "statement", "show", "beta", format_day(FIRST), "--json")) == agreed
     alpha.send(before + after + meanwhile)
     alpha.wait_for_calls("beta", (SECOND, THIRD), 5, 5)
     alpha.run("ledgerctl", "books", "confirm", "--yes")
@@ -89,7 +89,7 @@ def test_both_sides_close_alone_and_bill_every_call_once_across_two_chains(parti
     beta.send([*settled, at_midnight, *final, beta_only])
     alpha.wait_for_calls("beta", (FIRST, THIRD), 7, 6)
     (tmp_path / "wrong.csv").write_text("call_id\ncall-7\n")
-    alpha.run("ledger-settle", "correction", "withdraw", "beta", format_day(SECOND), "wrong.csv", "--reason", "A test")
+    alpha.run("ledgerctl", "correction", "withdraw", "beta", format_day(SECOND), "wrong.csv", "--reason", "A test")
     first_balance = agree_on_balance(alpha, beta, [FIRST])
 
     beta.stop()
@@ -130,7 +130,7 @@ def test_both_sides_close_alone_and_bill_every_call_once_across_two_chains(parti
     # Of a day that the closed chain has billed, a repeated CDR is a duplicate, and a new one cannot be billed.
     alpha.send([settled[0], Call(FIRST, 7)])
     alpha.wait_for_calls("beta-2", (FIRST, FIRST), 1, 0)
-    said = alpha.run("ledger-settle", "balance", "send", "beta", format_day(TODAY - 1), status=1)
+    said = alpha.run("ledgerctl", "statement", "send", "beta", format_day(TODAY - 1), status=1)
     assert "already billed on the closed chain" in said
     assert "(2 chains, " in alpha.run("ledgerctl", "backup", "alpha.backup")
 

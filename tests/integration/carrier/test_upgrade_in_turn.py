@@ -41,6 +41,8 @@ CURRENCIES = dict.fromkeys(("1.8.0", "1.7.0", "1.6.0", "1.5.0", "1.4.0"), "EUR")
 """By the release to upgrade from. Only later releases can read a statement with the dinar's three decimals."""
 MIXED_RELEASES = "1.8.0", "1.7.0", "1.6.0"
 """The releases that can peer with this one. From the others, both carriers upgrade before they settle again."""
+SETTLEMENT_COMMANDS = {"agreement": "agreement", "dispute": "dispute", "statement": "balance"}
+"""Commands of ledgerctl, each with the name that all these releases have for it in ledger-settle."""
 SPARE_TRUNK = "198.51.100.7"
 EARLIER_MODULES = "ledgerd.cli.ledgerd", "ledgerd.cli.settle.settle", "duckdb"
 CREATE_CARRIERS = """
@@ -80,6 +82,8 @@ class UpgradingParty(Party):
     def _run(self, program, arguments, stdin=""):
         if self.programs is None:
             return super()._run(program, arguments, stdin)
+        if arguments[0] in SETTLEMENT_COMMANDS:
+            program, arguments = "ledger-settle", (SETTLEMENT_COMMANDS[arguments[0]], *arguments[1:])
         return run_program(PROGRAMS[program], *arguments, stdin=stdin, timeout=2 * WAIT_S, **self._as_earlier)
 
     def post_until_accepted(self, call):
@@ -177,7 +181,7 @@ def parties(request, tmp_path):
             party.start()
         for party in (alpha, beta):
             party.wait_until_running(party.partner)
-        beta.run("ledger-settle", "agreement", "mailbox")
+        beta.run("ledgerctl", "agreement", "mailbox")
         agree_on_rates(alpha, beta, AGREED, currency=CURRENCIES[request.param])
         yield alpha, beta
 
@@ -212,7 +216,7 @@ def wait_for_iso_decimals(party, days):
 
     def has_them():
         period = "..".join(map(format_day, days))
-        draft = json.loads(party.run("ledger-settle", "statement", "review", party.partner, period, "--json"))
+        draft = json.loads(party.run("ledgerctl", "statement", "review", party.partner, period, "--json"))
         (payment,) = draft["payments"]
         return payment["currency"] != "KWD" or len(payment["amount"].partition(".")[2]) == 3
 
@@ -242,10 +246,8 @@ def test_held_calls_a_dispute_and_balances_survive_upgrades_under_load(parties, 
         party.service.post_cdrs(list(cdrs.values()))
     wait_for_calls(parties, (AGREED, HELD), 8)
     agreed = agree_on_balance(alpha, beta, [AGREED])
-    beta.run("ledger-settle", "balance", "send", "alpha", format_day(DISPUTED))
-    claim = alpha.run("ledger-settle", "dispute", "open", "beta", format_day(DISPUTED), "--reason", "duration").split()[
-        1
-    ]
+    beta.run("ledgerctl", "statement", "send", "alpha", format_day(DISPUTED))
+    claim = alpha.run("ledgerctl", "dispute", "open", "beta", format_day(DISPUTED), "--reason", "duration").split()[1]
 
     with arriving_calls(parties) as calls[BUSY]:
         alpha.upgrade()
@@ -258,20 +260,20 @@ def test_held_calls_a_dispute_and_balances_survive_upgrades_under_load(parties, 
             beta.upgrade()
 
     for party in parties:
-        party.run("ledgerctl", "trunks", "assign", party.partner, SPARE_TRUNK)
+        party.run("ledgerctl", "trunks", "add", party.partner, SPARE_TRUNK)
         # An earlier release may stop after passing on a call, but before noting it. Its CDR then waits for this trunk.
         party.run("ledgerctl", "trunks", "add", party.name, SUBSCRIBERS)
     wait_for_calls(parties, (AGREED, BUSY), sum(map(len, calls.values())))
-    beta.run("ledger-settle", "dispute", "accept", claim)
+    beta.run("ledgerctl", "dispute", "accept", claim)
     wait_for_iso_decimals(beta, (DISPUTED, BUSY))
     (payment,) = agree_on_balance(beta, alpha, (DISPUTED, BUSY))["payments"]
     units_per_cent = 10 if payment["currency"] == "KWD" else 1
     assert cents_from_alpha([payment]) == units_per_cent * owed_by_alpha(calls[DISPUTED] + calls[HELD] + calls[BUSY])
     for party in parties:
-        kept = json.loads(party.run("ledger-settle", "balance", "show", party.partner, format_day(AGREED), "--json"))
+        kept = json.loads(party.run("ledgerctl", "statement", "show", party.partner, format_day(AGREED), "--json"))
         assert (kept["digest"], kept["payments"]) == (agreed["digest"], agreed["payments"])
         assert cents_from_alpha(kept["payments"]) == owed_by_alpha(calls[AGREED])
-        assert json.loads(party.run("ledger-settle", "account", party.partner, "--json"))["adjustments"] == []
+        assert json.loads(party.run("ledgerctl", "account", party.partner, "--json"))["adjustments"] == []
     alpha.stop()
     assert check_schemas(alpha.carrier.path, release) >= {"vault", "calls-shared", "call-keys", "catalogue"}
 
@@ -301,6 +303,6 @@ def test_carriers_with_standbys_upgrade_and_fail_over(parties):
         wait_for_calls(parties, (BUSY, BUSY), len(calls))
         assert settle(beta, alpha, BUSY) == owed_by_alpha(calls)
         for party in parties:
-            kept = party.run("ledger-settle", "balance", "show", party.partner, format_day(AGREED), "--json")
+            kept = party.run("ledgerctl", "statement", "show", party.partner, format_day(AGREED), "--json")
             assert json.loads(kept)["digest"] == agreed["digest"]
             assert party.service.get(f"/chains/{party.partner}/v1/evidence")["evidence"] == []

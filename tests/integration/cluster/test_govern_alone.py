@@ -37,7 +37,7 @@ class Chain:
     @property
     def govern(self) -> list[object]:
         """Return the options to sign with."""
-        return ["--key", self.data / "dev" / "govern.pem"]
+        return ["--governance-key", self.data / "dev" / "govern.pem"]
 
     def run(self, *arguments: object, token: str | None = None) -> subprocess.CompletedProcess[str]:
         """Run ``ledgerctl``."""
@@ -170,12 +170,12 @@ def test_the_wrong_key_is_named_before_anything_is_signed(chain: Chain, walked: 
     assert walked
     chain.run("keygen", tmp_path / "mine.pem")
     assert "the key is not registered on this chain" in chain.refused(
-        "delegate", "dev=1", "--key", tmp_path / "mine.pem"
+        "delegate", "dev=1", "--governance-key", tmp_path / "mine.pem"
     )
     submit = chain.data / "dev" / "submit.pem"
-    assert "does not have the govern role" in chain.refused("delegate", "dev=1", "--key", submit)
+    assert "does not have the govern role" in chain.refused("delegate", "dev=1", "--governance-key", submit)
     assert "where: Authorization" in chain.refused("delegate", "dev=1", *chain.govern, token="")
-    assert "cannot read the" in chain.refused("delegate", "dev=1", "--key", tmp_path / "none.pem")
+    assert "cannot read the" in chain.refused("delegate", "dev=1", "--governance-key", tmp_path / "none.pem")
 
 
 def test_listing_keys_of_an_unknown_member_fails(chain: Chain) -> None:

@@ -46,7 +46,7 @@ def ctl(*arguments: object) -> Any:
 def signing(node: LocalNode) -> list[object]:
     """Return the options with which a member signs and hands in at its node."""
     home = node.place.home
-    return ["--key", home / "govern.pem", "--node", node.place.url, "--token-file", home / "token"]
+    return ["--governance-key", home / "govern.pem", "--node", node.place.url, "--token-file", home / "token"]
 
 
 def make_home(cluster: Cluster, name: str) -> ClusterNode:

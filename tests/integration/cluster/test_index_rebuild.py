@@ -60,7 +60,7 @@ def test_a_node_that_joined_by_a_snapshot_does_so_again(tmp_path: Path) -> None:
     with running_cluster(tmp_path / "net", asleep=1, slot_ms=200) as (cluster, nodes):
         feeder = Feeder(cluster)
         feed(feeder, nodes[0])
-        late = nodes[3] = WarmNode(nodes[3].place, ["--join", "snapshot"])
+        late = nodes[3] = WarmNode(nodes[3].place, ["--initial-sync", "snapshot"])
         late.start()
         wait_until("it is in step", lambda: (get(late, "/healthz") or {}).get("status") == "ok")
         assert len(events(late, "snapshot complete")) == 1

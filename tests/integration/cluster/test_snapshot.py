@@ -14,7 +14,7 @@ def test_a_node_joins_by_a_snapshot(tmp_path: Path) -> None:
         old = feeder.send(nodes[0])
         assert old is not None
         wait_until("the first records are final", lambda: is_final(nodes[0], old))
-        late = nodes[3] = WarmNode(nodes[3].place, ["--join", "snapshot"])
+        late = nodes[3] = WarmNode(nodes[3].place, ["--initial-sync", "snapshot"])
         late.start()
         wait_until("it is in step", lambda: (get(late, "/healthz") or {}).get("status") == "ok")
         joined = late.client.get("/v1/status")["joined"]["height"]

@@ -167,12 +167,14 @@ def test_upgrade_and_protocol_switch_lose_no_record(
         running[:] = nodes
         wait_until("all sign", lambda: all(map(is_in_step, nodes)))
         upgraded_height = get(nodes[0], "/v1/head")["head"]["height"]
-        said = ledgerctl(nodes[0], "propose", "--key", str(nodes[0].place.home / "govern.pem"), "--after-days", "0")
+        said = ledgerctl(
+            nodes[0], "propose", "--governance-key", str(nodes[0].place.home / "govern.pem"), "--after-days", "0"
+        )
         decision = said.split("approves decision ")[1].split()[0]
         wait_until("told", lambda: bool((get(nodes[1], "/v1/decisions") or {}).get("decisions")))
-        ledgerctl(nodes[1], "approve", decision[:12], "--key", str(nodes[1].place.home / "govern.pem"))
+        ledgerctl(nodes[1], "approve", decision[:12], "--governance-key", str(nodes[1].place.home / "govern.pem"))
         assert "waiting for consents" in ledgerctl(nodes[3], "status")
-        ledgerctl(nodes[2], "approve", decision, "--key", str(nodes[2].place.home / "govern.pem"))
+        ledgerctl(nodes[2], "approve", decision, "--governance-key", str(nodes[2].place.home / "govern.pem"))
         wait_until("switched everywhere", lambda: {version_of(node) for node in nodes} == {VERSION_SHARED}, 120)
         time.sleep(3)
     wait_until("all final", lambda: all(is_final(nodes[0], tx_id) for tx_id in feeder.sent), 60)

@@ -84,7 +84,7 @@ def test_calls_on_a_trunk_that_the_backup_lacks_stop_the_closing(alpha):
     alpha.command("books", "confirm", "--yes")
     with pytest.raises(RefusedError, match="no known customer"):
         alpha.close(DAY, "beta")
-    alpha.command("trunks", "assign", "oak", OAK_ADDRESS)
+    alpha.command("trunks", "add", "oak", OAK_ADDRESS)
     alpha.wait_until_idle()
     alpha.check_amounts()
 

@@ -22,7 +22,7 @@ from ledgerd.carrier.duplicates.delivered_calls import DeliveredCalls
 from ledgerd.carrier.routed_calls.held_calls import HeldCalls
 from ledgerd.carrier.router.router import Router
 from ledgerd.carrier.trunks.open_moves import OpenMoves
-from ledgerd.cli.settle import settle
+from ledgerd.cli import ledgerctl
 from tests.integration.legs.kit import ADDRESSES, DAY, Carrier, deck, make_calls, upload
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import until
@@ -174,7 +174,7 @@ def test_a_reassignment_that_fails_between_two_accounts_is_completed(alpha):
     words = f"correction reassign oak {DAY} --from beta --reason Trunk --chain oak-own --home {alpha.carrier.path}"
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(OwnJournal, "append", append_only_to_beta)
-        assert "interrupted" in str(CliRunner().invoke(settle.app, words).exception)
+        assert "interrupted" in str(CliRunner().invoke(ledgerctl.app, words).exception)
         assert [item["kind"] for item in alpha.request("GET", "/v1/reconciliation")["items"]] == ["waiting"]
     expected = {"oak": worth((OAK_CENTS, OAK_CENTS), RECORDED_S)} | GAMMA
     until(lambda: read_owed(alpha), lambda owed: owed == expected)

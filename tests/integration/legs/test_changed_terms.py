@@ -103,7 +103,7 @@ def test_a_new_rounding_and_cycle_apply_from_the_first_open_period_and_outlast_a
     alpha.advance(90)
     # The late call is still rounded to three decimals: 0.052.
     assert close(alpha, first_open) == ("UTC", Decimal("0.15"))
-    alpha.command("partner", "statement", "beta", first_open, file := tmp_path / "statement.zip")
+    alpha.command("statement", "export", "beta", first_open, file := tmp_path / "statement.zip")
     assert check(file).exit_code == 0
     assert alpha.request("POST", SETTINGS, {"call_rounding": "4"})["call_rounding"] == "4"
     alpha.wait_until_idle()

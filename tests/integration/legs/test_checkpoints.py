@@ -12,7 +12,7 @@ from typer.testing import CliRunner
 from ledger.codec import decode
 from ledger.state_entries import AnchorEntry
 from ledgerd.carrier.partners import own_partners
-from ledgerd.cli.settle import settle
+from ledgerd.cli import ledgerctl
 from tests.integration.legs.kit import DAY, Carrier, amounts_of, make_calls
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError
@@ -144,7 +144,7 @@ def test_books_that_lost_their_end_wait_for_a_confirmation(alpha):
     alpha.advance(10)
     assert (alpha.has_anchored_books(), alpha.checkpoint().books.restarts, alpha.tasks()) == (True, 1, [])
     words, env = ["statement", "send", "gamma", str(DAY)], {"LEDGERD_HOME": str(alpha.carrier.path)}
-    output = CliRunner().invoke(settle.app, words, env=env).output
+    output = CliRunner().invoke(ledgerctl.app, words, env=env).output
     assert f"{amounts_of(CALLS)['gamma']:.2f} EUR" in output
 
 

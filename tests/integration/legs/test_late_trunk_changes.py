@@ -103,7 +103,7 @@ def remove_and_assign(alpha):
     alpha.command("trunks", "remove", "beta")
     assert_only_noticed(alpha, CALLS, "beta")
     alpha.restart()
-    alpha.command("trunks", "assign", "oak", ADDRESSES["beta"])
+    alpha.command("trunks", "add", "oak", ADDRESSES["beta"])
 
 
 def edit_while_stopped(alpha):
@@ -158,7 +158,7 @@ def test_any_change_of_partner_stops_both_closings_until_the_trunks_are_applied(
 def test_calls_that_lose_their_trunk_stop_the_closing_only_once_another_trunk_has_them(alpha):
     kept, mistaken = "198.51.100.8", "198.51.100.9"
     replace(alpha, address=[ADDRESSES["beta"], kept])
-    alpha.command("trunks", "assign", "beta", mistaken)
+    alpha.command("trunks", "add", "beta", mistaken)
     addresses = [ADDRESSES["beta"], kept, mistaken, mistaken]
     alpha.post_cdrs(call.cdr() | {"src_ip": address} for call, address in zip(CALLS, addresses, strict=True))
     alpha.wait_until_idle()
@@ -171,7 +171,7 @@ def test_calls_that_lose_their_trunk_stop_the_closing_only_once_another_trunk_ha
 
     alpha.command("trunks", "remove", "beta", mistaken)
     assert_only_noticed(alpha, CALLS[2:], "beta")
-    alpha.command("trunks", "assign", "alpha", mistaken)
+    alpha.command("trunks", "add", "alpha", mistaken)
     assert (tasks(alpha), notices(alpha, "beta")) == (misrouted(CALLS[2:], "beta"), [])
     assert_stopped(alpha, "beta")
     apply_trunks(alpha, "beta")
@@ -233,8 +233,8 @@ def test_a_deck_that_gives_only_the_new_numbers_another_price_is_noticed(alpha):
 def test_changes_that_route_no_call_differently_ask_nothing_and_are_forgotten(alpha, monkeypatch):
     alpha.deliver(CALLS, "live")
     replace(alpha, address=["198.51.100.0/31"], number_format="")
-    alpha.command("trunks", "assign", "alpha", "198.51.0.0/16")
-    alpha.command("trunks", "assign", "oak", "198.51.100.77")
+    alpha.command("trunks", "add", "alpha", "198.51.0.0/16")
+    alpha.command("trunks", "add", "oak", "198.51.100.77")
     alpha.command("trunks", "transfer", "oak", "gamma", "--since", str(NEXT_DAY))
     assert tasks(alpha) == {}
     alpha.restart(after_s=2 * 3_600)
@@ -285,7 +285,7 @@ def test_a_new_tech_prefix_reads_no_call_between_other_partners(alpha, monkeypat
 
     read, read_records = Counter(), misrouted_calls.read_records
     monkeypatch.setattr(misrouted_calls, "read_records", note_records)
-    alpha.command("trunks", "assign", "oak", "198.51.100.77")
+    alpha.command("trunks", "add", "oak", "198.51.100.77")
     others = [call._replace(serial=50 + call.serial, setup_s=call.setup_s + 30) for call in CALLS]
     alpha.post_cdrs(call.cdr() | {"src_ip": "198.51.100.77"} for call in others)
     alpha.deliver(CALLS, "live")
@@ -339,7 +339,7 @@ def test_a_missing_side_is_not_hidden_by_a_similar_call_of_its_partner(alpha):
         return call._replace(serial=call.serial + 10 * delay_s, setup_s=call.setup_s + delay_s).cdr() | fields
 
     own, spare = "10.0.0.1", "203.0.113.9"
-    alpha.command("trunks", "assign", "alpha", own, spare)
+    alpha.command("trunks", "add", "alpha", own, spare)
     # Each call from the spare address follows one of beta's that is as long, and has the same called number.
     alpha.post_cdrs([cdr(CALLS[0]), cdr(CALLS[1], dst_ip=own), cdr(CALLS[2], dst_ip=own)])
     lacking = [cdr(call, 1, src_ip=spare) for call in CALLS[:2]]
@@ -347,7 +347,7 @@ def test_a_missing_side_is_not_hidden_by_a_similar_call_of_its_partner(alpha):
     alpha.post_cdrs([*lacking, *(cdr(call, src_ip=spare, call_id=f"{call.serial}@switch") for call in CALLS[1:3])])
     alpha.wait_until_idle()
     alpha.command("trunks", "remove", "alpha", spare)
-    alpha.command("trunks", "assign", "beta", spare)
+    alpha.command("trunks", "add", "beta", spare)
     assert tasks(alpha) == {("unbilled_side", "beta"): (2, amounts_of(CALLS[:2])["beta"])}
     alpha.post_cdrs(lacking)
     alpha.wait_until_idle()
@@ -356,10 +356,10 @@ def test_a_missing_side_is_not_hidden_by_a_similar_call_of_its_partner(alpha):
 
 def test_a_side_that_was_the_other_partners_stops_the_closing_until_it_is_sent_again(alpha):
     alpha.command("trunks", "remove", "gamma")
-    alpha.command("trunks", "assign", "beta", ADDRESSES["gamma"])
+    alpha.command("trunks", "add", "beta", ADDRESSES["gamma"])
     alpha.deliver(CALLS, "live")
     alpha.command("trunks", "remove", "beta", ADDRESSES["gamma"])
-    alpha.command("trunks", "assign", "gamma", ADDRESSES["gamma"])
+    alpha.command("trunks", "add", "gamma", ADDRESSES["gamma"])
     assert tasks(alpha) == {("unbilled_side", "gamma"): (4, amounts_of(CALLS)["gamma"])}
     assert_stopped(alpha, "gamma", text="assigned to gamma after they were recorded")
     alpha.deliver(CALLS, "live")
@@ -395,7 +395,7 @@ def forget_seen_trunks(alpha, monkeypatch):
 
 @pytest.mark.parametrize("is_forgotten", [False, True])
 def test_calls_without_a_partner_are_a_task_whenever_a_new_trunk_may_have_had_them(alpha, monkeypatch, is_forgotten):
-    alpha.command("trunks", "assign", "alpha", "10.0.0.0/8")
+    alpha.command("trunks", "add", "alpha", "10.0.0.0/8")
     alpha.post_cdrs(call.cdr() | {"src_ip": "10.1.1.1", "dst_ip": "10.2.2.2", "src_trunk": "t-1"} for call in CALLS)
     alpha.wait_until_idle()
     if is_forgotten:
@@ -407,7 +407,7 @@ def test_calls_without_a_partner_are_a_task_whenever_a_new_trunk_may_have_had_th
         alpha.command("trunks", "keep")
 
     add_oak(alpha, "--tech-prefix", "44", "--product", "premium")
-    alpha.command("trunks", "assign", "alpha", "172.16.0.0/12")
+    alpha.command("trunks", "add", "alpha", "172.16.0.0/12")
     add_oak(alpha, "--address", "10.3.3.3")
     add_oak(alpha, "--field", "gateway=oak")
     add_oak(alpha, "--tech-prefix", "45", "--since", now_utc().isoformat())
@@ -485,7 +485,7 @@ def test_an_erased_call_of_a_removed_trunk_stops_the_closing_only_once_another_p
     alpha.command("erase", CALLS[0].called, "--reason", "On request")
     alpha.command("trunks", "remove", "beta")
     assert (tasks(alpha), len(notices(alpha, "beta"))) == ({}, 1)
-    alpha.command("trunks", "assign", "oak", ADDRESSES["beta"])
+    alpha.command("trunks", "add", "oak", ADDRESSES["beta"])
     assert_stopped(alpha, "beta", "oak", text="whose CDRs were erased")
 
 
@@ -527,7 +527,7 @@ def test_an_erased_call_is_a_task_only_if_a_change_may_bill_it_differently(alpha
     alpha.command("erase", CALLS[0].called, "--reason", "On request")
     replace(alpha, address=[ADDRESSES["beta"], "203.0.113.9"])
     replace(alpha, "gamma", address=["198.51.100.2/31"])
-    alpha.command("trunks", "assign", "oak", "198.51.0.0/16")
+    alpha.command("trunks", "add", "oak", "198.51.0.0/16")
     keep()
     replace(alpha, address=["203.0.113.9"])
     # The call's address is now only in oak's network.

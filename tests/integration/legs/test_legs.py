@@ -191,8 +191,6 @@ def test_simultaneous_calls_to_neighbouring_numbers_keep_their_routes(alpha):
     alpha.request("PUT", "/v1/trunks/oak", {"trunks": [{"field": "address", "value": "198.51.100.4/31"}]})
     alpha.wait_until_idle()
 
-    transit = alpha.request("GET", f"/v1/transit?period={DAY}")["routes"]
-    assert sorted((each["source"], each["target"]) for each in transit) == routes
     groups = alpha.request("GET", f"/v1/traffic?first_day={DAY}&last_day={DAY}&by=customer,supplier")["groups"]
     assert sorted((each["key"]["customer"], each["key"]["supplier"]) for each in groups) == routes
 
@@ -210,8 +208,6 @@ def test_simultaneous_calls_to_and_from_subscribers_are_no_transit_call(alpha, s
     alpha.post_cdrs([received, placed, translated])
     alpha.wait_until_idle()
 
-    transit = alpha.request("GET", f"/v1/transit?period={DAY}")["routes"]
-    assert [(each["source"], each["target"], each["calls"]) for each in transit] == [("beta", "gamma", 1)]
     groups = alpha.request("GET", f"/v1/traffic?first_day={DAY}&last_day={DAY}&by=customer,supplier")["groups"]
     found = sorted((each["key"]["customer"], each["key"]["supplier"], each["attempts"]) for each in groups)
     assert found == [("", "gamma", 1), ("beta", "", 1), ("beta", "gamma", 1)]

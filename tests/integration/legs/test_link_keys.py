@@ -2,7 +2,7 @@
 
 from typer.testing import CliRunner
 
-from ledgerd.cli.settle import settle
+from ledgerd.cli import ledgerctl
 from tests.integration.legs.kit import DAY, Carrier
 from tests.integration.service.virtual_kit import virtual_carrier
 
@@ -12,6 +12,6 @@ def test_forget_asks_no_partner_of_an_own_account(tmp_path):
         alpha.add_partners()
         alpha.wait_until_idle()
         words, env = ["agreement", "forget", "--before", str(DAY)], {"LEDGERD_HOME": str(alpha.carrier.path)}
-        result = CliRunner().invoke(settle.app, words, env=env)
+        result = CliRunner().invoke(ledgerctl.app, words, env=env)
     assert f"Deleted the link keys for days before {DAY}" in result.output, result.exception
     assert "do the same" not in result.output

@@ -68,7 +68,7 @@ def test_shifted_calls_are_billed_once_at_the_rates_of_their_right_times(alpha, 
     assert "remainder" not in alpha.outcomes()
 
     file = tmp_path / "statement.zip"
-    alpha.command("partner", "statement", "beta", DAY, file)
+    alpha.command("statement", "export", "beta", DAY, file)
     assert check(file).exit_code == 0
     starts = sorted(f"{datetime.fromtimestamp(int(call.setup_s), UTC):%F %T}" for call in right)
     assert sorted(row["start_utc"] for row in rows_of(file) if row["record"]) == starts
@@ -92,7 +92,7 @@ def test_calls_that_reach_an_account_after_a_shift_get_their_right_times(alpha):
     alpha.correct("beta", "shift", period=str(EVE), shift="+1h")
     for name, address in addresses.items():
         alpha.request("PUT", f"/v1/trunks/{name}", {"trunks": []})
-        alpha.command("trunks", "assign", "beta", address)
+        alpha.command("trunks", "add", "beta", address)
         alpha.advance(2)
         alpha.correct(name, "reroute", period=str(EVE))
     alpha.wait_until_idle()
@@ -104,7 +104,7 @@ def test_calls_that_reach_an_account_after_a_shift_get_their_right_times(alpha):
     starts = sorted(f"{datetime.fromtimestamp(int(call.setup_s), UTC):%FT%T}" for call in right)
     assert sorted(row["start_time"][:19] for row in rows) == starts
 
-    alpha.command("trunks", "assign", "beta", "192.0.2.3")
+    alpha.command("trunks", "add", "beta", "192.0.2.3")
     alpha.wait_until_idle()
     for day in (EVE, DAY):
         with pytest.raises(RefusedError, match=r"1 call .* reached the account after its times were shifted"):

@@ -57,7 +57,7 @@ def wait_for_hours(alpha):
 
 @pytest.mark.parametrize("mishap", ["deleted", "older", "deleted with its copies"])
 def test_calls_without_a_partner_are_a_task_after_the_routers_vault_is_lost(alpha, mishap):
-    alpha.command("trunks", "assign", "alpha", "10.0.0.0/8")
+    alpha.command("trunks", "add", "alpha", "10.0.0.0/8")
     alpha.deliver(CALLS[:1], "live")
     backup = alpha.back_up()
     post(alpha, CALLS[1:], **OWN_SIDES)
@@ -110,7 +110,7 @@ def test_an_old_side_that_was_the_carriers_own_is_a_task_after_an_upgrade(alpha)
 
 
 def test_calls_without_a_partner_are_a_task_after_an_upgrade(alpha):
-    alpha.command("trunks", "assign", "alpha", "10.0.0.0/8")
+    alpha.command("trunks", "add", "alpha", "10.0.0.0/8")
     post(alpha, CALLS, **OWN_SIDES)
     add_oak(alpha, "--address", OWN_SIDES["src_ip"])
     forget_trunks(alpha)

@@ -34,8 +34,8 @@ def test_a_new_partner_waits_for_a_stopped_chain_and_is_asked_about_a_closed_one
         two.agree(Agreement(DAY, "UTC", 1).deck, first_day=str(DAY))
         terms = {"first_day": str(DAY), "cycle": "day"}
         alpha.request("POST", "/v1/partners", {"partner": "oak", "prices": deck(OAK["oak"]), "terms": terms})
-        alpha.command("trunks", "assign", "beta", ADDRESSES["gamma"])
-        alpha.command("trunks", "assign", "alpha", SPARE)
+        alpha.command("trunks", "add", "beta", ADDRESSES["gamma"])
+        alpha.command("trunks", "add", "alpha", SPARE)
         cdrs = [call.cdr() | {"src_ip": SPARE} for call in CALLS]
         alpha.post_cdrs(cdrs)
         until_equal(alpha.total, sum(call.talk_s for call in CALLS))
@@ -44,7 +44,7 @@ def test_a_new_partner_waits_for_a_stopped_chain_and_is_asked_about_a_closed_one
         hidden = chain.member_secret.rename(tmp_path / "secret")
         alpha.start()
         alpha.command("trunks", "remove", "alpha", SPARE)
-        alpha.command("trunks", "assign", "oak", SPARE)
+        alpha.command("trunks", "add", "oak", SPARE)
         until_equal(lambda: tasks(alpha), {"waiting": 2})
         alpha.stop()
         virtual_machine.clock.jump(2 * 3_600)
@@ -87,5 +87,5 @@ def test_a_new_partner_waits_for_a_stopped_chain_and_is_asked_about_a_closed_one
         until(lambda: all(each["state"] != "starting" for each in alpha.request("GET", "/v1/chains")["chains"]))
         alpha.command("trunks", "remove", "beta")
         keep()
-        alpha.command("trunks", "assign", "oak", ADDRESSES["gamma"])
+        alpha.command("trunks", "add", "oak", ADDRESSES["gamma"])
         keep("beta", "oak")

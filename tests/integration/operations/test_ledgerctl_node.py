@@ -185,7 +185,7 @@ def test_show_returns_each_kind_of_item_as_json(
     assert place["tx_id"] in [tx["tx_id"] for tx in block["transactions"]]
     assert ctl(node, "show", "block", block["block_id"]) == block
     assert ctl(node, "show", "tx", place["tx_id"])["envelope"]["member_id"] == "solo"
-    assert [producer["member_id"] for producer in ctl(node, "show", "producers")["producers"]] == ["solo"]
+    assert [producer["member_id"] for producer in ctl(node, "producers")["producers"]] == ["solo"]
     assert ctl(node, "show", "peers") == {"peers": []}
     assert ctl(node, "show", "genesis")["chain_id"] == head["chain_id"]
 

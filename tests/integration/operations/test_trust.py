@@ -144,7 +144,7 @@ async def test_python_clients_report_an_untrusted_certificate(serve: Serve, auth
 
 def test_feed_reports_an_untrusted_certificate_and_unsent_records(serve: Serve, tmp_path: Path) -> None:
     url = serve(write_certificate(tmp_path, "agent", hosts=["127.0.0.1"]))
-    command = [sys.executable, "-m", "ledgerd.cli.agent.agent", "feed", "kamailio", "--url", url]
+    command = [sys.executable, "-m", "ledgerd.cli.ledgerctl", "feed", "kamailio", "--url", url]
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
     done = subprocess.run(command, input="{}", capture_output=True, text=True, env=environment, check=False, timeout=90)
     assert done.returncode == 1

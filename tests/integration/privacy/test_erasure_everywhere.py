@@ -149,7 +149,7 @@ class Carrier:
 
     def vault(self, service: Path, *command: object) -> tuple[int, str]:
         places = ("--vault", service / "vault", "--member-secret", self.dev / "secret", "--config", self.config)
-        done = run_program("ledgerd.cli.agent.agent", "vault", *command, "--subject", ANNA, *places)
+        done = run_program("ledgerd.cli.ledgerctl", "vault", *command, "--subject", ANNA, *places)
         return done.returncode, done.stdout + done.stderr
 
     def backup(self, service: Path, into: Path) -> Path:

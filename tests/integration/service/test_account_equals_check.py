@@ -12,7 +12,7 @@ from random import Random
 import pytest
 from typer.testing import CliRunner
 
-from ledgerd.cli.agent import agent
+from ledgerd.cli import ledgerctl
 from ledgerd.file_checks.calls.call_file_pricing import rate_calls
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.rating.money import format_total
@@ -39,7 +39,9 @@ def connect(service, file, choices):
     names = ("timezone", "duration_unit", "country", "dates", "direction")
     options += [f"--{name.replace('_', '-')}={getattr(choices, name)}" for name in names]
     options += [f"--strip-prefix={prefix}" for prefix in choices.strip_prefix]
-    done = CliRunner().invoke(agent.app, ["connect", str(file), "--home", str(service.carrier.path), "--yes", *options])
+    done = CliRunner().invoke(
+        ledgerctl.app, ["connect", str(file), "--home", str(service.carrier.path), "--yes", *options]
+    )
     assert done.exit_code == 0, (done.output, done.exception)
 
 

@@ -11,7 +11,7 @@ from typer.testing import CliRunner
 
 from ledger.errors import LedgerError
 from ledgerd.carrier.account_pages.database_socket import open_database
-from ledgerd.cli.settle import settle
+from ledgerd.cli import ledgerctl
 from tests.integration.service.billing_model import Call
 from tests.integration.service.history_kit import DECK, day, export, newcomer
 from tests.integration.service.whole_way_kit import OWN_ADDRESS, RefusedError, until, until_equal
@@ -166,8 +166,8 @@ def test_no_route_or_command_shows_or_signs_a_move_that_is_half_done(alpha, monk
             read_accounts()
         with pytest.raises(LedgerError, match="calls are being moved"):
             earlier_command.fetch_rows("FROM book.seen")
-        for command in (f"balance show gamma {day(AGE)}", f"copy-database {alpha.carrier.path}/copy.duckdb"):
-            result = CliRunner().invoke(settle.app, f"{command} --chain gamma-own --home {alpha.carrier.path}")
+        for command in (f"statement show gamma {day(AGE)}", f"copy-database {alpha.carrier.path}/copy.duckdb"):
+            result = CliRunner().invoke(ledgerctl.app, f"{command} --chain gamma-own --home {alpha.carrier.path}")
             assert "calls are being moved" in str(result.exception)
         for partner in ("beta", "gamma"):
             with pytest.raises(RefusedError, match="not yet in the account"):

@@ -8,7 +8,7 @@ import pytest
 from typer.testing import CliRunner
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.cli.agent.agent import app
+from ledgerd.cli.ledgerctl import app
 from tests.integration.service.billing_model import Call
 from tests.integration.service.history_kit import COST, DECK, SECONDS_BY_AGE, day, export, newcomer
 from tests.integration.service.whole_way_kit import RefusedError, until, until_equal

@@ -16,7 +16,6 @@ from typer.testing import CliRunner
 
 from ledgerd.carrier.partners.own_partners import RECORD_WINDOW_MS
 from ledgerd.cli import ledgerctl
-from ledgerd.cli.settle import settle
 from ledgerd.cli.verify import verify
 from ledgerd.doctor.findings import Level
 from ledgerd.doctor.service_findings import examine_service
@@ -119,15 +118,14 @@ def type_documented(service, section, values):
 
 
 def transit_routes(service, day):
-    path = f"/v1/transit?period={day - timedelta(1)}..{day}"
-    until(lambda: not service.request("GET", path)["missing_chains"])
-    margin = service.request("GET", path)
-    names = "source", "target", "destination", "calls", "seconds", "revenue", "cost", "margin"
-    return [tuple(route[name] for name in names) for route in margin["routes"]]
+    path = f"/v1/traffic?first_day={day - timedelta(1)}&last_day={day}&by=customer,supplier"
+    groups = [group for group in service.request("GET", path)["groups"] if all(group["key"].values())]
+    names = "answered", "seconds", "revenue", "cost", "margin"
+    return [(group["key"]["customer"], group["key"]["supplier"], *(group[name] for name in names)) for group in groups]
 
 
 def settle_output(service, line):
-    result = CliRunner().invoke(settle.app, f"{line} --home {service.carrier.path}", catch_exceptions=False)
+    result = CliRunner().invoke(ledgerctl.app, f"{line} --home {service.carrier.path}", catch_exceptions=False)
     assert result.exit_code == 0, result.output
     return result.stdout
 
@@ -187,10 +185,7 @@ def add_partners_after_their_calls(alpha, beta, gamma, folder):
     alpha.request("POST", "/v1/partners", request | {"payment_days": 14})
     until_equal(beta.total, -2 * 141)
     until_equal(alpha.outcomes, {"in_account": (5, 241)})
-    assert transit_routes(alpha, DAYS[0]) == [("beta", "gamma", "UK", 1, 100, "2.00", "1.00", "1.00")]
-    period = f"{DAYS[0] - timedelta(1)}..{DAYS[0]}"
-    assert f"Margin in {period}: 1.00 EUR." in settle_output(alpha, f"transit {period}")
-    assert "2.00 EUR  1.00 EUR  1.00" in settle_output(alpha, f"transit {period} --chain beta-own")
+    until_equal(lambda: transit_routes(alpha, DAYS[0]), [("beta", "gamma", 1, 100, "2.00", "1.00", "1.00")])
     assert (beta.read()["is_own_records"], beta.read()["payment_days"]) == (True, 14)
     with pytest.raises(RefusedError, match="already an account"):
         alpha.request("POST", "/v1/partners", request)
@@ -200,7 +195,7 @@ def close_and_pay_first_day(alpha, beta):
     """Return the statement's file."""
     first = beta.close(0, 0)
     assert billed(first) == {11: 22, 100: 200}
-    for command in ("traffic", "statement review", "statement show"):
+    for command in ("account", "statement review", "statement show"):
         shown = settle_output(alpha, f"{command} beta {DAYS[0]}").lower()
         assert ("2.22 eur" in shown, "their" in shown, "agreed" in shown) == (True, False, False), shown
     (debt,) = until(lambda: alpha.request("GET", "/v1/payments")["periods"])
@@ -237,7 +232,7 @@ def move_call_to_beta(alpha, beta, gamma, total):
     alpha.request("PUT", "/v1/trunks/gamma", {"trunks": [{"field": "address", "value": "198.51.100.0/24"}]})
     until_equal(gamma.total, 129)
     alpha.request("PUT", "/v1/trunks/gamma", {"trunks": [{"field": "address", "value": GAMMA}]})
-    alpha.command("trunks", "assign", "beta", "198.51.100.2")
+    alpha.command("trunks", "add", "beta", "198.51.100.2")
     reroute = {"partner": "gamma", "period": str(DAYS[3]), "reason": "wrong trunk"}
     assert until(lambda: alpha.request("POST", f"{gamma.path}/corrections/reroute", reroute))["passed_on"] == 1
     until_equal(gamma.total, 100)
@@ -258,11 +253,11 @@ def check_named_days(alpha, first, folder):
     with pytest.MonkeyPatch.context() as patch:
         # One o'clock in Tokyo is still the day before in UTC, in which gamma's account is kept.
         patch.setattr("ledgerd.cli.common.day_names.now_ms", lambda: int(at(1, 1)) * 1000)
-        alpha.command("partner", "statement", "beta", "yesterday", again)
+        alpha.command("statement", "export", "beta", "yesterday", again)
         for partner, day in (("beta", "yesterday"), ("gamma", "today")):
-            for command in ("traffic", "statement review"):
+            for command in ("account", "statement review"):
                 line = f"{command} {partner} {day} --json --home {alpha.carrier.path}"
-                shown = CliRunner().invoke(settle.app, line, catch_exceptions=False).stdout
+                shown = CliRunner().invoke(ledgerctl.app, line, catch_exceptions=False).stdout
                 assert msgspec.json.decode(shown)["first_day"] == str(DAYS[0])
     assert rows_of(again) == rows_of(first)
 

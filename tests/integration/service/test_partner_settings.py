@@ -135,7 +135,7 @@ def test_calls_before_an_account_ask_for_rates_and_not_for_an_agreement(alpha, t
     alpha.call(f"+{FRENCH}", target="192.0.2.40")
     remedies = [f"Upload the rates that applied from {call_noon().date()}"]
     until_equal(lambda: [each["remedy"] for each in alpha.request("GET", "/v1/reconciliation")["items"]], remedies)
-    alpha.command("partner", "rates", "delta", *deck, "--from", call_noon().date(), "--replace")
+    alpha.command("rates", "change", "delta", *deck, "--from", call_noon().date(), "--replace")
     until_equal(lambda: owed(alpha, "delta"), ["1.00 EUR"])
 
 

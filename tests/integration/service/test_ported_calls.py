@@ -149,7 +149,7 @@ def test_a_deck_that_does_not_say_is_asked_about_once(alpha):
     assert "to the LRN" in str(alpha.request("GET", "/v1/activity"))
     alpha.upload_rates("beta", prices=deck())
     assert (alpha.owed("beta"), alpha.questions()) == (amount(calls, "lrn"), [])
-    alpha.command("partner", "rate-by", "beta", "number")
+    alpha.command("rates", "rate-by", "beta", "number")
     alpha.rebuild()
     assert (alpha.owed("beta"), alpha.owed("gamma")) == (amount(calls, "number"), amount(calls, "lrn"))
     alpha.close("beta")
@@ -179,7 +179,7 @@ def test_a_later_deck_or_answer_adjusts_a_period_that_was_closed_anyway(alpha, t
     assert (alpha.owed("beta"), alpha.owed("gamma"), alpha.questions()) == (*[amount(calls, "lrn")] * 2, [])
 
     alpha.close("gamma")
-    alpha.command("partner", "statement", "gamma", DAY, tmp_path / "gamma.zip")
+    alpha.command("statement", "export", "gamma", DAY, tmp_path / "gamma.zip")
     result = CliRunner().invoke(verify.app, ["statement", str(tmp_path / "gamma.zip")])
     assert result.exit_code == 0, result.output
     assert "not recomputed" not in result.output

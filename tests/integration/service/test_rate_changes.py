@@ -47,7 +47,7 @@ def write_deck(alpha, *rows, currency="EUR"):
 
 def change(alpha, day, rows, *options):
     return alpha.command(
-        "partner", "rates", "beta", "--from", DAYS[day], "--their-prices", write_deck(alpha, *rows), *options
+        "rates", "change", "beta", "--from", DAYS[day], "--their-prices", write_deck(alpha, *rows), *options
     )
 
 
@@ -83,14 +83,14 @@ def test_amendments_later_increases_corrections_and_undos_reach_the_account(alph
     until_equal(beta.total, 1324)
     assert f"from {DAYS[1]} on stay in place" in change(alpha, 0, [(44, 2), (447, 3)])
     until_equal(beta.total, 2334)
-    alpha.command("partner", "undo", "beta", 2)
+    alpha.command("rates", "undo", "beta", 2)
     until_equal(beta.total, 2234)
     for number, refusal in ((2, "already been undone"), (9, "no such upload")):
         with pytest.raises(RefusedError, match=refusal):
             alpha.request("POST", f"/v1/partners/beta/rates/{number}/undo", {})
     uploads = alpha.request("GET", "/v1/partners/beta/rates")["uploads"]
     assert [each["number"] for each in uploads if not each["undone_ms"]] == [4, 3, 1]
-    assert "undone" in alpha.command("partner", "uploads", "beta")
+    assert "undone" in alpha.command("rates", "list", "beta")
 
     def fill_disk(*_):
         raise StoreFull("the disk is full")
@@ -126,8 +126,8 @@ def test_each_product_has_its_own_rates_and_each_direction_its_own_currency(alph
     alpha.send([cdr(alpha, 1, 100, MOBILE, sender="beta")])
     in_dollars = write_deck(alpha, (44, 3), currency="USD")
     with pytest.raises(AssertionError, match="currency"):
-        alpha.command("partner", "rates", "beta", "--from", DAYS[0], "--their-prices", in_dollars)
-    alpha.command("partner", "rates", "beta", "--from", DAYS[0], "--prices", in_dollars)
+        alpha.command("rates", "change", "beta", "--from", DAYS[0], "--their-prices", in_dollars)
+    alpha.command("rates", "change", "beta", "--from", DAYS[0], "--prices", in_dollars)
     until_equal(review, ({"EUR": 21, "USD": 300}, False))
     alpha.command("erase", f"+{FIXED}", "--reason", "request")
     change(alpha, 0, [(44, 3)], "--product", "premium")
@@ -185,7 +185,7 @@ def test_an_account_of_release_1_2_0_keeps_its_amounts(alpha, tmp_path_factory):
     uploads = alpha.request("GET", "/v1/partners/beta/rates")["uploads"]
     assert [each["start"] for each in uploads] == [str(DAYS[day]) for day in (2, 0, 0)]
     # The correction that the upgrade notes describe.
-    alpha.command("partner", "undo", "beta", uploads[0]["number"])
+    alpha.command("rates", "undo", "beta", uploads[0]["number"])
     change(alpha, *decks[2])
     until_equal(beta.total, 2234)
     assert billed(beta.close(4, 5)) == {10: 30, 1: 4}

@@ -66,7 +66,7 @@ def test_partners_without_ledgerd_get_statements_that_equal_the_model(tmp_path):
             alpha.request("POST", f"{path}/balances", {"partner": partner.name, "period": period, "step": "send"})
             (payment,) = alpha.request("GET", f"{path}/statements/{partner.name}/{period}")["payments"]
             assert Decimal(payment["amount"]) == abs(model.balance(partner, shape.first_day, last_day)) > 0
-            alpha.command("partner", "statement", partner.name, period, file := tmp_path / f"{partner.name}.zip")
+            alpha.command("statement", "export", partner.name, period, file := tmp_path / f"{partner.name}.zip")
             assert CliRunner().invoke(verify.app, ["statement", str(file)]).exit_code == 0
     assert used == []
     assert {thread for thread, _ in alpha.machine.network.connections} == {threading.current_thread()}

@@ -10,7 +10,7 @@ import pytest
 from typer.testing import CliRunner
 
 from ledger.errors import LedgerError
-from ledgerd.cli.settle import settle
+from ledgerd.cli import ledgerctl
 from tests.integration.service.billing_model import NUMBERS, Agreement, Call
 from tests.integration.service.whole_way_kit import OWN_ADDRESS, RefusedError, TwoServices, until, until_equal
 from tests.virtual.dates import START
@@ -60,7 +60,7 @@ def post_invite_and_bye(alpha, seconds):
 
 def reroute(alpha, *options):
     words = ["correction", "reroute", "beta", str(DAY), "--reason", "Wrong trunk", *options]
-    return CliRunner().invoke(settle.app, [*words, "--home", str(alpha.carrier.path)])
+    return CliRunner().invoke(ledgerctl.app, [*words, "--home", str(alpha.carrier.path)])
 
 
 def test_withdrawn_calls_reach_their_new_partner_once(pairs, monkeypatch):

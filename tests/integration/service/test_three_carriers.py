@@ -22,8 +22,6 @@ from ledger.genesis import chain_id_of
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.installation.directory import ChainKeys
 from ledgerd.cli import ledgerctl
-from ledgerd.cli.agent import agent
-from ledgerd.cli.settle import settle
 from p2p.messages import VERSIONS, Close, Hello, decode_message, encode_message
 from tests.carrier_kit import make_carrier, make_chain
 from tests.integration.documented_commands import blocks_of, logical_lines
@@ -48,10 +46,10 @@ def run(program, served, *arguments, statuses=(0,)):
 
 def agree(proposer, accepter, deck):
     ours, theirs = proposer.carrier.name, accepter.carrier.name
-    run(settle, accepter, "agreement", "mailbox", "--chain", ours)
+    run(ledgerctl, accepter, "agreement", "mailbox", "--chain", ours)
     prices = ("--prices", deck, "--their-prices", deck, "--from", "2026-01-01")
-    terms = run(settle, proposer, "agreement", "propose", theirs, *prices).split()[-1]
-    run(settle, accepter, "agreement", "accept", ours, terms)
+    terms = run(ledgerctl, proposer, "agreement", "propose", theirs, *prices).split()[-1]
+    run(ledgerctl, accepter, "agreement", "accept", ours, terms)
     proposer.until(lambda: proposer.chain(theirs)["agreements"])
 
 
@@ -81,9 +79,9 @@ def carriers(tmp_path_factory):
         beta.post_cdrs([early[0] | {"src_ip": ALPHA}, early[1] | {"src_ip": CUSTOMER, "dst_ip": ALPHA}])
         for partner in (beta, gamma):
             make_chain(alpha.carrier, partner.carrier)
-            run(ledgerctl, partner, "trunks", "assign", "alpha", ALPHA)
+            run(ledgerctl, partner, "trunks", "add", "alpha", ALPHA)
             partner.until(lambda partner=partner: partner.chain("alpha").get("peers"))
-        run(ledgerctl, alpha, "trunks", "assign", "beta", BETA)
+        run(ledgerctl, alpha, "trunks", "add", "beta", BETA)
         seen = alpha.until(lambda: [each for each in alpha.get("/v1/trunks")["seen"] if each["value"] == GAMMA])
         listed = [line.split()[:2] for line in run(ledgerctl, alpha, "trunks", "list").splitlines()]
         assert [GAMMA, seen[0]["direction"]] in listed
@@ -105,7 +103,7 @@ def test_calls_from_before_the_agreement_are_settled_in_the_right_direction(carr
 
     def seconds(served, partner):
         """Return the seconds in each direction, by our records and by theirs."""
-        lines = json.loads(run(settle, served, "traffic", partner, "yesterday..today", "--json"))["lines"]
+        lines = json.loads(run(ledgerctl, served, "account", partner, "yesterday..today", "--json"))["lines"]
         return {line["direction"]: (line["ours"]["seconds"], line["theirs"]["seconds"]) for line in lines}
 
     alpha.until(lambda: seconds(alpha, "beta") == {"outgoing": (60, 60), "incoming": (120, 120)})
@@ -301,10 +299,10 @@ def test_a_connected_platform_is_read_without_a_restart(carriers, tmp_path):
     alpha = carriers.alpha
     before, file = len(records(alpha, "gamma")), tmp_path / "cdrs.json"
     file.write_text(json.dumps(kamailio_cdr("followed", CUSTOMER, GAMMA)) + "\n")
-    assert "without a restart" in run(agent, alpha, "connect", file, "--source", "kamailio")
+    assert "without a restart" in run(ledgerctl, alpha, "connect", file, "--source", "kamailio")
     alpha.until(lambda: len(records(alpha, "gamma")) == before + 1)
     fed = json.dumps(kamailio_cdr("fed", CUSTOMER, GAMMA))
-    done = run_program(agent.__name__, "feed", "kamailio", "--home", alpha.carrier.path, stdin=fed, timeout=WAIT_S)
+    done = run_program(ledgerctl.__name__, "feed", "kamailio", "--home", alpha.carrier.path, stdin=fed, timeout=WAIT_S)
     assert (done.returncode, done.stdout) == (0, "1 on disk\n"), done.stderr
     good = alpha.carrier.agent_config.read_text()
     alpha.carrier.agent_config.write_text(good + '[watch.bad]\nsource = "nothing"\ndirectory = "/nowhere"\n')

@@ -50,8 +50,8 @@ def test_side_without_a_trunk_is_a_task_until_its_trunk_is_declared(alpha):
 
 
 def test_number_with_two_prices_is_held_until_an_answer_or_the_traffic_settles_it(alpha):
-    alpha.command("trunks", "assign", "beta", BETA)
-    alpha.command("trunks", "assign", "gamma", GAMMA)
+    alpha.command("trunks", "add", "beta", BETA)
+    alpha.command("trunks", "add", "gamma", GAMMA)
     alpha.call(DANISH, target=OWN_ADDRESS)
     alpha.call("4721234567", target=OWN_ADDRESS)
     alpha.call(DANISH, source=OWN_ADDRESS)
@@ -102,7 +102,7 @@ def test_misread_call_is_found_corrected_and_erased(alpha):
 
 
 def test_call_that_goes_back_to_its_customer_is_billed_in_both_directions(alpha, tmp_path):
-    alpha.command("partner", "rates", "gamma", "--from", call_noon().date(), "--prices", tmp_path / "deck.csv")
+    alpha.command("rates", "change", "gamma", "--from", call_noon().date(), "--prices", tmp_path / "deck.csv")
     alpha.declare("out", partner="gamma", direction="outgoing", address=[GAMMA], product="premium")
     alpha.call(f"+{FRENCH}", source=GAMMA)
     until_equal(alpha.amounts, [0, 2])
@@ -121,7 +121,7 @@ def test_closing_for_all_partners_reports_a_period_that_has_only_held_calls(alph
         report = alpha.request("POST", "/v1/books/closing", request)
         return [(each["chain"], "1 call (10.0 minutes)" in each["text"]) for each in report["problems"]]
 
-    alpha.command("trunks", "assign", "beta", BETA)
+    alpha.command("trunks", "add", "beta", BETA)
     alpha.call(DANISH, target=OWN_ADDRESS)
     until_equal(alpha.outcomes, {"number_format": (1, 600)})
     until_equal(lambda: problems(call_noon().date()), [("beta-own", True)])

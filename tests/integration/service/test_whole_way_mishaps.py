@@ -22,7 +22,7 @@ import pytest
 from typer.testing import CliRunner
 
 from ledgerd.cli import ledgerctl
-from ledgerd.cli.agent.agent import app as agent_app
+from ledgerd.cli.ledgerctl import app as agent_app
 from tests.integration.carrier.standby.kit import ServiceWithStandby
 from tests.integration.service.billing_model import Call
 from tests.integration.service.books_model import CUSTOMERS, SPARE, SUPPLIERS, BookedCall, Books

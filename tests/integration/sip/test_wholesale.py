@@ -17,7 +17,6 @@ import pytest
 from typer.testing import CliRunner
 
 from ledgerd.cli import ledgerctl
-from ledgerd.cli.settle import settle
 from ledgerd.cli.verify import verify
 from tests.integration.proxy_kit import NEEDS_PROGRAMS
 from tests.integration.service.whole_way_kit import Service, until
@@ -46,7 +45,7 @@ def declare(trunk: Trunk, folder: Path) -> None:
     deck.write_text(trunk.deck())
     if trunk.product:
         today = datetime.now(UTC).date()
-        run(ledgerctl, "partner", "rates", trunk.partner, prices, deck, "--product", trunk.product, "--from", today)
+        run(ledgerctl, "rates", "change", trunk.partner, prices, deck, "--product", trunk.product, "--from", today)
     else:
         run(ledgerctl, "partner", "add", trunk.partner, prices, deck)
     options = {"partner": trunk.partner, "direction": direction, "product": trunk.product, "address": trunk.address}
@@ -63,7 +62,7 @@ def declare(trunk: Trunk, folder: Path) -> None:
 
 def read_account(service: Served, partner: str, days: set[object]) -> Account:
     total = service.get(f"/chains/{partner}-own/v1/records/figures")["total"]
-    lines = [line for day in days for line in json.loads(run(settle, "traffic", partner, day, "--json"))["lines"]]
+    lines = [line for day in days for line in json.loads(run(ledgerctl, "account", partner, day, "--json"))["lines"]]
     return Account(total["records"], total["answered"], sum(Decimal(line["ours"]["amount"]) for line in lines))
 
 
@@ -125,7 +124,7 @@ def test_calls_and_an_export_of_them_are_billed_once_and_pass_the_audit(tmp_path
                 until(partial(alpha.request, "POST", f"{path}/balances", closing | {"partner": partner}))
                 (payment,) = alpha.request("GET", f"{path}/statements/{partner}/{period}")["payments"]
                 assert Decimal(payment["amount"]) == account.amount
-                alpha.command("partner", "statement", partner, period, tmp_path / f"{partner}.zip")
+                alpha.command("statement", "export", partner, period, tmp_path / f"{partner}.zip")
         finally:
             alpha.stop()
         for partner in expected:

@@ -24,7 +24,6 @@ ROUTES = {
     "/v1/money": ("totals", "days"),
     "/v1/payments": ("periods",),
     "/v1/reconciliation": ("days",),
-    f"/v1/transit?period={REAL_DAY}": ("routes",),
     SETTINGS: (),
     "/v1/chains/gamma-own/invoice-checks": ("checks",),
     f"{BETA}/statements/beta/{REAL_DAY}": ("payments",),

@@ -6,46 +6,25 @@ import json
 from pathlib import Path
 
 import pytest
-import typer
 from typer.testing import CliRunner, Result
 
 from ledger.errors import ConfigError
 from ledgerd.cli import ledgerctl
-from ledgerd.cli.agent import agent
-from ledgerd.cli.settle import settle
-from ledgerd.cli.verify import verify
 from ledgerd.remote import Client
 
-PROGRAMS = {
-    "ledgerctl": ledgerctl.app,
-    "ledger-agent": agent.app,
-    "ledger-settle": settle.app,
-    "ledger-verify": verify.app,
-}
 KEYS = "--submit-key a.pem --member-secret secret"
 
 
 def run(line: str) -> Result:
-    program, *words = line.split()
-    app: typer.Typer = PROGRAMS[program]
-    return CliRunner().invoke(app, words)
+    return CliRunner().invoke(ledgerctl.app, line.split()[1:])
 
 
-@pytest.mark.parametrize(
-    ("line", "where"),
-    [
-        ("ledgerctl records --receipt receipt.json", "--receipt"),
-        ("ledger-verify http://127.0.0.1:1 http://127.0.0.1:2 --compare --reference", "--reference"),
-        ("ledger-verify export.bin --reference --key log+1234+key", "--key"),
-        ("ledger-verify http://127.0.0.1:1 --since 7:00 --archive old", "--archive"),
-    ],
-)
-def test_option_that_would_be_ignored_is_refused(line: str, where: str, tmp_path: Path, monkeypatch) -> None:
+def test_option_that_would_be_ignored_is_refused(tmp_path: Path, monkeypatch) -> None:
     """Before anything is read, asked or written."""
     monkeypatch.chdir(tmp_path)
-    refused = run(line).exception
+    refused = run("ledgerctl records --receipt receipt.json").exception
     assert isinstance(refused, ConfigError), refused
-    assert refused.where == where
+    assert refused.where == "--receipt"
     assert list(tmp_path.iterdir()) == []
 
 
@@ -56,13 +35,13 @@ def test_option_that_would_be_ignored_is_refused(line: str, where: str, tmp_path
         ("ledgerctl keygen node.pem --genesis genesis.json", "--genesis"),
         ("ledgerctl export calls.csv --format jsonl", "--format"),
         ("ledgerctl energy pops --pop fra=DE --server-mw 50 --dispatcher 1 --json", "--json"),
-        ("ledgerctl approve 1234 --key govern.pem --dry-run --out approval", "--out"),
-        ("ledger-agent feed kamailio --token-file token", "--token-file"),
-        ("ledger-settle files --ours a.csv --theirs b.csv --price-columns rate=Price", "--price-columns"),
-        ("ledger-settle files --ours a.csv --theirs b.csv --currency EUR", "--currency"),
-        ("ledger-settle arbiter evidence.json --comment late", "--comment"),
-        ("ledger-settle arbiter evidence.json --out mine.json", "--out"),
-        (f"ledger-settle balance show bravo 2027-01 --name alfa=Alfa {KEYS}", "--name"),
+        ("ledgerctl approve 1234 --governance-key govern.pem --dry-run --out approval", "--out"),
+        ("ledgerctl feed kamailio --token-file token", "--token-file"),
+        ("ledgerctl compare --ours a.csv --theirs b.csv --price-columns rate=Price", "--price-columns"),
+        ("ledgerctl compare --ours a.csv --theirs b.csv --currency EUR", "--currency"),
+        ("ledgerctl arbiter evidence.json --comment late", "--comment"),
+        ("ledgerctl arbiter evidence.json --out mine.json", "--out"),
+        (f"ledgerctl statement show bravo 2027-01 --name alfa=Alfa {KEYS}", "--name"),
     ],
 )
 def test_option_without_effect_gets_a_warning(line: str, option: str, tmp_path: Path, monkeypatch) -> None:

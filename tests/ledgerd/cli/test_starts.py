@@ -47,7 +47,7 @@ SERVICES = {"aiohttp", "structlog", "prometheus_client"}
             SERVICES | {"consensus", "ledgerd.intake.cdr", "ledgerd.node.programs", "ledgerd.node.service"},
         ),
         (
-            "ledger_verify missing",
+            "ledger_verify chain missing",
             {"ledgerd.audit.chain.verify"},
             SERVICES | {"p2p", "ledgerd.intake.cdr", "ledgerd.node.programs", "ledgerd.node.service"},
         ),

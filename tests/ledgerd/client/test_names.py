@@ -13,7 +13,7 @@ import ledgerd
 
 def test_every_public_name_of_the_package_resolves() -> None:
     renamed = [name for name in ledgerd.__all__ if getattr(ledgerd, name).__name__ != name]
-    assert renamed == ["Handed"]  # a SubmitResult
+    assert renamed == []
     assert dir(ledgerd) == sorted(ledgerd.__all__)
     assert ledgerd.__version__ == version("ledgerd")
     with pytest.raises(AttributeError, match="no attribute 'Clinet'"):

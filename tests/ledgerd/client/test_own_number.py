@@ -80,7 +80,14 @@ def test_key_file_is_never_overwritten(tmp_path: Path, capsys: pytest.CaptureFix
 def test_listen_command_reports_invalid_arguments(tmp_path: Path, capsys: pytest.CaptureFixture[str]):
     main(["key", str(tmp_path / "me.pem")])
     capsys.readouterr()
-    files = ["--url", "http://127.0.0.1:1", "--key", str(tmp_path / "me.pem"), "--card", str(tmp_path / "none.json")]
+    files = [
+        "--url",
+        "http://127.0.0.1:1",
+        "--key",
+        str(tmp_path / "me.pem"),
+        "--certificate",
+        str(tmp_path / "none.json"),
+    ]
     for wrong, said in (
         (["020 7183 8750", "sip:a@b", *files], "invalid phone number"),
         (

@@ -1,4 +1,4 @@
-"""``ledger-settle files`` as an analyst runs it."""
+"""``ledgerctl compare`` as an analyst runs it."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from python_calamine import CalamineWorkbook
 from tests.ledgerd.rating.days import make_day, write_calls, write_deck
 
 
-def run(*arguments: str | Path, subcommand: str = "files") -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-m", "ledgerd.cli.settle.settle", subcommand, *map(str, arguments)]
+def run(*arguments: str | Path, subcommand: str = "compare") -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-m", "ledgerd.cli.ledgerctl", subcommand, *map(str, arguments)]
     return subprocess.run(command, capture_output=True, text=True, check=False, timeout=120)
 
 
@@ -37,7 +37,7 @@ def test_files_command_prints_a_summary_and_writes_all_outputs(
     folder, truth = day
     outputs = {kind: tmp_path / f"out.{kind}" for kind in ("json", "html", "xlsx")}
     differences = tmp_path / "differences.csv"
-    sides = "--ours", folder / "ours.csv", "--theirs", folder / "theirs.csv", "--deck", folder / "deck.csv"
+    sides = "--ours", folder / "ours.csv", "--theirs", folder / "theirs.csv", "--prices", folder / "deck.csv"
     files = [part for kind, path in outputs.items() for part in (f"--{kind}", path)]
     done = run(*sides, *files, "--differences", differences)
     assert (done.returncode, done.stderr) == (0, "")
@@ -74,7 +74,7 @@ def test_markup_and_formulas_in_input_are_escaped_in_outputs(tmp_path: Path) -> 
     (tmp_path / "b.csv").write_text(calls.replace("+4420", "+3320").replace("HYPER", "OTHER"))
     (tmp_path / "deck.csv").write_text('prefix,destination,rate\n44,"<b onclick=""x"">",0.01\n33,=1+1,0.01\n')
     page, differences = tmp_path / "page.html", tmp_path / "differences.csv"
-    sides = "--ours", tmp_path / "a.csv", "--theirs", tmp_path / "b.csv", "--deck", tmp_path / "deck.csv"
+    sides = "--ours", tmp_path / "a.csv", "--theirs", tmp_path / "b.csv", "--prices", tmp_path / "deck.csv"
     assert run(*sides, "--html", page, "--differences", differences).returncode == 0
     assert "<b onclick" not in page.read_text()
     cells = [cell for row in csv.reader(differences.read_text().splitlines()) for cell in row]

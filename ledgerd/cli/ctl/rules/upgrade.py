@@ -73,13 +73,6 @@ def propose(
     propose_decision(signer, wish, at, is_forced=is_forced)
 
 
-@upgrade_app.command("approve", hidden=True)
-@expand_option_classes
-def approve(decision: DecisionId, key: KeyFile, is_forced: Force = False, *, at: GovernanceOptions) -> None:
-    """Approve another member's decision, as ledgerctl approve does."""
-    approve_open_decision(at.signer(key), decision, as_json=at.as_json, is_forced=is_forced)
-
-
 def approve_open_decision(
     signer: TransactionSubmitter, id_prefix: str, *, as_json: bool, is_dry_run: bool = False, is_forced: bool = False
 ) -> None:

@@ -471,7 +471,7 @@ class FileFollower:
     def _record_gap(self, cause: str) -> None:
         self._gaps.add_lost(cause)
         self._log.warning(
-            "rotated file was not read to its end: import the rest with ledger-agent feed",
+            "rotated file was not read to its end: import the rest with ledgerctl feed",
             file=str(self._settings.file),
             offset=self._known_progress.offset,
             cause=cause,

@@ -71,18 +71,10 @@ async def get_service_page(request: web.Request) -> web.Response:
 
 
 async def get_file(request: web.Request) -> web.Response:
-    """Return a file of the web page. Raises NotFound.
-
-    Release 1.0.0 served every file directly under ``/explorer/``, and users' pages import them from there. Such a URL
-    is redirected, so that the relative imports of the module resolve against its directory.
-    """
+    """Return a file of the web page. Raises NotFound."""
     name = request.match_info["file"]
     if "directory" in request.match_info:
         return _file_response(request, f"{request.match_info['directory']}/{name}")
-    if name not in page_files():
-        for path in sorted(page_files()):
-            if path.partition("/")[2] == name:
-                return web.Response(status=302, headers={**HEADERS, "Location": path})
     return _file_response(request, name)
 
 

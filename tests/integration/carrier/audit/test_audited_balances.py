@@ -29,11 +29,11 @@ def alpha(tmp_path_factory):
         payment = carrier.pay("1", PAID)
         returned = {"reason": "Returned", "returned_on": str(DAY + timedelta(3))}
         carrier.request("POST", f"/v1/payments/{payment['id']}/reversal", returned)
-        for kind, amount, day in ("credit-note", CREDIT, DROPPED_DAY), ("fee", FEE, CLOSED_DAY):
-            carrier.run("books", kind, "beta", amount, "--issued-by", "us", "--period", day, "--reference", kind)
+        carrier.run("note", "credit", "beta", DROPPED_DAY, CREDIT, "--reason", "credit-note")
+        carrier.run("books", "fee", "beta", FEE, "--issued-by", "us", "--period", CLOSED_DAY, "--reference", "fee")
         carrier.advance(30)
         carrier.stated = {
-            day: Decimal(re.search(r"closing balance (\S+)", carrier.run("books", "statement", "beta", day))[1])
+            day: Decimal(re.search(r"closing balance (\S+)", carrier.run("books", "show", "beta", day))[1])
             for day in (DROPPED_DAY, CLOSED_DAY, DAY, DAY + timedelta(3))
         }
         carrier.stop()

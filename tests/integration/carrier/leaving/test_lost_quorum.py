@@ -64,7 +64,7 @@ def to_gamma(day, seconds, source):
 def test_a_chain_of_four_is_closed_and_carried_over_by_the_longest_archive(members, tmp_path):
     alpha, beta, gamma, delta = members
     for party in (beta, gamma):
-        party.run("ledger-settle", "agreement", "mailbox")
+        party.run("ledgerctl", "agreement", "mailbox")
     agree_on_rates(alpha, beta, AGREED)
     offer = alpha.run(
         "ledgerctl", "agreement", "propose", "gamma", "--their-prices", "rates.csv", "--from", format_day(AGREED)
@@ -109,7 +109,7 @@ def test_a_chain_of_four_is_closed_and_carried_over_by_the_longest_archive(membe
     make_chain(alpha.carrier, beta.carrier)
     for party in (alpha, beta):
         party.wait_until_running(party.partner)
-    beta.run("ledger-settle", "agreement", "mailbox")
+    beta.run("ledgerctl", "agreement", "mailbox")
     agree_on_rates(alpha, beta, AGREED)
     for _ in range(2):
         assert f"{format_day(AGREED_LATER)} was agreed after your copy ends" in alpha.run(*CARRY_OVER)

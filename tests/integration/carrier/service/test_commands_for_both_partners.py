@@ -9,7 +9,6 @@ import pytest
 from typer.testing import CliRunner
 
 from ledgerd.cli import ledgerctl
-from ledgerd.cli.settle import settle
 from tests.integration.service.whole_way_kit import TwoServices, until
 from tests.virtual.dates import START
 
@@ -51,7 +50,6 @@ def test_rates_are_uploaded_or_sent_as_a_notice(pair):
     run(alpha, f"rates change gamma --prices new.csv --from {DAY} --amend")
     run(alpha, "rates change beta --prices new.csv --from today")
     assert "new.csv" in run(alpha, "rates list gamma")
-    assert run(alpha, "rates list gamma --json") == run(alpha, "partner uploads gamma --json")
     (notice,) = until(lambda: json.loads(run(pair.beta, "rates list alpha --json")))
     assert (notice["decreases"], notice["removed"]) == (1, 0)
 
@@ -77,7 +75,6 @@ def test_notes_are_proposed_or_entered_in_the_books(pair):
     assert "by 6.00 EUR in gamma's favour" in run(alpha, "note debit gamma none 6 --reason D1 --issued-by partner")
     assert "by 7.00 EUR in your favour" in run(alpha, f"note debit beta none 7 --reason D2 --books-only --date {DAY}")
     assert "by 8.00 EUR in your favour" in run(alpha, f"note credit beta {DAY} 8 --reason C2 --issued-by partner")
-    assert "Already recorded" in run(alpha, f"books debit-note beta 7 --reference D2 --issued-by us --date {DAY}")
     assert "requires a period" in str(invoke(alpha, "note debit beta none 9 --reason D3").exception)
     assert "cannot be dated" in str(invoke(alpha, f"note debit beta {DAY} 9 --reason D3 --date today").exception)
 
@@ -92,4 +89,3 @@ def test_an_account_is_shown_by_period_or_by_destination(pair):
         assert run(pair.alpha, f"account {partner}").startswith(f"Account with {partner}")
         calls = run(pair.alpha, f"account {partner} {DAY}")
         assert calls.startswith(f"Calls with {partner} from {DAY}")
-        assert calls == invoke(pair.alpha, f"traffic {partner} {DAY}", settle).stdout

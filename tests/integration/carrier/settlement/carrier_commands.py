@@ -1,4 +1,4 @@
-"""A carrier with a separate node and agent, which runs ``ledger-settle`` commands."""
+"""A carrier with a separate node and agent, which runs settlement commands."""
 
 from __future__ import annotations
 
@@ -29,18 +29,14 @@ class Carrier:
         return WarmAgent(self.agent)
 
     def agree(self, command: str, *arguments: object) -> subprocess.CompletedProcess[str]:
-        """Run ``ledger-settle agreement``."""
+        """Run ``ledgerctl agreement``."""
         return self.settle("agreement", command, *arguments)
 
     def settle(self, *arguments: object, folder: Path | None = None) -> subprocess.CompletedProcess[str]:
-        """Run ``ledger-settle`` with the keys of this carrier; folder: where it is started."""
+        """Run ``ledgerctl``, or ``ledger-settle transit``, with this carrier's keys; folder: where it is started."""
         environment = self.environment()
-        return run_program("ledgerd.cli.settle.settle", *arguments, environment=environment, folder=folder, timeout=150)
-
-    def control(self, *arguments: object, folder: Path | None = None) -> subprocess.CompletedProcess[str]:
-        """Run ``ledgerctl`` in the same way."""
-        environment = self.environment()
-        return run_program("ledgerd.cli.ledgerctl", *arguments, environment=environment, folder=folder, timeout=150)
+        program = "ledgerd.cli.settle.settle" if arguments[0] == "transit" else "ledgerd.cli.ledgerctl"
+        return run_program(program, *arguments, environment=environment, folder=folder, timeout=150)
 
     def start(self, *arguments: str) -> subprocess.Popen[bytes]:
         """Start ``ledger-settle``, which goes on until it is told to stop."""

@@ -38,7 +38,7 @@ class Settling(Warm, LocalSettlement):
 
     def said(self, *arguments: object) -> str:
         """Return what a command says of the tables."""
-        done = run_program("ledgerd.cli.settle.settle", *arguments, "--folder", self.folder)
+        done = run_program("ledgerd.cli.ledgerctl", *arguments, "--folder", self.folder)
         assert done.returncode == 0, done.stderr + self.log_tail()
         return done.stdout
 

@@ -42,10 +42,10 @@ def test_agreement_is_proposed_accepted_and_ended(carriers: list[Carrier], tmp_p
     rows = "".join(f"{prefix},0.0042,Destination,30/6\n" for prefix in range(1_000, 4_000))
     deck.write_text(f"prefix,rate,destination,increment\n{rows}")
 
-    refused = ours.agree("propose", theirs.name, "--deck", deck, "--currency", "EUR")
+    refused = ours.agree("propose", theirs.name, "--prices", deck, "--currency", "EUR")
     assert "has no mailbox yet" in refused.stderr
     assert "Your mailbox is open" in theirs.said("mailbox")
-    offered = ours.said("propose", theirs.name, "--deck", deck, "--currency", "EUR", "--from", "2026-01-01")
+    offered = ours.said("propose", theirs.name, "--prices", deck, "--currency", "EUR", "--from", "2026-01-01")
     command = offered.splitlines()[-1].split()
     assert command[:4] == ["ledgerctl", "agreement", "accept", ours.name]
 

@@ -70,7 +70,7 @@ def _day(carriers: list[Carrier], tmp_path_factory: pytest.TempPathFactory) -> I
         for side in sides:
             wait_until(f"{count} differences", lambda side=side: side.outcomes().total() == count)
         # The statement brings the prices of the calls that only they have recorded.
-        said(theirs, "balance", "send", ours.name, DATE)
+        said(theirs, "statement", "send", ours.name, DATE)
         yield day
 
 
@@ -83,11 +83,13 @@ def _day_before(call: Call) -> Call:
 def _countered(carriers: list[Carrier], day: Day) -> str:
     """Return the name of a dispute about durations, which was closed by a counter-offer after some wrong steps."""
     ours, theirs = carriers
-    assert "calls in this period differ" in ours.settle("balance", "agree", theirs.name, DATE).stderr
-    refused = ours.settle("dispute", "open", theirs.name, DATE, "--reason", "duration", "--words", "call +442071838750")
+    assert "calls in this period differ" in ours.settle("statement", "agree", theirs.name, DATE).stderr
+    refused = ours.settle(
+        "dispute", "open", theirs.name, DATE, "--reason", "duration", "--comment", "call +442071838750"
+    )
     assert "must not contain a telephone number" in refused.stderr
     words = f"Your switch missed the end of these calls on {DATE}"
-    claim = opened(ours, theirs.name, DATE, "--reason", "duration", "--words", words)
+    claim = opened(ours, theirs.name, DATE, "--reason", "duration", "--comment", words)
     assert claim["course"][0]["words"] == words
     name = claim["id"][:8]
     assert (
@@ -113,22 +115,22 @@ def _decided(carriers: list[Carrier], countered: str, tmp_path_factory: pytest.T
     ours, theirs = carriers
     tmp_path = tmp_path_factory.mktemp("arbiter")
     name = opened(ours, theirs.name, DATE, "--reason", "volume")["id"][:8]
-    said(theirs, "dispute", "reject", name, "--words", "We have all calls")
+    said(theirs, "dispute", "reject", name, "--comment", "We have all calls")
     said(ours, "dispute", "refer", name)
     file, award, key = tmp_path / "evidence.json", tmp_path / "award.json", tmp_path / "arbiter.pem"
-    said(ours, "dispute", "evidence", name, "--for-arbiter", file)
+    said(ours, "dispute", "evidence", name, "--out", file)
     key.write_bytes(ARBITER.to_pem())
     key.chmod(0o600)
     genesis = ours.home.parent / "genesis.json"
     heard = run_program(
-        "ledgerd.cli.settle.settle",
+        "ledgerd.cli.ledgerctl",
         "arbiter",
         file,
         "--genesis",
         genesis,
         "--award",
         "0.01",
-        "--key",
+        "--arbiter-key",
         key,
         "--out",
         award,
@@ -136,7 +138,7 @@ def _decided(carriers: list[Carrier], countered: str, tmp_path_factory: pytest.T
     assert "The evidence is valid" in heard.stdout, heard.stderr
     assert "no record" in heard.stdout
     assert f'{theirs.name} rejects this: "We have all calls"' in heard.stdout
-    assert "is credited 0.01 EUR" in said(theirs, "dispute", "decide", name, award)
+    assert "is credited 0.01 EUR" in said(theirs, "dispute", "submit-award", name, award)
     return name, file
 
 
@@ -246,18 +248,18 @@ def _alter_record(receipt: dict[str, Any]) -> None:
 def test_both_sides_reach_the_same_balance_after_disputes_close(carriers: list[Carrier], tmp_path: Path) -> None:
     """Whoever of them sends it."""
     ours, theirs = carriers
-    said(theirs, "balance", "send", ours.name, DATE)
-    by_theirs = json.loads(said(ours, "balance", "review", theirs.name, DATE, "--json"))
+    said(theirs, "statement", "send", ours.name, DATE)
+    by_theirs = json.loads(said(ours, "statement", "review", theirs.name, DATE, "--json"))
     assert (by_theirs["state"], by_theirs["obstacles"]) == ("received", [])
     # Only the tolerated differences are left. The three amounts are rounded separately.
     (stated,), (expected,), (tolerated,) = (by_theirs[name] for name in ("payments", "our_payments", "tolerated"))
     rest = Decimal(stated["amount"]) - Decimal(expected["amount"]) - Decimal(tolerated["amount"])
     assert (stated["pays"], abs(rest) <= Decimal("0.01")) == (expected["pays"], True)
-    said(ours, "balance", "send", theirs.name, DATE)
-    said(theirs, "balance", "agree", ours.name, DATE)
+    said(ours, "statement", "send", theirs.name, DATE)
+    said(theirs, "statement", "agree", ours.name, DATE)
     page = tmp_path / "balance.pdf"
-    by_ours = json.loads(said(theirs, "balance", "show", ours.name, DATE, "--json", "--pdf", page))
+    by_ours = json.loads(said(theirs, "statement", "show", ours.name, DATE, "--json", "--pdf", page))
     assert page.read_bytes().startswith(b"%PDF")
     assert (by_ours["payments"], by_ours["pays"]) == (by_theirs["payments"], ours.name)
     assert {each["to"] for each in by_ours["credited"]} == {theirs.name}
-    assert "is already agreed" in ours.settle("balance", "agree", theirs.name, DATE, "--force").stderr
+    assert "is already agreed" in ours.settle("statement", "agree", theirs.name, DATE, "--force").stderr

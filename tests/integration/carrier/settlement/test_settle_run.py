@@ -105,14 +105,16 @@ def test_calls_before_the_trunk_was_configured_are_reassigned(tmp_path: Path) ->
             agent = ("--agent", ours.agent.url, "--agent-token-file", ours.home / "agent-token")
             done = ours.settle("correction", "reassign", theirs.name, day, "--reason", "New trunk", *agent)
             assert done.returncode == 0, done.stderr
-            assert f"{ours.name} pays {theirs.name} 1.10 EUR" in ours.settle("balance", "send", theirs.name, day).stdout
-            agreed = theirs.settle("balance", "agree", ours.name, day)
+            assert (
+                f"{ours.name} pays {theirs.name} 1.10 EUR" in ours.settle("statement", "send", theirs.name, day).stdout
+            )
+            agreed = theirs.settle("statement", "agree", ours.name, day)
             assert agreed.returncode == 0, agreed.stderr
 
 
 def _check_money(side: Settling, day: Day, path: Path) -> None:
     """Open a copy while the service runs, as an analyst does."""
-    side.said("copy", path)
+    side.said("copy-database", path)
     with duckdb.connect(str(path), read_only=True) as tables:
         query = "SELECT count(*) FILTER (outcome = 'matched'), sum(price_ours) FROM call"
         ((matched, amount),) = tables.execute(query).fetchall()
@@ -122,14 +124,14 @@ def _check_money(side: Settling, day: Day, path: Path) -> None:
 
 def _check_balance(ours: Carrier, theirs: Carrier, day: str) -> None:
     """One sends what it owes; the other agrees once a person has looked at what differs."""
-    sent = ours.settle("balance", "send", theirs.name, day)
+    sent = ours.settle("statement", "send", theirs.name, day)
     assert f"Sent to {theirs.name}: {ours.name} pays {theirs.name}" in sent.stdout, sent.stderr
-    assert "no balance has been agreed" in ours.settle("balance", "show", theirs.name, day).stderr
-    assert "calls in this period differ" in theirs.settle("balance", "agree", ours.name, day).stderr
-    agreed = theirs.settle("balance", "agree", ours.name, day, "--force")
+    assert "no balance has been agreed" in ours.settle("statement", "show", theirs.name, day).stderr
+    assert "calls in this period differ" in theirs.settle("statement", "agree", ours.name, day).stderr
+    agreed = theirs.settle("statement", "agree", ours.name, day, "--force")
     assert agreed.returncode == 0, agreed.stderr
     documents = [
-        json.loads(own.settle("balance", "show", other.name, day, "--json").stdout)
+        json.loads(own.settle("statement", "show", other.name, day, "--json").stdout)
         for own, other in ((ours, theirs), (theirs, ours))
     ]
     assert documents[0] == documents[1]

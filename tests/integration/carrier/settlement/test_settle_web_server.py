@@ -1,4 +1,4 @@
-"""The server of ``ledger-settle web`` answers only its own page, keeps to its limits, and leaves no files."""
+"""The server of ``ledgerctl web`` answers only its own page, keeps to its limits, and leaves no files."""
 
 from __future__ import annotations
 

@@ -78,8 +78,7 @@ class Reader:
         """Run a command as the one whom the page means, and return what it says."""
         if carrier is None:
             carrier = self.beta if "alpha" in words or "mailbox" in words else self.alpha
-        run = carrier.settle if words[0] in {"transit", "balance"} else carrier.control
-        done = run(*(self.known.get(word, word) for word in words), folder=self.folder)
+        done = carrier.settle(*(self.known.get(word, word) for word in words), folder=self.folder)
         assert done.returncode == 0, f"{words}: {done.stdout}{done.stderr}"
         return done.stdout
 
@@ -107,10 +106,10 @@ class Reader:
                 self.known["5c1f09aa"] = self.type_in(words).split()[-1]
             case ["correction", "reroute"]:
                 agent = ["--agent", self.alpha.agent.url, "--agent-token-file", str(self.alpha.home / "agent-token")]
-                done = self.alpha.control(*(self.known.get(word, word) for word in words), *agent, folder=self.folder)
+                done = self.alpha.settle(*(self.known.get(word, word) for word in words), *agent, folder=self.folder)
                 assert "the current trunks do not change any call with beta" in done.stderr
             case ["dispute", "refer"]:
-                self.type_in(["dispute", "reject", "dcf5228d", "--words", "said by alpha's partner"], self.beta)
+                self.type_in(["dispute", "reject", "dcf5228d", "--comment", "said by alpha's partner"], self.beta)
                 self.type_in(words)
             case _:
                 self.type_in(words)
@@ -152,7 +151,7 @@ def test_the_page_leads_from_two_files_to_a_signed_balance(reader: Reader) -> No
         "transit",
     }
     assert ["account", "beta", "2027-01"] in followed
-    balance = json.loads(reader.type_in(["balance", "show", "beta", "2027-01", "--json"]))
+    balance = json.loads(reader.type_in(["statement", "show", "beta", "2027-01", "--json"]))
     assert (balance["pays"], balance["to"]) == ("alpha", "beta")
     assert [each["to"] for each in balance["credited"]] == ["beta"]
     account = json.loads(reader.type_in(["account", "alpha", "--json"]))

@@ -40,6 +40,7 @@ EARLIER_MODULES = (
     *("ledgerd.cli.settle.settle", "ledgerd.cli.agent.agent"),
     *("ledgerd.programs.settlement_service", "ledgerd.programs.ledger_agent", "duckdb"),
 )
+COMMANDS_OF_1_0_0 = {"statement": "balance", "account": "statement"}
 BALANCE_FIELDS = "pays", "to", "amount", "currency", "charged", "credited", "digest"
 
 
@@ -52,6 +53,7 @@ class UpgradedCarrier(Carrier):
     def settle(self, *arguments, folder=None):
         if self.programs is None:
             return super().settle(*arguments, folder=folder)
+        arguments = (COMMANDS_OF_1_0_0.get(arguments[0], arguments[0]), *arguments[1:])
         environment = without_python_settings(self.environment())
         return run_program(
             "ledgerd.cli.settle.settle", *arguments, environment=environment, timeout=150, source=self.programs
@@ -147,7 +149,7 @@ def open_dispute(nodes, alpha, beta, day):
     post_calls(beta.agent, [replace(calls[0], end_ms=calls[0].end_ms + 600_000), *calls[1:]])
     for carrier in (alpha, beta):
         wait_until("the calls", lambda carrier=carrier: count_calls(carrier, day) == (10, 10))
-    beta.output("balance", "send", alpha.name, format_day(day))
+    beta.output("statement", "send", alpha.name, format_day(day))
     wait_for_all(nodes)
     name = alpha.output("dispute", "open", beta.name, format_day(day), "--reason", "duration").split()[1]
     wait_for_all(nodes)
@@ -157,20 +159,20 @@ def open_dispute(nodes, alpha, beta, day):
 def count_calls(carrier, day):
     """Return how many calls of a day the carrier and its partner have recorded."""
     partner = MEMBERS[1 - MEMBERS.index(carrier.name)]
-    done = carrier.settle("statement", partner, format_day(day), "--json")
+    done = carrier.settle("account", partner, format_day(day), "--json")
     lines = json.loads(done.stdout)["lines"] if done.returncode == 0 else []
     return tuple(sum(line[side]["calls"] for line in lines) for side in ("ours", "theirs"))
 
 
 def agree_balance(nodes, alpha, beta, day):
-    beta.output("balance", "send", alpha.name, format_day(day))
+    beta.output("statement", "send", alpha.name, format_day(day))
     wait_for_all(nodes)
-    alpha.output("balance", "agree", beta.name, format_day(day))
+    alpha.output("statement", "agree", beta.name, format_day(day))
     wait_for_all(nodes)
 
 
 def read_balance(ours, theirs, day):
-    return json.loads(ours.output("balance", "show", theirs.name, format_day(day), "--json"))
+    return json.loads(ours.output("statement", "show", theirs.name, format_day(day), "--json"))
 
 
 def post_until(stop, carriers):

@@ -113,10 +113,7 @@ def check_statements(alpha):
 def check_traffic(alpha):
     traffic = alpha.request("GET", f"/v1/traffic?{RANGE}&by=destination")
     exported = rows_of(alpha.request("GET", f"/v1/traffic/export?{RANGE}&by=destination&format=csv"))
-    routes = [
-        row for month in by_month("beta") for row in alpha.request("GET", f"/v1/transit?period={month}")["routes"]
-    ]
-    for rows in ([traffic["total"]], traffic["groups"], traffic["series"], exported, routes):
+    for rows in ([traffic["total"]], traffic["groups"], traffic["series"], exported):
         shown = [add_up(rows, column) for column in ("revenue", "cost", "margin")]
         assert shown == [TOTAL["beta"], TOTAL["gamma"], TOTAL["beta"] - TOTAL["gamma"]]
     mobile = amounts_of([call for call in CALLS if "+447" in call.called], NEW_RATES)

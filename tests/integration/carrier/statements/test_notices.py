@@ -69,8 +69,8 @@ def test_agreeing_to_a_statement_prints_the_notices(tmp_path, monkeypatch):
     with TwoServices(tmp_path, monkeypatch) as two:
         two.agree(Agreement(DAY, "UTC", 1).deck, first_day=str(DAY))
         for service in two.both:
-            service.command("trunks", "assign", "alpha", source)
-            service.command("trunks", "assign", "beta", destination)
+            service.command("trunks", "add", "alpha", source)
+            service.command("trunks", "add", "beta", destination)
             service.post_cdrs(call.cdr() for call in CALLS)
         for service in two.both:
             until_equal(service.total, sum(call.talk_s for call in CALLS))

@@ -369,7 +369,7 @@ def test_a_period_with_only_a_fee_gets_a_statement(alpha, tmp_path):
     closed = [[(row["period"], row["state"]) for row in account["periods"]] for (account,) in accounts]
     assert closed == [[(str(DAY), "agreed")], []]
     assert {"Interconnect statement beta-0001", "Total 150.00"} <= set(alpha.pdf("beta", DAY))
-    alpha.command("partner", "statement", "beta", DAY, file := tmp_path / "statement.zip")
+    alpha.command("statement", "export", "beta", DAY, file := tmp_path / "statement.zip")
     assert check(file).exit_code == 0
     alpha.deliver(late := make_calls(3), "live")
     alpha.close(NEXT_DAY)

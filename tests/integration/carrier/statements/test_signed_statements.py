@@ -26,7 +26,7 @@ from ledgerd.carrier.account_pages.api import endpoints
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.statements.files.timestamping import TimestampAuthority
 from ledgerd.carrier.statements.stamped_records import join_accounts
-from ledgerd.cli.settle import settle
+from ledgerd.cli import ledgerctl
 from ledgerd.cli.verify import verify
 from tests.integration.carrier.statements import forgeries, kit
 from tests.integration.carrier.statements.authority import openssl, running_authority
@@ -200,7 +200,7 @@ def test_cdr_export_compares_with_the_customers_own_file(issued, tmp_path):
     lines.append(f"{kit.DAYS[2]} 00:00:01,+33199001234,+{kit.LONDON},50\n")
     (tmp_path / "ours.csv").write_text("".join(["answer,src,dst,billsec\n", *lines]))
     (tmp_path / "theirs.csv").write_bytes(exported)
-    result = CliRunner().invoke(settle.app, f"compare --ours {tmp_path}/ours.csv --theirs {tmp_path}/theirs.csv")
+    result = CliRunner().invoke(ledgerctl.app, f"compare --ours {tmp_path}/ours.csv --theirs {tmp_path}/theirs.csv")
     assert re.search(r"(?s)every call matches.*charged in their file +0.88", result.output), result.output
     assert result.exit_code == 0, result.output
 
@@ -320,7 +320,7 @@ def test_closed_statement_survives_new_rates_erasure_rebuild_and_a_new_key(issue
     alpha = issued.alpha
     kit.download(alpha, 1)
     kit.change_rates(alpha, 1, "0.09")
-    alpha.command("partner", "undo", "beta", "4")
+    alpha.command("rates", "undo", "beta", "4")
     alpha.command("erase", f"+{kit.MOBILE}", "--reason", "request")
     kit.rotate_key(alpha)
     data, before = kit.download(alpha, 1), unzip(issued.statements[1])

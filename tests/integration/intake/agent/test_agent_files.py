@@ -1,4 +1,4 @@
-"""The agent reads CDRs from watched directories, growing logs and ``ledger-agent feed``."""
+"""The agent reads CDRs from watched directories, growing logs and ``ledgerctl feed``."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def names_in(folder: Path) -> list[str]:
 
 
 async def feed(data: bytes, *arguments: str, folder: Path | None = None) -> tuple[int, str, str]:
-    command = ("ledgerd.cli.agent.agent", "feed", *arguments)
+    command = ("ledgerd.cli.ledgerctl", "feed", *arguments)
     done = await asyncio.to_thread(run_program, *command, stdin=data.decode(), folder=folder)
     return done.returncode, done.stdout, done.stderr
 

@@ -105,7 +105,7 @@ def test_agent_applies_a_newly_adopted_rule(tmp_path: Path) -> None:
     try:
         assert ledgerd.post([{**cdr(1), "sip_code": "486"}]) == 202
         wait_until("it is final", lambda: ledgerd.backlog == 0)
-        options = ["--key", str(tmp_path / "data" / "dev" / "govern.pem"), "--after-days", "0"]
+        options = ["--governance-key", str(tmp_path / "data" / "dev" / "govern.pem"), "--after-days", "0"]
         options += ["--node", ledgerd.api, "--token", ledgerd.token]
         done = CliRunner().invoke(ledgerctl, ["rule", "propose", "no-busy", "sip_code == 486", "--refuse", *options])
         assert done.exit_code == 0, done.output

@@ -1,4 +1,4 @@
-"""``ledger-agent connect`` writes a working configuration for each kind of source."""
+"""``ledgerctl connect`` writes a working configuration for each kind of source."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from tests.integration.platform_tables import TABLES
 from tests.ledgerd.intake.agent.agent_kit import World
 from tests.waiting import until
 
-CONNECT = ("ledgerd.cli.agent.agent", "connect")
+CONNECT = ("ledgerd.cli.ledgerctl", "connect")
 
 
 def utc(ago_s: int) -> str:

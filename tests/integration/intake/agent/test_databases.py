@@ -18,7 +18,7 @@ import pytest
 from typer.testing import CliRunner
 
 from ledger.errors import ConfigError, LedgerError, StoreFull
-from ledgerd.cli.settle import settle
+from ledgerd.cli import ledgerctl
 from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue
 from ledgerd.intake.agent.inputs import followed_table, table_reconciliation, watched_database
 from ledgerd.intake.agent.inputs.database_cdrs import preview_database
@@ -544,9 +544,9 @@ def month_summary(folder: Path, ours: str = "ours.csv") -> dict[str, Any]:
     for file in ("ours.csv", "theirs.csv"):
         (folder / file).write_text(same)
     (folder / "prices.csv").write_text("prefix,rate,currency\n1,0.60,USD\n")
-    words = ["files", "--ours", ours, "--theirs", "theirs.csv", "--period", f"{DAY:%Y-%m}"]
+    words = ["compare", "--ours", ours, "--theirs", "theirs.csv", "--period", f"{DAY:%Y-%m}"]
     with chdir(folder):
-        done = CliRunner().invoke(settle.app, [*words, "--prices", "prices.csv", "--json", "summary.json"])
+        done = CliRunner().invoke(ledgerctl.app, [*words, "--prices", "prices.csv", "--json", "summary.json"])
     assert done.exit_code == 0, done.output
     return json.loads((folder / "summary.json").read_text())
 

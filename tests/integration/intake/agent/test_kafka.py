@@ -223,7 +223,7 @@ async def test_two_agents_in_one_group_feed_one_settlement(tmp_path: Path, broke
         wait_until("all", lambda: query("SELECT count(record_ours), count(record_theirs) FROM book.call") == counts)
         assert query("SELECT count(*) FROM book.call WHERE outcome = 'matched'") == [(day.matched,)]
         wait_until("the end of waiting", lambda: not query("FROM book.call WHERE outcome = 'waiting'"))
-        sent = ours.settle("balance", "send", "beta", date_of(day))
+        sent = ours.settle("statement", "send", "beta", date_of(day))
         assert f"alpha pays beta {day.truth()['amount_ours']} EUR" in sent.stdout, sent.stderr
     finally:
         stop_all(running)
@@ -295,11 +295,11 @@ async def test_tls_and_password_login_works_and_refusals_are_explained(broker: B
 
 
 async def test_connect_detects_the_platform_from_a_topics_messages(broker: Broker, tmp_path: Path) -> None:
-    """``ledger-agent connect`` recognises the platform, and joins no group of agents."""
+    """``ledgerctl connect`` recognises the platform, and joins no group of agents."""
     await broker.make_topic("connected", 2)
     await broker.put("connected", [cdr(number) for number in range(20)])
     topic = f"kafka://{broker.address}/connected"
-    found = await asyncio.to_thread(run_program, "ledgerd.cli.agent.agent", "connect", topic, folder=tmp_path)
+    found = await asyncio.to_thread(run_program, "ledgerd.cli.ledgerctl", "connect", topic, folder=tmp_path)
     assert (found.returncode, "20 calls, 0 refused" in found.stdout) == (0, True), found.stdout + found.stderr
     watch = load_agent_config({}, {}, tmp_path / "agent.toml").watch
     assert watch == {"kamailio": {"topic": topic, "source": "kamailio"}}

@@ -46,12 +46,12 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevNode]:
     options = ["--revoked-certificates", str(folder / "revoked"), "--phone-secret", str(folder / "phone.secret")]
     options += ["--phone-url", "ws://127.0.0.1:9", "--phone-address", "127.0.0.1:9"]
     with running_node(folder / "data", "--calls", "127.0.0.1:0", *options) as node:
-        node.ctl("numbers", "grant", "dev", "+44", "--key", node.home / "govern.pem")
+        node.ctl("numbers", "grant", "dev", "+44", "--governance-key", node.home / "govern.pem")
         yield node
 
 
 def certificate_of(node: DevNode, public_key: str, number: str = NUMBER) -> bytes:
-    return node.ctl("numbers", "certificate", number, public_key, "--key", node.home / "submit.pem").encode()
+    return node.ctl("numbers", "certificate", number, public_key, "--submit-key", node.home / "submit.pem").encode()
 
 
 def run(folder: Path, *arguments: str) -> subprocess.Popen[str]:
@@ -180,19 +180,21 @@ def test_one_link_is_revoked_while_the_node_runs(node: DevNode, tmp_path: Path, 
         other.register()
     new.register()
 
-    command = ["numbers", "certificate", number, "--link", "https://a.example/", "--key", node.home / "submit.pem"]
+    command = [
+        "numbers",
+        "certificate",
+        number,
+        "--link",
+        "https://a.example/",
+        "--submit-key",
+        node.home / "submit.pem",
+    ]
     link, *_, last = node.ctl(*command).splitlines()
     entry = f"{number}:{link_id(bytes.fromhex(last.split()[-1]))}"
     revoke(["numbers", "revoke-certificate", link, "--file", str(file)], entry)
     for wrong, reason in ((link[:-9], "incomplete"), (number, "expected a link")):
         with pytest.raises(AssertionError, match=reason):
             node.ctl("numbers", "revoke-certificate", wrong, "--file", file)
-
-
-def test_card_command_and_argument_still_work(node: DevNode, tmp_path: Path) -> None:
-    key = UserKey.make(tmp_path / "me.pem")
-    card = node.ctl("numbers", "card", NUMBER, key.public_key.hex(), "--key", node.home / "submit.pem").encode()
-    assert OwnNumber(node.url, NUMBER, ADDRESS, key=tmp_path / "me.pem", card=card).register() > 0
 
 
 def told(one: OwnNumber, path: str, document: dict[str, object]) -> str:

@@ -133,7 +133,7 @@ def start(*services):
 def run_until_the_move(alpha, beta, home):
     """Leave calls at each stage of alpha's services, and stop these."""
     start(alpha.node, beta.node)
-    beta.run("ledger-settle", "agreement", "mailbox")
+    beta.run("ledgerctl", "agreement", "mailbox")
     agree_on_rates(alpha, beta, DAY, home.parent)
     start(alpha.settlement, beta.settlement)
     wait_until("alpha has the link keys", (alpha.home / "settle" / "links").exists)
@@ -179,14 +179,14 @@ def test_an_adopted_carrier_keeps_its_calls_and_reaches_the_same_balance(tmp_pat
 
         assert done.returncode == 0, done.stderr
         alpha = Party(Carrier.open(tmp_path / "alpha"), stack)
-        alpha.run("ledgerctl", "trunks", "assign", "alpha", "10.0.0.0/8")
+        alpha.run("ledgerctl", "trunks", "add", "alpha", "10.0.0.0/8")
         alpha.start()
         old.send(NEW, SETTLED)
         old.post(acc_lines(INCOMPLETE)[1:], "kamailio-acc")
         alpha.wait_for_calls("beta", (DAY, DAY), len(CALLS), len(CALLS))
-        alpha.run("ledger-settle", "balance", "send", "beta", format_day(DAY))
-        beta.run("ledger-settle", "balance", "agree", "alpha", format_day(DAY))
-        balance = json.loads(beta.run("ledger-settle", "balance", "show", "alpha", format_day(DAY), "--json"))
+        alpha.run("ledgerctl", "statement", "send", "beta", format_day(DAY))
+        beta.run("ledgerctl", "statement", "agree", "alpha", format_day(DAY))
+        balance = json.loads(beta.run("ledgerctl", "statement", "show", "alpha", format_day(DAY), "--json"))
         assert cents_from_alpha(balance["payments"]) == owed_by_alpha(CALLS)
 
         assert len(records_of_alpha(beta)) == len(CALLS) + 2

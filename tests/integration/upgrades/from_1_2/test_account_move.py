@@ -242,7 +242,7 @@ def test_accounts_of_release_1_2_0_continue_on_the_carriers_chain(alpha, tmp_pat
     until_equal(lambda: [beta.total(), gamma.total()], [-735, 90])
     assert beta.read()["adjustments"] == []
     alpha.request("PUT", "/v1/trunks/gamma", {"trunks": []})
-    alpha.command("trunks", "assign", "beta", GAMMA)
+    alpha.command("trunks", "add", "beta", GAMMA)
     reroute = {"partner": "gamma", "period": str(DAYS[1]), "reason": "wrong trunk"}
     assert until(lambda: alpha.request("POST", f"{gamma.path}/corrections/reroute", reroute))["passed_on"] == 2
     until_equal(gamma.total, 0)

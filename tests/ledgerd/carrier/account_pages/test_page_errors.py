@@ -73,7 +73,7 @@ def test_hint_about_a_setting_that_the_request_lacks_is_replaced():
 
 
 def test_command_is_replaced_and_users_text_is_unchanged():
-    hint = Text("Run ", Command("ledger-settle dispute list"), otherwise="See the Disputes page")
+    hint = Text("Run ", Command("ledgerctl dispute list"), otherwise="See the Disputes page")
     problem = problem_for(ConfigError("too long", where=Setting("words"), actual="ledgerctl init --dev", hint=hint))
     assert problem["detail"] == "words: too long (found ledgerctl init --dev). See the Disputes page"
 

@@ -17,7 +17,7 @@ from ledgerd.carrier.routed_calls.held_calls import STATES
 from ledgerd.carrier.routed_calls.table import ALWAYS, Destination, RoutingTable
 from ledgerd.carrier.router.router import Router, RouterSettings
 from ledgerd.carrier.trunks import seen_trunks
-from ledgerd.cli.agent import agent
+from ledgerd.cli import ledgerctl
 from ledgerd.intake.agent.building.call_assembly import JoinTimeouts
 from ledgerd.intake.agent.inputs.document_reader import read_documents
 from ledgerd.intake.agent.spool.frames import detach_slip
@@ -345,7 +345,7 @@ async def test_shredding_deletes_the_held_calls_of_a_person_but_none_that_wait_f
     (tmp_path / "secret").write_text(alpha.settings.secret.hex())
     vault = ["--vault", str(tmp_path / "agent" / "vault"), "--member-secret", str(tmp_path / "secret")]
     result = CliRunner().invoke(
-        agent.app, ["vault", "shred", *vault, "--subject", "+442071838750", "--reason", "asked"]
+        ledgerctl.app, ["vault", "shred", *vault, "--subject", "+442071838750", "--reason", "asked"]
     )
     assert "1 held call deleted\n1 call waiting for a partner" in result.stdout, result.output
     async with alpha:

@@ -12,8 +12,8 @@ import pytest
 from typer.testing import CliRunner
 
 from ledgerd.base.runtime.clock import format_time
-from ledgerd.cli.agent.agent import app
-from ledgerd.cli.settle import settle
+from ledgerd.cli import ledgerctl
+from ledgerd.cli.ledgerctl import app
 from ledgerd.intake.agent.inputs.watched_files import FolderSettings, WatchedFolder
 from ledgerd.intake.agent.inputs.watches import DocumentSample
 from ledgerd.intake.cdr.platforms.registry import Adapters
@@ -76,7 +76,7 @@ def test_a_capture_is_compared_with_a_partners_file(capture: Path) -> None:
     theirs, summary = capture.with_name("theirs.csv"), capture.with_name("summary.json")
     theirs.write_text(f"start,caller,called,seconds\n{format_time(call.answer_ms)},{numbers},70\n")
     done = CliRunner().invoke(
-        settle.app, ["files", "--ours", str(capture), "--theirs", str(theirs), "--json", str(summary)]
+        ledgerctl.app, ["compare", "--ours", str(capture), "--theirs", str(theirs), "--json", str(summary)]
     )
     assert done.exit_code == 0, done.output
     figures = json.loads(summary.read_text())
@@ -94,8 +94,8 @@ def test_uncertain_calls_are_in_the_notes_of_a_comparison(has_bye: bool, capture
     sip, *audio = call_with_audio(START_MS)
     capture.write_bytes(capture_of(sip if has_bye else sip[:-2], *audio))
     summary = capture.with_name("summary.json")
-    words = ["files", "--ours", str(capture), "--theirs", str(capture), "--json", str(summary)]
-    done = CliRunner().invoke(settle.app, words)
+    words = ["compare", "--ours", str(capture), "--theirs", str(capture), "--json", str(summary)]
+    done = CliRunner().invoke(ledgerctl.app, words)
     assert done.exit_code == 0, done.output
     for text in (done.stdout, " ".join(json.loads(summary.read_text())["notes"])):
         assert ("calls.pcap: calls whose record is uncertain" in text) is not has_bye

@@ -1,4 +1,4 @@
-"""``ledger-agent check``, as used to connect a new platform."""
+"""``ledgerctl check``, as used to connect a new platform."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from ledgerd.cli.agent.agent import main
+from ledgerd.cli.ledgerctl import main
 
 FIXTURES = Path(__file__).parents[3] / "ledgerd" / "fixtures"
 NOW_S = 1_795_600_000
@@ -48,7 +48,7 @@ def run(monkeypatch, capsys):
     monkeypatch.setattr(time, "time_ns", lambda: NOW_S * 10**9)
 
     def call(*arguments: object, is_terminal: bool = False) -> tuple[int, str, str]:
-        monkeypatch.setattr(sys, "argv", ["ledger-agent", "check", *map(str, arguments)])
+        monkeypatch.setattr(sys, "argv", ["ledgerctl", "check", *map(str, arguments)])
         monkeypatch.setattr(sys.stdout, "isatty", lambda: is_terminal, raising=False)
         with pytest.raises(SystemExit) as caught:
             main()

@@ -1,4 +1,4 @@
-"""``ledger-agent dead``: what a person mended goes back to the agent, whatever platform it is of."""
+"""``ledgerctl dead``: what a person mended goes back to the agent, whatever platform it is of."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pytest
 from typer.testing import CliRunner
 
 from ledger.errors import ConfigError, EncodingError
-from ledgerd.cli.agent.agent import app
+from ledgerd.cli.ledgerctl import app
 from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, dead_letter_event
 from ledgerd.intake.agent.spool.spool import Spool
 from ledgerd.intake.cdr.platforms.base import DocumentKind

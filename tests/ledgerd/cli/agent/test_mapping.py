@@ -1,4 +1,4 @@
-"""``ledger-agent map check`` as a person runs it."""
+"""``ledgerctl map check`` as a person runs it."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from ledgerd.cli.agent.agent import main
+from ledgerd.cli.ledgerctl import main
 
 SAMPLE = Path(__file__).parents[3] / "ledgerd" / "fixtures" / "mapped" / "Master.csv"
 
@@ -18,7 +18,7 @@ def run(monkeypatch, capsys):
     """Run the command; return exit status, standard output and standard error."""
 
     def call(*arguments: object) -> tuple[int, str, str]:
-        monkeypatch.setattr(sys, "argv", ["ledger-agent", "map", "check", *map(str, arguments)])
+        monkeypatch.setattr(sys, "argv", ["ledgerctl", "map", "check", *map(str, arguments)])
         with pytest.raises(SystemExit) as caught:
             main()
         output = capsys.readouterr()

@@ -1,4 +1,4 @@
-"""What ``ledger-agent check`` and ``connect`` show in a terminal, and the time zone that ``connect`` writes."""
+"""What ``ledgerctl check`` and ``connect`` show in a terminal, and the time zone that ``connect`` writes."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
-from ledgerd.cli.agent.agent import app
 from ledgerd.cli.agent.check import convert_and_print, trial_settings
+from ledgerd.cli.ledgerctl import app
 from ledgerd.intake.cdr.platforms.registry import Adapters
 from ledgerd.intake.config.options import load_agent_config
 from tests.ledgerd.intake.cdr.captures.capture_kit import capture_of

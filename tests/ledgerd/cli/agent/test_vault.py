@@ -1,4 +1,4 @@
-"""``ledger-agent vault`` on a stopped agent: search, disclosure, erasure and legal holds."""
+"""``ledgerctl vault`` on a stopped agent: search, disclosure, erasure and legal holds."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from ledger.commitment import PrivateField, check_field, make_private_part, part
 from ledger.errors import ConfigError, FieldError, InvalidProof, StoreLocked
 from ledgerd.audit.receipts.receipt import verify_receipt
 from ledgerd.base.runtime.clock import format_time, now_ms
-from ledgerd.cli.agent.agent import app
 from ledgerd.cli.agent.vault import parse_months
+from ledgerd.cli.ledgerctl import app
 from ledgerd.intake.agent.building.pending_documents import DocumentRole, NewDocument, PendingDocuments
 from ledgerd.intake.agent.dead_letters.erasure import AS_PARTY, AS_TEXT, BY_ARRIVAL, BY_CALL, UNCERTAIN_NOT_TEXT
 from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, dead_letter_event

@@ -1,4 +1,4 @@
-"""Runs ``ledger-agent vault`` commands in this process."""
+"""Runs ``ledgerctl vault`` commands in this process."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 from typer.testing import CliRunner, Result
 
 from ledger.commitment import make_private_part
-from ledgerd.cli.agent.agent import app
+from ledgerd.cli.ledgerctl import app
 from ledgerd.intake.vault.vault import RecordPosition, Vault, VaultEntry
 
 SECRET = bytes(range(32))

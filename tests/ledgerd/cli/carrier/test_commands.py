@@ -66,7 +66,7 @@ def test_a_mistake_is_refused_before_an_invitation_exists(tmp_path, command, err
     "words", ["beta 203.0.113.7", "beta channel=beta-*", "beta outgoing:trunk=beta-*", "alpha trunk=customer-*"]
 )
 def test_trunk_with_an_unambiguous_direction_gets_no_warning(tmp_path, words):
-    result = run(f"trunks assign {words}", two_carriers(tmp_path)[0].carrier.path)
+    result = run(f"trunks add {words}", two_carriers(tmp_path)[0].carrier.path)
     assert (result.exit_code, result.stderr) == (0, "")
 
 
@@ -91,7 +91,7 @@ def test_an_assumed_direction_is_stated_with_the_command_that_changes_it(tmp_pat
     finish(chain, "beta", [parse_trunk("trunk=beta *")], tmp_path / "offline.pem", "ledgerctl join")
     warning = capsys.readouterr().err
     assert "treated as outgoing unless the CDR marks them as incoming, so you pay beta" in warning
-    assert run("trunks assign beta 'trunk=beta *'", chain.carrier.path).stderr == warning
+    assert run("trunks add beta 'trunk=beta *'", chain.carrier.path).stderr == warning
     assert not is_incoming()
     advice, alternative = run(warning.partition("ledgerctl ")[2], chain.carrier.path).stderr.splitlines()
     assert advice.startswith("Earlier calls stay with beta")

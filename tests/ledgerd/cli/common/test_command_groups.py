@@ -17,7 +17,7 @@ GROUPS = [
     *((ledgerctl.app, [name]) for name in ("witness", "energy")),
     (ledgerd.app, []),
     (agent.app, []),
-    *((agent.app, [name]) for name in ("dead", "vault", "map")),
+    *((ledgerctl.app, [name]) for name in ("dead", "vault", "map")),
 ]
 
 

@@ -10,9 +10,9 @@ from typer.testing import CliRunner
 
 from ledgerd.cli.common.day_names import resolve_days
 from ledgerd.cli.ctl.records import Filters
+from ledgerd.cli.ledgerctl import app
 from ledgerd.cli.settle import agreement
 from ledgerd.cli.settle.file_options import FileOptions
-from ledgerd.cli.settle.settle import app
 from ledgerd.rating.periods import format_day
 
 NOW = datetime.fromisoformat("2027-03-01T02:00Z")

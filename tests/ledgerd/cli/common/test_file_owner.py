@@ -10,8 +10,8 @@ from typer.testing import CliRunner
 
 from ledger.commitment import make_private_part
 from ledgerd.base.runtime.file_owner import keep_owner
-from ledgerd.cli.agent.agent import app
-from ledgerd.cli.settle.settle import app as settle
+from ledgerd.cli.ledgerctl import app
+from ledgerd.cli.ledgerctl import app as settle
 from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, dead_letter_event
 from ledgerd.intake.agent.spool.spool import Spool
 from ledgerd.intake.cdr.platforms.base import DocumentKind

@@ -10,24 +10,18 @@ from typer.testing import CliRunner
 
 from ledger.errors import ConfigError
 from ledgerd.cli import ledgerctl
-from ledgerd.cli.agent import agent
 from ledgerd.cli.common.input_protection import COMMAND_OUTPUTS, OUTPUT_PARAMETERS
-from ledgerd.cli.settle import settle
 from ledgerd.cli.verify import verify
 from tests.interface.snapshot import all_commands
 
-FILES = "files --ours ours.csv --theirs theirs.csv"
+FILES = "compare --ours ours.csv --theirs theirs.csv"
 NEVER_REPLACED = {
     ("ledgerctl records", "receipt"),
-    ("ledgerctl partner statement", "file"),
-    ("ledger-verify statement-page", "file"),
     ("ledgerctl statement export", "file"),
+    ("ledger-verify statement-page", "file"),
     ("ledgerctl dispute evidence", "file"),
     ("ledgerctl agreement export-keys", "file"),
     ("ledgerctl agreement show", "save"),  # a directory
-    ("ledger-settle dispute evidence", "file"),
-    ("ledger-settle agreement export-keys", "file"),
-    ("ledger-settle agreement show", "save"),  # a directory
 }
 
 
@@ -46,17 +40,15 @@ def inputs(tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     ("program", "line"),
     [
-        (settle, f"{FILES} --differences ours.csv"),
-        (settle, f"{FILES} --json ./theirs.csv"),
-        (settle, f"{FILES} --html link.csv"),
-        (settle, f"{FILES} --xlsx hard.csv"),
-        (settle, "invoice --invoice theirs.csv --ours ours.csv --prices genesis.json --differences genesis.json"),
+        (ledgerctl, f"{FILES} --differences ours.csv"),
+        (ledgerctl, f"{FILES} --json ./theirs.csv"),
+        (ledgerctl, f"{FILES} --html link.csv"),
+        (ledgerctl, f"{FILES} --xlsx hard.csv"),
+        (ledgerctl, "invoice --invoice theirs.csv --ours ours.csv --prices genesis.json --differences genesis.json"),
         (verify, "chain chain.export --json chain.export"),
         (verify, "chain chain.export --json genesis.json"),
-        (verify, "chain.export --save-checkpoint chain.export"),
-        (agent, "connect ours.csv --config ours.csv --yes"),
+        (verify, "chain chain.export --save-checkpoint chain.export"),
         (ledgerctl, "connect ours.csv --config ours.csv --yes"),
-        (ledgerctl, "compare --ours ours.csv --theirs theirs.csv --differences ours.csv"),
         (ledgerctl, "receipt ab/0 --token-file ours.csv --out ours.csv --force"),
     ],
 )
@@ -67,7 +59,7 @@ def test_an_output_that_is_an_input_is_refused(program, line):
 
 def test_two_outputs_may_not_share_a_file():
     with pytest.raises(ConfigError, match="two outputs refer to the same file"):
-        CliRunner().invoke(settle.app, f"{FILES} --json out --html ./out".split(), catch_exceptions=False)
+        CliRunner().invoke(ledgerctl.app, f"{FILES} --json out --html ./out".split(), catch_exceptions=False)
 
 
 def test_a_checkpoint_may_replace_the_one_that_it_continues():

@@ -6,9 +6,8 @@ import pytest
 from typer.testing import CliRunner
 
 from ledger.errors import ConfigError
-from ledgerd.cli import ledgerctl, ledgerd
+from ledgerd.cli import ledgerctl
 from ledgerd.cli.agent import agent
-from ledgerd.cli.common.command_groups import CommandGroup, make_program
 
 
 @pytest.mark.parametrize("given", ["--url", "--node", "LEDGERCTL_URL"])
@@ -16,22 +15,6 @@ def test_an_invalid_node_url_is_reported_under_the_name_that_set_it(given):
     arguments = [f"{given}=ftp://127.0.0.1"] if given.startswith("--") else []
     done = CliRunner().invoke(ledgerctl.app, ["show", "head", *arguments], env={"LEDGERCTL_URL": "ftp://127.0.0.1"})
     assert str(done.exception).startswith(f"{given}: ")
-
-
-@pytest.mark.parametrize("given", ["--retention", "--keep"])
-def test_an_invalid_value_is_reported_under_the_old_name_of_an_option(given):
-    done = CliRunner().invoke(ledgerd.app, [given, "soon"])
-    assert f"ledgerd: {given}: invalid duration" in done.output
-
-
-def test_a_usage_error_names_the_old_name_of_an_option():
-    app = make_program(CommandGroup, "Count.", {"amount": "count"})
-
-    @app.command()
-    def add(count: int = 0):
-        """Add."""
-
-    assert "Invalid value for '--amount'" in CliRunner().invoke(app, ["add", "--amount", "many"]).output
 
 
 @pytest.mark.parametrize("origin", ["--member-secret", "LEDGER_AGENT_MEMBER_SECRET", "agent.toml: member_secret"])

@@ -61,7 +61,7 @@ def ctl(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> 
 
 def offline(key: Path = KEY) -> list[object]:
     """Return the options that name key and chain, for the development network of the project."""
-    return ["--key", key, "--genesis", ROOT / "genesis.json", "--member", "alpha"]
+    return ["--governance-key", key, "--genesis", ROOT / "genesis.json", "--member", "alpha"]
 
 
 def check(raw: bytes) -> CheckedTransaction:
@@ -122,7 +122,7 @@ def test_each_command_signs_the_expected_transaction(ctl: Ctl, tmp_path: Path, n
 
 PROPOSALS: dict[str, tuple[list[object], dict[str, Any]]] = {
     "admit with one key": (
-        ["admit", "epsilon", "--weight", "80", "--node-key", NEW],
+        ["admit", "epsilon", "--weight", "80", "--new-node-key", NEW],
         {
             "action": "admit",
             "member_id": "epsilon",
@@ -132,7 +132,7 @@ PROPOSALS: dict[str, tuple[list[object], dict[str, Any]]] = {
         },
     ),
     "admit with two keys": (
-        ["admit", "epsilon", "--weight", "80", "--node-key", NEW, "--govern-key", NEWER],
+        ["admit", "epsilon", "--weight", "80", "--new-node-key", NEW, "--new-governance-key", NEWER],
         {
             "action": "admit",
             "member_id": "epsilon",
@@ -142,7 +142,7 @@ PROPOSALS: dict[str, tuple[list[object], dict[str, Any]]] = {
         },
     ),
     "reweigh": (
-        ["reweigh", "beta", "7"],
+        ["weight", "beta", "7"],
         {"action": "reweigh", "member_id": "beta", "weight": 7, "keys": [], "seats": 0},
     ),
     "remove": (["remove", "beta"], {"action": "remove", "member_id": "beta", "weight": 0, "keys": [], "seats": 0}),
@@ -224,9 +224,9 @@ def test_valid_minutes_sets_the_transaction_lifetime(ctl: Ctl, tmp_path: Path) -
         (["key", "add", "02" + "ff" * 32, "--role", "node"], "invalid P-256 public key"),
         (["key", "add", NEW, "--role", "boss"], "unknown role"),
         (["candidate", "stand", "--node-key", NODE, "--zone", "Mars"], "grid_zone"),
-        (["propose", "admit", "a_b", "--weight", "1", "--node-key", NEW], "member_id"),
+        (["propose", "admit", "a_b", "--weight", "1", "--new-node-key", NEW], "member_id"),
         (
-            ["propose", "admit", "eps", "--weight", "1", "--node-key", NEW, "--submit-key", "x"],
+            ["propose", "admit", "eps", "--weight", "1", "--new-node-key", NEW, "--new-submit-key", "x"],
             "cannot read the public key",
         ),
     ],
@@ -240,7 +240,7 @@ def test_invalid_arguments_are_rejected_and_no_file_is_written(
 
 
 def test_without_a_node_the_member_must_be_named(ctl: Ctl, tmp_path: Path) -> None:
-    options = ["--key", KEY, "--genesis", ROOT / "genesis.json", "--out", tmp_path / "tx"]
+    options = ["--governance-key", KEY, "--genesis", ROOT / "genesis.json", "--out", tmp_path / "tx"]
     assert "required when signing without a node\n  where: --member" in ctl("delegate", "--none", *options)[2]
 
 
@@ -251,7 +251,7 @@ def test_invalid_or_missing_transaction_file_is_rejected(ctl: Ctl, tmp_path: Pat
 
 
 def test_unreachable_node_is_reported(ctl: Ctl) -> None:
-    status, said, error = ctl("delegate", "--none", "--key", KEY, "--node", "http://127.0.0.1:1")
+    status, said, error = ctl("delegate", "--none", "--governance-key", KEY, "--node", "http://127.0.0.1:1")
     assert (status, said, "no response from the node" in error) == (1, "", True)
 
 

@@ -40,11 +40,11 @@ def test_list_shows_name_roles_and_expiry_of_each_token(ctl, file: Path) -> None
 
 
 def test_token_expiry_can_be_set_and_removed(ctl, file: Path) -> None:
-    assert ctl("token", "until", "kamailio-1", f"{LATER}T12:00", "--file", file).out == (
+    assert ctl("token", "expire", "kamailio-1", f"{LATER}T12:00", "--file", file).out == (
         f"kamailio-1 expires {LATER} 12:00:00 UTC\n"
     )
     assert read_tokens(file)[0].ends_ms - read_tokens(file)[1].ends_ms == 12 * 3_600_000
-    assert ctl("token", "until", "kamailio-1", "never", "--file", file).out == "kamailio-1 never expires\n"
+    assert ctl("token", "expire", "kamailio-1", "never", "--file", file).out == "kamailio-1 never expires\n"
     assert read_tokens(file)[0].ends_ms == 0
 
 
@@ -59,9 +59,9 @@ def test_a_token_that_is_revoked_is_gone(ctl, file: Path) -> None:
     ("arguments", "message"),
     [
         (["revoke", "biling"], "error: no such token\n  where: FILE: biling\n  expected: billing\n"),
-        (["until", "billing", "soon"], "error: invalid time\n  where: WHEN\n  expected: 2027-"),
+        (["expire", "billing", "soon"], "error: invalid time\n  where: WHEN\n  expected: 2027-"),
         (
-            ["until", "billing", "2020-01-01"],
+            ["expire", "billing", "2020-01-01"],
             "error: the time is in the past\n  where: WHEN\n  found: 2020-01-01\n  hint: To",
         ),
         (["new", "x", "--role", "cdr", "--until", "2020-01-01"], "error: the time is in the past\n  where: --until\n"),

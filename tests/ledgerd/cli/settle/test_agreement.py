@@ -1,4 +1,4 @@
-"""How ``ledger-settle agreement`` shows and saves offers, and which dates it accepts."""
+"""How ``ledgerctl agreement`` shows and saves offers, and which dates it accepts."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from ledger.errors import ConfigError
 from ledger.partner_references import ReferenceSecret
 from ledger.state_entries import AgreementEntry, DisputeRules, OverdueOutcome
 from ledgerd.carrier.settlement.messages.key_store import KeyStore
+from ledgerd.cli.ledgerctl import app
 from ledgerd.cli.settle.agreement import SettlementOptions
-from ledgerd.cli.settle.settle import app
 
 RULES = DisputeRules(30, OverdueOutcome.DROPPED, None)
 AGREED = AgreementEntry(2, 20_000, None, b"\x02" * 32, [b"\x02" * 33] * 2, RULES)

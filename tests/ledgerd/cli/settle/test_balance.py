@@ -1,4 +1,4 @@
-"""What ``ledger-settle account`` says about a chain that does not finalise blocks."""
+"""What ``ledgerctl account`` says about a chain that does not finalise blocks."""
 
 from contextlib import nullcontext
 from types import SimpleNamespace
@@ -8,9 +8,9 @@ from typer.testing import CliRunner
 
 from ledgerd.carrier.billing.postings.views import Account
 from ledgerd.carrier.statements import account_views
+from ledgerd.cli.ledgerctl import app
 from ledgerd.cli.settle import balance
 from ledgerd.cli.settle.agreement import SettlementOptions
-from ledgerd.cli.settle.settle import app
 
 
 @pytest.mark.parametrize(("state", "warns"), [("in-step", False), ("alone", True), ("stalled", True)])

@@ -12,6 +12,7 @@ from typer.testing import CliRunner
 from ledger.errors import ConfigError, StoreError
 from ledgerd.carrier.account_pages.database_socket import DatabaseRequest, request_database
 from ledgerd.carrier.billing.legs.call_database import FILE_NAME
+from ledgerd.cli import ledgerctl
 from ledgerd.cli.settle.run import _print_differences
 from ledgerd.cli.settle.settle import app
 
@@ -75,8 +76,7 @@ def test_options_without_effect_get_a_warning(tmp_path: Path, monkeypatch: pytes
     assert CliRunner().invoke(app, ["run", *keys, *idle, *used]).stderr == ""
 
 
-@pytest.mark.parametrize("words", [["beta"], ["--partner", "beta"]])
-def test_differences_takes_the_partner_as_an_argument_or_as_the_former_option(words, tmp_path, monkeypatch):
+def test_differences_takes_the_partner_as_an_argument(tmp_path, monkeypatch):
     partners = []
 
     def answer(_folder, request):
@@ -84,5 +84,5 @@ def test_differences_takes_the_partner_as_an_argument_or_as_the_former_option(wo
         return SimpleNamespace(differences=[], time_ms=0)
 
     monkeypatch.setattr("ledgerd.carrier.account_pages.database_socket.request_database", answer)
-    assert CliRunner().invoke(app, ["differences", *words, "--folder", str(tmp_path)]).exit_code == 0
+    assert CliRunner().invoke(ledgerctl.app, ["differences", "beta", "--folder", str(tmp_path)]).exit_code == 0
     assert partners == ["beta"]

@@ -19,7 +19,7 @@ __all__ = ["data_dir", "export", "genesis", "genesis_file", "original", "receipt
 OTHER_ID = "5a" * 32
 
 
-@pytest.fixture(params=["export", "directory", "reference", "rule", "broken promise", "receipt", "no subcommand"])
+@pytest.fixture(params=["export", "directory", "reference", "rule", "broken promise", "receipt"])
 def audit(
     request: pytest.FixtureRequest, export: Path, receipt: Path, data_dir: Path, genesis_file: Path, tmp_path: Path
 ) -> tuple[list[object], int]:
@@ -32,7 +32,6 @@ def audit(
         "rule": ["rule", export, "mos < 3.6"],
         "broken promise": ["rule", export, "sip_code == 200", "--max-share", "1%"],
         "receipt": ["receipt", receipt],
-        "no subcommand": [export],
     }
     return commands[request.param], int(request.param == "broken promise")
 

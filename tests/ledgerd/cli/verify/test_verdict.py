@@ -110,7 +110,7 @@ def test_report_can_go_to_a_pipe(run, export):
         assert json.load(pipe)["height"] == 14
 
 
-@pytest.mark.parametrize("words", [["chain"], ["reference"], ["rule"], []], ids=str)
+@pytest.mark.parametrize("words", [["chain"], ["reference"], ["rule"]], ids=str)
 @pytest.mark.parametrize(("age_ms", "expected"), [(3_600_000 - 1_000, 0), (3_600_000 + 1_000, 1)])
 def test_max_age_fails_only_a_chain_that_is_older(run, export, monkeypatch, words, age_ms, expected):
     monkeypatch.setattr(verdict, "now_ms", lambda: HEAD_MS + age_ms)

@@ -313,7 +313,7 @@ def test_the_genesis_file_beside_the_target_is_found(
             ["consistency", "http://127.0.0.1:1", "--since", f"1:{'00' * 32}", "--genesis", "GENESIS"],
             "no response from the node",
         ),
-        ([], "Missing argument"),
+        (["chain"], "Missing argument"),
     ],
 )
 def test_no_verdict_exits_with_status_2(

@@ -424,7 +424,17 @@ def test_a_note_by_its_certificate_and_by_keys(
     assert (status, "the header's certificate is from unknown voting set 4" in err) == (2, True)
     assert run("consistency", A, "--since", block_at(sources[A], 5), "--save-checkpoint", "far")[0] == 0
     status, out, _ = run(
-        "note", "note", "--since", "far", "--key", keys[0], "--key", keys[1], "--json", "report", *anchor
+        "note",
+        "note",
+        "--since",
+        "far",
+        "--verifier-key",
+        keys[0],
+        "--verifier-key",
+        keys[1],
+        "--json",
+        "report",
+        *anchor,
     )
     root = sources[A].peer.engine.final.block.sealed.header.history_root.hex()
     expected = (
@@ -433,11 +443,11 @@ def test_a_note_by_its_certificate_and_by_keys(
     )
     assert (status, out) == (0, expected)
     assert json.loads(Path("report").read_bytes())["signed_by"][1]["time_s"] == 1_795_250_000
-    assert run("note", "note", "--key", keys[1], *anchor)[0] == 0
-    status, out, _ = run("note", "note", "--key", LogKey.generate().note_key(origin).to_text())
+    assert run("note", "note", "--verifier-key", keys[1], *anchor)[0] == 0
+    status, out, _ = run("note", "note", "--verifier-key", LogKey.generate().note_key(origin).to_text())
     assert (status, out.startswith("NOT OK: note: a signature is missing")) == (1, True)
     Path("note").write_bytes(note.to_bytes().replace(b"\n59\n", b"\n58\n"))
-    assert run("note", "note", "--key", keys[0])[0] == 1
+    assert run("note", "note", "--verifier-key", keys[0])[0] == 1
     early = make_note(PeerSource(young.peers[0], genesis).set_changes(0)[0], log)
     Path("note").write_bytes(early.to_bytes())
     assert run("note", "note")[0] == 2
@@ -453,7 +463,7 @@ def test_note_that_conflicts_with_the_checkpoint_fails(
     log, origin = LogKey.generate(), log_name_of(chain_id_of(genesis))
     text = TreeHead(origin, 59, bytes(32)).to_text()
     Path("note").write_bytes(Note(text, (log.sign(text, origin),)).to_bytes())
-    status, out, _ = run("note", "note", "--since", "far", "--key", log.note_key(origin).to_text())
+    status, out, _ = run("note", "note", "--since", "far", "--verifier-key", log.note_key(origin).to_text())
     assert (status, out.startswith("NOT OK: height 59, field history_root: the history differs")) == (1, True)
     seen, note = (SeenState("", 59, block_id, bytes(32)) for block_id in (b"1" * 32, b"2" * 32))
     with pytest.raises(InvalidProof, match="height 59, field block_id"):

@@ -12,7 +12,7 @@ import pytest
 from typer.testing import CliRunner
 
 from ledger.errors import EncodingError, StoreError
-from ledgerd.cli.agent.agent import app
+from ledgerd.cli.ledgerctl import app
 from ledgerd.file_checks.exports.worker import read_export
 from ledgerd.intake.agent.inputs.followed_export import ExportFollower
 from ledgerd.intake.agent.inputs.followed_file import FileFollower

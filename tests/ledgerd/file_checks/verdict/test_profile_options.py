@@ -11,7 +11,7 @@ import pytest
 from typer.testing import CliRunner
 
 from ledger.errors import ConfigError
-from ledgerd.cli.settle.settle import app
+from ledgerd.cli.ledgerctl import app
 from ledgerd.file_checks.verdict.profiles import parse_profile, read_profile
 
 SAMPLES = Path(__file__).parents[4] / "examples" / "settlement"

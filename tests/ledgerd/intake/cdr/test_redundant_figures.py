@@ -10,7 +10,7 @@ import pytest
 from structlog.testing import capture_logs
 from typer.testing import CliRunner
 
-from ledgerd.cli.agent.agent import app
+from ledgerd.cli.ledgerctl import app
 from ledgerd.doctor.answers import AgentAnswers, CdrSourceAnswer, HealthAnswer
 from ledgerd.doctor.examine import findings_of_agent
 from ledgerd.intake.agent.inputs.figure_monitor import FigureMonitor

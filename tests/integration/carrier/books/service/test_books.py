@@ -65,18 +65,18 @@ def test_all_views_have_the_same_closing_balance(alpha, tmp_path):
     run("books write-off beta --amount 3 --reference Rounding")
     run("books opening-balance beta 1000 --owed-to us --date 2020-01-01")
     run(f"books monthly-fee beta 500 --issued-by us --from {LAST_MONTH} --reference Trunk")
-    run("books debit-note beta 40 --issued-by us --reference D1")
+    run("note debit beta none 40 --reason D1")
     run("payments record beta --direction received --amount 100 --date today --reference T2")
     wrong = run("books fee beta 9 --issued-by partner --reference Wrong").split()[2].rstrip(":")
     run(f"books reverse {wrong} --reason Mistake")
     run(f"books end-fee {json.loads(run('books statement beta --json'))['monthly_fees'][0]['id']} {LAST_MONTH}")
-    assert "1000 + charges 722 + notes 43 - payments 330 = closing balance 1435" in run("books statement beta")
+    assert "1000 + charges 722 + notes 43 - payments 330 = closing balance 1435" in run("books show beta")
 
     assert "0.02 EUR in gamma's favour" in run(f"books accept-invoice gamma {FIRST} 10.02 --reference I1")
     check_invoice(alpha, SECOND)
     assert start_page(alpha, "in_doubt")["gamma"] == 4
     run(f"books accept-invoice gamma {SECOND} 14 --hold-back difference --reference I2")
-    run(f"books credit-note gamma 2.50 --issued-by partner --period {SECOND} --reference C1")
+    run(f"note credit gamma {SECOND} 2.50 --issued-by partner --reason C1")
     run(f"books release gamma {SECOND} --amount 1 --reference Agreed")
     assert "10.02 EUR sent" in run(f"payments record gamma {FIRST} --date today --reference T3")
 
@@ -88,7 +88,7 @@ def test_all_views_have_the_same_closing_balance(alpha, tmp_path):
         run(f"payments journal 2020-01..2099-12 {tmp_path}/{arguments}")
     assert f"\n{FIRST} (" in (tmp_path / "books.journal").read_text()
     for name, balance in expected.items():
-        run(f"books statement {name} --out {tmp_path}/{name}.csv")
+        run(f"books show {name} --out {tmp_path}/{name}.csv")
         assert Decimal(read(f"{name}.csv")[-1]["balance"]) == balance
         for file, column, value in (("plain.csv", "partner", name), ("balanced.csv", "account", f"debtors:{name}")):
             rows = [row for row in read(file) if row[column] == value]

@@ -25,8 +25,6 @@ from ledgerd.carrier.routed_calls.held_calls import HeldCalls
 from ledgerd.carrier.trunks.seen_trunks import SeenTrunks
 from ledgerd.carrier.trunks.trunks_file import write_trunks
 from ledgerd.cli import ledgerctl
-from ledgerd.cli.agent import agent
-from ledgerd.cli.settle import settle
 from ledgerd.cli.verify import verify
 from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, dead_letter_event
 from ledgerd.intake.cdr.trunks.assigned import Trunk
@@ -122,7 +120,7 @@ def test_person_is_erased_everywhere_and_nobody_else(tmp_path, monkeypatch):
             letters.add(
                 [dead_letter_event(b"0" + DIGITS[2:].encode(), stage="spool", reason="damaged", time_ms=1, kind=0)]
             )
-        listed = run(agent.app, one, "dead", "list", "--json").stdout.splitlines()
+        listed = run(ledgerctl.app, one, "dead", "list", "--json").stdout.splitlines()
         assert [json.loads(line)["place"] for line in listed] == ["chain beta", "intake", "intake"]
         token = re.search(r"lt_\S+", one.command("token", "new", "support", "--role", "private"))[0]
         until(lambda: one.request("GET", "/v1/chains", token=token))
@@ -139,7 +137,7 @@ def test_person_is_erased_everywhere_and_nobody_else(tmp_path, monkeypatch):
         assert erase(one, "--dry-run") == (0, expected, [])
         assert erase(one) == (0, expected, [])
         assert erase(one) == (1, {}, [])
-        assert run(agent.app, one, "dead", "drop", "--all").stdout == "1 dropped\n"
+        assert run(ledgerctl.app, one, "dead", "drop", "--all").stdout == "1 dropped\n"
 
         outcomes = until(one.outcomes, lambda found: "dead_letters" not in found)
         assert (outcomes["erased"], outcomes.get("remainder")) == ((4, 240), None)
@@ -229,9 +227,9 @@ def note_reused_days(monkeypatch):
 
 
 def read_margin(alpha):
-    margin = alpha.request("GET", f"/v1/transit?period={EARLIER}..{LAST}")
-    names = "source", "target", "calls", "revenue", "cost", "unpriced", "unknown_number"
-    return margin["missing_chains"] or [tuple(route[name] for name in names) for route in margin["routes"]]
+    query = f"first_day={EARLIER}&last_day={LAST}&customer=beta&supplier=gamma&by=customer"
+    groups = alpha.request("GET", f"/v1/traffic?{query}")["groups"]
+    return [tuple(group[name] for name in ("answered", "revenue", "cost", "calls_without_margin")) for group in groups]
 
 
 def check_statement_with_beta(two):
@@ -241,7 +239,7 @@ def check_statement_with_beta(two):
     dispute = until(lambda: alpha.settlement("/disputes", claim))["id"]
     evidence, genesis = two.folder / "evidence.json", Chain(alpha.carrier, "beta").path / "genesis.json"
     evidence.write_text(json.dumps(until(lambda: alpha.settlement(f"/disputes/{dispute}/evidence"))))
-    verdict = CliRunner().invoke(settle.app, ["arbiter", str(evidence), "--genesis", str(genesis)])
+    verdict = CliRunner().invoke(ledgerctl.app, ["arbiter", str(evidence), "--genesis", str(genesis)])
     assert "this amount is included in the total that alpha stated" in verdict.output, verdict.exception
     until(lambda: beta.settlement(f"/disputes/{dispute}", {"step": "accept", "amount": "0.30"}))
     for one in two.both:
@@ -256,7 +254,7 @@ def check_statement_with_beta(two):
 def check_statement_for_gamma(alpha, file):
     path = "/chains/gamma-own/v1/settlement"
     until(lambda: alpha.request("POST", f"{path}/balances", {"partner": "gamma", "period": PERIOD, "step": "send"}))
-    alpha.command("partner", "statement", "gamma", PERIOD, file)
+    alpha.command("statement", "export", "gamma", PERIOD, file)
     assert CliRunner().invoke(verify.app, ["statement", str(file)]).exit_code == 0
     with ZipFile(file) as archive:
         rows = csv.DictReader(archive.read("calls.csv").decode().splitlines())
@@ -286,13 +284,13 @@ def test_erasure_leaves_no_trace_in_hashed_days_and_changes_no_amount(tmp_path, 
     monkeypatch.setattr("ledgerd.carrier.statements.day_closing.INTERVAL_MS", 500)
     monkeypatch.setattr("ledgerd.carrier.statements.day_closing.HASHED_CALLS_MIN", 0)
     with TwoServices(tmp_path, monkeypatch) as two:
-        alpha, extension = two.alpha, ("beta", "gamma", 1, "0.00", "0.00", 1, 1)
+        alpha = two.alpha
         record_past_calls(two)
         monkeypatch.setattr("ledgerd.carrier.billing.sums.call_sums.QUIET_MS", 0)
         trees = read_day_trees(alpha, "beta", 3)
         read_day_trees(two.beta, "alpha", 2)
         read_day_trees(alpha, "gamma-own", 2)
-        assert read_margin(alpha) == [("beta", "gamma", 1, "0.13", "0.39", 0, 0), extension]
+        until_equal(partial(read_margin, alpha), [(2, "0.13", "0.39", 1)])
         until(lambda: DIGITS in json.dumps(alpha.request("GET", "/v1/overview")))
 
         alpha.set_trunks([BY_ADDRESS])
@@ -310,7 +308,7 @@ def test_erasure_leaves_no_trace_in_hashed_days_and_changes_no_amount(tmp_path, 
 
         # A backdated rate has the erased call read again on one of its two chains.
         alpha.request("POST", "/v1/partners/gamma/rates", {"first_day": str(LAST), "their_prices": gamma_deck(2)})
-        until_equal(partial(read_margin, alpha), [("beta", "gamma", 1, "0.13", "0.26", 0, 0), extension])
+        until_equal(partial(read_margin, alpha), [(2, "0.13", "0.26", 1)])
         reused = note_reused_days(monkeypatch)
         check_statement_with_beta(two)
         assert reused

@@ -8,7 +8,7 @@ from decimal import Decimal
 import pytest
 from typer.testing import CliRunner
 
-from ledgerd.cli.settle import settle
+from ledgerd.cli import ledgerctl
 from tests.integration.carrier.sources.service.sources_kit import (
     export,
     list_sources,
@@ -177,7 +177,7 @@ def test_a_late_start_is_a_notice_until_the_earlier_calls_are_imported(alpha):
     assert "This concerns 72 calls" in notice
     assert review(alpha)["notices"] == []
     words = "statement", "send", "beta", PERIOD
-    result = CliRunner().invoke(settle.app, words, env={"LEDGERD_HOME": str(alpha.carrier.path)})
+    result = CliRunner().invoke(ledgerctl.app, words, env={"LEDGERD_HOME": str(alpha.carrier.path)})
     assert f"Notice: {notice}" in result.output
     statement = review(alpha, PERIOD)
     assert (result.exit_code, statement["state"]) == (0, "agreed")

@@ -10,7 +10,6 @@ import pytest
 from typer.testing import CliRunner
 
 from ledgerd.cli import ledgerctl
-from ledgerd.cli.agent import agent
 from tests.integration.carrier.trunks.service.transit_kit import DAY, NOON, cdr, transit_carrier
 from tests.integration.service.whole_way_kit import RefusedError
 
@@ -122,8 +121,8 @@ def test_init_connect_and_energy_take_the_country_and_keep_other_settings(tmp_pa
     assert energy()["grid_zone"] == "DE"
 
     (home / "agent.toml").write_text('region = "GB"  # ours\n')
-    assert "calls will have no energy" in run(agent, "connect", calls, "--yes").output
-    assert "Grid, for all three: FR" in run(agent, "connect", calls, "--yes", "--site-country", "FR").output
+    assert "calls will have no energy" in run(ledgerctl, "connect", calls, "--yes").output
+    assert "Grid, for all three: FR" in run(ledgerctl, "connect", calls, "--yes", "--site-country", "FR").output
 
     text = (home / "agent.toml").read_text().replace("server_mw = 100", 'server_mw = 7\nintensity_table = "ember-2026"')
     (home / "agent.toml").write_text(text)

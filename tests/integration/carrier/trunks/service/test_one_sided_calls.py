@@ -17,7 +17,7 @@ def alpha(tmp_path):
     customer, supplier = {"sells": False}, {"buys": False}
     with transit_carrier(tmp_path, beta=customer, delta=customer, gamma=supplier, omega=supplier) as carrier:
         for partner, address in ADDRESSES.items():
-            carrier.command("trunks", "assign", partner, address)
+            carrier.command("trunks", "add", partner, address)
         carrier.wait_until_idle()
         yield carrier
 
@@ -78,8 +78,8 @@ def test_the_task_outlasts_the_held_calls(alpha, monkeypatch):
     assert alpha.outcomes()["expired"] == (4, 1_500)
     assert (alpha.tasks(), alpha.stopped()) == ({"no_customer": (4, "45.00")}, {"beta", "delta"})
 
-    alpha.command("trunks", "assign", "delta", "192.0.2.77")
-    alpha.command("trunks", "assign", OWN, "10.1.1.1")
+    alpha.command("trunks", "add", "delta", "192.0.2.77")
+    alpha.command("trunks", "add", OWN, "10.1.1.1")
     alpha.advance(2)
     alpha.post_cdrs([cdr(0, 100, src_ip=BETA, dst_ip=GAMMA), cdr(1, 200, dst_ip=GAMMA), *unknown])
     calls = [Transit("beta", "gamma", 100), Transit("delta", "gamma", 400), Transit(OWN, "gamma", 200 + 800)]
@@ -99,8 +99,8 @@ def test_calls_that_expired_on_unassigned_trunks_stop_the_closing_until_they_are
     alpha.restart()
     alpha.advance(40)
     assert alpha.outcomes()["expired"] == (2, 200)
-    alpha.command("trunks", "assign", "beta", "192.0.2.77")
-    alpha.command("trunks", "assign", "omega", "192.0.2.88")
+    alpha.command("trunks", "add", "beta", "192.0.2.77")
+    alpha.command("trunks", "add", "omega", "192.0.2.88")
     alpha.advance(2)
     # A repeat of another call with the same times stands for none of them.
     alpha.post_cdrs([known, unknown[0]])

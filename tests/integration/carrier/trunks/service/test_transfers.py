@@ -38,7 +38,7 @@ def expected(setups_s, customers, suppliers):
 def test_late_calls_go_to_the_partner_that_had_the_trunk(tmp_path):
     with transit_carrier(tmp_path) as alpha:
         alpha.command("trunks", "add", "beta", "beta-in", "--direction", "incoming", "--address", CUSTOMER)
-        alpha.command("trunks", "assign", "delta", SUPPLIER)
+        alpha.command("trunks", "add", "delta", SUPPLIER)
         alpha.wait_until_idle()
         send(alpha, early := [10, HOUR_S + 10, 2 * HOUR_S + 10])
         assert alpha.cents() == expected(early, {0: "beta"}, {0: "delta"})

@@ -58,7 +58,12 @@ def say(api: Api, tmp_path: Path) -> Say:
     url = str(api.client.make_url("")).rstrip("/")
 
     async def run(*arguments: str, by: str = "", status: int = 0) -> str:
-        signing = ["--key", str(tmp_path / f"{by}.pem"), "--token", AUTH["Authorization"].removeprefix("Bearer ")]
+        signing = [
+            "--governance-key",
+            str(tmp_path / f"{by}.pem"),
+            "--token",
+            AUTH["Authorization"].removeprefix("Bearer "),
+        ]
         options = [*(signing if by else []), "--url", url]
         environment = {"COLUMNS": "200"}
         done = await asyncio.to_thread(

@@ -430,7 +430,7 @@ async def test_an_older_cosignature_takes_no_newer_ones_place(log: Log) -> None:
 
 
 async def test_witness_push_prints_the_cosigned_height(log: Log) -> None:
-    options = ["witness", "push", log.witness_url, "--key", log.witness.note_key.to_text(), "--url", log.url]
+    options = ["witness", "push", log.witness_url, "--verifier-key", log.witness.note_key.to_text(), "--url", log.url]
     done = await asyncio.to_thread(CliRunner().invoke, ledgerctl, [*options, "--token", TOKEN])
     assert (done.exit_code, done.stdout) == (0, f"height 20 cosigned by {WITNESS_NAME}\n")
     log.cluster.submit(make_raw(log.cluster.genesis, range(900, 903), now_ms=log.cluster.now_ms))
@@ -440,7 +440,7 @@ async def test_witness_push_prints_the_cosigned_height(log: Log) -> None:
 
 async def test_periodic_witness_push_continues_after_a_refusal(log: Log, tmp_path: Path) -> None:
     """A witness that refuses is told of, and asked again."""
-    options = ["witness", "push", log.witness_url, "--key", log.witness.note_key.to_text(), "--url", log.url]
+    options = ["witness", "push", log.witness_url, "--verifier-key", log.witness.note_key.to_text(), "--url", log.url]
     errors = tmp_path / "errors"
     with errors.open("wb") as file:
         process = start_speaking("ledgerd.cli.ledgerctl", *options, "--token", TOKEN, "--every", "1", log=file)

@@ -288,12 +288,6 @@ async def test_page_files_are_served_with_security_headers_and_etags(api):
             assert (response.status, await response.read()) == (304, b"")
 
 
-@pytest.mark.parametrize("path", ["phone/own_number.js", "protocol/joint_call.js", "protocol/callrecord.js"])
-async def test_script_urls_of_release_1_0_redirect_to_their_directory(api, path):
-    async with api.client.get(f"/explorer/{path.partition('/')[2]}") as response:
-        assert (response.url.path, await response.read()) == (f"/explorer/{path}", page_files()[path].body)
-
-
 @pytest.mark.parametrize("name", ["nothing.js", "lib/app.js", "..%2fapi%2fapp.py", "app.py", "index.html.bak", ""])
 async def test_paths_outside_the_page_files_are_404(api, name):
     async with api.client.get(f"/explorer/{name}") as response:

@@ -53,7 +53,7 @@ class Voter:
         return Done(done.exit_code, done.stdout, done.output + error)
 
     async def sign(self, *arguments: object) -> Done:
-        return await self.run(*arguments, "--key", self.key_file)
+        return await self.run(*arguments, "--governance-key", self.key_file)
 
     async def propose(self, *arguments: str) -> str:
         """Return the ID of the new decision."""

@@ -41,7 +41,7 @@ class Member:
         """Return exit status and output."""
         token = AUTH["Authorization"].removeprefix("Bearer ")
         command = [*arguments, "--node", self.url, "--token", token]
-        command += ["--key", str(self.key)] if is_signing else []
+        command += ["--governance-key", str(self.key)] if is_signing else []
         done = await asyncio.to_thread(CliRunner().invoke, ledgerctl, command)
         return done.exit_code, done.output
 
@@ -62,7 +62,7 @@ async def test_decision_can_be_proposed_listed_and_withdrawn(api: Api, tmp_path:
     assert (await member.run("upgrade", "withdraw", decision_id[:8], is_signing=True))[0] == 0
     _, found = await api.get("/v1/decisions")
     assert [one["wanted_by"] for one in found["decisions"]] == [[]]
-    status, said = await member.run("upgrade", "approve", "ffff", is_signing=True)
+    status, said = await member.run("approve", "ffff", is_signing=True)
     assert status == 1
 
 
@@ -73,9 +73,9 @@ async def test_approve_warns_about_nodes_that_may_not_support_the_decision(
     member = Member(api, tmp_path)
     said = await member.run("upgrade", "propose", "--set", "heartbeat_slots=60", "--json", is_signing=True)
     decision_id = json.loads(said[1])["decision_id"]
-    assert "Warning" not in (await member.run("upgrade", "approve", decision_id[:8], is_signing=True))[1]
+    assert "Warning" not in (await member.run("approve", decision_id[:8], is_signing=True))[1]
     monkeypatch.setattr(api.node.engine.rule_changes, "supporters", lambda _decision: [])
-    said = (await member.run("upgrade", "approve", decision_id[:8], is_signing=True))[1]
+    said = (await member.run("approve", decision_id[:8], is_signing=True))[1]
     assert f"Warning: these members' nodes may not support this decision: {MEMBER}" in said
     assert "or are not connected" in said
 

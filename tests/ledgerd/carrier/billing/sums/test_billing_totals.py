@@ -32,7 +32,7 @@ from ledgerd.carrier.billing.sums.billing_totals import (
 )
 from ledgerd.carrier.billing.sums.call_sums import Breakdown, make_call_groups, read_call_sums
 from ledgerd.carrier.billing.sums.overview import count_ignored_records
-from ledgerd.cli.settle.settle import app
+from ledgerd.cli.ledgerctl import app
 from ledgerd.rating.periods import format_period, parse_period, parse_period_days
 from tests.integration.settle_pages_kit import pages_of
 from tests.ledgerd.carrier.settlement.live_days import follow

@@ -1,4 +1,4 @@
-"""An agreement applies every term of its rate decks, as ``ledger-settle files`` does, or the offer is refused.
+"""An agreement applies every term of its rate decks, as ``ledgerctl compare`` does, or the offer is refused.
 
 For a long run, set LEDGERD_SEQUENCES to the number of decks.
 """

@@ -77,7 +77,7 @@ def test_a_file_is_the_same_in_every_encoding(name: str, file: str, encoding: st
 def test_each_chunk_parses_to_the_same_documents_on_its_own(
     name: str, file: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """``ledger-agent feed`` hands pieces to an agent that knows nothing of the rest."""
+    """``ledgerctl feed`` hands pieces to an agent that knows nothing of the rest."""
     monkeypatch.setattr(document_reader, "READ_BYTES", 2000)
     adapter, data = ADAPTERS[name], (FIXTURES / file).read_bytes()
     for piece in read_documents(adapter, io.BytesIO(data).read):

@@ -4,7 +4,7 @@ import pytest
 from harness.warm_start import run_program
 from typer.testing import CliRunner
 
-from ledgerd.cli.agent.agent import app
+from ledgerd.cli.ledgerctl import app
 from tests.integration.service.history_kit import day, export, newcomer
 from tests.integration.service.whole_way_kit import until, until_equal
 
@@ -88,7 +88,7 @@ def test_rows_that_are_fed_in_another_time_zone_count_once(alpha):
         )
         alpha.start()
         words, rows = ("feed", "pbx", "--home", alpha.carrier.path), smdr(seconds_by_age, trunk="out")
-        done = run_program("ledgerd.cli.agent.agent", *words, stdin=rows)
+        done = run_program("ledgerd.cli.ledgerctl", *words, stdin=rows)
         assert done.returncode == 0, done.stderr
 
     feed({9: 100}, "UTC")

@@ -85,7 +85,7 @@ def configure(alpha, platform, option):
 
 
 def feed(alpha, platform, text):
-    done = run_program("ledgerd.cli.agent.agent", "feed", platform, "--home", alpha.carrier.path, stdin=text)
+    done = run_program("ledgerd.cli.ledgerctl", "feed", platform, "--home", alpha.carrier.path, stdin=text)
     assert done.returncode == 0, done.stderr
 
 

@@ -1,1 +1,0 @@
-"""``node.client``, as programs written against earlier releases import it."""
