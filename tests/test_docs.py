@@ -240,7 +240,7 @@ def test_pages_are_in_sections_and_have_unique_names() -> None:
 def test_user_pages_mention_no_release_numbers() -> None:
     """What differs between releases belongs in the upgrade notes."""
     history = ("docs/adr/", "docs/spec/", "docs/develop/architecture", "docs/develop/benchmarks")
-    exempt = (*history, "docs/operate/release-notes", "docs/operate/earlier-upgrades")
+    exempt = (*history, "docs/operate/release-notes")
     number = re.compile(r"\breleases? (?:up to )?[01]\.\d|(?<![\w.])(?:0\.1|1\.\d)\.0(?!\.?\d)", re.IGNORECASE)
     texts = {named(path): path.read_text() for path in DOCS.rglob("*.md") if not named(path).startswith(exempt)}
     texts["README.md"] = (ROOT / "README.md").read_text().partition("\n## Speed\n")[0]

@@ -1,6 +1,6 @@
 """Retires the chains that release 1.2.0 had for each partner without ledgerd, and opens one when it is read.
 
-Source: docs/operate/earlier-upgrades.md, "One chain for all partners without ledgerd".
+Source: docs/operate/release-notes.md, "One chain for all partners without ledgerd".
 """
 
 from __future__ import annotations

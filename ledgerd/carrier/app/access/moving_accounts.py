@@ -1,6 +1,6 @@
 """Gives the routes of an account from release 1.2.0 their true answers, while and after it moves.
 
-Source: docs/operate/earlier-upgrades.md, "One chain for all partners without ledgerd".
+Source: docs/operate/release-notes.md, "One chain for all partners without ledgerd".
 """
 
 from __future__ import annotations
