@@ -98,13 +98,11 @@ class StatusAnswer(msgspec.Struct, frozen=True):
     archive: ArchiveStatus | None = None
     scrub: ScrubStatus | None = None
     joined: JoinedSnapshotAnswer | None = None
-    first_height: int | None = None
-    """None from releases up to 1.6."""
+    first_height: int = 1
     backfill: BackfillStatus | None = None
     unread_numbers: int = 0
     unsettled_records: int = 0
-    oldest_call_age_ms: int | None = None
-    """None from releases up to 1.4."""
+    oldest_call_age_ms: int = 0
     agent: HealthAnswer | None = None
     unrecordable_records: int = 0
     election_waits_for: tuple[str, ...] = ()
@@ -196,7 +194,6 @@ class HealthAnswer(msgspec.Struct, frozen=True):
     disk_free_bytes: int
     watches: dict[str, CdrSourceAnswer] = {}
     watch_states: list[SourceState] = []
-    """Release 1.7 and earlier have none."""
     open_questions: list[OpenQuestion] = []
     unread_numbers: int = 0
     sources_in_doubt: dict[str, dict[str, int]] = {}

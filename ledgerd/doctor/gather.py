@@ -331,7 +331,7 @@ def _unvoted_slots(source: ApiSource, status: StatusAnswer, producers: Producers
     return {
         key_id: sealed.header.slot
         for key_id, height in heights.items()
-        if height is not None and (status.first_height or 1) <= height + 1 <= status.final.height
+        if height is not None and status.first_height <= height + 1 <= status.final.height
         for sealed in source.headers(height + 1, 1)
     }
 

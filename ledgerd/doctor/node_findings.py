@@ -148,8 +148,7 @@ def _check_delivery(node: NodeAnswers) -> Iterator[DoctorFinding]:
         if not is_in_step:
             todo = "If the key is newer than the node's last block, this clears once the node has caught up"
         yield (bad if is_in_step else warn)("delivery", node.name, f"CDRs are refused: {problem}", todo)
-    if node.status.oldest_call_age_ms is not None:
-        yield check_call_age(node.name, node.status.oldest_call_age_ms, "final")
+    yield check_call_age(node.name, node.status.oldest_call_age_ms, "final")
     if count := node.status.unrecordable_records:
         what = f"{format_count(count, 'acknowledged call')} could no longer be recorded in the last seven days"
         todo = "Look for 'cannot be recorded' in the node's log. See docs/operate/runbook.md, Calls are stuck"
@@ -321,8 +320,7 @@ def _check_history(node: NodeAnswers) -> Iterator[DoctorFinding]:
     status = node.status
     backfill = status.backfill
     if backfill is None:
-        first_height = status.first_height or (1 if status.joined is None else status.joined.height + 1)
-        if first_height > 1:
+        if (first_height := status.first_height) > 1:
             what = f"the node joined from a snapshot at block {first_height - 1}; earlier blocks are on other nodes"
             yield good("archive", node.name, what)
         return

@@ -6,28 +6,20 @@ Source: docs/develop/api.md, "Read the chain".
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
-from http import HTTPStatus
+from contextlib import contextmanager
 
 from ledgerd.audit.chain.source import ExportSource, file_from_pieces
-from ledgerd.remote.api_client import ApiFault, Client
+from ledgerd.remote.api_client import Client
 
 
 @contextmanager
 def open_export(client: Client, first_height: int, last_height: int = 0) -> Iterator[ExportSource]:
     """Yield a reader of the chain from a height up to the final block; keeps one block in memory. Raises ApiFault.
 
-    last_height: the last block that the caller needs; 0 for all. Later ones may follow.
+    last_height: the last block that the caller needs; 0 for all.
     """
-    path = f"/v1/export?from={first_height}"
-    with ExitStack() as stack:
-        try:
-            pieces = stack.enter_context(client.stream_body(f"{path}&to={last_height}" if last_height else path))
-        except ApiFault as error:
-            if not last_height or error.status != HTTPStatus.BAD_REQUEST:
-                raise
-            # Releases up to 1.6 reject the parameter.
-            pieces = stack.enter_context(client.stream_body(path))
+    path = f"/v1/export?from={first_height}" + (f"&to={last_height}" if last_height else "")
+    with client.stream_body(path) as pieces:
         yield ExportSource(file_from_pieces(pieces), name=client.url)
 
 

@@ -42,7 +42,8 @@ class Members:
         self._lead(place)
         guest = Machine(place)
         guest.start()
-        files = {f"--with-{role}-key": place.home / f"{role}.pem" for role in ("node", "submit", "govern")}
+        pems = {"node": "node", "submit": "submit", "governance": "govern"}
+        files = {f"--new-{role}-key": place.home / f"{name}.pem" for role, name in pems.items()}
         keys = [word for option in files.items() for word in option]
         try:
             self._decide(lambda names: place.member_id in names, "admit", place.member_id, "--weight", WEIGHT, *keys)

@@ -150,7 +150,7 @@ async def test_opus_call_names_its_own_method_and_a_refused_record_can_be_remove
     public_key = await page.locator("[data-public-key]").inner_text()
     await page.get_by_label("Codec").select_option("opus")
     await page.get_by_role("button", name="Start the call").click()
-    node.ctl("key", "add", public_key, "--role", "submit", "--key", node.home / "govern.pem")
+    node.ctl("key", "add", public_key, "--role", "submit", "--governance-key", node.home / "govern.pem")
     await expect(page.locator("[data-packets]")).to_have_attribute("data-packets", re.compile(r"^([3-9]|\d\d+)\d\d$"))
     await page.get_by_role("button", name="Hang up").click()
     await expect(page.get_by_text("(measured, fullband)")).to_be_visible()

@@ -89,26 +89,16 @@ class DatabaseResponse(msgspec.Struct, frozen=True):
     copy: str = ""
     """Name of a file in the same folder; the client deletes it."""
     error: str = ""
-    lines: list[DestinationLine] | None = None
+    lines: list[DestinationLine] = []
     """Totals for a statement."""
     left_out: dict[str, int] = {}
     """Number of our own records in the period of a statement that name no partner, by reason."""
     gaps: list[Gap] = []
     time_zone: str = "UTC"
     has_queries: bool = False
-    """Whether queries are answered now; release 1.0.0 ignores the request for that."""
+    """Whether queries are answered now."""
     moves: int | None = None
     """How many moves between accounts the service has begun; None if this database has none."""
-
-    def statement_lines(self) -> list[DestinationLine]:
-        """Return the totals for a statement. Raises StoreError if the service is too old to have them."""
-        if self.lines is None:
-            raise StoreError(
-                "the settlement service is running an earlier release",
-                where="statement",
-                hint=Text("Restart ", Command("ledger-settle run"), otherwise="Ask the operator to restart it"),
-            )
-        return self.lines
 
 
 @contextmanager
@@ -152,8 +142,6 @@ def temporary_copy(
         request = DatabaseRequest(copy=True, allows_open_moves=allows_open_moves, stem=stem.name)
         with repeating(lambda: show_size(copied_bytes(stem))):
             path = folder / request_database(folder, request).copy
-        # A service of release 1.6 chooses the name itself.
-        stack.callback(path.unlink, missing_ok=True)
         yield path
 
 
@@ -167,11 +155,10 @@ def open_database(folder: Path, height: int = 0) -> Iterator[DatabaseReader]:
         source = _connect_or_open(folder, stack)
         if isinstance(source, LocalReader):
             tables: DatabaseReader = source
-        elif (first := _send_request(source, DatabaseRequest(most=1, height=height, queries=True), folder)).has_queries:
+        else:
+            first = _send_request(source, DatabaseRequest(most=1, height=height, queries=True), folder)
             source.close()
             tables = RemoteReader(partial(_connect_for_queries, folder, first.moves))
-        else:
-            tables = stack.enter_context(open_read_only(stack.enter_context(temporary_copy(folder))))
         tables.as_of_height = height or None
         yield tables
 

@@ -317,10 +317,6 @@ def page_requester(folder: Path, send: RequestPage | None = None) -> RequestPage
             return msgspec.structs.replace(sent, export=str(folder / Path(sent.export).name))
         if sent.growing_export:
             return msgspec.structs.replace(sent, growing_export=str(folder / Path(sent.growing_export).name))
-        if sent.fault is None and not (sent.task_id or sent.file or bytes(sent.document)):
-            raise ServiceDown(
-                "the settlement service is running an earlier release", hint="Ask the operator to restart it"
-            )
         return sent
 
     return ask

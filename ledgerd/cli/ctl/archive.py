@@ -42,8 +42,7 @@ def archive(
         trusted = genesis_from_json(client.get_bytes("/v1/genesis"), where=f"{client.url}/v1/genesis")
     status = client.get("/v1/status")
     final_height = status["final"]["height"]
-    # Releases up to 1.6 report only the snapshot.
-    first_height = status.get("first_height") or (status.get("joined") or {"height": 0})["height"] + 1
+    first_height = status["first_height"]
     all_spans = [span_of_file(chain_id_of(trusted), number) for number in range(count_complete_files(final_height))]
     spans = [span for span in all_spans if span.first_height >= first_height]
     made = 0

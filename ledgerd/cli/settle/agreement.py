@@ -473,7 +473,7 @@ def _describe_deletion_consequences(at: SettlementOptionsWithJson, partners: lis
     from ledgerd.carrier.settlement.agreements.reference_key_deletion import find_unsettled_calls
 
     def read(partner: str, first: int, last: int) -> list[DestinationLine]:
-        return request_database(at.folder, DatabaseRequest(partner=partner, days=(first, last))).statement_lines()
+        return request_database(at.folder, DatabaseRequest(partner=partner, days=(first, last))).lines
 
     lines = []
     try:

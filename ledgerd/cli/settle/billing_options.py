@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class BillingOptions:
-    """Billing terms. An offer without any of them can be accepted by a partner that runs release 1.0.0."""
+    """Billing terms."""
 
     cycle: Annotated[
         Literal["", "day", "week", "half-month", "month"],

@@ -252,7 +252,7 @@ def _print_corrections(corrections: Sequence[CorrectionView], at: SettlementOpti
     if any(one.shift is not None and one.shift.state != "applied" for one in corrections):
         typer.echo(
             "A shift applies once the other carrier's settlement service confirms it, usually within seconds. "
-            "Release 1.1.0 and earlier cannot confirm it, and it then expires after 7 days."
+            "Otherwise it expires after 7 days."
         )
 
 

@@ -32,7 +32,7 @@ def traffic(partner: str, period: str, folder: Path, as_json: bool) -> None:
     first, last = parse_period(period)
     days = parse_period_days(period)
     found = request_database(folder, DatabaseRequest(partner=partner, days=days))
-    lines = found.statement_lines()
+    lines = found.lines
     left_out = found.left_out
     by_side = {side: balances_by_currency(lines, side) for side in ("ours", "theirs")}
     if as_json:

@@ -44,7 +44,7 @@ const KINDS = {
 };
 const SHIFT_STATES = {
   waiting:
-    "This shift applies once the other carrier's settlement service confirms it, usually within seconds. Release 1.1.0 and earlier cannot confirm it.",
+    "This shift applies once the other carrier's settlement service confirms it, usually within seconds.",
   expired:
     "This shift does not apply, because the other carrier's settlement service did not confirm it within 7 days.",
 };

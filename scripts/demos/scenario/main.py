@@ -166,7 +166,8 @@ class Scenario:
         calls = []
         for name in NEWCOMERS:
             home = self.node(name).place.home
-            keys = [(f"--with-{role}-key", home / f"{role}.pem") for role in ("node", "submit", "govern")]
+            names = {"node": "node", "submit": "submit", "governance": "govern"}
+            keys = [(f"--new-{role}-key", home / f"{name}.pem") for role, name in names.items()]
             options = [part for pair in keys for part in pair]
             calls.append(["propose", "admit", name, "--weight", WEIGHT, *options, *self.signing("alpha")])
         proposals = [made["tx_id"] for made in self.ctl_all(calls)]

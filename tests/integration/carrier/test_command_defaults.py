@@ -82,9 +82,9 @@ def test_another_node_gets_only_the_token_that_was_given_for_it(alpha, server, t
     assert [token for _, token in server.requests] == ["", "", "", "lt_file", "", "lt_typed", "lt_environment"]
 
 
-def test_audit_without_a_subcommand_takes_a_token(server, tmp_path):
+def test_audit_takes_a_token(server, tmp_path):
     (tmp_path / "token").write_text("lt_file\n")
-    run(ledger_verify, f"{server.url} --token-file {tmp_path / 'token'}")
+    run(ledger_verify, f"chain {server.url} --token-file {tmp_path / 'token'}")
     assert {token for _, token in server.requests} == {"lt_file"}
 
 

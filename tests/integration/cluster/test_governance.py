@@ -147,7 +147,8 @@ def admit(cluster: Cluster, nodes: list[LocalNode], epsilon: LocalNode) -> None:
     epsilon.wait_ready()
     # Right after the start it may still be fetching the chain.
     wait_until("epsilon waits to be admitted", lambda: sync_state(epsilon) == "joining")
-    keys = [part for role in ("node", "submit", "govern") for part in (f"--with-{role}-key", home / f"{role}.pub")]
+    names = {"node": "node", "submit": "submit", "governance": "govern"}
+    keys = [part for role, name in names.items() for part in (f"--new-{role}-key", home / f"{name}.pub")]
     made = ctl("propose", "admit", "epsilon", "--weight", 80, *keys, *signing(alpha))
     assert made["effect"][0].startswith("Open until")
     ctl("approve", made["tx_id"][:10], *signing(beta))

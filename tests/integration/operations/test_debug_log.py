@@ -110,7 +110,7 @@ def test_a_block_of_another_node_is_logged_as_accepted(tmp_path: Path, monkeypat
 
 
 def test_proxy_requests_are_logged_without_phone_numbers(tmp_path: Path) -> None:
-    with development_node(tmp_path, "--calls", "127.0.0.1:0", level="debug") as (_url, token, log):
+    with development_node(tmp_path, "--calls-api", "127.0.0.1:0", level="debug") as (_url, token, log):
         wait_until("proxies can ask", lambda: re.search(r"calls http://\S+\n", log.read_text()))
         (address,) = re.findall(r"calls (http://\S+)\n", log.read_text())
         right, wrong = {"Authorization": f"Bearer {token}"}, {"Authorization": "Bearer 1"}

@@ -193,18 +193,18 @@ def test_show_returns_each_kind_of_item_as_json(
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
-        (("head",), "final.height"),
-        (("block", "1"), " records  "),
+        (("show", "head"), "final.height"),
+        (("show", "block", "1"), " records  "),
         (("producers",), "A quorum is 1 of 1; 0 may fail."),
-        (("peers",), "no peers"),
-        (("genesis",), "faults tolerated"),
+        (("show", "peers"), "no peers"),
+        (("show", "genesis"), "faults tolerated"),
     ],
 )
 def test_show_prints_readable_text_without_the_json_option(
     node: LocalNode, handed: list[dict[str, Any]], arguments: tuple[str, ...], words: str
 ) -> None:
     assert handed
-    assert words in ctl(node, "show", *arguments, is_json=False)
+    assert words in ctl(node, *arguments, is_json=False)
 
 
 def test_show_prints_records_and_transactions_as_text(node: LocalNode, handed: list[dict[str, Any]]) -> None:
@@ -218,8 +218,8 @@ def test_show_prints_records_and_transactions_as_text(node: LocalNode, handed: l
 @pytest.mark.parametrize(
     ("arguments", "error"),
     [
-        (("block", "999999"), "there is no block at this height"),
-        (("block", "xyz"), "invalid path"),
+        (("show", "block", "999999"), "there is no block at this height"),
+        (("show", "block", "xyz"), "invalid path"),
         (("tx", "../status"), "invalid path"),
         (("record", "00" * 32 + "/0"), "transaction not found"),
     ],

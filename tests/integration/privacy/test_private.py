@@ -214,9 +214,9 @@ def agent_of(cluster: Cluster, place: ClusterNode, nodes: list[str], home: Path)
         process.stdout.close()
 
 
-def run(module: str, *arguments: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
+def run(program: str, *arguments: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
     """Run one of the project's commands."""
-    return run_program(f"ledgerd.cli.{module}.{module}", *arguments, stdin=stdin)
+    return run_program(f"ledgerd.cli.{program}", *arguments, stdin=stdin)
 
 
 def files_in(*folders: Path) -> dict[Path, bytes]:
@@ -256,7 +256,7 @@ class Vault:
 
     def run(self, *arguments: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
         """Run one command."""
-        return run("agent", "vault", *arguments, *self._options, stdin=stdin)
+        return run("ledgerctl", "vault", *arguments, *self._options, stdin=stdin)
 
     def said(self, *arguments: str, stdin: str = "") -> str:
         """Run one that does what it is told; return what it printed."""
@@ -385,7 +385,7 @@ def forget_and_verify(folder: Path, cluster: Cluster, vault: Vault, record: tupl
         assert shown[name] == "(shredded: requested by the caller or callee)"
     assert shown["callee"] == CALLEE
     disclosed.write_text(vault.said("disclose", key, "--field", "callee"))
-    checked = run("agent", "vault", "check", str(disclosed), "--commitment", commitment.hex())
+    checked = run("ledgerctl", "vault", "check", str(disclosed), "--commitment", commitment.hex())
     assert checked.stdout == f"callee matches the record: {CALLEE}\n"
     refused = vault.run("disclose", key, "--field", "caller")
     assert (refused.returncode, "this field was erased" in refused.stderr) == (1, True)
@@ -394,7 +394,7 @@ def forget_and_verify(folder: Path, cluster: Cluster, vault: Vault, record: tupl
     shown = json.loads(vault.said("show", key, "--json"))
     assert shown["caller"] == shown["callee"] == "(shredded: requested by the caller or callee)"
     for place in cluster.nodes:
-        audit = run("verify", str(place.data), "--genesis", str(cluster.genesis_file))
+        audit = run("verify.verify", "chain", str(place.data), "--genesis", str(cluster.genesis_file))
         assert (audit.returncode, audit.stdout.startswith("OK")) == (0, True), audit.stdout + audit.stderr
 
 

@@ -29,8 +29,8 @@ class Wholesaler(Service):
         self.command("partner", "add", "beta", "--prices", folder / "deck.csv")
         self.command("partner", "add", "gamma", "--their-prices", folder / "deck.csv")
         self.command(
-            "partner",
             "rates",
+            "change",
             "gamma",
             "--product",
             "premium",

@@ -29,7 +29,6 @@ from ledgerd.intake.vault.call_destinations import (
 from ledgerd.rating.schedule.rates import INCOMING
 from ledgerd.remote import ApiFault, Client
 
-BAD_REQUEST: Final = 400
 NOT_FOUND: Final = 404
 
 
@@ -144,12 +143,6 @@ def _query_agent(agent: Client, query: DestinationQuery) -> Any:
         elif error.status in {401, 403}:
             what = f"the agent rejected the token: {error.what}"
             hint = "Use a token with the private role"
-        elif error.status == BAD_REQUEST and query.is_exact:
-            # An agent of release 1.1.0 does not know these fields.
-            return _query_agent(agent, msgspec.structs.replace(query, is_exact=False, with_call=False, settled={}))
-        elif error.status == BAD_REQUEST and query.agreement:
-            # An agent of release 1.0.0 does not know this field.
-            return _query_agent(agent, msgspec.structs.replace(query, agreement=0))
         else:
             raise
         raise LedgerError(what, where=agent.url, hint=hint) from None

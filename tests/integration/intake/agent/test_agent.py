@@ -430,7 +430,8 @@ async def test_real_node_counts_resubmitted_records_once(tmp_path: Path) -> None
 
 def command(*arguments: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
     environment = {**os.environ, "LEDGER_AGENT_LOG_FORMAT": "json"}
-    return run_program("ledgerd.cli.ledgerctl", *arguments, stdin=stdin, environment=environment, timeout=WAIT_S)
+    program = "ledgerd.cli.agent.agent" if arguments[0] == "run" else "ledgerd.cli.ledgerctl"
+    return run_program(program, *arguments, stdin=stdin, environment=environment, timeout=WAIT_S)
 
 
 async def test_killed_under_load_it_loses_nothing_that_it_acknowledged(tmp_path: Path) -> None:

@@ -45,7 +45,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevNode]:
     (folder / "phone.secret").chmod(0o600)
     options = ["--revoked-certificates", str(folder / "revoked"), "--phone-secret", str(folder / "phone.secret")]
     options += ["--phone-url", "ws://127.0.0.1:9", "--phone-address", "127.0.0.1:9"]
-    with running_node(folder / "data", "--calls", "127.0.0.1:0", *options) as node:
+    with running_node(folder / "data", "--calls-api", "127.0.0.1:0", *options) as node:
         node.ctl("numbers", "grant", "dev", "+44", "--governance-key", node.home / "govern.pem")
         yield node
 

@@ -7,7 +7,6 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
 from ledger.errors import StoreError
 from ledgerd.base.runtime.control_socket import SOCKET_NAME
@@ -55,20 +54,6 @@ def test_a_command_reads_the_running_database_without_a_copy(tmp_path, monkeypat
                 remote.fetch_rows(refused)
     with pytest.raises(StoreError, match="has stopped"):
         remote.read_position()
-
-
-def test_client_falls_back_to_a_copy_if_the_service_lacks_queries(tmp_path, monkeypatch) -> None:
-    """Release 1.0.0 ignores the field ``queries``."""
-    local, answer = (
-        follow(make_day(77, lambda _: 0, calls=20, common_ids=1.0), steps=1)[0].tables,
-        database_socket.answer_request,
-    )
-    monkeypatch.setattr(
-        database_socket, "answer_request", lambda request, *more: answer(replace(request, queries=False), *more)
-    )
-    with serve_socket(tmp_path, local), open_database(tmp_path) as copy:
-        assert copy.read_position() == local.read_position()
-    assert not list(tmp_path.glob("*.duckdb"))
 
 
 class EndlessReader(call_database.LocalReader):

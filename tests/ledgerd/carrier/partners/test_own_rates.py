@@ -16,11 +16,11 @@ def test_a_suppliers_new_deck_replaces_its_rates_and_leaves_ours(tmp_path):
     carrier, deck = make_carrier(tmp_path, "alpha"), tmp_path / "deck.csv"
     start = datetime.now(UTC).replace(hour=0, minute=0, second=0, microsecond=0) - timedelta(2)
     for rate, words in (
-        ("0.05", ["add", "beta", "--prices", deck]),
-        ("0.06", ["rates", "beta", "--from", start.date()]),
+        ("0.05", ["partner", "add", "beta", "--prices", deck]),
+        ("0.06", ["rates", "change", "beta", "--from", start.date()]),
     ):
         deck.write_text(f"prefix,destination,rate,increment,currency\n33,France,{rate},1/1,EUR\n")
-        arguments = ["partner", *words, "--their-prices", deck, "--home", carrier.path]
+        arguments = [*words, "--their-prices", deck, "--home", carrier.path]
         result = CliRunner().invoke(ledgerctl.app, list(map(str, arguments)))
         assert result.exit_code == 0, result.exception
     schedule, start_ms = OwnRates(carrier, "beta").read_schedule(), 1000 * int(start.timestamp())

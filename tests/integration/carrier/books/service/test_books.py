@@ -69,7 +69,7 @@ def test_all_views_have_the_same_closing_balance(alpha, tmp_path):
     run("payments record beta --direction received --amount 100 --date today --reference T2")
     wrong = run("books fee beta 9 --issued-by partner --reference Wrong").split()[2].rstrip(":")
     run(f"books reverse {wrong} --reason Mistake")
-    run(f"books end-fee {json.loads(run('books statement beta --json'))['monthly_fees'][0]['id']} {LAST_MONTH}")
+    run(f"books end-fee {json.loads(run('books show beta --json'))['monthly_fees'][0]['id']} {LAST_MONTH}")
     assert "1000 + charges 722 + notes 43 - payments 330 = closing balance 1435" in run("books show beta")
 
     assert "0.02 EUR in gamma's favour" in run(f"books accept-invoice gamma {FIRST} 10.02 --reference I1")

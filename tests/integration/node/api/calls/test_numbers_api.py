@@ -59,7 +59,7 @@ def say(api: Api, tmp_path: Path) -> Say:
 
     async def run(*arguments: str, by: str = "", status: int = 0) -> str:
         signing = [
-            "--governance-key",
+            "--submit-key" if "warn" in arguments else "--governance-key",
             str(tmp_path / f"{by}.pem"),
             "--token",
             AUTH["Authorization"].removeprefix("Bearer "),

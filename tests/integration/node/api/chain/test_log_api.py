@@ -477,7 +477,7 @@ async def test_witness_commands_in_the_guide_give_the_documented_output(
     )
     assert (done.exit_code, done.stderr) == (0, "")
     assert [as_of(line) for line in done.stdout.splitlines()] == [as_of(line) for line in pushed]
-    *_, name, address = fetch
+    name, address = fetch[fetch.index("--output") + 1], fetch[-1]
     shown = await asyncio.to_thread(Client(log.url).get_bytes, urlsplit(address).path, bytes_max=NOTE_BYTES_MAX)
     keep(tmp_path / name, shown)
     # The voting set has changed since genesis: who checks the note followed the chain before.

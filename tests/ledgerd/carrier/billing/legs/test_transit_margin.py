@@ -10,7 +10,7 @@ from typer.testing import CliRunner
 
 from ledgerd.carrier.billing.legs.call_database import FILE_NAME, CallDatabase
 from ledgerd.carrier.billing.legs.transit_margin import read_transit_routes
-from ledgerd.cli import ledgerctl
+from ledgerd.cli.settle import settle
 
 Leg = tuple[int, int, str | None]
 """The start, the transit key and the price; a leg without a price has no called number."""
@@ -43,9 +43,7 @@ def test_command_says_what_the_margin_excludes(tmp_path: Path) -> None:
     with closing(CallDatabase(tmp_path / FILE_NAME, b"1", "alpha", 0)) as tables:
         add_legs(tables, "beta", "incoming", INCOMING)
         add_legs(tables, "gamma", "outgoing", OUTGOING)
-    result = CliRunner().invoke(
-        ledgerctl.app, ["transit", "1970-01", "--folder", str(tmp_path)], catch_exceptions=False
-    )
+    result = CliRunner().invoke(settle.app, ["transit", "1970-01", "--folder", str(tmp_path)], catch_exceptions=False)
     assert result.stdout.splitlines()[1].split()[-3:] == ["-", "-", "unpriced"]
     assert result.stdout.splitlines()[-4:] == [
         "Margin in 1970-01: 0.50 EUR.",

@@ -8,13 +8,11 @@ from decimal import Decimal
 from pathlib import Path
 
 import pytest
-from typer.testing import CliRunner
 
 from ledger.cdr import Leg
-from ledger.errors import ConfigError, StoreError
+from ledger.errors import ConfigError
 from ledgerd.carrier.account_pages.database_socket import (
     DatabaseRequest,
-    DatabaseResponse,
     answer_request,
     serve_socket,
 )
@@ -32,7 +30,7 @@ from ledgerd.carrier.billing.sums.billing_totals import (
 )
 from ledgerd.carrier.billing.sums.call_sums import Breakdown, make_call_groups, read_call_sums
 from ledgerd.carrier.billing.sums.overview import count_ignored_records
-from ledgerd.cli.ledgerctl import app
+from ledgerd.cli.settle.traffic import traffic
 from ledgerd.rating.periods import format_period, parse_period, parse_period_days
 from tests.integration.settle_pages_kit import pages_of
 from tests.ledgerd.carrier.settlement.live_days import follow
@@ -91,9 +89,7 @@ def test_an_answered_call_of_no_length_costs_its_fee_in_every_sum() -> None:
 def test_service_returns_the_statement_lines(tmp_path: Path) -> None:
     ours, _ = follow(make_day(79, lambda _: 0, calls=20, common_ids=1.0), steps=1)
     found = answer_request(DatabaseRequest(partner="bravo", days=(TODAY, TODAY)), tmp_path, ours.tables)
-    assert found.statement_lines() == read_destination_lines(ours.tables, "bravo", TODAY, TODAY)
-    with pytest.raises(StoreError, match="earlier release"):
-        DatabaseResponse(0, []).statement_lines()
+    assert found.lines == read_destination_lines(ours.tables, "bravo", TODAY, TODAY)
     ours.tables.db.execute("USE book; DROP VIEW left_out; DROP TABLE unmatched; USE memory")
     assert count_ignored_records(ours.tables, (TODAY, TODAY)) == {}
 
@@ -114,7 +110,7 @@ def test_periods_are_parsed_and_invalid_ones_are_refused() -> None:
 
 
 @pytest.mark.slow
-def test_statement_command_shows_the_balance_and_the_excluded_calls(tmp_path: Path) -> None:
+def test_a_periods_account_shows_the_balance_and_the_excluded_calls(tmp_path: Path, capsys) -> None:
     ours, _ = follow(make_day(79, lambda _: 0, calls=20, common_ids=1.0), steps=1)
     last = ours.tables.read_position()
     for height in (1, 2):
@@ -127,21 +123,22 @@ def test_statement_command_shows_the_balance_and_the_excluded_calls(tmp_path: Pa
         ]
         ours.matching.add_records(nameless, last.height + height, last.time_ms + height)
     ours.tables.copy_to(tmp_path / FILE_NAME)
-    arguments = ["statement", "bravo", "2026-12", "--folder", str(tmp_path)]
-    output = CliRunner().invoke(app, arguments).stdout
+
+    def shown(as_json):
+        traffic("bravo", "2026-12", tmp_path, as_json)
+        return capsys.readouterr().out
+
+    output = shown(as_json=False)
     assert "excluded because they are streaming sessions: 2 calls, 0.2 minutes.\n" in output
     assert "excluded because they specify no partner: 1,400 calls, 140.0 minutes.\n" in output
     (balance,) = balances_by_currency(read_destination_lines(ours.tables, "bravo", TODAY - 9, TODAY + 9), "ours")
-    assert (
-        f"According to our records, you owe bravo {balance.they_charge} EUR."
-        in CliRunner().invoke(app, arguments).stdout
-    )
-    told = json.loads(CliRunner().invoke(app, [*arguments, "--json"]).stdout)
+    assert f"According to our records, you owe bravo {balance.they_charge} EUR." in output
+    told = json.loads(shown(as_json=True))
     assert told["left_out"] == {"streaming": 2, "no-partner": 1_400}
     # A service that runs has the tables for itself, and is asked.
     (tmp_path / FILE_NAME).unlink()
     with serve_socket(tmp_path, ours.tables, pages_of(ours, tmp_path)):
-        assert json.loads(CliRunner().invoke(app, [*arguments, "--json"]).stdout) == told
+        assert json.loads(shown(as_json=True)) == told
     assert told["balances"]["ours"][0]["owed_to_us"] == f"-{balance.they_charge}"
     assert sum(Decimal(line["ours"]["amount"]) for line in told["lines"]).quantize(Decimal("0.01")) == Decimal(
         balance.they_charge
