@@ -27,6 +27,7 @@ from ledgerd.intake.agent.building.pending_documents import (
     expiry_time_ms,
 )
 from ledgerd.intake.agent.dead_letters.queue import DeadLetter
+from ledgerd.intake.agent.dead_letters.waiting_cdrs import make_joined_legs_wait
 from ledgerd.intake.agent.spool.frames import Frame
 from ledgerd.intake.agent.spool.spool import SpoolBatch
 from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX, Adapter
@@ -118,6 +119,7 @@ class CallSorter:
                 else:
                     sources.append((part, source))
             assembled = assemble_calls(sources, times=self._times, now_ms=due_ms, expiry_ms=expiry_ms)
+            make_joined_legs_wait(assembled)
             for part, reason in assembled.dead:
                 step.reject_part(part, reason)
             step.postponed_parts += assembled.postponed

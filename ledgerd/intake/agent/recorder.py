@@ -43,6 +43,7 @@ from ledgerd.intake.agent.building.record_drafter import CallToBuild, slip_of_ca
 from ledgerd.intake.agent.building.routed_sides import SideFate
 from ledgerd.intake.agent.building.worker_pool import WorkerPool
 from ledgerd.intake.agent.dead_letters.queue import AddDeadLetters, DeadLetter
+from ledgerd.intake.agent.dead_letters.waiting_cdrs import make_joined_legs_wait
 from ledgerd.intake.agent.delivery.outbox import Outbox, SignableRecord, SignedTransaction, Signer
 from ledgerd.intake.agent.spool.frames import Frame
 from ledgerd.intake.cdr.builder import CarrierProfile
@@ -255,6 +256,7 @@ class Recorder:
                 else:
                     sources.append((waiter, source))
             gathered = assemble_calls(sources, times=self._times, now_ms=due_ms, expiry_ms=expiry_ms)
+            make_joined_legs_wait(gathered)
             for waiter, reason in gathered.dead:
                 batch.reject([waiter], reason)
             batch.postponed += gathered.postponed

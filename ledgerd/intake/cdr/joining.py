@@ -40,6 +40,7 @@ RAW_LEFT_OUT: Final = "the call's documents exceed the size limit of a raw recor
 
 ANSWERED_CSEQ: Final = 2 << 32
 """Added to the CSeq of an answered call whose own identity a failed attempt has taken. A real CSeq has 32 bits."""
+TIMER_CAUSE: Final = 102
 OPEN_GROUPS: Final = 20_000
 CANCELLING_MS: Final = 2000
 """How long after an answer the other branches of a forked call may take to end."""
@@ -167,9 +168,7 @@ def merge_call_documents(rows: Sequence[SourceCall]) -> list[SourceCall | None]:
     rows: the documents' calls, all with the same ``group_key``.
     """
     if rows[0].group.startswith(LEGS):
-        # After a transfer, several callers' legs name the same leg, and each is a call.
-        is_named = any(row.group != LEGS + row.call_id for row in rows)
-        return [None if is_named and row.group == LEGS + row.call_id else row for row in rows]
+        return _callers_legs(rows)
     if rows[0].group.startswith(VARIANT):
         best = min(range(len(rows)), key=lambda at: (rows[at].group, rows[at].raw))
         return [row if at == best else None for at, row in enumerate(rows)]
@@ -188,6 +187,27 @@ def merge_call_documents(rows: Sequence[SourceCall]) -> list[SourceCall | None]:
     calls[kept[-1]] = replace(call, **found)
     calls[kept[0]] = replace(calls[kept[0]] or call, setup_ms=min(row.setup_ms for row in rows))
     return calls
+
+
+def _callers_legs(rows: Sequence[SourceCall]) -> list[SourceCall | None]:
+    """Return each row, or None if it is the leg that the others name. After a transfer, each of several is a call."""
+    callers = [row for row in rows if row.group != LEGS + row.call_id]
+    if not callers:
+        return list(rows)
+    last = max(callers, key=lambda row: row.end_ms)
+    calls = [None if row.group == LEGS + row.call_id else row for row in rows]
+    timed_out = next((row for row in rows if row.group == LEGS + row.call_id and _has_no_known_end(row)), None)
+    if timed_out is None or not last.answer_ms:
+        return calls
+    # The caller's leg is hung up normally when the other one times out, but its duration includes the same wait.
+    end_ms = last.end_ms if timed_out.question else min(last.end_ms, max(last.answer_ms, timed_out.end_ms))
+    ended = replace(last, end_ms=end_ms, question=timed_out.question)
+    return [ended if call is last else call for call in calls]
+
+
+def _has_no_known_end(leg: SourceCall) -> bool:
+    """Return whether a timer ended a leg, which either waits for an answer or was cut back by one."""
+    return bool(leg.question) or (leg.q850_cause == TIMER_CAUSE and leg.end_ms == leg.answer_ms)
 
 
 def merge_groups(calls: Iterable[SourceCall]) -> Iterator[SourceCall]:

@@ -1,6 +1,7 @@
 """On a plain node, a CDR with an uncertain duration waits for one answer, and is never recorded twice."""
 
 import json
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -67,6 +68,31 @@ def test_durations_of_acc_wait_on_every_route_until_they_are_explained(tmp_path)
         assert [node.ask(KAMAILIO, of_acc(number))[0] for number in (1, 4, 8)] == [200, 200, 201]
         node.wait_until_drained()
         assert calls_of(node.final_records()) == {cdr(number)["call_id"]: 1 for number in range(1, 9)}
+
+
+def test_the_legs_in_master_csv_wait_together_and_become_one_record(tmp_path):
+    times = ",".join(f"{datetime.fromtimestamp(END_S - back_s, UTC):%F %T}" for back_s in (365, 360, 0))
+    legs = [
+        ("NORMAL_CLEARING", "b1,"),
+        ("MEDIA_TIMEOUT", "a1,b1"),
+        ("MEDIA_TIMEOUT", "b2,"),
+        ("NORMAL_CLEARING", "a2,b2"),
+    ]
+    rows = (
+        f"Desk,+442079460101,+12025550141,default,{times},365,360,{cause},{ids},,PCMA,PCMA\n" for cause, ids in legs
+    )
+    (master := tmp_path / "Master.csv").write_text("".join(rows))
+    (config := tmp_path / "node.toml").write_text(
+        '[sources.mapped.switch]\npreset = "freeswitch-csv"\ntimezone = "UTC"\n'
+        f'[watch.switch]\nsource = "switch"\nfollow = "{master}"\n'
+    )
+    with RecordingNode(tmp_path, "--config", config).start() as node:
+        wait_for_letters(node, 4)
+        answer(node.data / "spool", "freeswitch", "full")
+        wait_for_letters(node, 0)
+        wait_until(node.log.read_text, lambda: len(node.final_records()) >= 2)
+        node.wait_until_drained()
+        assert calls_of(node.final_records()) == {"a1": 1, "a2": 1}
 
 
 def test_a_revived_dialog_and_a_repeated_bye_leave_no_dead_letter(tmp_path):

@@ -20,10 +20,11 @@ import msgspec
 
 from ledger.errors import LedgerError
 from ledger.storage.durable_files import disk_errors, replace_file
+from ledgerd.intake.agent.building.call_assembly import AssemblyResult
 from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, QueueEvent
 from ledgerd.intake.cdr.platforms.base import Adapter, FoundDocument
-from ledgerd.intake.cdr.platforms.parsed_calls import Source, SourceCall
-from ledgerd.intake.cdr.platforms.questions import LOST_CALL, QUESTIONS, platform_to_ask, with_answer
+from ledgerd.intake.cdr.platforms.parsed_calls import LEGS, Source, SourceCall
+from ledgerd.intake.cdr.platforms.questions import LOST_CALL, QUESTIONS, TIMED_OUT, platform_to_ask, with_answer
 from ledgerd.intake.cdr.sensitive_calls import SensitiveCallDetector
 
 WAITING: Final = "waiting for an answer"
@@ -49,6 +50,26 @@ def is_waiting(letter: QueueEvent) -> bool:
 def call_in(source: Source | None) -> SourceCall | None:
     """Return the call of a document, or of a part."""
     return source if source is None or isinstance(source, SourceCall) else source.call
+
+
+def _waiting_for(call: SourceCall) -> Waiting:
+    question = QUESTIONS[call.question]
+    return Waiting(f"{WAITING}: {question.doubt}", hint=question.describe_commands(platform_to_ask(call.platform)))
+
+
+def make_joined_legs_wait(result: AssemblyResult) -> None:
+    """Turn all legs of each call with an open question into waiting letters.
+
+    They are then retried together. A leg that waited alone would come back after the other was recorded, as a second
+    call. A call that has been routed already does not wait.
+    """
+    calls, result.calls = result.calls, []
+    for joined in calls:
+        is_routed = any(part.slip for part in joined.parts)
+        if joined.call.question and joined.call.group.startswith(LEGS) and not is_routed:
+            result.dead += [(part, _waiting_for(joined.call).sentence()) for part in joined.parts]
+        else:
+            result.calls.append(joined)
 
 
 class Answers:
@@ -94,8 +115,8 @@ class Answers:
             if not answer and sensitive.may_occur_in(one.document) and sensitive.is_sensitive(source):
                 answer = question.cautious_answer
             if not answer:
-                hint = question.describe_commands(platform_to_ask(adapter.name))
-                return one._replace(fault=Waiting(f"{WAITING}: {question.doubt}", hint=hint))
+                # A leg has to meet the other one first: see ``make_joined_legs_wait``.
+                return one if call.group.startswith(LEGS) else one._replace(fault=_waiting_for(call))
             document = with_answer(one.document, question, answer)
             one = FoundDocument(document, line=one.line)
             return one._replace(source=adapter.parse(document))
@@ -176,6 +197,8 @@ def read_waiting_call(letter: QueueEvent, adapters: Mapping[int, Adapter]) -> So
     if not is_waiting(letter) or letter.kind not in adapters:
         return None
     try:
-        return call_in(adapters[letter.kind].parse(letter.data))
+        call = call_in(adapters[letter.kind].parse(letter.data))
     except LedgerError:
         return None
+    is_for_other_leg = call is not None and call.group.startswith(LEGS) and not call.question
+    return msgspec.structs.replace(call, question=TIMED_OUT.name) if call and is_for_other_leg else call

@@ -135,7 +135,8 @@ def test_master_csv_with_both_legs_has_each_call_once(order):
 def test_a_media_timeout_in_master_csv_waits_for_the_answer_for_freeswitch(tmp_path, answer, talk_ms):
     ((found,),) = (chunk.found for chunk in read("Master.csv", master_row("silent", cause="MEDIA_TIMEOUT")))
     answers = Answers(tmp_path)
-    assert "sources answer freeswitch last-sign" in answers.apply(ADAPTERS["csv"], found, NO_LIST).fault.hint
+    unanswered = answers.apply(ADAPTERS["csv"], found, NO_LIST)
+    assert ADAPTERS["csv"].parse(unanswered.document).question == "timed-out"
     answers.add("freeswitch", "timed-out", answer)
     call = answers.apply(ADAPTERS["csv"], found, NO_LIST).source
     assert call.end_ms - call.answer_ms == talk_ms
