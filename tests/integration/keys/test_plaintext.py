@@ -2,6 +2,8 @@
 
 import socket
 import ssl
+from contextlib import closing, suppress
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
 
 import pytest
@@ -13,6 +15,9 @@ from ledgerd.cli import ledgerctl
 from ledgerd.intake.config.options import load_agent_config, load_config
 from ledgerd.intake.config.plaintext import PlaintextListener, check_agent_listeners, check_node_listeners
 from ledgerd.node.calls.service.call_options import CallOptions
+from tests.carrier_kit import free_addresses
+from tests.integration.node.recording_kit import RecordingNode
+from tests.waiting import WAIT_S, wait_until
 
 TLS = {"api_tls_certificate": "api.pem", "api_tls_key": "api.key"}
 EXPOSED = "192.0.2.1:8080"
@@ -60,6 +65,31 @@ def test_calls_api_has_tls_only_where_it_protects_something():
     assert has_tls(calls_api=EXPOSED)
     assert not has_tls(calls_api="127.0.0.1:8081")
     assert not has_tls(calls_api=EXPOSED, api_allow_plaintext=True)
+
+
+def test_calls_api_serves_https_with_the_certificate_that_init_makes(tmp_path):
+    home = tmp_path / "carrier"
+    assert "api.pem" in ctl("init", "alpha", "--home", home, "--tls-host", "ledger.example")
+    (address,) = free_addresses(1)
+    # This is 127.0.0.1 as one number, which the node takes for a network address.
+    exposed = address.replace("127.0.0.1", str(0x7F000001))
+    tls = "--api-tls-certificate", home / "api.pem", "--api-tls-key", home / "api.key"
+    trust = ssl.create_default_context(cafile=home / "api.pem")
+    trust.check_hostname = False
+    with RecordingNode(tmp_path, "--calls-api", exposed, *tls).start() as node:
+
+        def status(connection, token):
+            with closing(connection), suppress(OSError, HTTPException):
+                connection.request("GET", "/v1/calls/proxies/first", headers={"Authorization": f"Bearer {token}"})
+                return connection.getresponse().status
+            return None
+
+        def secure():
+            return HTTPSConnection(address, context=trust, timeout=WAIT_S)
+
+        wait_until(node.log.read_text, lambda: status(secure(), node.token) == 200)
+        assert status(secure(), "wrong") == 401
+        assert status(HTTPConnection(address, timeout=WAIT_S), node.token) is None
 
 
 def test_init_makes_a_certificate_for_a_network_address(tmp_path, monkeypatch):
