@@ -17,8 +17,8 @@ The table, ``ours`` or ``theirs``, has a row for each call attempt:
     lrn           if the file has them: the location routing number
 
 ``ours_text`` has further values of each row, by ``rowid``: ``call_id``, ``direction``, ``charge``, ``billed_ms``,
-``part_number``, ``part_flag``, ``group_0`` and so on for columns that may name a trunk, and ``outcome_0`` and so on.
-Rows that are not calls to the supplier move to ``ours_excluded``.
+``part_number``, ``part_flag``, ``is_media_timeout``, ``group_0`` and so on for columns that may name a trunk, and
+``outcome_0`` and so on. Rows that are not calls to the supplier move to ``ours_excluded``.
 """
 
 from __future__ import annotations
@@ -38,6 +38,7 @@ from ledgerd.file_checks.calls.part_columns import PartColumns, find_part_column
 from ledgerd.file_checks.calls.side_columns import CHANNEL_SUFFIX, trunk_columns, trunks_sql
 from ledgerd.file_checks.calls.unknown_outcomes import outcome_columns
 from ledgerd.file_checks.verdict.reconciliation import INBOUND, INTERNAL, OTHER_TRUNK, UNREADABLE
+from ledgerd.intake.cdr.platforms.questions import MEDIA_TIMEOUT
 from ledgerd.rating.call_matching import RINGING_MS_MAX
 
 if TYPE_CHECKING:
@@ -107,6 +108,7 @@ def load_call_table(
     parts = find_part_columns(file)
     direction = apply_stated_directions(file)
     kinds = find_direction_columns(file)
+    media_timeouts = (f"{column.sql} = '{MEDIA_TIMEOUT}'" for column in file.roles.named_columns("cause"))
     kept = {
         "call_id": file.columns["call_id"].sql if "call_id" in file.columns else "NULL::VARCHAR",
         "direction": direction,
@@ -116,6 +118,7 @@ def load_call_table(
             for place, column in enumerate(groups)
         },
         **{name: f"coalesce(trim({column.sql}), '')" for name, column in outcome_columns(file).items()},
+        "is_media_timeout": " OR ".join(media_timeouts) or "FALSE",
         "part_number": parts.number_sql,
         "part_flag": parts.flag_sql,
         **extras,

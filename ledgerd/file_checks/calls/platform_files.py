@@ -6,8 +6,9 @@ They know what the columns do not show: that hold time is billed, or that severa
 from __future__ import annotations
 
 import csv
-import io
-from collections import Counter
+import gzip
+import zlib
+from collections import Counter, OrderedDict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import timedelta
@@ -26,9 +27,9 @@ from ledgerd.base.tables.table_file import TableFile, open_table
 from ledgerd.file_checks.calls.call_columns import CALL_COLUMNS
 from ledgerd.file_checks.verdict.choices import CallFileChoices
 from ledgerd.intake.agent.discovery.platform_guess import guess_platforms
-from ledgerd.intake.agent.inputs.document_reader import gunzip_reader, read_documents, read_up_to
+from ledgerd.intake.agent.inputs.document_reader import GZIP_MAGIC, gunzip_reader, read_documents, read_up_to
 from ledgerd.intake.agent.inputs.file_summary import CallDoubt
-from ledgerd.intake.cdr.joining import merge_groups
+from ledgerd.intake.cdr.joining import OPEN_GROUPS, merge_groups
 from ledgerd.intake.cdr.platforms.base import Adapter, decode_or_none
 from ledgerd.intake.cdr.platforms.mapping.adapter import EXPORT, MappedAdapter, read_mapping
 from ledgerd.intake.cdr.platforms.mapping.mapped_call import make_mapped_call
@@ -48,6 +49,8 @@ COLUMNS: Final = {
 }  # fmt: skip
 _ADAPTERS: Final = ("kamailio", "opensips", "freeswitch", "cucm-cdr")
 _MASTER_CSV: Final = "freeswitch-csv"
+_LEG_IDS: Final = slice(10, 12)
+"""The columns ``uuid`` and ``bleg_uuid`` of that file."""
 _OTHER_PRESETS: Final = frozenset({"asterisk", _MASTER_CSV, "kamailio-cdrs", "cucm", EXPORT})
 """The layouts of Asterisk and FreeSWITCH are in ``call_columns``, which is much faster, but cannot join the legs of a
 call. CUCM has its adapter. Kamailio's table has the number as it was sent, whereas its preset takes the dialled one,
@@ -84,7 +87,7 @@ def _convert(files: Sequence[Path], choices: CallFileChoices, folder: Path) -> P
     if choices.duration_unit or choices.columns.keys() & COLUMNS.keys():
         return None
     platforms = {_platform_of(file) for file in files}
-    # Of several files from FreeSWITCH, some may begin without a bridged call.
+    # Of several files from FreeSWITCH, some may have no bridged call.
     platform, *others = platforms - {""} if _MASTER_CSV in platforms else platforms
     if others or not platform:
         return None
@@ -149,27 +152,44 @@ def _platform_of(file: Path) -> str:
         if not file.is_file():
             return ""
         with file.open("rb") as stream:
-            return _guess_platform(read_up_to(gunzip_reader(stream.read), BEGIN_BYTES))
-    except (OSError, EncodingError):
+            begin = read_up_to(gunzip_reader(stream.read), BEGIN_BYTES)
+        return _guess_platform(begin) or (_MASTER_CSV if _has_both_legs(file, begin) else "")
+    except (OSError, EOFError, zlib.error, csv.Error, EncodingError):
         return ""
 
 
 def _guess_platform(begin: bytes) -> str:
     is_json = begin.lstrip()[:1] in {b"{", b"["}
     adapters = {name: _adapter(name, "") for name in _platforms() if is_json == (_adapter(name, "").table is None)}
-    sample = begin + b"\n" if is_json else b"".join(begin.splitlines(keepends=True)[:SAMPLE_LINES])
-    platform = next((name for name in guess_platforms(sample, adapters) if name in adapters), "")
-    return _MASTER_CSV if not (platform or is_json) and _has_both_legs(sample, begin) else platform
+    sample = begin + b"\n" if is_json else _first_lines(begin)
+    return next((name for name in guess_platforms(sample, adapters) if name in adapters), "")
 
 
-def _has_both_legs(sample: bytes, begin: bytes) -> bool:
-    """Return whether a file is FreeSWITCH's, and a row at its beginning is the leg that another one names."""
+def _has_both_legs(file: Path, begin: bytes) -> bool:
+    """Return whether a file is FreeSWITCH's, and any of its rows is the leg that another one names."""
     adapter = _adapter(_MASTER_CSV, "")
-    if not guess_platforms(sample, {_MASTER_CSV: adapter}):
+    if not guess_platforms(_first_lines(begin), {_MASTER_CSV: adapter}):
         return False
-    documents = (found.document for chunk in read_documents(adapter, io.BytesIO(begin).read) for found in chunk.found)
-    calls = [call for document in documents if (call := _parse_call(adapter, document)) is not None]
-    return sum(1 for _ in merge_groups(calls)) < len(calls)
+    separator = max(",;\t", key=lambda each: begin.count(each.encode()))
+    recent = OrderedDict[str, bool]()
+    """For the ID of each leg in the last rows, whether it was named by another."""
+    with file.open("rb") as stream:
+        opener = gzip.open if stream.read(len(GZIP_MAGIC)) == GZIP_MAGIC else open
+    with opener(file, "rt", encoding="latin-1", newline="") as text:
+        for row in csv.reader(text, delimiter=separator):
+            if len(cells := row[_LEG_IDS]) < 2:
+                continue
+            own, other = cells
+            if recent.get(own) or recent.get(other) is False:
+                return True
+            recent |= {own: False, other: True} if other else {own: False}
+            while len(recent) > OPEN_GROUPS:
+                recent.popitem(last=False)
+    return False
+
+
+def _first_lines(begin: bytes) -> bytes:
+    return b"".join(begin.splitlines(keepends=True)[:SAMPLE_LINES])
 
 
 def _read_calls(adapter: Adapter, files: Sequence[Path], counts: Counter[str]) -> Iterator[SourceCall]:

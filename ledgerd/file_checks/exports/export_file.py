@@ -359,6 +359,10 @@ class ExportFile(PricedFiles):
         if "direction" in self.file.columns and not trunk_columns(self.file):
             # Yate writes an incoming and an outgoing row for one call, and no trunk tells them apart.
             queries["both_legs"] = SECOND_LEGS_SQL
+        if not self.file.is_from_platform:
+            # FreeSWITCH's tables do not say how long it waited for a packet.
+            queries["uncertain_durations"] = """SELECT (talk_ms + 999) // 1000, least(start_ms, answer_ms)
+                FROM ours JOIN ours_text ON ours_text.rowid = row WHERE ours_text.is_media_timeout"""
         if self.ringing:
             queries["ringing"] = "SELECT (talk_ms + 999) // 1000, least(start_ms, answer_ms) FROM ours"
         elif self.assumed_talk_time:

@@ -246,14 +246,31 @@ def test_a_tech_prefix_is_removed_whole(tmp_path, written, country):
     assert [call.called for call in report.sample] == [f"+{number}" for number in numbers]
 
 
-@pytest.mark.parametrize("legs", ["a", "ab", "ba"])
-def test_master_csv_of_freeswitch_has_each_call_once_with_either_or_both_legs(tmp_path, legs):
-    def row(serial, leg):
-        times = ",".join(f"2025-03-20 10:{serial:02}:{second}" for second in ("00", "05", "45"))
-        caller, callee = (f"11111111-0000-4000-8000-0000000{serial:04}{side}" for side in "ab")
-        ids = f"{caller},{callee}" if leg == "a" else f"{callee},"
-        return f"Desk,+442079460101,+1202555{serial:04},default,{times},45,40,NORMAL_CLEARING,{ids},,PCMA,PCMA\n"
+def master_row(serial, leg, cause="NORMAL_CLEARING"):
+    hour, minute = divmod(serial % 1_440, 60)
+    times = ",".join(f"2025-03-20 {hour:02}:{minute:02}:{second}" for second in ("00", "05", "45"))
+    caller, callee = (f"11111111-0000-4000-8000-0000000{serial:04}{side}" for side in "ab")
+    ids = f"{caller},{callee}" if leg == "a" else f"{callee},"
+    return f"Desk,+442079460101,+1202555{serial:04},default,{times},45,40,{cause},{ids},,PCMA,PCMA\n"
 
-    (file := tmp_path / "Master.csv").write_text("".join(row(serial, leg) for serial in range(30) for leg in legs))
+
+@pytest.mark.parametrize(("legs", "earlier"), [("a", 0), ("ab", 0), ("ba", 0), ("ba", 1_400)])
+def test_master_csv_of_freeswitch_has_each_call_once_with_either_or_both_legs(tmp_path, legs, earlier):
+    """earlier: the number of calls from before the second leg was logged."""
+    lines = [master_row(serial, leg) for serial in range(earlier + 30) for leg in ("a" if serial < earlier else legs)]
+    (file := tmp_path / "Master.csv").write_text("".join(lines))
     report, rows, _ = read(file, Choices(timezone="UTC"), partner="beta")
-    assert (report.is_imported, report.doubts, len(rows)) == (True, [], 30)
+    assert (report.is_imported, report.doubts, len(rows)) == (True, [], earlier + 30)
+
+
+@pytest.mark.parametrize(("legs", "silent"), [("a", "a"), ("ab", "a"), ("ba", "b"), ("ab", "ab")])
+def test_a_media_timeout_of_either_leg_puts_its_call_in_doubt(tmp_path, legs, silent):
+    lines = [
+        master_row(serial, leg, "MEDIA_TIMEOUT" if serial in {7, 20} and leg in silent else "NORMAL_CLEARING")
+        for serial in range(30)
+        for leg in legs
+    ]
+    (file := tmp_path / "Master.csv").write_text("".join(lines))
+    report, rows, _ = read(file, Choices(timezone="UTC"), partner="beta")
+    doubts = [(doubt.subject, doubt.calls, doubt.seconds) for doubt in report.doubts]
+    assert (doubts, len(rows)) == ([("uncertain_durations", 2, 80)], 30)
