@@ -18,7 +18,13 @@ from ledgerd.carrier.routed_calls.held_calls import DAMAGED, Documents, RoutedCa
 from ledgerd.carrier.routed_calls.manifests import RowFate, RowSource
 from ledgerd.carrier.router.preparation import WorkerResult, decode_worker_result
 from ledgerd.carrier.router.sorted_calls import SortedCalls, WholeCall
-from ledgerd.intake.agent.building.call_assembly import AssembledCall, JoinTimeouts, assemble_calls, document_role
+from ledgerd.intake.agent.building.call_assembly import (
+    AssembledCall,
+    JoinTimeouts,
+    assemble_calls,
+    document_role,
+    make_joined_legs_wait,
+)
 from ledgerd.intake.agent.building.pending_documents import (
     DocumentRole,
     NewDocument,
@@ -27,7 +33,6 @@ from ledgerd.intake.agent.building.pending_documents import (
     expiry_time_ms,
 )
 from ledgerd.intake.agent.dead_letters.queue import DeadLetter
-from ledgerd.intake.agent.dead_letters.waiting_cdrs import make_joined_legs_wait
 from ledgerd.intake.agent.spool.frames import Frame
 from ledgerd.intake.agent.spool.spool import SpoolBatch
 from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX, Adapter

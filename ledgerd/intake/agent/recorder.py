@@ -29,7 +29,7 @@ from ledgerd.intake.agent.building.build_results import (
     RejectedDocument,
     SkippedAttempt,
 )
-from ledgerd.intake.agent.building.call_assembly import JoinTimeouts, assemble_calls
+from ledgerd.intake.agent.building.call_assembly import JoinTimeouts, assemble_calls, make_joined_legs_wait
 from ledgerd.intake.agent.building.failed_attempts import SUPERSEDED, AttemptConflicts
 from ledgerd.intake.agent.building.pending_documents import (
     DocumentRole,
@@ -43,7 +43,6 @@ from ledgerd.intake.agent.building.record_drafter import CallToBuild, slip_of_ca
 from ledgerd.intake.agent.building.routed_sides import SideFate
 from ledgerd.intake.agent.building.worker_pool import WorkerPool
 from ledgerd.intake.agent.dead_letters.queue import AddDeadLetters, DeadLetter
-from ledgerd.intake.agent.dead_letters.waiting_cdrs import make_joined_legs_wait
 from ledgerd.intake.agent.delivery.outbox import Outbox, SignableRecord, SignedTransaction, Signer
 from ledgerd.intake.agent.spool.frames import Frame
 from ledgerd.intake.cdr.builder import CarrierProfile

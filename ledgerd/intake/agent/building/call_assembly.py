@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from ledger.errors import FieldError
 from ledger.util.time_units import DAY_MS
 from ledgerd.intake.agent.building.pending_documents import DocumentRole, PendingDocument
+from ledgerd.intake.agent.dead_letters.waiting_cdrs import waiting_for
 from ledgerd.intake.cdr.joining import (
     add_quality_reports,
     group_key,
@@ -26,7 +27,7 @@ from ledgerd.intake.cdr.joining import (
 )
 from ledgerd.intake.cdr.platforms.asterisk_rows_of_call import mark_failed_dials
 from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
-from ledgerd.intake.cdr.platforms.parsed_calls import PARTIAL, PartRole, Source, SourceCall, SourcePart
+from ledgerd.intake.cdr.platforms.parsed_calls import LEGS, PARTIAL, PartRole, Source, SourceCall, SourcePart
 from ledgerd.intake.cdr.platforms.streaming.logs import may_be_partial_session, merge_sessions
 from ledgerd.intake.cdr.rows.parts import MISSING_PART, group_partial_records, join_partial_records, part_of
 
@@ -140,6 +141,21 @@ def assemble_calls(
             result.calls.append(AssembledCall(add_quality_reports(bare, added[index]), bare, [*parts, *used[index]]))
     _postpone_or_reject(unused, NO_CALL, result, times, expiry_ms)
     return result
+
+
+def make_joined_legs_wait(result: AssemblyResult) -> None:
+    """Turn all legs of each call with an open question into waiting letters.
+
+    They are then retried together. A leg that waited alone would come back after the other was recorded, as a second
+    call. A call that has been routed already does not wait.
+    """
+    calls, result.calls = result.calls, []
+    for joined in calls:
+        is_routed = any(part.slip for part in joined.parts)
+        if joined.call.question and joined.call.group.startswith(LEGS) and not is_routed:
+            result.dead += [(part, waiting_for(joined.call).sentence()) for part in joined.parts]
+        else:
+            result.calls.append(joined)
 
 
 def _join_partial_records(

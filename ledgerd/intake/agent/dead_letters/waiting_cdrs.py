@@ -20,7 +20,6 @@ import msgspec
 
 from ledger.errors import LedgerError
 from ledger.storage.durable_files import disk_errors, replace_file
-from ledgerd.intake.agent.building.call_assembly import AssemblyResult
 from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, QueueEvent
 from ledgerd.intake.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.intake.cdr.platforms.parsed_calls import LEGS, Source, SourceCall
@@ -52,24 +51,10 @@ def call_in(source: Source | None) -> SourceCall | None:
     return source if source is None or isinstance(source, SourceCall) else source.call
 
 
-def _waiting_for(call: SourceCall) -> Waiting:
+def waiting_for(call: SourceCall) -> Waiting:
+    """Return the fault that keeps a call with an open question waiting."""
     question = QUESTIONS[call.question]
     return Waiting(f"{WAITING}: {question.doubt}", hint=question.describe_commands(platform_to_ask(call.platform)))
-
-
-def make_joined_legs_wait(result: AssemblyResult) -> None:
-    """Turn all legs of each call with an open question into waiting letters.
-
-    They are then retried together. A leg that waited alone would come back after the other was recorded, as a second
-    call. A call that has been routed already does not wait.
-    """
-    calls, result.calls = result.calls, []
-    for joined in calls:
-        is_routed = any(part.slip for part in joined.parts)
-        if joined.call.question and joined.call.group.startswith(LEGS) and not is_routed:
-            result.dead += [(part, _waiting_for(joined.call).sentence()) for part in joined.parts]
-        else:
-            result.calls.append(joined)
 
 
 class Answers:
@@ -116,7 +101,7 @@ class Answers:
                 answer = question.cautious_answer
             if not answer:
                 # A leg has to meet the other one first: see ``make_joined_legs_wait``.
-                return one if call.group.startswith(LEGS) else one._replace(fault=_waiting_for(call))
+                return one if call.group.startswith(LEGS) else one._replace(fault=waiting_for(call))
             document = with_answer(one.document, question, answer)
             one = FoundDocument(document, line=one.line)
             return one._replace(source=adapter.parse(document))
