@@ -72,6 +72,7 @@ from ledgerd.carrier.statements.service.statement_mails import STATEMENT_MAIL_RO
 from ledgerd.carrier.traffic.service.energy_routes import ENERGY_ROUTES
 from ledgerd.carrier.traffic.service.exchange_routes import EXCHANGE_ROUTES
 from ledgerd.carrier.traffic.service.routes import TRAFFIC_ROUTES
+from ledgerd.carrier.traffic.service.traffic_upkeep import TRAFFIC, TrafficService
 from ledgerd.carrier.trunks.service.moves.release import release_calls
 from ledgerd.carrier.trunks.service.moves.waiting_readers import wait_for_moving_calls
 from ledgerd.carrier.trunks.service.routes import TRUNK_ROUTES
@@ -96,7 +97,7 @@ class ServiceHealth(msgspec.Struct):
     status: Literal["ok", "full", "failed"]
 
 
-def make_gateway(service: CarrierService, hosts: Collection[str]) -> web.Application:
+def make_gateway(service: CarrierService, traffic: TrafficService, hosts: Collection[str]) -> web.Application:
     """Return the application of the API port. hosts: its names besides those of loopback. Raises ConfigError."""
     sign_in = SignIn(service)
     app = web.Application(middlewares=[problem_middleware, host_check_middleware(hosts), sign_in.middleware])
@@ -104,6 +105,7 @@ def make_gateway(service: CarrierService, hosts: Collection[str]) -> web.Applica
     app.middlewares.append(wait_for_moving_account)
     app.middlewares.append(wait_for_moving_calls)
     app[SERVICE] = service
+    app[TRAFFIC] = traffic
     app[BODY_MEMORY] = BodyMemory()
     app[SIGN_IN] = sign_in
     app[LOCAL_API] = service.local_api
@@ -113,7 +115,7 @@ def make_gateway(service: CarrierService, hosts: Collection[str]) -> web.Applica
     add_money(app)
     add_closing_jobs(app)
     app[OVERVIEW] = OverviewKeeper(service, app[MONEY])
-    app[ALARMS] = AlarmWatch(service, app[MONEY])
+    app[ALARMS] = AlarmWatch(service, traffic, app[MONEY])
     add_routes(app, ROUTES)
     app.router.add_routes([*CHAIN_ROUTES, *PAGE_ROUTES])
     return app

@@ -47,6 +47,7 @@ from ledgerd.carrier.sources.service.intake import running_intake
 from ledgerd.carrier.standby.follower import follow
 from ledgerd.carrier.standby.link import TAKE_OVER_ADVICE, WAITING_ADVICE
 from ledgerd.carrier.standby.primary import Primary
+from ledgerd.carrier.traffic.service.traffic_upkeep import TrafficService
 from ledgerd.carrier.trunks.service.moves.completion import completing_moves
 from ledgerd.carrier.workers.messages import PATH as WORKER_PATH
 from ledgerd.carrier.workers.worker import run_worker
@@ -227,8 +228,9 @@ async def _open_service(carrier: Carrier, primary: Primary | None) -> AsyncItera
         stack.callback(asyncio.create_task(service.measure_disk()).cancel)
         stack.callback(run_in_background(service.account_lag.run()).cancel)
         stack.callback(asyncio.create_task(keep_noting_run(carrier)).cancel)
-        await stack.enter_async_context(service.traffic.running())
-        gateway = make_gateway(service, (*hosts, api.host))
+        traffic = TrafficService(service)
+        await stack.enter_async_context(traffic.running())
+        gateway = make_gateway(service, traffic, (*hosts, api.host))
         limits = PortLimits(header_bytes=HEADER_BYTES_MAX) if carrier.settings.auth_proxy else FOR_CLIENTS
         service.api = await serve_app(ports, gateway, api, f"{file}: api", service.tls.api.context, limits)
         service.listen = await serve_app(ports, peers, listen, f"{file}: listen", service.tls.peers.context, FOR_PEERS)

@@ -12,14 +12,11 @@ import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
-from typing import Final
 
 import msgspec
 
 from ledger.codec import MemberId
 from ledger.errors import ConfigError
-from ledger.genesis import VERSION_SHARED
-from ledger.state.anchors import ANCHORS_SINCE
 from ledger.storage.durable_files import locked, sync_directory
 from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
@@ -38,7 +35,7 @@ from ledgerd.carrier.billing.terms.entered_terms import (
 )
 from ledgerd.carrier.billing.terms.own_terms import store_terms
 from ledgerd.carrier.billing.terms.proposed_terms import ProposedTerms
-from ledgerd.carrier.installation.directory import Carrier, Chain, ChainKeys, ChainSettings, find_own_chain
+from ledgerd.carrier.installation.directory import Carrier, Chain, find_own_chain
 from ledgerd.carrier.installation.own_chains import (
     ACCOUNTS_DIRECTORY,
     OWN_SUFFIX,
@@ -56,7 +53,7 @@ from ledgerd.carrier.partners.rate_drafts import (
     remember_answers,
     store_drafts,
 )
-from ledgerd.carrier.routed_calls.table import HISTORY_MS
+from ledgerd.carrier.service.own_chain import RECORD_WINDOW_MS, ensure_own_chain, is_account_removed
 from ledgerd.carrier.settlement.messages.key_store import KeyStore
 from ledgerd.carrier.trunks.trunks_file import write_trunks
 from ledgerd.intake.cdr.platforms.local_times import parse_zone
@@ -65,12 +62,6 @@ from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.periods import format_day
 from ledgerd.rating.schedule.rates import INCOMING, OUTGOING
 from ledgerd.rating.schedule.store import Schedule
-from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
-
-RECORD_WINDOW_MS: Final = HISTORY_MS + DAY_MS
-"""How old a call may be when it is recorded on the carrier's chain: the most that the protocol allows."""
-PARAMETERS: Final = msgspec.structs.replace(DEFAULT_PARAMETERS, epoch_slots=120, record_window_ms=RECORD_WINDOW_MS)
-"""A restored node that has no peer to ask does not sign for an epoch, so the epoch is short."""
 
 
 class PartnerSaved(msgspec.Struct, frozen=True):
@@ -83,29 +74,6 @@ class PartnerSaved(msgspec.Struct, frozen=True):
     """Who charges whom, and what to check about how the rate decks were read."""
     uploads: list[int]
     """The numbers by which the decks can be undone."""
-
-
-def found_own_chain(carrier: Carrier, name: str, keys: ChainKeys, settlement: Path | None = None) -> Chain:
-    """Create a chain that has only this carrier. settlement: a folder to move into it. Raises ConfigError."""
-    founder = Founder(
-        carrier.name, 100, keys.node.public_key, keys.submit.public_key, carrier.read_govern_public_key(), ""
-    )
-    version = ANCHORS_SINCE if name == carrier.own_chain.name else VERSION_SHARED
-    genesis = make_genesis(name[:32], [founder], genesis_time_ms=now_ms(), parameters=PARAMETERS, version=version)
-    return carrier.add_chain(name, genesis, keys, ChainSettings(), settlement)
-
-
-def ensure_own_chain(carrier: Carrier) -> Chain:
-    """Return the carrier's chain, and create it if necessary. Needs the lock of the invitations; raises LedgerError."""
-    chain = carrier.own_chain
-    if not chain.path.exists():
-        with tempfile.TemporaryDirectory(prefix=".", dir=carrier.chains_path) as staging:
-            settlement = Path(staging, "settlement")
-            make_private_directory(settlement)
-            make_private_directory(settlement / ACCOUNTS_DIRECTORY)
-            sync_directory(settlement)
-            found_own_chain(carrier, chain.name, ChainKeys.generate(), settlement)
-    return chain
 
 
 def add_partner(
@@ -186,17 +154,6 @@ def _opening_account(view: Chain, listing: Listing, actor: str) -> Iterator[OwnS
         staged.rename(folder)
         sync_directory(folder.parent)
     journal.enter_in_log()
-
-
-def has_own_account(carrier: Carrier, partner: str) -> bool:
-    """Return whether the directory has an account with a partner that has not been removed. Raises StoreError."""
-    return partner in account_folders(carrier.own_chain.settlement) and not _is_removed(carrier, partner)
-
-
-def _is_removed(carrier: Carrier, partner: str) -> bool:
-    chain = carrier.own_chain
-    folder = account_folders(chain.settlement).get(partner)
-    return folder is not None and OwnJournal(folder, read_secret(chain.member_secret)).listing.standing == "removed"
 
 
 def draft_first_rates(
@@ -304,7 +261,7 @@ def _check_name(carrier: Carrier, partner: str) -> None:
 
 def _check_is_new(carrier: Carrier, partner: str) -> None:
     """Raise ConfigError if there is, or was, an account with the partner: both could bill the same call."""
-    is_removed = _is_removed(carrier, partner)
+    is_removed = is_account_removed(carrier, partner)
     for chain in carrier.chains():
         if is_removed and partner in account_names(chain.settlement):
             continue

@@ -16,15 +16,13 @@ from typing import Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
 from ledgerd.carrier.installation.reconciliation import OUTCOMES, ItemKind, Outcome, ReconciledDay, Size
-from ledgerd.carrier.reconciliation.dead_calls import DeadCall
 from ledgerd.carrier.reconciliation.findings import Finding
 from ledgerd.carrier.routed_calls.held_calls import HeldGroup
 from ledgerd.carrier.routed_calls.open_sides import NUMBER_FORMAT, OpenSideGroup
 from ledgerd.carrier.routed_calls.quotes import Quote
-from ledgerd.carrier.routed_calls.recent_deliveries import RECENT_MS
 from ledgerd.carrier.routed_calls.table import HOLD_MS, RoutingTable
-from ledgerd.carrier.router.router import COLLECT_MAX_S
-from ledgerd.carrier.statements.own_calls import OwnCalls
+from ledgerd.carrier.router.dead_calls import DeadCall
+from ledgerd.carrier.service.chain_calls import PASSING_MS, ChainCalls
 from ledgerd.carrier.trunks.missing_sides.expired_calls import ExpiredGroup
 from ledgerd.carrier.trunks.missing_sides.single_legs import LoneLegs
 from ledgerd.carrier.trunks.open_moves import MoveGroup
@@ -32,8 +30,6 @@ from ledgerd.intake.agent import call_counts
 from ledgerd.intake.agent.call_counts import CallCount
 from ledgerd.rating.periods import Days, format_day
 
-PASSING_MS: Final = RECENT_MS
-"""Calls that have been on their way for less than this are taken to have just ended."""
 NAMED_PARTNERS_MAX: Final = 3
 _ROUTER_OUTCOMES: Final[dict[str, Outcome]] = {
     call_counts.OWN: "own_customers",
@@ -42,23 +38,6 @@ _ROUTER_OUTCOMES: Final[dict[str, Outcome]] = {
     call_counts.EXPIRED: "expired",
     call_counts.ERASED: "erased",
 }
-SYNC_WAIT_S: Final = 2.0
-"""How long to wait for a chain's settlement to read the latest final block."""
-DELIVERY_MS: Final = round(2_000 * COLLECT_MAX_S)
-"""How long a delivered call may take until its agent knows its age."""
-
-
-class ChainCalls(NamedTuple):
-    """What the parts of an open chain have counted."""
-
-    name: str
-    agent: Sequence[CallCount]
-    """The duplicates that a private chain has found, and the sums of earlier releases."""
-    settled: Sequence[OwnCalls]
-    pending_since_ms: int | None
-    """Calls that were delivered from then on may not have reached settlement; None if all have."""
-    unfinal_since_ms: int | None = None
-    """The same for the calls that are not final at the node, while ``pending_since_ms`` may be 0 out of caution."""
 
 
 class CallFlow(NamedTuple):

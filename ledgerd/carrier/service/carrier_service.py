@@ -35,9 +35,8 @@ from ledgerd.carrier.installation.mail_outbox import MailOutbox
 from ledgerd.carrier.installation.mail_server import read_mail_server
 from ledgerd.carrier.installation.own_chains import OWN_SUFFIX
 from ledgerd.carrier.installation.service_status import ServiceTask
-from ledgerd.carrier.partners.own_partners import found_own_chain
-from ledgerd.carrier.reconciliation.dead_calls import DeadCallFinder
 from ledgerd.carrier.routed_calls.table import HISTORY_MS
+from ledgerd.carrier.router.dead_calls import DeadCallFinder
 from ledgerd.carrier.router.router import Router
 from ledgerd.carrier.router.trunk_changes import TrunkChanges, TrunkState
 from ledgerd.carrier.service.account import RunningAccount
@@ -47,9 +46,9 @@ from ledgerd.carrier.service.chain_settings import read_platform, read_routing
 from ledgerd.carrier.service.closing_notice import announce_closing
 from ledgerd.carrier.service.destinations import ChainFacts, destinations_of
 from ledgerd.carrier.service.former_chains import FormerChains
+from ledgerd.carrier.service.own_chain import found_own_chain
 from ledgerd.carrier.service.platform import OpenIntake, RunningIntake, vault_of
 from ledgerd.carrier.service.service_tls import ServiceTls
-from ledgerd.carrier.service.traffic_upkeep import TrafficService
 from ledgerd.carrier.trunks.move_gate import MoveGate
 from ledgerd.carrier.trunks.trunks_file import check_for_older_trunks
 from ledgerd.intake.agent.building.record_builder import BuilderCopy
@@ -116,7 +115,6 @@ class CarrierService:
         self._intake_lock = asyncio.Lock()
         self._trunks_lock = asyncio.Lock()
         self.former = FormerChains(self)
-        self.traffic = TrafficService(self)
         self.handover_lock = asyncio.Lock()
         self.moves_lock = asyncio.Lock()
         self.moves_due = asyncio.Event()

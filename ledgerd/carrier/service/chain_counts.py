@@ -9,7 +9,7 @@ import asyncio
 
 from ledger.errors import LedgerError
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.carrier.reconciliation.call_flow import DELIVERY_MS, SYNC_WAIT_S, ChainCalls
+from ledgerd.carrier.service.chain_calls import DELIVERY_MS, SYNC_WAIT_S, ChainCalls
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.intake.agent.call_counts import read_call_counts
 from ledgerd.intake.agent.chain_agent import ChainAgent

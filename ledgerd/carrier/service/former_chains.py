@@ -24,10 +24,10 @@ from ledgerd.carrier.account_pages.page_requests import page_requester
 from ledgerd.carrier.accounts.former_vaults import open_vault
 from ledgerd.carrier.installation.directory import Carrier, Chain
 from ledgerd.carrier.installation.own_chains import account_names, read_own_partner
-from ledgerd.carrier.partners.own_partners import ensure_own_chain
 from ledgerd.carrier.router.router import Router
 from ledgerd.carrier.service.chain_runner import ChainHost, ChainRunner
 from ledgerd.carrier.service.chain_settings import settlement_settings
+from ledgerd.carrier.service.own_chain import ensure_own_chain
 from ledgerd.intake.agent.chain_agent import RETAIN_S, ChainAgent
 from ledgerd.intake.config.options import AgentConfig, NodeConfig
 from ledgerd.node.programs.extensions import Extensions

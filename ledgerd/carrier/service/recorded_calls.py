@@ -14,7 +14,7 @@ from ledger.transaction import Transaction
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.accounts.follower import AccountFollower
 from ledgerd.carrier.billing.legs.rereading import reread_height
-from ledgerd.carrier.reconciliation.call_flow import DELIVERY_MS, SYNC_WAIT_S
+from ledgerd.carrier.service.chain_calls import DELIVERY_MS, SYNC_WAIT_S
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.intake.vault.vault import RecordPosition
 from ledgerd.node.programs.ledgerd import RunningNode

@@ -11,7 +11,7 @@ from typer.testing import CliRunner
 
 from ledger.codec import decode
 from ledger.state_entries import AnchorEntry
-from ledgerd.carrier.partners import own_partners
+from ledgerd.carrier.service import own_chain
 from ledgerd.cli import ledgerctl
 from tests.integration.legs.kit import DAY, Carrier, amounts_of, make_calls
 from tests.integration.service.virtual_kit import virtual_carrier
@@ -149,7 +149,7 @@ def test_books_that_lost_their_end_wait_for_a_confirmation(alpha):
 
 
 def test_an_earlier_chain_closes_periods_until_one_command_anchors_it(tmp_path, monkeypatch):
-    monkeypatch.setattr(own_partners, "ANCHORS_SINCE", 3)
+    monkeypatch.setattr(own_chain, "ANCHORS_SINCE", 3)
     with virtual_carrier(tmp_path, kind=Anchored) as alpha:
         key = alpha.carrier.govern_key.rename(tmp_path / "offline.pem")
         alpha.add_partners()

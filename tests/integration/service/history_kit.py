@@ -7,7 +7,7 @@ from decimal import Decimal
 
 import msgspec
 
-from ledgerd.carrier.partners import own_partners
+from ledgerd.carrier.service import own_chain
 from tests.integration.service.whole_way_kit import Service, speed_up, until
 from tests.virtual.dates import first_noon
 
@@ -52,7 +52,7 @@ class Newcomer(Service):
 def newcomer(folder, monkeypatch):
     speed_up(monkeypatch)
     parameters = msgspec.structs.replace(own_partners.PARAMETERS, record_window_ms=own_partners.RECORD_WINDOW_MS)
-    monkeypatch.setattr(own_partners, "PARAMETERS", parameters)
+    monkeypatch.setattr(own_chain, "PARAMETERS", parameters)
     service = Newcomer(folder, "alpha")
     service.carrier.agent_config.write_text('region = "DE"\n')
     service.start()

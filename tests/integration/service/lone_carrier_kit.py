@@ -12,7 +12,7 @@ def lone_carrier(folder, monkeypatch):
     for name, value in INTERVALS.items():
         monkeypatch.setattr(name, value)
     parameters = msgspec.structs.replace(PARAMETERS, heartbeat_slots=20)
-    monkeypatch.setattr("ledgerd.carrier.partners.own_partners.PARAMETERS", parameters)
+    monkeypatch.setattr("ledgerd.carrier.service.own_chain.PARAMETERS", parameters)
     service = Service(folder, "alpha")
     service.start()
     try:

@@ -156,7 +156,7 @@ def test_closed_period_with_a_partner_without_ledgerd_becomes_overdue(tmp_path, 
     for name, value in INTERVALS.items():
         monkeypatch.setattr(name, value)
     monkeypatch.setattr("ledgerd.carrier.app.notifications.POLL_S", 0.2)
-    monkeypatch.setattr("ledgerd.carrier.partners.own_partners.PARAMETERS", replace(PARAMETERS, heartbeat_slots=20))
+    monkeypatch.setattr("ledgerd.carrier.service.own_chain.PARAMETERS", replace(PARAMETERS, heartbeat_slots=20))
     alpha, day, path = Service(tmp_path, "alpha"), str(TODAY - timedelta(5)), "/chains/beta-own/v1/settlement"
     deck = {"name": "rates.csv", "data": base64.b64encode(DECK.encode()).decode()}
     with SmtpServer(tmp_path) as smtp:

@@ -14,7 +14,7 @@ import msgspec
 import pytest
 from typer.testing import CliRunner
 
-from ledgerd.carrier.partners.own_partners import RECORD_WINDOW_MS
+from ledgerd.carrier.service.own_chain import RECORD_WINDOW_MS
 from ledgerd.cli import ledgerctl
 from ledgerd.cli.verify import verify
 from ledgerd.doctor.findings import Level
@@ -62,7 +62,7 @@ def _fast_chains(monkeypatch):
     parameters = msgspec.structs.replace(
         PARAMETERS, heartbeat_slots=20, epoch_slots=30, record_window_ms=RECORD_WINDOW_MS
     )
-    monkeypatch.setattr("ledgerd.carrier.partners.own_partners.PARAMETERS", parameters)
+    monkeypatch.setattr("ledgerd.carrier.service.own_chain.PARAMETERS", parameters)
 
 
 class OwnAccount:

@@ -63,7 +63,7 @@ def speed_up(monkeypatch):
     for name, value in INTERVALS.items():
         monkeypatch.setattr(name, value)
     parameters = msgspec.structs.replace(PARAMETERS, heartbeat_slots=20, epoch_slots=30)
-    monkeypatch.setattr("ledgerd.carrier.partners.own_partners.PARAMETERS", parameters)
+    monkeypatch.setattr("ledgerd.carrier.service.own_chain.PARAMETERS", parameters)
 
 
 class RefusedError(Exception):

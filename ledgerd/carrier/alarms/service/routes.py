@@ -25,6 +25,7 @@ from ledgerd.carrier.books.service.money_routes import MONEY, author_of, check_p
 from ledgerd.carrier.books.views import MoneyProblem
 from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
+from ledgerd.carrier.traffic.service.traffic_upkeep import TRAFFIC
 from ledgerd.rating.currencies import format_money
 
 ALARMS: Final = web.AppKey("alarms", AlarmWatch)
@@ -83,7 +84,7 @@ async def get_alarms(request: web.Request) -> TrafficAlarms:
     return TrafficAlarms(
         alarms=[describe_alarm(alarm, service.carrier) for alarm in reversed(watch.alarms)],
         unchecked=sorted(watch.detectors.unchecked),
-        failures=sorted({*watch.failures.values(), service.traffic.problem} - {""}),
+        failures=sorted({*watch.failures.values(), request.app[TRAFFIC].problem} - {""}),
     )
 
 
@@ -135,7 +136,7 @@ async def post_credit_limit(request: web.Request) -> CreditAccounts:
     actor, time_ms = author_of(bearer.name, asked.person)
     limit = CreditLimit(partner=partner, currency=currency, amount=amount, actor=actor, time_ms=time_ms)
     keeper.books.append(lambda _: [limit])
-    request.app[SERVICE].traffic.updated.set()
+    request.app[TRAFFIC].updated.set()
     return await get_credit_limits(request)
 
 

@@ -31,6 +31,7 @@ from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.traffic.alarm_source import LegCalls
 from ledgerd.carrier.traffic.exchange_rates import ExchangeRates
 from ledgerd.carrier.traffic.leg_reader import Span
+from ledgerd.carrier.traffic.service.traffic_upkeep import TrafficService
 from ledgerd.node.calls.alarms import Alarm as CallAlarm
 from ledgerd.node.calls.fraud.countries import country_code_of
 from ledgerd.rating.periods import format_day
@@ -52,8 +53,9 @@ class AlarmWatch:
         failures: why a step has failed, by its name, until it succeeds.
     """
 
-    def __init__(self, service: CarrierService, money: MoneyKeeper) -> None:
+    def __init__(self, service: CarrierService, traffic: TrafficService, money: MoneyKeeper) -> None:
         self._service = service
+        self._traffic = traffic
         self._money = money
         self._log = get_log("service")
         self.detectors = Detectors()
@@ -75,7 +77,7 @@ class AlarmWatch:
             await self._keep_checking(sender)
 
     async def _keep_checking(self, sender: AlertSender) -> None:
-        updated = self._service.traffic.updated
+        updated = self._traffic.updated
 
         async def send() -> None:
             await asyncio.to_thread(self._send, sender)
@@ -107,7 +109,7 @@ class AlarmWatch:
             self._note_failure(step.__name__, error)
 
     async def _learn(self) -> None:
-        traffic = self._service.traffic
+        traffic = self._traffic
         detectors = self.detectors
         self._has_lesson.clear()
         if (lesson := detectors.lesson) is None:
@@ -125,7 +127,7 @@ class AlarmWatch:
         await self._save()
 
     async def _check_calls(self) -> None:
-        traffic = self._service.traffic
+        traffic = self._traffic
         announced = list(self._new_call_alarms())
         if not traffic.missing_chains:
             self._caught_up_ms = steady_ms()

@@ -26,9 +26,9 @@ from ledgerd.carrier.books.records import Entry, PaymentTerm, TermStart
 from ledgerd.carrier.books.requests import Author, PaymentRequest, ShortText
 from ledgerd.carrier.books.service.money import MoneyKeeper
 from ledgerd.carrier.books.views import MoneyOverview, PaymentEntry, PaymentList
-from ledgerd.carrier.partners.own_partners import has_own_account
 from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
+from ledgerd.carrier.service.own_chain import has_own_account
 from ledgerd.rating.periods import EPOCH, format_period
 
 MONEY: Final = web.AppKey("money", MoneyKeeper)

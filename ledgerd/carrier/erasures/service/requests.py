@@ -32,6 +32,7 @@ from ledgerd.carrier.routed_calls.held_calls import RoutedCall
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.uploads.routes import UPLOADS
 from ledgerd.carrier.standby.link import read_standby_link
+from ledgerd.carrier.traffic.service.traffic_upkeep import TRAFFIC, TrafficService
 from ledgerd.intake.agent.agent_service import AgentService
 
 ROLES: Final = ("private", "settle")
@@ -81,7 +82,7 @@ class _Erasures:
                     progress.place = place.name
                     await _visit(service, erasure, place)
                     if place.chain:
-                        await _visit_settlement(service, erasure, place)
+                        await _visit_settlement(service, app[TRAFFIC], erasure, place)
             if not erasure.request.dry_run and any(each.trunks for each in erasure.report.erased):
                 app[OVERVIEW].forget()
             await asyncio.to_thread(erasure.tell_standby)
@@ -140,7 +141,9 @@ async def _visit(service: CarrierService, erasure: CarrierErasure, place: Place)
     await asyncio.to_thread(erasure.visit_running, place, running.vault, erase_held)
 
 
-async def _visit_settlement(service: CarrierService, erasure: CarrierErasure, place: Place) -> None:
+async def _visit_settlement(
+    service: CarrierService, traffic: TrafficService, erasure: CarrierErasure, place: Place
+) -> None:
     runner = service.chains.get(place.chain)
     if runner is not None and (follower := runner.settlement.follower) is not None:
         # Settlement is interrupted only if it has something to erase, or has just closed its database.
@@ -148,8 +151,8 @@ async def _visit_settlement(service: CarrierService, erasure: CarrierErasure, pl
             if not await asyncio.to_thread(find_trunks, follower.tables, erasure.finder):
                 return
     # The erasure opens the settlement database itself, so the traffic queries and the settlement must close it first.
-    async with service.traffic.paused(), nullcontext() if runner is None else runner.pausing_settlement():
-        erase = partial(erase_trunks, delete_copies=service.traffic.delete)
+    async with traffic.paused(), nullcontext() if runner is None else runner.pausing_settlement():
+        erase = partial(erase_trunks, delete_copies=traffic.delete)
         await run_in_thread(partial(erasure.visit_settlement, place, erase))
 
 

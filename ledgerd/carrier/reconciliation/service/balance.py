@@ -14,17 +14,12 @@ from typing import NamedTuple
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.installation.reconciliation import ReconciledDay
-from ledgerd.carrier.reconciliation.call_flow import (
-    PASSING_MS,
-    SYNC_WAIT_S,
-    CallFlow,
-    ChainCalls,
-    balance_calls,
-)
+from ledgerd.carrier.reconciliation.call_flow import CallFlow, balance_calls
 from ledgerd.carrier.reconciliation.findings import Finding
 from ledgerd.carrier.routed_calls.table import HOLD_MS
 from ledgerd.carrier.router.router import Router
 from ledgerd.carrier.service.carrier_service import CarrierService
+from ledgerd.carrier.service.chain_calls import PASSING_MS, SYNC_WAIT_S, ChainCalls
 from ledgerd.carrier.service.chain_counts import count_chain
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.trunks.open_moves import MoveGroup

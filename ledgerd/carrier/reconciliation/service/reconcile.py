@@ -21,9 +21,6 @@ from ledgerd.carrier.installation.reconciliation import (
     UnmatchedTrunk,
     UnrecognisedCalls,
 )
-from ledgerd.carrier.reconciliation.call_flow import (
-    ChainCalls,
-)
 from ledgerd.carrier.reconciliation.findings import Finding
 from ledgerd.carrier.reconciliation.open_items import make_notices, make_open_items
 from ledgerd.carrier.reconciliation.service.checks.check_list import View, run_checks
@@ -31,6 +28,7 @@ from ledgerd.carrier.reconciliation.service.checks.facts import Facts
 from ledgerd.carrier.routed_calls.table import HOLD_MS, KEEP_MS
 from ledgerd.carrier.router.router import Router
 from ledgerd.carrier.service.carrier_service import CarrierService
+from ledgerd.carrier.service.chain_calls import ChainCalls
 from ledgerd.carrier.service.chain_counts import count_chain
 from ledgerd.carrier.service.partner_rates import list_tariffs
 from ledgerd.carrier.sources.gaps.silent_days import COMPARED_DAYS

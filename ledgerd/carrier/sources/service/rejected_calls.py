@@ -29,8 +29,8 @@ from ledgerd.carrier.books.table_files import render_csv
 from ledgerd.carrier.duplicates.recorded_copies import RecordedCopy
 from ledgerd.carrier.duplicates.same_call import DOUBT, DOUBT_DETAILS, IDENTICAL_ROWS
 from ledgerd.carrier.installation.activity import record_activity
-from ledgerd.carrier.reconciliation.dead_calls import calls_in
 from ledgerd.carrier.routed_calls.fingerprint import layout_of
+from ledgerd.carrier.router.dead_calls import calls_in
 from ledgerd.carrier.router.router import Router
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import read_json

@@ -46,6 +46,7 @@ from ledgerd.carrier.traffic.energy_report import (
 )
 from ledgerd.carrier.traffic.report import EnergyByMethod, Omission
 from ledgerd.carrier.traffic.service.omissions import find_omissions
+from ledgerd.carrier.traffic.service.traffic_upkeep import TRAFFIC, TrafficService
 from ledgerd.carrier.traffic.table import TrafficTable
 from ledgerd.intake.cdr.energy_defaults import SITE_BASIS, describe_assumptions, site_zones
 from ledgerd.intake.cdr.energy_profile import EnergyProfile
@@ -161,13 +162,15 @@ def _site_of(service: CarrierService) -> EnergySite:
     )
 
 
-async def _read_report(service: CarrierService, period: str) -> tuple[EnergyReport, dict[str, MonthEnergy]]:
+async def _read_report(
+    service: CarrierService, traffic: TrafficService, period: str
+) -> tuple[EnergyReport, dict[str, MonthEnergy]]:
     """Return the report of a month, a year or a range, and the energy of each of its months."""
     current_month = f"{now_utc():%Y-%m}"
     period = period.replace(" ", "") or current_month
     months = _parse_months(period, current_month)
     days = _parse_month(months[0])[0], _parse_month(months[-1])[1]
-    omissions = await find_omissions(service, days, is_summed=await service.traffic.catch_up())
+    omissions = await find_omissions(service, traffic, days)
     readings = await asyncio.to_thread(read_meter_readings, service.carrier)
 
     def read_month(table: TrafficTable, month: str) -> MonthEnergy:
@@ -175,7 +178,7 @@ async def _read_report(service: CarrierService, period: str) -> tuple[EnergyRepo
         metered = (reading.wh, reading.intensity_mg_per_kwh) if reading else (None, 0)
         return read_month_energy(table, _parse_month(month), *metered)
 
-    by_month = await service.traffic.read(lambda table: {month: read_month(table, month) for month in months})
+    by_month = await traffic.read(lambda table: {month: read_month(table, month) for month in months})
     without_reading = [month for month in months if month not in readings]
     is_one_month = period in by_month
     if is_one_month:
@@ -216,7 +219,8 @@ def _authorise(request: web.Request, role: str) -> CarrierService:
 
 async def get_energy(request: web.Request) -> EnergyReport:
     """Return the energy of a month, a year or a range by customer."""
-    report, _ = await _read_report(_authorise(request, "settle-read"), read_query(request, _ReportQuery).month)
+    service = _authorise(request, "settle-read")
+    report, _ = await _read_report(service, request.app[TRAFFIC], read_query(request, _ReportQuery).month)
     return report
 
 
@@ -224,7 +228,7 @@ async def get_energy_export(request: web.Request) -> web.Response:
     """Return the energy of a month, a year or a range by customer as a file."""
     service = _authorise(request, "settle-read")
     query = read_query(request, _ExportQuery)
-    report, by_month = await _read_report(service, query.month)
+    report, by_month = await _read_report(service, request.app[TRAFFIC], query.month)
     notes = [report.estimates, *(each.text for each in report.left_out), *(each.describe() for each in report.methods)]
     render = render_csv if query.format == "csv" else partial(render_workbook, "Energy")
     if report.month in by_month:
@@ -287,7 +291,7 @@ async def post_metered(request: web.Request) -> EnergyReport:
         raise FieldError("the month has not begun", where=Setting("month"), actual=entered.month)
     wh = parse_kwh(entered.kwh) if entered.kwh else None
     await asyncio.to_thread(_save_reading, service.carrier, entered.month, wh, _profile_of(service))
-    report, _ = await _read_report(service, entered.month)
+    report, _ = await _read_report(service, request.app[TRAFFIC], entered.month)
     return report
 
 

@@ -18,6 +18,7 @@ from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.traffic.call_list import TrafficCall, find_calls
 from ledgerd.carrier.traffic.report import Omission
 from ledgerd.carrier.traffic.selection import Selection
+from ledgerd.carrier.traffic.service.traffic_upkeep import TrafficService
 from ledgerd.intake.cdr.numbers import normalize_party
 from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration
 from ledgerd.intake.cdr.trunks.number_formats import (
@@ -38,7 +39,7 @@ _Records = dict[str, tuple[str, bytes]]
 
 
 async def search_number(
-    service: CarrierService, number: str, selection: Selection, offset: int
+    service: CarrierService, traffic: TrafficService, number: str, selection: Selection, offset: int
 ) -> tuple[list[TrafficCall], list[Omission]]:
     """Return a page of attempts, and what could not be searched. Raises LedgerError."""
     region = service.platform.region
@@ -47,7 +48,7 @@ async def search_number(
     parties = {party, *possible_numbers(number.strip(), region, service.trunks.declared.values())}
     vaults = {name: vault for name, vault in service.router.store.earlier.vaults.by_chain.items() if vault.exists}
     records, omissions = await asyncio.to_thread(_find_records, vaults, parties, region, selection)
-    calls = await service.traffic.read(partial(find_calls, selection=selection, records=records, offset=offset))
+    calls = await traffic.read(partial(find_calls, selection=selection, records=records, offset=offset))
     return await asyncio.to_thread(_with_parties, calls, records, vaults), omissions
 
 

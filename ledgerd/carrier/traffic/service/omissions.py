@@ -10,12 +10,13 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.router.router import Router
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.traffic.report import Omission
+from ledgerd.carrier.traffic.service.traffic_upkeep import TrafficService
 from ledgerd.rating.periods import Days, format_day
 
 
-async def find_omissions(service: CarrierService, days: Days, *, is_summed: bool) -> list[Omission]:
-    """Return what every view of some days leaves out. is_summed: whether the sums have caught up."""
-    traffic = service.traffic
+async def find_omissions(service: CarrierService, traffic: TrafficService, days: Days) -> list[Omission]:
+    """Let the sums catch up for a moment, and return what every view of some days leaves out."""
+    is_summed = await traffic.catch_up()
     omissions = []
     if traffic.problem:
         omissions.append(Omission("updating", f"Calls may be missing, because the update failed: {traffic.problem}"))

@@ -46,6 +46,7 @@ from ledgerd.carrier.traffic.selection import FILTERS, Selection
 from ledgerd.carrier.traffic.service.number_search import search_number
 from ledgerd.carrier.traffic.service.omissions import find_omissions
 from ledgerd.carrier.traffic.service.recorded_quality import with_recorded_quality
+from ledgerd.carrier.traffic.service.traffic_upkeep import TRAFFIC, TrafficService
 from ledgerd.carrier.traffic.sums import DIMENSIONS
 from ledgerd.rating.periods import EPOCH
 
@@ -161,23 +162,19 @@ def _check_name(name: str, known: Collection[str], setting: str) -> str:
     return name
 
 
-def _authorise(request: web.Request) -> CarrierService:
+def _authorise(request: web.Request) -> tuple[CarrierService, TrafficService]:
     request.app[SERVICE].tokens.require(request, "settle-read")
-    return request.app[SERVICE]
+    return request.app[SERVICE], request.app[TRAFFIC]
 
 
-async def _catch_up(service: CarrierService, selection: Selection) -> list[Omission]:
-    return await find_omissions(service, selection.days, is_summed=await service.traffic.catch_up())
-
-
-async def _read_report(service: CarrierService, query: _Grouped, limit: int) -> TrafficReport:
+async def _read_report(service: CarrierService, traffic: TrafficService, query: _Grouped, limit: int) -> TrafficReport:
     selection = query.selection()
     by = query.groupings()
     currency = query.currency_code()
     _check_name(query.sort.removeprefix("-"), SORT_KEYS, "sort")
-    omissions = await _catch_up(service, selection)
+    omissions = await find_omissions(service, traffic, selection.days)
     rates = await asyncio.to_thread(ExchangeRates.load, service.carrier.exchange_rates)
-    report = await service.traffic.read(
+    report = await traffic.read(
         lambda table: read_report(table, selection, rates, by=by, currency=currency, sort=query.sort, limit=limit)
     )
     return msgspec.structs.replace(report, left_out=[*omissions, *report.left_out])
@@ -185,16 +182,16 @@ async def _read_report(service: CarrierService, query: _Grouped, limit: int) -> 
 
 async def get_traffic(request: web.Request) -> TrafficReport:
     """Return the figures of the selected calls."""
-    service = _authorise(request)
+    service, traffic = _authorise(request)
     query = read_query(request, _ReportQuery)
-    return await _read_report(service, query, query.limit)
+    return await _read_report(service, traffic, query, query.limit)
 
 
 async def get_export(request: web.Request) -> web.Response:
     """Return the figures of all groups as a file."""
-    service = _authorise(request)
+    service, traffic = _authorise(request)
     query = read_query(request, _ExportQuery)
-    report = await _read_report(service, query, GROUPS_MAX)
+    report = await _read_report(service, traffic, query, GROUPS_MAX)
     if report.group_count > GROUPS_MAX:
         hint = "Choose fewer groupings or days, or add a filter"
         raise FieldError(f"the export would have more than {GROUPS_MAX:,} rows", where=Setting("by"), hint=hint)
@@ -205,13 +202,13 @@ async def get_export(request: web.Request) -> web.Response:
 
 async def get_losses(request: web.Request) -> TrafficLosses:
     """Return the destinations that lost money."""
-    service = _authorise(request)
+    service, traffic = _authorise(request)
     query = read_query(request, _Priced)
     selection = query.selection()
     currency = query.currency_code()
-    omissions = await _catch_up(service, selection)
+    omissions = await find_omissions(service, traffic, selection.days)
     rates = await asyncio.to_thread(ExchangeRates.load, service.carrier.exchange_rates)
-    losses = await service.traffic.read(
+    losses = await traffic.read(
         lambda table: read_losses(table, selection, rates, partial(rates_of, service), currency=currency)
     )
     return replace(losses, left_out=omissions)
@@ -219,25 +216,27 @@ async def get_losses(request: web.Request) -> TrafficLosses:
 
 async def get_calls(request: web.Request) -> TrafficCalls:
     """Return the selected attempts."""
-    service = _authorise(request)
+    service, traffic = _authorise(request)
     query = read_query(request, _CallsQuery)
-    omissions = await _catch_up(service, selection := query.selection())
+    selection = query.selection()
+    omissions = await find_omissions(service, traffic, selection.days)
     if query.record:
         read = partial(find_attempts, selection=selection, record=query.record)
     elif (choice := query.mos_choice()) is not None:
         read = partial(list_rated_calls, selection=selection, choice=choice, offset=query.offset)
     else:
         read = partial(list_calls, selection=selection, offset=query.offset, is_answered=query.answered)
-    return await _page_of(service, await service.traffic.read(read), omissions, query.mos_side)
+    return await _page_of(service, await traffic.read(read), omissions, query.mos_side)
 
 
 async def post_search(request: web.Request) -> TrafficCalls:
     """Return the attempts to or from a number."""
-    service = _authorise(request)
+    service, traffic = _authorise(request)
     service.tokens.require(request, "private")
     search = await read_json(request, TrafficSearch)
-    omissions = await _catch_up(service, selection := search.selection())
-    calls, unsearched = await search_number(service, search.number, selection, search.offset)
+    selection = search.selection()
+    omissions = await find_omissions(service, traffic, selection.days)
+    calls, unsearched = await search_number(service, traffic, search.number, selection, search.offset)
     return await _page_of(service, calls, [*omissions, *unsearched])
 
 
@@ -259,10 +258,10 @@ async def _page_of(
 
 async def get_names(request: web.Request) -> TrafficNames:
     """Return the customers, suppliers, trunks, products and destinations that have calls."""
-    service = _authorise(request)
+    _, traffic = _authorise(request)
     selection = read_query(request, _Selected).selection()
-    await service.traffic.catch_up()
-    return TrafficNames(await service.traffic.read(lambda table: read_names(table, selection, NAMES_MAX)))
+    await traffic.catch_up()
+    return TrafficNames(await traffic.read(lambda table: read_names(table, selection, NAMES_MAX)))
 
 
 def _listed(names: Collection[str]) -> str:

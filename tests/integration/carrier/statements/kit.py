@@ -104,7 +104,7 @@ def issuing_carrier(folder):
         for name, value in INTERVALS.items():
             patch.setattr(name, value)
         parameters = msgspec.structs.replace(PARAMETERS, heartbeat_slots=20, epoch_slots=30)
-        patch.setattr("ledgerd.carrier.partners.own_partners.PARAMETERS", parameters)
+        patch.setattr("ledgerd.carrier.service.own_chain.PARAMETERS", parameters)
         alpha = Service(folder, "alpha")
         alpha.start()
         try:

@@ -4,9 +4,10 @@ import pytest
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.installation.reconciliation import Size
-from ledgerd.carrier.reconciliation.call_flow import CallFlow, ChainCalls, balance_calls
-from ledgerd.carrier.reconciliation.dead_calls import DeadCall
+from ledgerd.carrier.reconciliation.call_flow import CallFlow, balance_calls
 from ledgerd.carrier.routed_calls.table import ALWAYS, Destination, RoutingTable
+from ledgerd.carrier.router.dead_calls import DeadCall
+from ledgerd.carrier.service.chain_calls import ChainCalls
 from ledgerd.intake.agent.call_counts import DELIVERED, RECEIVED, CallCount
 
 DAY = 20_800

@@ -11,12 +11,12 @@ from typing import Final
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.installation.reconciliation import Size
-from ledgerd.carrier.reconciliation.call_flow import PASSING_MS
 from ledgerd.carrier.reconciliation.findings import Finding
 from ledgerd.carrier.reconciliation.service.balance import Balance, read_balance
 from ledgerd.carrier.routed_calls.table import HOLD_MS
 from ledgerd.carrier.router.router import Router
 from ledgerd.carrier.service.carrier_service import CarrierService
+from ledgerd.carrier.service.chain_calls import PASSING_MS
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.sources.file_log import SourceFile
 from ledgerd.carrier.sources.service.import_progress import format_file_id

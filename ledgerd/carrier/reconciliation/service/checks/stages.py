@@ -16,10 +16,10 @@ from ledgerd.carrier.reconciliation.call_flow import (
     find_missing_sides,
     find_moving,
 )
-from ledgerd.carrier.reconciliation.dead_calls import calls_of
 from ledgerd.carrier.reconciliation.findings import Finding
 from ledgerd.carrier.reconciliation.service.checks.facts import Facts
 from ledgerd.carrier.routed_calls.table import KEEP_MS
+from ledgerd.carrier.router.dead_calls import calls_of
 from ledgerd.carrier.router.step_size import READ_DOCUMENTS
 from ledgerd.carrier.router.unjoined_calls import earliest_ms
 from ledgerd.carrier.trunks.service.moves.comparison import Period

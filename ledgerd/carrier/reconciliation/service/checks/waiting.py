@@ -14,9 +14,9 @@ from pathlib import Path
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.count_format import format_count
-from ledgerd.carrier.reconciliation.dead_calls import DeadCall
 from ledgerd.carrier.reconciliation.findings import Advice, Finding, Question, format_minute, question_id
 from ledgerd.carrier.reconciliation.service.checks.facts import Facts
+from ledgerd.carrier.router.dead_calls import DeadCall
 from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, QueueEvent
 from ledgerd.intake.cdr.platforms.questions import LOST_CALL, QUESTIONS
 

@@ -13,9 +13,9 @@ from ledgerd.carrier.accounts.corrections.open_reroutings import OpenReroutings
 from ledgerd.carrier.accounts.corrections.reassignment import reassign_records
 from ledgerd.carrier.accounts.corrections.rerouting import resume_rerouting
 from ledgerd.carrier.installation.reconciliation import Size
-from ledgerd.carrier.reconciliation.call_flow import PASSING_MS
 from ledgerd.carrier.reconciliation.findings import Finding
 from ledgerd.carrier.service.carrier_service import CarrierService
+from ledgerd.carrier.service.chain_calls import PASSING_MS
 from ledgerd.carrier.statements.own_account_log import OwnAccountLog
 
 

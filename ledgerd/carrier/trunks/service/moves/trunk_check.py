@@ -53,13 +53,13 @@ from ledgerd.base.runtime.ticks import poll_until
 from ledgerd.carrier.billing.formats.account_parts import SHIFT_DAYS
 from ledgerd.carrier.billing.sums.account_calls import read_calendar
 from ledgerd.carrier.installation.reconciliation import Size
-from ledgerd.carrier.reconciliation.call_flow import SYNC_WAIT_S
 from ledgerd.carrier.reconciliation.findings import Advice, Finding
 from ledgerd.carrier.routed_calls.quotes import Quote
 from ledgerd.carrier.routed_calls.table import RoutingTable
 from ledgerd.carrier.router.router import Router
 from ledgerd.carrier.router.trunk_changes import TrunkChange, TrunkState, owners_of
 from ledgerd.carrier.service.carrier_service import CarrierService
+from ledgerd.carrier.service.chain_calls import SYNC_WAIT_S
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.recorded_calls import has_caught_up
 from ledgerd.carrier.trunks.service.moves.comparison import Comparison, Period

@@ -14,7 +14,7 @@ class Alarmed(Service):
     def __init__(self, folder, monkeypatch):
         super().__init__(folder, "alpha")
         speed_up(monkeypatch)
-        monkeypatch.setattr("ledgerd.carrier.service.traffic_upkeep.UPDATE_INTERVAL_S", 0.5)
+        monkeypatch.setattr("ledgerd.carrier.traffic.service.traffic_upkeep.UPDATE_INTERVAL_S", 0.5)
         monkeypatch.setattr("ledgerd.carrier.alarms.service.watch.POLL_S", 0.5)
         self.carrier.agent_config.write_text('region = "GB"\n')
         for name, trunk, option, france in (("beta", BETA, "--prices", 0.1), ("gamma", GAMMA, "--their-prices", 0.2)):

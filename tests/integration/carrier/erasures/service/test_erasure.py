@@ -280,7 +280,7 @@ def check_no_trace(one):
 
 
 def test_erasure_leaves_no_trace_in_hashed_days_and_changes_no_amount(tmp_path, monkeypatch):
-    monkeypatch.setattr("ledgerd.carrier.partners.own_partners.PARAMETERS", replace(PARAMETERS, heartbeat_slots=20))
+    monkeypatch.setattr("ledgerd.carrier.service.own_chain.PARAMETERS", replace(PARAMETERS, heartbeat_slots=20))
     monkeypatch.setattr("ledgerd.carrier.statements.day_closing.INTERVAL_MS", 500)
     monkeypatch.setattr("ledgerd.carrier.statements.day_closing.HASHED_CALLS_MIN", 0)
     with TwoServices(tmp_path, monkeypatch) as two:

@@ -11,6 +11,8 @@ from pathlib import Path
 from threading import Lock
 from typing import Final, NamedTuple, Protocol, TypeVar
 
+from aiohttp import web
+
 from ledger.errors import LedgerError, StoreError
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log, run_in_background
@@ -310,6 +312,9 @@ class TrafficService:
                 delete_database(self._path)
             else:
                 delete_temporary_files(self._path)
+
+
+TRAFFIC: Final = web.AppKey("traffic", TrafficService)
 
 
 def _source_of(runner: ChainRunner) -> Source | None:

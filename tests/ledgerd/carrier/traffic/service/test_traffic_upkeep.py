@@ -11,8 +11,8 @@ import pytest
 from ledgerd.carrier.alarms.history import Period
 from ledgerd.carrier.billing.legs import database_schema as schema
 from ledgerd.carrier.billing.legs.call_database import FILE_NAME
-from ledgerd.carrier.service import traffic_upkeep
 from ledgerd.carrier.traffic.leg_reader import Span
+from ledgerd.carrier.traffic.service import traffic_upkeep
 
 
 def chain_of_release_1_2(folder, direction, price):
