@@ -7,7 +7,7 @@ import msgspec
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.installation.creation import create_carrier
 from ledgerd.carrier.installation.directory import CarrierSettings, ChainKeys, ChainSettings
-from ledgerd.carrier.trunks.trunks_file import write_trunks
+from ledgerd.carrier.mediation.trunks.trunks_file import write_trunks
 from ledgerd.intake.cdr.trunks.assigned import trunks_in
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
 from ledgerd.setup.free_ports import free_ports

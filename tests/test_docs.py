@@ -23,7 +23,7 @@ from ledger.crypto import TAGS
 from ledger.state import agreements, decision, governance, governance_payloads, transition
 from ledger.state.state import EMPTY_STATE, state_changes
 from ledger.storage.store import FORMAT_VERSION, KeySpace
-from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
+from ledgerd.carrier.service.account_api.api.extension import SETTLEMENT_API
 from ledgerd.node.api.openapi import openapi_document
 from ledgerd.node.calls.messages import TYPE_BYTES as CALL_TYPES
 from p2p import messages

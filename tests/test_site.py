@@ -16,7 +16,7 @@ from manual.markup import to_markdown
 from markdown_it import MarkdownIt
 
 import ledgerd
-from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
+from ledgerd.carrier.service.account_api.api.extension import SETTLEMENT_API
 from ledgerd.node.api.openapi import openapi_document
 from tests.interface.snapshot import all_commands
 from tests.manual import DOCS

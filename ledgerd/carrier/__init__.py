@@ -1,5 +1,5 @@
 """``ledgerd serve``: billing for a wholesale carrier, on top of the ledger.
 
-Each subject has one package with its rules and stores. Its routes and jobs, which need the running service, are in
-``service`` below it. See docs/develop/architecture.md, "The carrier".
+Its ten packages stand in one order, from ``app`` down to ``installation``, and import only downwards. Routes and jobs
+are in ``service`` or above it. See docs/develop/architecture.md, "The carrier".
 """

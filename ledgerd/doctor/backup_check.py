@@ -24,8 +24,8 @@ from ledgerd.base.tables.sql import quote_name
 from ledgerd.carrier.billing.legs.call_database import open_read_only
 from ledgerd.carrier.billing.legs.damaged_database import reading_errors
 from ledgerd.carrier.installation.directory import Carrier
-from ledgerd.carrier.trunks.trunks_file import check_trunks_not_lost
-from ledgerd.carrier.workers.enrolment import WORKERS_FILE
+from ledgerd.carrier.mediation.trunks.trunks_file import check_trunks_not_lost
+from ledgerd.carrier.mediation.workers.enrolment import WORKERS_FILE
 from ledgerd.doctor.backup_contents import (
     Checks,
     Coverage,

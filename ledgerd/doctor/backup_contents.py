@@ -37,8 +37,8 @@ from ledgerd.carrier.billing.legs.erased_calls import FILE_PREFIX
 from ledgerd.carrier.installation.books_log import BooksLog
 from ledgerd.carrier.installation.checkpoints import BooksBehind, next_books_range
 from ledgerd.carrier.installation.directory import Carrier, Chain
-from ledgerd.carrier.routed_calls.manifests import ManifestLog
-from ledgerd.carrier.router.recovery.table_copies import read_last_manifest, read_noted_manifest
+from ledgerd.carrier.mediation.routed_calls.manifests import ManifestLog
+from ledgerd.carrier.mediation.router.recovery.table_copies import read_last_manifest, read_noted_manifest
 from ledgerd.intake.agent.delivery.outbox import Outbox
 from ledgerd.intake.agent.delivery.routed_batches import read_last_batch
 from ledgerd.intake.vault.vault import Vault

@@ -20,15 +20,15 @@ from ledgerd.base.runtime.keyfile import read_key, read_secret, read_token, read
 from ledgerd.base.runtime.spool_files import FORMAT_LINE
 from ledgerd.base.runtime.spool_gap import EXPIRED_SUFFIX
 from ledgerd.carrier.audit.completeness import find_incomplete_statements
+from ledgerd.carrier.billing.books.books_file import BooksFile
 from ledgerd.carrier.billing.journal.logged_steps import check_no_account_is_lost
 from ledgerd.carrier.billing.journal.own_accounts import OwnAccounts
-from ledgerd.carrier.books.books_file import BooksFile
 from ledgerd.carrier.installation.books_log import open_books_log
 from ledgerd.carrier.installation.contacts import CHANGED_HINT, read_company_details
 from ledgerd.carrier.installation.directory import Carrier, Chain
 from ledgerd.carrier.installation.own_chains import account_names, keeps_own_accounts
+from ledgerd.carrier.mediation.trunks.trunks_file import read_declared_trunks, read_trunks
 from ledgerd.carrier.settlement.messages.key_store import KeyStore
-from ledgerd.carrier.trunks.trunks_file import read_declared_trunks, read_trunks
 from ledgerd.doctor.findings import DoctorFinding, bad, warn
 from ledgerd.intake.agent.inputs.source_states import list_former_sources
 from ledgerd.intake.config.options import load_agent_config

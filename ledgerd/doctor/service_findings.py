@@ -22,7 +22,7 @@ from ledgerd.carrier.installation.directory import Carrier, Chain
 from ledgerd.carrier.installation.last_run import CLOCK_ADVICE
 from ledgerd.carrier.installation.service_status import ChainStatus, ServiceStatus, WaitingStatus
 from ledgerd.carrier.service.sole_copy import RESTORE_EVERYTHING, is_sole_copy
-from ledgerd.carrier.standby.link import WAITING_ADVICE, read_standby_link
+from ledgerd.carrier.upkeep.standby.link import WAITING_ADVICE, read_standby_link
 from ledgerd.client.default_tokens import use_default_tokens
 from ledgerd.doctor.certificate_findings import examine_certificates
 from ledgerd.doctor.chain_findings import NO_TOLERANCE

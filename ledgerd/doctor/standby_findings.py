@@ -12,7 +12,7 @@ from typing import Final
 from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from ledgerd.base.runtime.clock import format_time
-from ledgerd.carrier.standby.link import (
+from ledgerd.carrier.upkeep.standby.link import (
     ERASURE_ADVICE,
     TAKE_OVER_ADVICE,
     WAITING_ADVICE,

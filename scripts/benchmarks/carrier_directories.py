@@ -8,7 +8,7 @@ from typing import Final
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.installation.creation import create_carrier
 from ledgerd.carrier.installation.directory import Carrier, CarrierSettings, ChainKeys, ChainSettings
-from ledgerd.carrier.trunks.trunks_file import write_trunks
+from ledgerd.carrier.mediation.trunks.trunks_file import write_trunks
 from ledgerd.intake.cdr.trunks.assigned import Trunk
 from ledgerd.setup.founding import Founder, make_genesis
 from ledgerd.setup.free_ports import HOST, free_ports

@@ -20,7 +20,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 from benchmarks.carrier_directories import make_carriers
 from benchmarks.processes import end, tree_cpu_s, written_bytes
 from ledgerd.carrier.installation.directory import Carrier
-from ledgerd.carrier.trunks.trunks_file import write_trunks
+from ledgerd.carrier.mediation.trunks.trunks_file import write_trunks
 from ledgerd.intake.agent.inputs.file_feed import AgentConnection
 from ledgerd.intake.cdr.trunks.assigned import Trunk
 from ledgerd.remote import ApiFault, Client

@@ -34,7 +34,6 @@ from ledger.partner_references import ReferencedCall, ReferenceSecret, compute_r
 from ledger.state.validation import record_keys
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.audit.chain.raw_blocks import RawBlock
-from ledgerd.carrier.account_pages.database_socket import open_database, serve_socket
 from ledgerd.carrier.billing.formats.statement import new_period
 from ledgerd.carrier.billing.legs.call_database import FILE_NAME, KEYS_SUFFIX, CallDatabase
 from ledgerd.carrier.billing.legs.partner_records import RecordsToMatchReader, RecordToMatch, short_token
@@ -44,6 +43,7 @@ from ledgerd.carrier.billing.sums import call_sums
 from ledgerd.carrier.billing.sums.call_sums import Breakdown, make_call_groups, read_call_sums
 from ledgerd.carrier.billing.sums.day_trees import find_days_to_hash, hash_day, sum_calls
 from ledgerd.carrier.billing.terms.partner_terms import PartnerTerms
+from ledgerd.carrier.service.account_api.database_socket import open_database, serve_socket
 from ledgerd.carrier.settlement.calls.live_matching import HashedCalledNumber, LiveMatcher
 from ledgerd.commands import GC_OBJECTS
 from ledgerd.intake.cdr.day_keys import key_of_day

@@ -27,8 +27,8 @@ from ledger.state_entries import DisputeRules, OverdueOutcome
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keyfile import new_token, read_key, read_secret, read_tokens
-from ledgerd.carrier.account_pages.database_socket import DatabaseRequest, request_database
 from ledgerd.carrier.billing.formats.price_lists import PriceRow, price_list_digest
+from ledgerd.carrier.service.account_api.database_socket import DatabaseRequest, request_database
 from ledgerd.carrier.settlement.messages.agreement_terms import Rounding, Terms
 from ledgerd.carrier.settlement.messages.settlement_client import SettlementClient
 from ledgerd.remote import Client

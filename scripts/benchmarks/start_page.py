@@ -29,9 +29,9 @@ from benchmarks.scale import scaled, sized
 from ledger.genesis import chain_id_of
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.carrier.account_pages.database_socket import open_database
 from ledgerd.carrier.billing.legs.call_database import FILE_NAME, CallDatabase
 from ledgerd.carrier.installation.directory import Carrier, Chain
+from ledgerd.carrier.service.account_api.database_socket import open_database
 from ledgerd.remote import Client
 
 CALLS: Final = sized(10_000_000, 2_000) // PARTNERS

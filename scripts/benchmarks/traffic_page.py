@@ -23,18 +23,18 @@ from harness.reference_carrier.traffic import ANSWERED_SHARE, FAILOVER_SHARE
 from benchmarks.report import Figure
 from benchmarks.scale import scaled, sized
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
+from ledgerd.carrier.assurance.traffic.call_list import find_calls, list_calls
+from ledgerd.carrier.assurance.traffic.exchange_rates import ExchangeRate, ExchangeRates
+from ledgerd.carrier.assurance.traffic.leg_reader import Source, Sources
+from ledgerd.carrier.assurance.traffic.losses import read_losses
+from ledgerd.carrier.assurance.traffic.report import read_names, read_report
+from ledgerd.carrier.assurance.traffic.selection import Selection
+from ledgerd.carrier.assurance.traffic.service.traffic_upkeep import UPDATE_INTERVAL_S
+from ledgerd.carrier.assurance.traffic.summing import Summer
+from ledgerd.carrier.assurance.traffic.sums import DIMENSIONS
+from ledgerd.carrier.assurance.traffic.table import TrafficDatabase, TrafficTable
 from ledgerd.carrier.billing.legs.call_database import CallDatabase
 from ledgerd.carrier.billing.terms.call_prices import account_rates
-from ledgerd.carrier.traffic.call_list import find_calls, list_calls
-from ledgerd.carrier.traffic.exchange_rates import ExchangeRate, ExchangeRates
-from ledgerd.carrier.traffic.leg_reader import Source, Sources
-from ledgerd.carrier.traffic.losses import read_losses
-from ledgerd.carrier.traffic.report import read_names, read_report
-from ledgerd.carrier.traffic.selection import Selection
-from ledgerd.carrier.traffic.service.traffic_upkeep import UPDATE_INTERVAL_S
-from ledgerd.carrier.traffic.summing import Summer
-from ledgerd.carrier.traffic.sums import DIMENSIONS
-from ledgerd.carrier.traffic.table import TrafficDatabase, TrafficTable
 from ledgerd.rating.periods import EPOCH
 
 LEGS: Final = sized(30_000_000, 2_000)

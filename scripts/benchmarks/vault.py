@@ -16,7 +16,7 @@ from benchmarks.report import Figure
 from benchmarks.scale import scaled, sized
 from benchmarks.vault_entries import make_entries
 from ledger.util.time_units import DAY_MS
-from ledgerd.carrier.erasures.subject_records import SubjectRecords
+from ledgerd.carrier.upkeep.erasures.subject_records import SubjectRecords
 from ledgerd.intake.vault.stored_spellings import calls_of_party
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.intake.vault.vault_files import ALL_MONTHS

@@ -45,7 +45,7 @@ GROUPS: Final = {
         "ledgerd/carrier/billing/postings", "lines books rulings posting obstacles", "test_amounts.py test_obstacles.py"
     ),
     "bookkeeping": Group(
-        "ledgerd/carrier/books",
+        "ledgerd/carrier/billing/books",
         "books balances payments adjustments monthly_fees requests movements account_statement journal double_entry "
         "positions",
         ".",

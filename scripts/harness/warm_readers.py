@@ -30,15 +30,15 @@ from ledgerd.base.runtime import process_channel
 ADDRESS = "WARM_READERS"
 """Names the socket at which copies are requested. Without it, readers start as they do in the product."""
 READERS = (
-    "ledgerd.carrier.sources.service.import_worker",
-    "ledgerd.carrier.invoices.worker",
+    "ledgerd.carrier.backoffice.imports.import_worker",
+    "ledgerd.carrier.assurance.invoices.worker",
     "ledgerd.file_checks.exports.worker",
     "ledgerd.file_checks.web.worker",
     "ledgerd.base.runtime.limited_worker",
 )
 IMPORTED_LATE = (
     *("duckdb", "phonenumbers", "ledgerd.file_checks.web.dispute_package", "ledgerd.rating.schedule.deck_worker"),
-    *("ledgerd.carrier.accounts.corrections.corrections", "ledgerd.carrier.settlement.agreements.rates"),
+    *("ledgerd.carrier.billing.corrections.corrections", "ledgerd.carrier.settlement.agreements.rates"),
 )
 """What the readers import only when they need it, and often need."""
 MESSAGE_BYTES_MAX = 1 << 20

@@ -9,7 +9,7 @@ from typing import Final
 
 from harness.stage import NotHeld
 from ledgerd.carrier.installation.directory import Carrier
-from ledgerd.carrier.workers.enrolment import Enrolment
+from ledgerd.carrier.mediation.workers.enrolment import Enrolment
 
 TOPIC: Final = "cdrs"
 PARTITIONS: Final = 6

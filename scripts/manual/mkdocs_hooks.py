@@ -13,7 +13,7 @@ from mkdocs.structure.files import File, Files
 from mkdocs.structure.pages import Page
 from mkdocs.utils import get_relative_url
 
-from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
+from ledgerd.carrier.service.account_api.api.extension import SETTLEMENT_API
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 

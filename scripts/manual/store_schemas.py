@@ -14,11 +14,11 @@ from tempfile import TemporaryDirectory
 from types import ModuleType
 from typing import Final
 
+from ledgerd.carrier.assurance.traffic.table import TrafficDatabase
 from ledgerd.carrier.billing.legs.call_database import CallDatabase
 from ledgerd.carrier.billing.legs.duplicates import DuplicateFinder
-from ledgerd.carrier.routed_calls import router_tables
-from ledgerd.carrier.router.recovery.table_copies import TableCopies
-from ledgerd.carrier.traffic.table import TrafficDatabase
+from ledgerd.carrier.mediation.routed_calls import router_tables
+from ledgerd.carrier.mediation.router.recovery.table_copies import TableCopies
 from ledgerd.intake.agent import call_counts
 from ledgerd.intake.agent.building.pending_documents import PendingDocuments
 from ledgerd.intake.agent.delivery import routed_batches
@@ -68,7 +68,9 @@ def _vault(directory: Path) -> Sections:
         "vault.sqlite: the tables of every vault. See ledgerd/intake/vault/schema.py.": lambda _vault: None,
         "Added by an agent, for its outbox.": Outbox,
         "Added by an agent, for documents that wait for the rest of their call.": PendingDocuments,
-        "Added by a carrier's router. See ledgerd/carrier/routed_calls/table_list.py.": router_tables.create_tables,
+        "Added by a carrier's router. See ledgerd/carrier/mediation/routed_calls/table_list.py.": (
+            router_tables.create_tables
+        ),
         "Added by the router, to count changes of the tables that it copies.": lambda vault: TableCopies(
             vault, directory
         ),
@@ -132,7 +134,7 @@ def _rates(directory: Path) -> Sections:
 def _traffic_sums(directory: Path) -> Sections:
     path = directory / "traffic-sums.duckdb"
     TrafficDatabase(path).close()
-    return {"traffic-sums.duckdb. See ledgerd/carrier/traffic/table.py.": read_statements(path)}
+    return {"traffic-sums.duckdb. See ledgerd/carrier/assurance/traffic/table.py.": read_statements(path)}
 
 
 def _catalogue(directory: Path) -> Sections:

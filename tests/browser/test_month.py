@@ -27,7 +27,7 @@ from tests.browser.month_kit import (
     three_carriers,
     write_deck,
 )
-from tests.ledgerd.carrier.statements.files.test_balance_pdf import text_of
+from tests.ledgerd.carrier.billing.statements.files.test_balance_pdf import text_of
 from tests.waiting import wait_out_month_end
 
 pytestmark = [*BROWSER, pytest.mark.timeout(900)]

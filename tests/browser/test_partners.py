@@ -11,7 +11,7 @@ import pytest
 from playwright.async_api import expect
 from typer.testing import CliRunner
 
-from ledgerd.carrier.trunks.trunks_file import parse_trunk, write_trunks
+from ledgerd.carrier.mediation.trunks.trunks_file import parse_trunk, write_trunks
 from ledgerd.cli.carrier.payments import payments_app
 from tests.browser.kit import BROWSER, HIDDEN_CELLS
 from tests.browser.month_kit import CHAIN_MS, MONTH, Analyst

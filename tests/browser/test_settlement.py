@@ -15,7 +15,7 @@ import msgspec
 import pytest
 from playwright.async_api import Page, Route, expect
 
-from ledgerd.carrier.account_pages.database_socket import serve_socket
+from ledgerd.carrier.service.account_api.database_socket import serve_socket
 from ledgerd.file_checks.calls.report import PAGE_ROWS, ComparisonReport
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.verdict.report import render_report_html

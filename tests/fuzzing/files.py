@@ -61,7 +61,7 @@ from tests.fuzzing.target import Target
 from tests.ledger.ledger_samples import GENESIS
 from tests.ledger.storage.kit import IDS, place_of
 from tests.ledgerd.audit.transparency_log.kit import CHECKPOINT, EXAMPLE
-from tests.ledgerd.carrier.leaving import test_verification as closing_archives
+from tests.ledgerd.carrier.upkeep.leaving import test_verification as closing_archives
 from tests.ledgerd.file_checks.calls.file_forms import FORMS, PLAIN
 from tests.ledgerd.file_checks.invoices.electronic.documents import cii, ubl
 from tests.ledgerd.intake.agent.spool.kit import DOCUMENTS, START

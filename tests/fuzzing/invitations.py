@@ -11,7 +11,7 @@ from ledger.errors import BadSignature, ConfigError, EncodingError, PeerError
 from ledgerd.carrier.installation.invitations.code import Code, parse_code
 from ledgerd.carrier.installation.invitations.guest import check_offer
 from ledgerd.carrier.installation.invitations.messages import Identity, Offer, Reply, Request
-from ledgerd.carrier.standby.changes import (
+from ledgerd.carrier.upkeep.standby.changes import (
     Block,
     Commit,
     Include,

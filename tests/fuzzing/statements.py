@@ -9,7 +9,7 @@ from zipfile import ZipFile
 from ledger.errors import LedgerError
 from ledgerd.audit.statements.verify import ARCHIVE_ERRORS, verify_statement
 from tests.fuzzing.target import Target
-from tests.integration.carrier.statements.forgeries import RELEASED, unzip, zipped
+from tests.integration.carrier.billing.statements.forgeries import RELEASED, unzip, zipped
 
 
 def check_archive(data: bytes) -> None:

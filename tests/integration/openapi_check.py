@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
+from ledgerd.carrier.service.account_api.api.extension import SETTLEMENT_API
 from ledgerd.node.api.openapi import openapi_document
 
 DOCUMENT: dict[str, Any] = msgspec.json.decode(openapi_document(SETTLEMENT_API))

@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from types import SimpleNamespace
 
-from ledgerd.carrier.account_pages.page_service import PageService
 from ledgerd.carrier.billing.legs.agent_queries import AgentQueries
+from ledgerd.carrier.service.account_api.page_service import PageService
 from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts
 from tests.ledgerd.carrier.settlement.live_days import Carrier
 

@@ -21,9 +21,9 @@ import msgspec
 import typer
 from manual.metrics import collect_families, kind_of, labels_of, name_of
 
-from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
 from ledgerd.carrier.app import gateway
 from ledgerd.carrier.app.gateway import PAGE_ROUTES
+from ledgerd.carrier.service.account_api.api.extension import SETTLEMENT_API
 from ledgerd.node.api.openapi import openapi_document
 from tests.interface.http_interface import http_interface
 

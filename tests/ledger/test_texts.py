@@ -12,7 +12,7 @@ from ledger.texts import Command, Setting, Text
 
 ROOT = Path(__file__).parents[2]
 SHOWN_ON_PAGES = (
-    "ledgerd/carrier/account_pages",
+    "ledgerd/carrier/service/account_api",
     "ledgerd/carrier/billing",
     "ledgerd/carrier/settlement",
     "ledgerd/file_checks",

@@ -54,5 +54,5 @@ def _moved(deck: StagedDeck, path: Path) -> StagedDeck:
 
 
 def pytest_collection_finish() -> None:
-    if drafts := sys.modules.get("ledgerd.carrier.partners.rate_drafts"):
+    if drafts := sys.modules.get("ledgerd.carrier.backoffice.partners.rate_drafts"):
         drafts.stage_deck = stage_once

@@ -258,7 +258,7 @@ CREATE INDEX waiting_pending_call ON waiting (call) WHERE body IS NOT NULL;
 
 CREATE INDEX waiting_pending_due ON waiting (due_ms, call) WHERE body IS NOT NULL;
 
--- Added by a carrier's router. See ledgerd/carrier/routed_calls/table_list.py.
+-- Added by a carrier's router. See ledgerd/carrier/mediation/routed_calls/table_list.py.
 
 CREATE TABLE accepted_doubt (
     source TEXT,

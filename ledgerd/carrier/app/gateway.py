@@ -27,55 +27,55 @@ from ledgerd.base.http.probes import probe_routes, readiness_response
 from ledgerd.base.http.reading import is_open
 from ledgerd.base.http.routes import Content, Parameter, Route, add_routes, file_response
 from ledgerd.base.schemas.types import Count, JsonObject, MemberName
-from ledgerd.carrier.accounts.former_vaults import query_vaults, vaults_of
-from ledgerd.carrier.alarms.service.routes import ALARM_ROUTES, ALARMS
-from ledgerd.carrier.alarms.service.views import alarm_metric
-from ledgerd.carrier.alarms.service.watch import AlarmWatch
 from ledgerd.carrier.app.access.changed_trunks import apply_changed_trunks
 from ledgerd.carrier.app.access.forwarding import forward_to_former, forward_to_view, not_running
 from ledgerd.carrier.app.access.moving_accounts import find_with_earlier_calls, wait_for_moving_account
 from ledgerd.carrier.app.access.routes import ACCESS_ROUTES
 from ledgerd.carrier.app.access.sign_in import SIGN_IN, SignIn
 from ledgerd.carrier.app.status import collect_metrics, service_status
-from ledgerd.carrier.books.service.ageing_routes import AGEING_ROUTES
-from ledgerd.carrier.books.service.confirmation import CONFIRMATION_ROUTE
-from ledgerd.carrier.books.service.entry_routes import BOOKS_ROUTES
-from ledgerd.carrier.books.service.journal_routes import JOURNAL_ROUTES
-from ledgerd.carrier.books.service.money_routes import MONEY, MONEY_ROUTES, add_money
-from ledgerd.carrier.erasures.service.requests import ERASURE_ROUTES, add_erasure_requests
+from ledgerd.carrier.assurance.alarms.routes import ALARM_ROUTES, ALARMS
+from ledgerd.carrier.assurance.alarms.views import alarm_metric
+from ledgerd.carrier.assurance.alarms.watch import AlarmWatch
+from ledgerd.carrier.assurance.closing.closing_job import CLOSING_JOB_ROUTES, add_closing_jobs
+from ledgerd.carrier.assurance.closing.contact_routes import CONTACT_ROUTES
+from ledgerd.carrier.assurance.closing.period_closing import CLOSING_ROUTE
+from ledgerd.carrier.assurance.closing.statement_mails import STATEMENT_MAIL_ROUTE
+from ledgerd.carrier.assurance.invoices.routes import INVOICE_ROUTES
+from ledgerd.carrier.assurance.overview import OVERVIEW, OVERVIEW_ROUTE, OverviewKeeper
+from ledgerd.carrier.assurance.reconciliation.service.question_routes import QUESTION_ROUTES
+from ledgerd.carrier.assurance.reconciliation.service.reconcile import Scope, reconcile
+from ledgerd.carrier.assurance.traffic.service.energy_routes import ENERGY_ROUTES
+from ledgerd.carrier.assurance.traffic.service.exchange_routes import EXCHANGE_ROUTES
+from ledgerd.carrier.assurance.traffic.service.routes import TRAFFIC_ROUTES
+from ledgerd.carrier.assurance.traffic.service.traffic_upkeep import TRAFFIC, TrafficService
+from ledgerd.carrier.backoffice.imports.call_source import CALL_SOURCE_ROUTE
+from ledgerd.carrier.backoffice.imports.importing import IMPORT_ROUTE
+from ledgerd.carrier.backoffice.imports.rejected_calls import REJECTED_CALL_ROUTES
+from ledgerd.carrier.backoffice.imports.source_routes import SOURCE_ROUTES, add_sources
+from ledgerd.carrier.backoffice.partners.service.invitation_routes import INVITATION_ROUTES
+from ledgerd.carrier.backoffice.partners.service.partner_routes import PARTNER_ROUTES, post_handover
+from ledgerd.carrier.backoffice.partners.service.partner_settings import PARTNER_SETTINGS_ROUTES
+from ledgerd.carrier.backoffice.partners.service.partner_sheets.routes import PARTNER_SHEET_ROUTE
+from ledgerd.carrier.backoffice.partners.service.rate_review.routes import RATE_REVIEW_ROUTES
+from ledgerd.carrier.backoffice.payments.ageing_routes import AGEING_ROUTES
+from ledgerd.carrier.backoffice.payments.confirmation import CONFIRMATION_ROUTE
+from ledgerd.carrier.backoffice.payments.entry_routes import BOOKS_ROUTES
+from ledgerd.carrier.backoffice.payments.journal_routes import JOURNAL_ROUTES
+from ledgerd.carrier.backoffice.payments.money_routes import MONEY, MONEY_ROUTES, add_money
+from ledgerd.carrier.backoffice.trunks.moves.release import release_calls
+from ledgerd.carrier.backoffice.trunks.moves.waiting_readers import wait_for_moving_calls
+from ledgerd.carrier.backoffice.trunks.routes import TRUNK_ROUTES
+from ledgerd.carrier.billing.accounts.former_vaults import query_vaults, vaults_of
 from ledgerd.carrier.installation.own_chains import FORMER_SUFFIX
 from ledgerd.carrier.installation.reconciliation import Reconciliation
 from ledgerd.carrier.installation.service_status import ServiceStatus
-from ledgerd.carrier.invoices.routes import INVOICE_ROUTES
-from ledgerd.carrier.overview import OVERVIEW, OVERVIEW_ROUTE, OverviewKeeper
-from ledgerd.carrier.partners.service.invitation_routes import INVITATION_ROUTES
-from ledgerd.carrier.partners.service.partner_routes import PARTNER_ROUTES, post_handover
-from ledgerd.carrier.partners.service.partner_settings import PARTNER_SETTINGS_ROUTES
-from ledgerd.carrier.partners.service.partner_sheets.routes import PARTNER_SHEET_ROUTE
-from ledgerd.carrier.partners.service.rate_review.routes import RATE_REVIEW_ROUTES
-from ledgerd.carrier.reconciliation.service.question_routes import QUESTION_ROUTES
-from ledgerd.carrier.reconciliation.service.reconcile import Scope, reconcile
-from ledgerd.carrier.routed_calls.withdrawn_calls import Release
-from ledgerd.carrier.router.route_corrections import RouteQuery, RouteState, correct_routes
+from ledgerd.carrier.mediation.routed_calls.withdrawn_calls import Release
+from ledgerd.carrier.mediation.router.route_corrections import RouteQuery, RouteState, correct_routes
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.json_requests import read_json, read_query
 from ledgerd.carrier.service.uploads.routes import UPLOAD_ROUTES, add_uploads
-from ledgerd.carrier.sources.service.call_source import CALL_SOURCE_ROUTE
-from ledgerd.carrier.sources.service.importing import IMPORT_ROUTE
-from ledgerd.carrier.sources.service.rejected_calls import REJECTED_CALL_ROUTES
-from ledgerd.carrier.sources.service.source_routes import SOURCE_ROUTES, add_sources
-from ledgerd.carrier.statements.service.closing_job import CLOSING_JOB_ROUTES, add_closing_jobs
-from ledgerd.carrier.statements.service.contact_routes import CONTACT_ROUTES
-from ledgerd.carrier.statements.service.period_closing import CLOSING_ROUTE
-from ledgerd.carrier.statements.service.statement_mails import STATEMENT_MAIL_ROUTE
-from ledgerd.carrier.traffic.service.energy_routes import ENERGY_ROUTES
-from ledgerd.carrier.traffic.service.exchange_routes import EXCHANGE_ROUTES
-from ledgerd.carrier.traffic.service.routes import TRAFFIC_ROUTES
-from ledgerd.carrier.traffic.service.traffic_upkeep import TRAFFIC, TrafficService
-from ledgerd.carrier.trunks.service.moves.release import release_calls
-from ledgerd.carrier.trunks.service.moves.waiting_readers import wait_for_moving_calls
-from ledgerd.carrier.trunks.service.routes import TRUNK_ROUTES
+from ledgerd.carrier.upkeep.erasures.service.requests import ERASURE_ROUTES, add_erasure_requests
 from ledgerd.intake.agent.chain_agent import ChainAgent
 from ledgerd.intake.agent.http_api import StatusPages
 from ledgerd.node.api.explorer import page

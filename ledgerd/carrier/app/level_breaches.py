@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.audit.chain.month_blocks import month_span_ms
-from ledgerd.carrier.books.reminders import Reminder
+from ledgerd.carrier.billing.books.reminders import Reminder
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.node.api.levels.counting_job import COUNTING_JOB
 from ledgerd.node.api.levels.current_month import breaches_of

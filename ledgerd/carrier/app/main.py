@@ -28,29 +28,29 @@ from ledgerd.base.runtime.process.file_limit import raise_file_limit
 from ledgerd.base.runtime.process.service_manager import report_ready
 from ledgerd.base.runtime.python_process import CARRIER_GC_OBJECTS, run_main
 from ledgerd.base.runtime.ticks import poll_until
-from ledgerd.carrier.alarms.service.routes import ALARMS
 from ledgerd.carrier.app.access.auth_proxy import HEADER_BYTES_MAX
 from ledgerd.carrier.app.gateway import make_gateway
 from ledgerd.carrier.app.notifications import sending_notifications
 from ledgerd.carrier.app.peer_port import PeerPort
-from ledgerd.carrier.books.service.anchoring import anchoring
-from ledgerd.carrier.books.service.money_routes import MONEY
+from ledgerd.carrier.assurance.alarms.routes import ALARMS
+from ledgerd.carrier.assurance.overview import OVERVIEW
+from ledgerd.carrier.assurance.traffic.service.traffic_upkeep import TrafficService
+from ledgerd.carrier.backoffice.imports.intake import running_intake
+from ledgerd.carrier.backoffice.payments.anchoring import anchoring
+from ledgerd.carrier.backoffice.payments.money_routes import MONEY
+from ledgerd.carrier.backoffice.trunks.moves.completion import completing_moves
 from ledgerd.carrier.installation.contacts import save_contacts
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.invitations.server import routes as invitation_routes
 from ledgerd.carrier.installation.last_run import guarding_clock, keep_noting_run
-from ledgerd.carrier.overview import OVERVIEW
+from ledgerd.carrier.mediation.workers.messages import PATH as WORKER_PATH
+from ledgerd.carrier.mediation.workers.worker import run_worker
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_settings import check_carrier_listeners, node_options, settlement_options
 from ledgerd.carrier.service.service_tls import open_peer_tls
-from ledgerd.carrier.sources.service.intake import running_intake
-from ledgerd.carrier.standby.follower import follow
-from ledgerd.carrier.standby.link import TAKE_OVER_ADVICE, WAITING_ADVICE
-from ledgerd.carrier.standby.primary import Primary
-from ledgerd.carrier.traffic.service.traffic_upkeep import TrafficService
-from ledgerd.carrier.trunks.service.moves.completion import completing_moves
-from ledgerd.carrier.workers.messages import PATH as WORKER_PATH
-from ledgerd.carrier.workers.worker import run_worker
+from ledgerd.carrier.upkeep.standby.follower import follow
+from ledgerd.carrier.upkeep.standby.link import TAKE_OVER_ADVICE, WAITING_ADVICE
+from ledgerd.carrier.upkeep.standby.primary import Primary
 from ledgerd.intake.config.options import load_config, parse_address
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.programs.ledgerd import FOR_CLIENTS, FOR_PEERS, serve_app

@@ -19,16 +19,16 @@ from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.tasks import cancel_tasks
-from ledgerd.carrier.accounts.alert_texts import AlertDelivery
-from ledgerd.carrier.accounts.alerts import AlertSender
-from ledgerd.carrier.accounts.webhook_queue import JOB as WEBHOOK_JOB
-from ledgerd.carrier.alarms.service.watch import AlarmWatch
 from ledgerd.carrier.app.level_breaches import breach_reminders
 from ledgerd.carrier.app.status import service_status
 from ledgerd.carrier.app.votes import vote_reminders
-from ledgerd.carrier.books import reminders
-from ledgerd.carrier.books.facts import OpenOffer
-from ledgerd.carrier.books.service.money import MoneyKeeper
+from ledgerd.carrier.assurance.alarms.watch import AlarmWatch
+from ledgerd.carrier.backoffice.payments.money import MoneyKeeper
+from ledgerd.carrier.billing.accounts.alert_texts import AlertDelivery
+from ledgerd.carrier.billing.accounts.alerts import AlertSender
+from ledgerd.carrier.billing.accounts.webhook_queue import JOB as WEBHOOK_JOB
+from ledgerd.carrier.billing.books import reminders
+from ledgerd.carrier.billing.books.facts import OpenOffer
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_settings import read_carrier_webhook
 

@@ -19,16 +19,16 @@ from ledger.util.time_units import MINUTE_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.failed_jobs import FailedJob
 from ledgerd.base.runtime.program_version import program_version
-from ledgerd.carrier.accounts.metrics import alert_metric
 from ledgerd.carrier.app.votes import vote_tasks
+from ledgerd.carrier.assurance.reconciliation.service.reconcile import reconcile
+from ledgerd.carrier.billing.accounts.metrics import alert_metric
+from ledgerd.carrier.billing.books.reminders import token_reminders
 from ledgerd.carrier.billing.journal.own_journal import Listing
-from ledgerd.carrier.books.reminders import token_reminders
 from ledgerd.carrier.installation.last_run import describe_clock_step
 from ledgerd.carrier.installation.reconciliation import Reconciliation, Size
 from ledgerd.carrier.installation.service_status import ChainStatus, ServiceStatus, ServiceTask, WaitingStatus
-from ledgerd.carrier.reconciliation.service.reconcile import reconcile
-from ledgerd.carrier.routed_calls.held_calls import AMBIGUOUS
-from ledgerd.carrier.routed_calls.table import HISTORY_MS
+from ledgerd.carrier.mediation.routed_calls.held_calls import AMBIGUOUS
+from ledgerd.carrier.mediation.routed_calls.table import HISTORY_MS
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.destinations import chain_of_each_partner, takes_other_calls

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.schemas.governance import OpenVote
-from ledgerd.carrier.books.reminders import Reminder
+from ledgerd.carrier.billing.books.reminders import Reminder
 from ledgerd.carrier.installation.service_status import ServiceTask
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.node.api.governance.rules_and_votes import votes_of

@@ -1,1 +1,1 @@
-"""Prices a carrier's own records, and posts them to accounts: terms, legs, sums and their formats."""
+"""Prices calls, and keeps accounts, statements and books."""

@@ -1,1 +1,1 @@
-"""Runs the node, agent and settlement of each chain. The routes and jobs of all subjects build on it."""
+"""Runs the node, agent and settlement of each chain, and answers requests about their accounts."""

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from ledger.errors import ConfigError
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.carrier.accounts.follower import AccountFollower
+from ledgerd.carrier.billing.accounts.follower import AccountFollower
 from ledgerd.carrier.billing.journal.own_accounts import OwnAccount
 from ledgerd.carrier.service.chain_counts import count_chain
 from ledgerd.carrier.service.chain_runner import ChainRunner

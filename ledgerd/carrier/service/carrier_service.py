@@ -35,10 +35,12 @@ from ledgerd.carrier.installation.mail_outbox import MailOutbox
 from ledgerd.carrier.installation.mail_server import read_mail_server
 from ledgerd.carrier.installation.own_chains import OWN_SUFFIX
 from ledgerd.carrier.installation.service_status import ServiceTask
-from ledgerd.carrier.routed_calls.table import HISTORY_MS
-from ledgerd.carrier.router.dead_calls import DeadCallFinder
-from ledgerd.carrier.router.router import Router
-from ledgerd.carrier.router.trunk_changes import TrunkChanges, TrunkState
+from ledgerd.carrier.mediation.routed_calls.table import HISTORY_MS
+from ledgerd.carrier.mediation.router.dead_calls import DeadCallFinder
+from ledgerd.carrier.mediation.router.router import Router
+from ledgerd.carrier.mediation.router.trunk_changes import TrunkChanges, TrunkState
+from ledgerd.carrier.mediation.trunks.move_gate import MoveGate
+from ledgerd.carrier.mediation.trunks.trunks_file import check_for_older_trunks
 from ledgerd.carrier.service.account import RunningAccount
 from ledgerd.carrier.service.account_lag import AccountLag
 from ledgerd.carrier.service.chain_runner import ChainRunner
@@ -49,8 +51,6 @@ from ledgerd.carrier.service.former_chains import FormerChains
 from ledgerd.carrier.service.own_chain import found_own_chain
 from ledgerd.carrier.service.platform import OpenIntake, RunningIntake, vault_of
 from ledgerd.carrier.service.service_tls import ServiceTls
-from ledgerd.carrier.trunks.move_gate import MoveGate
-from ledgerd.carrier.trunks.trunks_file import check_for_older_trunks
 from ledgerd.intake.agent.building.record_builder import BuilderCopy
 from ledgerd.intake.agent.building.worker_pricing import PricingCopy
 from ledgerd.intake.config.options import Address, AgentConfig

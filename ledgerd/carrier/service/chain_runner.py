@@ -33,21 +33,24 @@ from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.tasks import wait_for_event
 from ledgerd.base.runtime.threads import run_in_thread
 from ledgerd.base.runtime.ticks import poll_until
-from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
-from ledgerd.carrier.accounts.former_vaults import find_all_destinations
+from ledgerd.carrier.billing.accounts.former_vaults import find_all_destinations
 from ledgerd.carrier.billing.journal.own_accounts import OwnAccounts
 from ledgerd.carrier.billing.journal.own_journal import Listing, Move, OwnJournal
 from ledgerd.carrier.billing.legs.new_legs import NewLegs
+from ledgerd.carrier.billing.statements.own_account_log import OwnAccountLog
+from ledgerd.carrier.billing.statements.sorted_numbers import LocalVault
 from ledgerd.carrier.installation.directory import Chain
 from ledgerd.carrier.installation.mail_outbox import MailOutbox
 from ledgerd.carrier.installation.own_chains import (
     account_names,
     keeps_own_accounts,
 )
-from ledgerd.carrier.routed_calls.table import ChainReferences, Cover, RoutingTable
-from ledgerd.carrier.router.chain_inlets import ChainInlet, Committer
-from ledgerd.carrier.router.own_chain_agent import OwnChainAgent
-from ledgerd.carrier.router.router import Router
+from ledgerd.carrier.mediation.routed_calls.table import ChainReferences, Cover, RoutingTable
+from ledgerd.carrier.mediation.router.chain_inlets import ChainInlet, Committer
+from ledgerd.carrier.mediation.router.own_chain_agent import OwnChainAgent
+from ledgerd.carrier.mediation.router.router import Router
+from ledgerd.carrier.mediation.trunks.move_gate import MoveGate
+from ledgerd.carrier.service.account_api.api.extension import SETTLEMENT_API
 from ledgerd.carrier.service.chain_settings import agent_settings, node_config, read_links, settlement_settings
 from ledgerd.carrier.service.closing_notice import recall_closing, remember_closing
 from ledgerd.carrier.service.conversions import convert_rejected_counts, keep_erased_numbers
@@ -57,9 +60,6 @@ from ledgerd.carrier.service.local_settlement import local_page_requester, wake_
 from ledgerd.carrier.service.routed_intake import RoutedIntake
 from ledgerd.carrier.service.settlement_service import SettlementControl, serve_settlement
 from ledgerd.carrier.service.sole_copy import check_no_block_is_lost
-from ledgerd.carrier.statements.own_account_log import OwnAccountLog
-from ledgerd.carrier.statements.sorted_numbers import LocalVault
-from ledgerd.carrier.trunks.move_gate import MoveGate
 from ledgerd.intake.agent.agent import Agent
 from ledgerd.intake.agent.call_counts import CallCount
 from ledgerd.intake.agent.chain_agent import ChainAgent

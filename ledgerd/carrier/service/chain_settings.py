@@ -22,15 +22,15 @@ from ledger.partner_references import ReferenceSecret
 from ledger.state.rule_set_cache import RuleInputs
 from ledgerd.base.http.local_api import LocalApi
 from ledgerd.base.runtime.spelling import suggest_name
-from ledgerd.carrier.accounts.alert_texts import AlertDelivery
-from ledgerd.carrier.accounts.alerts import Webhook, read_webhook
+from ledgerd.carrier.billing.accounts.alert_texts import AlertDelivery
+from ledgerd.carrier.billing.accounts.alerts import Webhook, read_webhook
+from ledgerd.carrier.billing.statements.files.timestamping import TimestampAuthority
 from ledgerd.carrier.installation.directory import Carrier, Chain, ChainKeys
 from ledgerd.carrier.installation.mail_outbox import MailOutbox
-from ledgerd.carrier.routed_calls.table import RoutingTable
+from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
+from ledgerd.carrier.mediation.trunks.trunks_file import read_declared_trunks, read_one_sided_calls, read_trunks
 from ledgerd.carrier.service.settlement_settings import SettleSettings
 from ledgerd.carrier.settlement.statements.shared_accounts import open_accounts
-from ledgerd.carrier.statements.files.timestamping import TimestampAuthority
-from ledgerd.carrier.trunks.trunks_file import read_declared_trunks, read_one_sided_calls, read_trunks
 from ledgerd.intake.agent.building.record_builder import genesis_rules
 from ledgerd.intake.agent.chain_agent import AgentSettings
 from ledgerd.intake.agent.delivery.node_client import LocalNode

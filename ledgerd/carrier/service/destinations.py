@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from ledger.partner_references import AgreementStarts, ReferenceSecret, secret_at
 from ledger.util.time_units import DAY_MS
-from ledgerd.carrier.routed_calls.table import ALWAYS, Cover, Destination
+from ledgerd.carrier.mediation.routed_calls.table import ALWAYS, Cover, Destination
 from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
 
 

@@ -19,12 +19,12 @@ from ledgerd.base.runtime.failed_jobs import FailedJobs
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.threads import run_in_thread
 from ledgerd.base.runtime.ticks import poll_until
-from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
-from ledgerd.carrier.account_pages.page_requests import page_requester
-from ledgerd.carrier.accounts.former_vaults import open_vault
+from ledgerd.carrier.billing.accounts.former_vaults import open_vault
 from ledgerd.carrier.installation.directory import Carrier, Chain
 from ledgerd.carrier.installation.own_chains import account_names, read_own_partner
-from ledgerd.carrier.router.router import Router
+from ledgerd.carrier.mediation.router.router import Router
+from ledgerd.carrier.service.account_api.api.extension import SETTLEMENT_API
+from ledgerd.carrier.service.account_api.page_requests import page_requester
 from ledgerd.carrier.service.chain_runner import ChainHost, ChainRunner
 from ledgerd.carrier.service.chain_settings import settlement_settings
 from ledgerd.carrier.service.own_chain import ensure_own_chain

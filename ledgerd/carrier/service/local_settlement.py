@@ -10,8 +10,13 @@ from pathlib import Path
 from typing import Final
 
 from ledgerd.base.runtime.threads import run_in_thread
-from ledgerd.carrier.account_pages.database_socket import CONNECTIONS_MAX
-from ledgerd.carrier.account_pages.page_requests import RequestPage, WebPageRequest, WebPageResponse, page_requester
+from ledgerd.carrier.service.account_api.database_socket import CONNECTIONS_MAX
+from ledgerd.carrier.service.account_api.page_requests import (
+    RequestPage,
+    WebPageRequest,
+    WebPageResponse,
+    page_requester,
+)
 from ledgerd.carrier.service.settlement_service import SettlementControl
 from ledgerd.node.core.events import EventHub
 

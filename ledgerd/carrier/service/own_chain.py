@@ -17,7 +17,7 @@ from ledgerd.base.runtime.keyfile import make_private_directory, read_secret
 from ledgerd.carrier.billing.journal.own_journal import OwnJournal
 from ledgerd.carrier.installation.directory import Carrier, Chain, ChainKeys, ChainSettings
 from ledgerd.carrier.installation.own_chains import ACCOUNTS_DIRECTORY, account_folders
-from ledgerd.carrier.routed_calls.table import HISTORY_MS
+from ledgerd.carrier.mediation.routed_calls.table import HISTORY_MS
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
 
 RECORD_WINDOW_MS: Final = HISTORY_MS + DAY_MS

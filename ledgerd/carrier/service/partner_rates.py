@@ -11,7 +11,7 @@ from ledger.partner_references import caller_prefix
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.billing.terms.call_prices import account_rates, account_tariffs
 from ledgerd.carrier.billing.terms.partner_terms import PartnerTerms
-from ledgerd.carrier.routed_calls.quotes import Quote, QuotedCall
+from ledgerd.carrier.mediation.routed_calls.quotes import Quote, QuotedCall
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.rating.decks.deck_choices import BY_LRN
 from ledgerd.rating.schedule.met_conditions import PriceError

@@ -8,13 +8,13 @@ from contextlib import AbstractAsyncContextManager
 from typing import NamedTuple, Protocol
 
 from ledgerd.base.runtime.keyfile import Token
-from ledgerd.carrier.duplicates.chain_vaults import ChainVault
 from ledgerd.carrier.installation.directory import Carrier, Chain
-from ledgerd.carrier.routed_calls.table import RoutingTable
-from ledgerd.carrier.router.router import Router
+from ledgerd.carrier.mediation.duplicates.chain_vaults import ChainVault
+from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
+from ledgerd.carrier.mediation.router.router import Router
+from ledgerd.carrier.mediation.workers.hub import WorkerHub
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.partner_rates import ChainHost
-from ledgerd.carrier.workers.hub import WorkerHub
 from ledgerd.intake.agent.http_api import AgentHttpApi
 from ledgerd.intake.agent.inputs.watches import Watch
 from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX

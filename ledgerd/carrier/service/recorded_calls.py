@@ -12,7 +12,7 @@ from ledger.errors import StoreError
 from ledger.state.validation import record_keys
 from ledger.transaction import Transaction
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.carrier.accounts.follower import AccountFollower
+from ledgerd.carrier.billing.accounts.follower import AccountFollower
 from ledgerd.carrier.billing.legs.rereading import reread_height
 from ledgerd.carrier.service.chain_calls import DELIVERY_MS, SYNC_WAIT_S
 from ledgerd.carrier.service.chain_runner import ChainRunner

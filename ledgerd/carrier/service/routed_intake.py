@@ -35,8 +35,8 @@ from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.carrier.installation.own_chains import (
     OWN_SUFFIX,
 )
-from ledgerd.carrier.routed_calls.table import Route
-from ledgerd.carrier.router.router import Router
+from ledgerd.carrier.mediation.routed_calls.table import Route
+from ledgerd.carrier.mediation.router.router import Router
 from ledgerd.intake.cdr.account_tags import commitment_in_account
 from ledgerd.intake.cdr.platforms.base import DocumentKind, FoundDocument
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall

@@ -22,16 +22,20 @@ from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.disk_usage import DiskMonitor
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.process.service_manager import report_ready
-from ledgerd.carrier.account_pages.database_socket import serve_socket
-from ledgerd.carrier.account_pages.page_service import PageService
-from ledgerd.carrier.accounts.alerts import AlertSender, send_difference_alerts
-from ledgerd.carrier.accounts.follower import PAUSE_S, AccountFollower
-from ledgerd.carrier.accounts.metrics import SettlementMetrics, serve_metrics
-from ledgerd.carrier.accounts.periodic_tasks import PeriodicTask, start_tasks
+from ledgerd.carrier.billing.accounts.alerts import AlertSender, send_difference_alerts
+from ledgerd.carrier.billing.accounts.follower import PAUSE_S, AccountFollower
+from ledgerd.carrier.billing.accounts.metrics import SettlementMetrics, serve_metrics
+from ledgerd.carrier.billing.accounts.periodic_tasks import PeriodicTask, start_tasks
 from ledgerd.carrier.billing.journal.own_journal import OwnJournal
 from ledgerd.carrier.billing.legs.agent_queries import AgentQueries
 from ledgerd.carrier.billing.legs.call_database import FILE_NAME, ReadPosition
 from ledgerd.carrier.billing.legs.damaged_database import is_damage, set_aside
+from ledgerd.carrier.billing.statements.files.timestamping import Timestamper
+from ledgerd.carrier.billing.statements.issuer_keys import IssuerKeys
+from ledgerd.carrier.billing.statements.own_account_log import OwnAccountLog
+from ledgerd.carrier.mediation.trunks.move_gate import MoveGate
+from ledgerd.carrier.service.account_api.database_socket import serve_socket
+from ledgerd.carrier.service.account_api.page_service import PageService
 from ledgerd.carrier.service.settlement_settings import SettleSettings, open_follower
 from ledgerd.carrier.settlement.agreements.reference_key_deletion import delete_requested_reference_keys
 from ledgerd.carrier.settlement.jobs.automatic_balances import AutomaticBalances
@@ -39,10 +43,6 @@ from ledgerd.carrier.settlement.jobs.call_price_sender import CallPriceSender
 from ledgerd.carrier.settlement.jobs.dispute_alerts import send_dispute_alerts
 from ledgerd.carrier.settlement.jobs.matching_follower import MatchingFollower
 from ledgerd.carrier.settlement.statements.shared_accounts import Accounts, SharedAccounts
-from ledgerd.carrier.statements.files.timestamping import Timestamper
-from ledgerd.carrier.statements.issuer_keys import IssuerKeys
-from ledgerd.carrier.statements.own_account_log import OwnAccountLog
-from ledgerd.carrier.trunks.move_gate import MoveGate
 from ledgerd.remote import ApiFault, Client
 
 IDLE_POLLS: Final = 6

@@ -8,17 +8,17 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Final
 
-from ledgerd.carrier.accounts.alert_texts import AlertDelivery
-from ledgerd.carrier.accounts.alerts import Webhook
-from ledgerd.carrier.accounts.follower import AccountFollower, FollowerSettings
-from ledgerd.carrier.accounts.leg_follower import LegFollower
+from ledgerd.carrier.billing.accounts.alert_texts import AlertDelivery
+from ledgerd.carrier.billing.accounts.alerts import Webhook
+from ledgerd.carrier.billing.accounts.follower import AccountFollower, FollowerSettings
+from ledgerd.carrier.billing.accounts.leg_follower import LegFollower
 from ledgerd.carrier.billing.legs.agent_queries import FindDestinations
 from ledgerd.carrier.billing.legs.new_legs import NewLegs
+from ledgerd.carrier.billing.statements.files.timestamping import TimestampAuthority
+from ledgerd.carrier.billing.statements.own_account_log import OwnAccountLog
 from ledgerd.carrier.settlement.jobs.automatic_balances import BalancePeriod
 from ledgerd.carrier.settlement.jobs.matching_follower import MatchingFollower
 from ledgerd.carrier.settlement.statements.shared_accounts import Accounts
-from ledgerd.carrier.statements.files.timestamping import TimestampAuthority
-from ledgerd.carrier.statements.own_account_log import OwnAccountLog
 from ledgerd.intake.config.options import Address
 from ledgerd.remote import Client
 

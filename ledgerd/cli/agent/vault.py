@@ -22,10 +22,10 @@ from ledgerd.audit.receipts.receipt_file import read_member_and_record
 from ledgerd.audit.receipts.revealed_fields import RevealedField, add_revealed_fields, parse_private_fields
 from ledgerd.base.runtime.clock import format_time, now_ms
 from ledgerd.base.runtime.count_format import format_count
-from ledgerd.carrier.erasures.stored_cdrs import StoredCdrs, UnfinishedCalls
-from ledgerd.carrier.erasures.subject_records import SubjectRecords
 from ledgerd.carrier.installation.last_run import PAUSE_MAX_MS, check_date
-from ledgerd.carrier.routed_calls.held_calls import HeldCalls
+from ledgerd.carrier.mediation.routed_calls.held_calls import HeldCalls
+from ledgerd.carrier.upkeep.erasures.stored_cdrs import StoredCdrs, UnfinishedCalls
+from ledgerd.carrier.upkeep.erasures.subject_records import SubjectRecords
 from ledgerd.cli.agent.vault_dead_letters import (
     describe_dead_letters,
     describe_vault_erasure,

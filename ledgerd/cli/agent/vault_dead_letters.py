@@ -11,7 +11,7 @@ from pathlib import Path
 
 from ledger.errors import ConfigError
 from ledgerd.base.runtime.count_format import format_count
-from ledgerd.carrier.erasures.stored_cdrs import MIRRORED_CALLS_HINT, StoredCdrs, UnfinishedCalls
+from ledgerd.carrier.upkeep.erasures.stored_cdrs import MIRRORED_CALLS_HINT, StoredCdrs, UnfinishedCalls
 from ledgerd.cli.agent.vault_options import AgentOptions
 from ledgerd.cli.common.output import print_json, print_line
 from ledgerd.intake.agent.dead_letters.erasure import ErasureResult

@@ -17,10 +17,10 @@ from ledger.readable_json import to_readable
 from ledger.state.erasures import ErasureNotes
 from ledger.transaction import Transaction
 from ledgerd.base.runtime.count_format import format_count
-from ledgerd.carrier.erasures.backup_search import BackupSearch
-from ledgerd.carrier.erasures.stored_cdrs import StoredCdrs
-from ledgerd.carrier.erasures.subject_records import SubjectRecords
-from ledgerd.carrier.erasures.verification import VerificationResult, verify_erasures
+from ledgerd.carrier.upkeep.erasures.backup_search import BackupSearch
+from ledgerd.carrier.upkeep.erasures.stored_cdrs import StoredCdrs
+from ledgerd.carrier.upkeep.erasures.subject_records import SubjectRecords
+from ledgerd.carrier.upkeep.erasures.verification import VerificationResult, verify_erasures
 from ledgerd.cli.agent.vault_dead_letters import open_dead_letters
 from ledgerd.cli.agent.vault_options import AgentOptions, VaultOptions, read_party
 from ledgerd.cli.common.options import Json, expand_option_classes

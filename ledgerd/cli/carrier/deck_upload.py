@@ -54,9 +54,9 @@ class UploadOptions:
 
 def upload_decks(home: Path | None, name: str, first_day: str, options: UploadOptions, deck: DeckOptions) -> None:
     """Print a preview of the decks, and store them unless only the preview is wanted. Raises LedgerError."""
-    from ledgerd.carrier.partners.own_rates import OwnRates
-    from ledgerd.carrier.partners.rate_drafts import RateRequest, check_answered
-    from ledgerd.carrier.partners.service.rate_review.preview import refuse_implausible
+    from ledgerd.carrier.backoffice.partners.own_rates import OwnRates
+    from ledgerd.carrier.backoffice.partners.rate_drafts import RateRequest, check_answered
+    from ledgerd.carrier.backoffice.partners.service.rate_review.preview import refuse_implausible
     from ledgerd.cli.carrier.rate_output import show_previews
     from ledgerd.rating.decks.deck_choices import DeckChoices
 

@@ -18,13 +18,13 @@ from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.base.runtime.keys.passphrases import KEYS
 from ledgerd.base.runtime.spool_files import lock_spool
+from ledgerd.carrier.assurance.traffic.table import delete_database
 from ledgerd.carrier.billing.legs.trunk_erasure import erase_trunks
-from ledgerd.carrier.erasures.service.prices import keep_prices
-from ledgerd.carrier.erasures.standalone_node import erase_from_stopped
-from ledgerd.carrier.erasures.whole_carrier import CarrierErasure, ErasureReport, ErasureRequest, places_of
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.service.chain_settings import read_platform
-from ledgerd.carrier.traffic.table import delete_database
+from ledgerd.carrier.upkeep.erasures.service.prices import keep_prices
+from ledgerd.carrier.upkeep.erasures.standalone_node import erase_from_stopped
+from ledgerd.carrier.upkeep.erasures.whole_carrier import CarrierErasure, ErasureReport, ErasureRequest, places_of
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.options import Json
 from ledgerd.cli.common.output import escape_unprintable, print_json, print_line, print_rows

@@ -20,7 +20,7 @@ from ledgerd.carrier.installation.directory import Carrier, Chain
 from ledgerd.carrier.installation.invitations.inviter import Invitation, Inviter
 from ledgerd.carrier.installation.invitations.messages import FOUNDER_WEIGHT
 from ledgerd.carrier.installation.invitations.storage import private_chain_with
-from ledgerd.carrier.trunks.trunks_file import parse_trunk
+from ledgerd.carrier.mediation.trunks.trunks_file import parse_trunk
 from ledgerd.cli.carrier import pairing
 from ledgerd.cli.common.carrier_defaults import Home, governance_key_of
 from ledgerd.cli.common.formatting import format_time

@@ -13,7 +13,7 @@ from ledger.errors import LedgerError, PeerError
 from ledgerd.carrier.installation.invitations.code import parse_code
 from ledgerd.carrier.installation.invitations.connection import InviterUnreachable
 from ledgerd.carrier.installation.invitations.guest import Joiner
-from ledgerd.carrier.trunks.trunks_file import parse_trunk
+from ledgerd.carrier.mediation.trunks.trunks_file import parse_trunk
 from ledgerd.cli.carrier import pairing
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.options import warn_unused_options

@@ -31,7 +31,7 @@ def lookup(
     """
     import msgspec
 
-    from ledgerd.carrier.partners.service.rate_review.number_rates import NumberRates
+    from ledgerd.carrier.backoffice.partners.service.rate_review.number_rates import NumberRates
     from ledgerd.cli.carrier.rate_output import print_number_rates
     from ledgerd.cli.common.output import print_json
     from ledgerd.remote import Client
@@ -55,7 +55,7 @@ def uploads(
     """
     import msgspec
 
-    from ledgerd.carrier.partners.own_rates import OwnRates
+    from ledgerd.carrier.backoffice.partners.own_rates import OwnRates
     from ledgerd.cli.common.output import print_json, print_rows
 
     carrier = Carrier.open(home)
@@ -89,7 +89,7 @@ def undo(
 
     Example: ledgerctl rates undo beta 2
     """
-    from ledgerd.carrier.partners.own_rates import OwnRates
+    from ledgerd.carrier.backoffice.partners.own_rates import OwnRates
 
     carrier = Carrier.open(home)
     with keep_owner(carrier.path):
@@ -112,7 +112,7 @@ def rate_by(
 
     Example: ledgerctl rates rate-by beta lrn --direction outgoing
     """
-    from ledgerd.carrier.partners.own_rates import OwnRates
+    from ledgerd.carrier.backoffice.partners.own_rates import OwnRates
 
     if number not in {"lrn", "number"}:
         raise ConfigError("invalid value", expected="lrn or number", actual=number)

@@ -13,7 +13,7 @@ from ledger.errors import ConfigError
 from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.base.runtime.process.user_name import user_name
 from ledgerd.carrier.installation.directory import Carrier
-from ledgerd.carrier.trunks.trunks_file import direction_warnings, parse_trunk
+from ledgerd.carrier.mediation.trunks.trunks_file import direction_warnings, parse_trunk
 from ledgerd.cli.carrier.deck_upload import Preview, Prices, Product, TheirPrices
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import command_group
@@ -64,9 +64,9 @@ def add(
 
     Example: ledgerctl partner add beta --trunk 203.0.113.0/24 --prices rates.csv
     """
+    from ledgerd.carrier.backoffice.partners.own_partners import add_partner, draft_first_rates
+    from ledgerd.carrier.backoffice.partners.rate_drafts import RateRequest
     from ledgerd.carrier.billing.terms.proposed_terms import ProposedTerms
-    from ledgerd.carrier.partners.own_partners import add_partner, draft_first_rates
-    from ledgerd.carrier.partners.rate_drafts import RateRequest
     from ledgerd.cli.carrier.rate_output import show_previews
     from ledgerd.rating.decks.deck_choices import DeckChoices
 
@@ -100,7 +100,7 @@ def resume(name: Name, home: Home = None) -> None:
 
     Example: ledgerctl partner resume beta
     """
-    from ledgerd.carrier.partners.own_partners import require_own_chain
+    from ledgerd.carrier.backoffice.partners.own_partners import require_own_chain
     from ledgerd.remote import Client
 
     carrier = Carrier.open(home)

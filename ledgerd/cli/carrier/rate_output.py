@@ -8,13 +8,13 @@ import msgspec
 
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.tables.time_columns import format_utc
+from ledgerd.carrier.backoffice.partners.rate_drafts import DraftRates
+from ledgerd.carrier.backoffice.partners.service.rate_review.number_rates import NumberRates
+from ledgerd.carrier.backoffice.partners.service.rate_review.preview import build_preview
+from ledgerd.carrier.backoffice.partners.service.rate_review.traffic import TRAFFIC_DAYS, RecentTraffic
+from ledgerd.carrier.backoffice.partners.service.rate_review.views import DeckPreview
 from ledgerd.carrier.billing.terms.rate_views import RateView
 from ledgerd.carrier.installation.directory import Carrier
-from ledgerd.carrier.partners.rate_drafts import DraftRates
-from ledgerd.carrier.partners.service.rate_review.number_rates import NumberRates
-from ledgerd.carrier.partners.service.rate_review.preview import build_preview
-from ledgerd.carrier.partners.service.rate_review.traffic import TRAFFIC_DAYS, RecentTraffic
-from ledgerd.carrier.partners.service.rate_review.views import DeckPreview
 from ledgerd.cli.common.output import print_line, print_rows
 from ledgerd.rating.decks.deck_questions import describe_answers
 from ledgerd.rating.schedule.rates import OUTGOING, Tariff

@@ -15,9 +15,9 @@ from ledgerd.base.runtime.clock import format_time, now_ms
 from ledgerd.base.runtime.file_owner import check_owner
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.endpoint import parse_endpoint
-from ledgerd.carrier.standby import promotion
-from ledgerd.carrier.standby.follower import create_standby, locked_standby, update_copy
-from ledgerd.carrier.standby.link import invite_standby, parse_standby_code, remove_standby
+from ledgerd.carrier.upkeep.standby import promotion
+from ledgerd.carrier.upkeep.standby.follower import create_standby, locked_standby, update_copy
+from ledgerd.carrier.upkeep.standby.link import invite_standby, parse_standby_code, remove_standby
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.node.backup.books_gap import REMEDY, read_books_gap

@@ -33,7 +33,7 @@ def export(
 
     Example: ledgerctl statement export beta 2027-01 statement.zip
     """
-    from ledgerd.carrier.partners.own_partners import require_own_chain
+    from ledgerd.carrier.backoffice.partners.own_partners import require_own_chain
     from ledgerd.cli.common.output import write_download
     from ledgerd.rating.periods import format_period, parse_period_days
     from ledgerd.remote import Client

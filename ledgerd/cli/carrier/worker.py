@@ -15,9 +15,14 @@ from ledger.storage.durable_files import disk_errors
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.endpoint import parse_endpoint
-from ledgerd.carrier.workers.connection import TIMEOUT_S, ask_service
-from ledgerd.carrier.workers.enrolment import invite_worker, new_service_link, remove_worker, write_service_link
-from ledgerd.carrier.workers.messages import Heartbeat, News
+from ledgerd.carrier.mediation.workers.connection import TIMEOUT_S, ask_service
+from ledgerd.carrier.mediation.workers.enrolment import (
+    invite_worker,
+    new_service_link,
+    remove_worker,
+    write_service_link,
+)
+from ledgerd.carrier.mediation.workers.messages import Heartbeat, News
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.common.options import Json

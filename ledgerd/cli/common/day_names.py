@@ -13,7 +13,7 @@ from ledgerd.base.runtime.clock import now_ms
 from ledgerd.rating.periods import EPOCH, Calendar, format_day
 
 if TYPE_CHECKING:
-    from ledgerd.carrier.statements.account_log import AccountLog
+    from ledgerd.carrier.billing.statements.account_log import AccountLog
 
 DAYS_AGO: Final = {"today": 0, "yesterday": 1}
 _TIME_OF_DAY: Final = re.compile(
@@ -61,8 +61,8 @@ def billing_today(settlement: AccountLog, partner: str) -> int:
 
 def stored_billing_today(folder: Path, partner: str) -> int:
     """Like ``billing_today``, for a command that has only the settlement database."""
-    from ledgerd.carrier.account_pages.database_socket import open_database
     from ledgerd.carrier.billing.sums.account_calls import read_calendar
+    from ledgerd.carrier.service.account_api.database_socket import open_database
 
     with open_database(folder, 0) as tables:
         return read_calendar(tables, partner).day_of(now_ms())

@@ -22,7 +22,7 @@ def node_extensions(config: NodeConfig) -> Extensions:
 
     ask_settlement = None
     if config.settle_folder is not None:
-        from ledgerd.carrier.account_pages.page_requests import page_requester
+        from ledgerd.carrier.service.account_api.page_requests import page_requester
 
         ask_settlement = page_requester(config.settle_folder)
     return Extensions(
@@ -35,14 +35,14 @@ def node_extensions(config: NodeConfig) -> Extensions:
 
 async def erase(config: NodeConfig, vault: Vault, agent: ChainAgent | None, request: bytes) -> bytes:
     """Erase a person from the running node."""
-    from ledgerd.carrier.erasures.standalone_node import erase_from_running
+    from ledgerd.carrier.upkeep.erasures.standalone_node import erase_from_running
 
     return await erase_from_running(config, vault, agent, request)
 
 
 def load_settlement_api() -> SettlementApi:
     """Import and return the routes under ``/v1/settlement``."""
-    from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
+    from ledgerd.carrier.service.account_api.api.extension import SETTLEMENT_API
 
     return SETTLEMENT_API
 

@@ -297,7 +297,7 @@ def _plan_backup(
 def _hold_standby(standbys: list[Path]) -> AbstractContextManager[FinishedCopy | None]:
     if not standbys:
         return nullcontext()
-    from ledgerd.carrier.standby.follower import hold_copy
+    from ledgerd.carrier.upkeep.standby.follower import hold_copy
 
     return hold_copy(standbys[0])
 
@@ -305,8 +305,8 @@ def _hold_standby(standbys: list[Path]) -> AbstractContextManager[FinishedCopy |
 @contextmanager
 def _copy_database(show: ShowProgress, folder: Path) -> Iterator[Path]:
     # Imported late: it loads the whole settlement service.
-    from ledgerd.carrier.account_pages.database_socket import temporary_copy
     from ledgerd.carrier.billing.legs.damaged_database import is_damage
+    from ledgerd.carrier.service.account_api.database_socket import temporary_copy
 
     def show_size(size: int) -> None:
         show(f"copying {SETTLEMENT_DATABASE}: {size // 1_000_000:,} MB", 0, 0)

@@ -25,8 +25,8 @@ from ledgerd.cli.common.options import expand_option_classes, refuse_unused_opti
 
 if TYPE_CHECKING:
     from ledgerd.carrier.installation.directory import Carrier, Chain
-    from ledgerd.carrier.leaving.close import ClosingResult
-    from ledgerd.carrier.leaving.closed_chain import ChainFiles
+    from ledgerd.carrier.upkeep.leaving.close import ClosingResult
+    from ledgerd.carrier.upkeep.leaving.closed_chain import ChainFiles
 
 RELEASE_S: Final = 60.0
 """Time in which a carrier's service stops a chain that is marked as closed."""
@@ -79,7 +79,7 @@ class ChainOptions:
         return _files_of(carrier.chain(self.chain or "".join(closed)))
 
     def _separate_files(self, path: Path) -> ChainFiles:
-        from ledgerd.carrier.leaving.closed_chain import AgentFiles, ChainFiles
+        from ledgerd.carrier.upkeep.leaving.closed_chain import AgentFiles, ChainFiles
         from ledgerd.intake.cdr.partner_references import PartnerReferences, parse_partners
         from ledgerd.intake.config.options import load_agent_config, load_config
 
@@ -108,9 +108,9 @@ class ChainOptions:
 
 
 def _files_of(chain: Chain) -> ChainFiles:
-    from ledgerd.carrier.leaving.closed_chain import AgentFiles, ChainFiles
-    from ledgerd.carrier.routed_calls.table import ChainReferences
+    from ledgerd.carrier.mediation.routed_calls.table import ChainReferences
     from ledgerd.carrier.service.chain_settings import node_config, read_platform, read_routing
+    from ledgerd.carrier.upkeep.leaving.closed_chain import AgentFiles, ChainFiles
 
     everyone = read_routing(chain.carrier, read_platform(chain.carrier)).references
     agent = AgentFiles(chain.spool, chain.data / "vault", ChainReferences(everyone.partners, (), everyone=everyone))
@@ -132,7 +132,7 @@ def close(
     To close a billing period, use ledgerctl books close.
     """
     from ledgerd.base.runtime.logs import set_up_logs
-    from ledgerd.carrier.leaving.close import close_chain
+    from ledgerd.carrier.upkeep.leaving.close import close_chain
     from ledgerd.intake.config.options import NO_ENDPOINT
     from ledgerd.node.backup.files_to_copy import CLOSED_FILE
 
@@ -154,7 +154,7 @@ def close(
 
 
 def _next_steps(result: ClosingResult, *, can_invite: bool) -> list[str]:
-    from ledgerd.carrier.leaving.lost_quorum import closers_needed
+    from ledgerd.carrier.upkeep.leaving.lost_quorum import closers_needed
 
     if result.for_members is None:
         ((partner, first_day),) = result.first_open_days.items()
@@ -219,10 +219,10 @@ def carry_over(
     import ledgerd
     from ledgerd.base.runtime.logs import set_up_logs
     from ledgerd.carrier.installation.directory import Carrier
-    from ledgerd.carrier.leaving.carry_over import AccountTransfer
-    from ledgerd.carrier.leaving.closed_chain import open_closed_chain
-    from ledgerd.carrier.leaving.final_account import open_final_accounts
-    from ledgerd.carrier.leaving.lost_quorum import check_chain_has_ended
+    from ledgerd.carrier.upkeep.leaving.carry_over import AccountTransfer
+    from ledgerd.carrier.upkeep.leaving.closed_chain import open_closed_chain
+    from ledgerd.carrier.upkeep.leaving.final_account import open_final_accounts
+    from ledgerd.carrier.upkeep.leaving.lost_quorum import check_chain_has_ended
     from ledgerd.cli.settle.agreement import SettlementOptions
     from ledgerd.node.backup.files_to_copy import CLOSED_FILE
     from ledgerd.rating.periods import parse_period_days

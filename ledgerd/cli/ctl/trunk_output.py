@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from ledgerd.carrier.trunks.trunk_views import PricedNumber, TrunkPreview, TrunkProposals
+from ledgerd.carrier.mediation.trunks.trunk_views import PricedNumber, TrunkPreview, TrunkProposals
 from ledgerd.cli.common.output import escape_unprintable, print_line, print_rows
 from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration
 

@@ -16,8 +16,8 @@ from ledger.texts import Setting
 from ledgerd.base.runtime.clock import now_ms, parse_time_ms
 from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.carrier.installation.directory import Carrier, find_own_chain
-from ledgerd.carrier.trunks.trunk_views import TrunkPreview, TrunkProposals
-from ledgerd.carrier.trunks.trunks_file import (
+from ledgerd.carrier.mediation.trunks.trunk_views import TrunkPreview, TrunkProposals
+from ledgerd.carrier.mediation.trunks.trunks_file import (
     check_declaration,
     declare_trunk,
     delete_trunks,

@@ -468,8 +468,8 @@ def _check_keys_are_unused(links: list[ReferenceSecret], day: int, before: str) 
 def _describe_deletion_consequences(at: SettlementOptionsWithJson, partners: list[str], day: int) -> list[str]:
     """Return sentences on the consequences of deleting the partner-reference keys of days before ``day``."""
     from ledger.errors import LedgerError
-    from ledgerd.carrier.account_pages.database_socket import DatabaseRequest, request_database
     from ledgerd.carrier.billing.sums.billing_totals import DestinationLine
+    from ledgerd.carrier.service.account_api.database_socket import DatabaseRequest, request_database
     from ledgerd.carrier.settlement.agreements.reference_key_deletion import find_unsettled_calls
 
     def read(partner: str, first: int, last: int) -> list[DestinationLine]:

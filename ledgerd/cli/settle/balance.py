@@ -72,8 +72,8 @@ def _print_account(partner: str, at: SettlementOptionsWithJson) -> None:
     import msgspec
 
     from ledgerd.carrier.billing.postings.lines import describe_payments
-    from ledgerd.carrier.statements.account_views import read_account
-    from ledgerd.carrier.statements.period_totals import with_period_totals
+    from ledgerd.carrier.billing.statements.account_views import read_account
+    from ledgerd.carrier.billing.statements.period_totals import with_period_totals
     from ledgerd.cli.common.output import print_json, print_rows
 
     settlement = at.open()
@@ -136,7 +136,7 @@ def review(partner: Partner, period: PastPeriod, at: SettlementOptionsWithJson) 
     import msgspec
 
     from ledgerd.carrier.billing.postings.lines import describe_payments
-    from ledgerd.carrier.statements.account_views import review_statement
+    from ledgerd.carrier.billing.statements.account_views import review_statement
     from ledgerd.cli.common.output import print_json
 
     settlement = at.open()
@@ -185,10 +185,10 @@ def send(
     from ledgerd.carrier.billing.formats.balance import describe_balance, statement_gaps, statement_lines
     from ledgerd.carrier.billing.postings.lines import describe_payments
     from ledgerd.carrier.billing.postings.views import DOUBT_KINDS, Approval
+    from ledgerd.carrier.billing.statements.account_log import read_notices
+    from ledgerd.carrier.billing.statements.account_views import review_statement
+    from ledgerd.carrier.billing.statements.statements import send_statement
     from ledgerd.carrier.billing.sums.account_calls import read_left_out
-    from ledgerd.carrier.statements.account_log import read_notices
-    from ledgerd.carrier.statements.account_views import review_statement
-    from ledgerd.carrier.statements.statements import send_statement
 
     approval = Approval(
         current_user(), "", accept_difference, accept_unpriced, accept_unexplained, missing=accept_missing
@@ -286,7 +286,7 @@ def show(
     from ledgerd.carrier.billing.formats.balance import balance_document
     from ledgerd.carrier.billing.legs.call_database import FILE_NAME
     from ledgerd.carrier.billing.postings.lines import describe_payments
-    from ledgerd.carrier.statements.account_views import find_agreed
+    from ledgerd.carrier.billing.statements.account_views import find_agreed
     from ledgerd.cli.common.options import warn_unused_options
     from ledgerd.cli.common.output import print_json, write_private_file
 
@@ -306,8 +306,8 @@ def show(
             hint=f"To see the statement so far, run: ledgerctl statement review {partner} {period}",
         )
     if pdf is not None:
+        from ledgerd.carrier.billing.statements.files.statement_files import render_statement_pdf
         from ledgerd.carrier.settlement.disputes.signed_steps import read_signatures
-        from ledgerd.carrier.statements.files.statement_files import render_statement_pdf
 
         names = _parse_names(name or [], sorted((settlement.member_id, partner)))
         signatures = read_signatures(settlement, found)
@@ -379,7 +379,7 @@ def _hint_for(obstacle: Obstacle) -> str:
 @contextmanager
 def _naming_options() -> Iterator[None]:
     """Add to a refusal the options that accept what it is about."""
-    from ledgerd.carrier.statements.refusals import Obstructed, StatementMismatch
+    from ledgerd.carrier.billing.statements.refusals import Obstructed, StatementMismatch
 
     try:
         yield
@@ -391,7 +391,7 @@ def _naming_options() -> Iterator[None]:
 def _parse_names(texts: list[str], members: list[str]) -> dict[str, str]:
     """Return the names for members from options such as ``alpha=Alpha Telecom``. Raises ConfigError."""
     from ledger.errors import ConfigError
-    from ledgerd.carrier.statements.files.balance_pdf import normalize_name_and_address
+    from ledgerd.carrier.billing.statements.files.balance_pdf import normalize_name_and_address
 
     found = {}
     for text in texts:
@@ -421,7 +421,7 @@ def open_tables(folder: Path, settlement: Accounts | None = None) -> Iterator[Da
 
     settlement: wait until the service has read the blocks that are final now.
     """
-    from ledgerd.carrier.account_pages.database_socket import open_database
+    from ledgerd.carrier.service.account_api.database_socket import open_database
 
     height = 0 if settlement is None else settlement.signer.get("/v1/head")["final"]["height"]
     with open_database(folder, height) as tables:

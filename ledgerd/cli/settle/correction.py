@@ -81,7 +81,7 @@ def shift(
 
     Example: ledgerctl correction shift beta 2027-01 --by -1h --reason "Wrong time zone"
     """
-    from ledgerd.carrier.accounts.corrections.time_shifts import ShiftRequest, send_shift
+    from ledgerd.carrier.billing.corrections.time_shifts import ShiftRequest, send_shift
 
     days = parse_period_days(period)
     request = ShiftRequest(by, resolve_days(since), resolve_days(until))
@@ -107,7 +107,7 @@ def reroute(
     import msgspec
 
     from ledger.errors import ConfigError
-    from ledgerd.carrier.accounts.corrections.rerouting import find_rerouting, preview_rerouting, send_rerouting
+    from ledgerd.carrier.billing.corrections.rerouting import find_rerouting, preview_rerouting, send_rerouting
     from ledgerd.cli.common.options import read_token
     from ledgerd.cli.common.output import print_json
     from ledgerd.remote import Client
@@ -166,8 +166,8 @@ def reassign(
     Example: ledgerctl correction reassign beta 2027-01 --reason "New trunk" --dry-run
     """
     from ledger.errors import ConfigError
-    from ledgerd.carrier.accounts.corrections.corrections import check_size, read_changes
-    from ledgerd.carrier.accounts.corrections.reassignment import find_reassignable, send_reassignment
+    from ledgerd.carrier.billing.corrections.corrections import check_size, read_changes
+    from ledgerd.carrier.billing.corrections.reassignment import find_reassignable, send_reassignment
     from ledgerd.carrier.billing.legs.agent_queries import AgentQueries
     from ledgerd.cli.common.options import read_token
     from ledgerd.cli.common.output import print_json
@@ -215,7 +215,7 @@ def _send(
     kind: Literal["withdraw", "correct"],
     reason: str,
 ) -> None:
-    from ledgerd.carrier.accounts.corrections.corrections import read_changes, send_corrections
+    from ledgerd.carrier.billing.corrections.corrections import read_changes, send_corrections
 
     days = parse_period_days(period)
     changes = read_changes(file, kind)

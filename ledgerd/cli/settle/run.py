@@ -106,7 +106,7 @@ def run(
     """
     import_structlog()
     from ledgerd.base.runtime.logs import set_up_logs
-    from ledgerd.carrier.accounts.alerts import read_webhook
+    from ledgerd.carrier.billing.accounts.alerts import read_webhook
     from ledgerd.carrier.service.settlement_service import retry_until_answered, run_settle
     from ledgerd.carrier.service.settlement_settings import SettleSettings
     from ledgerd.cli.common.options import read_token, warn_unused_options
@@ -161,7 +161,7 @@ def differences(
     import time
 
     from ledger.errors import StoreError
-    from ledgerd.carrier.account_pages.database_socket import DatabaseRequest, request_database
+    from ledgerd.carrier.service.account_api.database_socket import DatabaseRequest, request_database
 
     found = request_database(folder, DatabaseRequest(partner=partner, most=last))
     _print_differences(found.differences, as_json=as_json, is_first=True)
@@ -187,7 +187,7 @@ def copy_database(
     import shutil
 
     from ledger.errors import ConfigError
-    from ledgerd.carrier.account_pages.database_socket import temporary_copy
+    from ledgerd.carrier.service.account_api.database_socket import temporary_copy
 
     if file.exists():
         raise ConfigError("already exists", where=str(file), hint="Choose another name")

@@ -24,8 +24,8 @@ def traffic(partner: str, period: str, folder: Path, as_json: bool) -> None:
     """Show a partner's calls by destination, as each side recorded them, before disputes and adjustments."""
     import msgspec
 
-    from ledgerd.carrier.account_pages.database_socket import DatabaseRequest, request_database
     from ledgerd.carrier.billing.sums.billing_totals import balances_by_currency, line_amounts
+    from ledgerd.carrier.service.account_api.database_socket import DatabaseRequest, request_database
     from ledgerd.cli.common.output import print_json, print_rows
 
     period = resolve_days(period, lambda: stored_billing_today(folder, partner)) or now_utc().strftime("%Y-%m")

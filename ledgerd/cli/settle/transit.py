@@ -54,7 +54,7 @@ def transit(
 
 def _print_routes(routes: list[TransitRoute], period: str) -> None:
     from ledgerd.base.runtime.count_format import format_count
-    from ledgerd.carrier.statements.files.statement_rows import minutes_of
+    from ledgerd.carrier.billing.statements.files.statement_rows import minutes_of
     from ledgerd.cli.common.output import print_rows
 
     rows = [

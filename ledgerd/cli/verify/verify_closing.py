@@ -7,7 +7,7 @@ from typing import Any
 
 from ledger.errors import InvalidProof
 from ledgerd.audit.unchecked import Unchecked, name_unchecked
-from ledgerd.carrier.leaving.verification import verify_closing_archive
+from ledgerd.carrier.upkeep.leaving.verification import verify_closing_archive
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.verify.target_detection import NOT_OK, OK, load_genesis
 

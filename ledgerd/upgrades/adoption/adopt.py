@@ -37,9 +37,9 @@ from ledgerd.base.runtime.keys.protected_files import is_encrypted_file, unlock
 from ledgerd.base.runtime.keys.token_uri import is_token_uri
 from ledgerd.carrier.installation.creation import create_carrier
 from ledgerd.carrier.installation.directory import Carrier, CarrierSettings, Chain
+from ledgerd.carrier.mediation.trunks.trunks_file import write_trunks
 from ledgerd.carrier.service.chain_settings import node_config, read_links, read_platform, settlement_options
 from ledgerd.carrier.settlement.messages.key_store import KeyStore
-from ledgerd.carrier.trunks.trunks_file import write_trunks
 from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue
 from ledgerd.intake.cdr.partner_references import parse_partners
 from ledgerd.intake.cdr.platforms.registry import Adapters

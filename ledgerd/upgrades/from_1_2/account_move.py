@@ -21,12 +21,15 @@ from ledger.errors import ConfigError, LedgerError, StoreError
 from ledger.storage.durable_files import locked, store_error_of, sync_directory
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keyfile import make_private_directory, read_key, read_secret
-from ledgerd.carrier.accounts.corrections.reassignment import read_own_records
+from ledgerd.carrier.billing.corrections.reassignment import read_own_records
 from ledgerd.carrier.billing.journal.encrypted_files import PIECE_BYTES
 from ledgerd.carrier.billing.journal.own_journal import JournalEntry, Move, OwnJournal
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.legs.moved_calls import ALL_DAYS, store_moved_calls
 from ledgerd.carrier.billing.link_keys import LinkKeys
+from ledgerd.carrier.billing.statements.account_log import AccountLog, open_account
+from ledgerd.carrier.billing.statements.account_state import AccountState
+from ledgerd.carrier.billing.statements.issuer_keys import FIRST_GENESIS_FILE, endorse, read_endorsements
 from ledgerd.carrier.installation.directory import Chain, ChainKeys
 from ledgerd.carrier.installation.invoice_checks import StoredChecks
 from ledgerd.carrier.installation.own_chains import (
@@ -37,9 +40,6 @@ from ledgerd.carrier.installation.own_chains import (
     account_names,
     read_own_partner,
 )
-from ledgerd.carrier.statements.account_log import AccountLog, open_account
-from ledgerd.carrier.statements.account_state import AccountState
-from ledgerd.carrier.statements.issuer_keys import FIRST_GENESIS_FILE, endorse, read_endorsements
 from ledgerd.intake.agent.call_counts import REJECTED, read_call_counts
 from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, letter_id, letters_file
 from ledgerd.intake.cdr.call_routes import decode_slip, encode_slip

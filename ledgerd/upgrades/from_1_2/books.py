@@ -8,9 +8,9 @@ from typing import Literal
 import msgspec
 from msgspec.structs import asdict
 
-from ledgerd.carrier.books.books import CarrierBooks
-from ledgerd.carrier.books.facts import BilledPeriod
-from ledgerd.carrier.books.records import Entry, PaymentTerm, Record, Reversal, Share
+from ledgerd.carrier.billing.books.books import CarrierBooks
+from ledgerd.carrier.billing.books.facts import BilledPeriod
+from ledgerd.carrier.billing.books.records import Entry, PaymentTerm, Record, Reversal, Share
 from ledgerd.rating.periods import Days
 
 

@@ -8,11 +8,11 @@ from collections.abc import Collection, Sequence
 
 from msgspec.structs import replace
 
-from ledgerd.carrier.books.books import CarrierBooks
-from ledgerd.carrier.books.movements import Movement, entry_movement
-from ledgerd.carrier.books.records import FEES_AND_NOTES, Entry
-from ledgerd.carrier.books.replay import usable_part
-from ledgerd.carrier.statements.dated_account import ClosedAt
+from ledgerd.carrier.billing.books.books import CarrierBooks
+from ledgerd.carrier.billing.books.movements import Movement, entry_movement
+from ledgerd.carrier.billing.books.records import FEES_AND_NOTES, Entry
+from ledgerd.carrier.billing.books.replay import usable_part
+from ledgerd.carrier.billing.statements.dated_account import ClosedAt
 from ledgerd.rating.periods import Days
 
 

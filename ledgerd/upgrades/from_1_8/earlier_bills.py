@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 
+from ledgerd.carrier.billing.books.biller import key_of
+from ledgerd.carrier.billing.books.bills import Bill, BillRow, PrintedAccount
+from ledgerd.carrier.billing.books.books import CarrierBooks
+from ledgerd.carrier.billing.books.movements import Movement, describe_for_partner, format_periods
+from ledgerd.carrier.billing.books.replay import usable_part
 from ledgerd.carrier.billing.formats.balance import statement_payments
 from ledgerd.carrier.billing.journal.own_journal import OwnJournal
 from ledgerd.carrier.billing.journal.own_steps import Closing
-from ledgerd.carrier.books.biller import key_of
-from ledgerd.carrier.books.bills import Bill, BillRow, PrintedAccount
-from ledgerd.carrier.books.books import CarrierBooks
-from ledgerd.carrier.books.movements import Movement, describe_for_partner, format_periods
-from ledgerd.carrier.books.replay import usable_part
-from ledgerd.carrier.statements.account_books import owed_by, read_account_books
-from ledgerd.carrier.statements.dated_account import ClosedAt, books_at, list_accounts, movements_until
-from ledgerd.carrier.statements.letterhead import read_title
+from ledgerd.carrier.billing.statements.account_books import owed_by, read_account_books
+from ledgerd.carrier.billing.statements.dated_account import ClosedAt, books_at, list_accounts, movements_until
+from ledgerd.carrier.billing.statements.letterhead import read_title
 from ledgerd.rating.periods import Days
 from ledgerd.upgrades.from_1_8.earlier_amounts import find_billed_entries, find_unpaid, list_fees_and_notes
 

@@ -4,7 +4,7 @@ import pytest
 from playwright.async_api import expect
 
 from tests.browser.kit import BROWSER
-from tests.integration.carrier.alarms.service.alarms_kit import BRITAIN, SOMALIA, Alarmed
+from tests.integration.carrier.assurance.alarms.alarms_kit import BRITAIN, SOMALIA, Alarmed
 from tests.integration.service.whole_way_kit import until_equal
 
 pytestmark = BROWSER

@@ -8,7 +8,7 @@ from playwright.async_api import expect
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
 from tests.browser.kit import BROWSER
-from tests.integration.carrier.sources.service.sources_kit import list_copies_as_release_1_4
+from tests.integration.carrier.backoffice.imports.sources_kit import list_copies_as_release_1_4
 from tests.integration.service.history_kit import COST, day, export, newcomer
 from tests.integration.service.whole_way_kit import OWN_ADDRESS, until, until_equal
 from tests.service_kit import kamailio_cdr

@@ -10,7 +10,7 @@ from playwright.async_api import expect
 from tests.browser.kit import BROWSER
 from tests.browser.month_kit import Analyst
 from tests.integration.service.books_kit import carrier_with_open_periods, periods_before
-from tests.ledgerd.carrier.statements.files.test_balance_pdf import text_of
+from tests.ledgerd.carrier.billing.statements.files.test_balance_pdf import text_of
 from tests.virtual.dates import PRESENT
 
 pytestmark = BROWSER

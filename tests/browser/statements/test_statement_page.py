@@ -12,7 +12,7 @@ from typer.testing import CliRunner
 
 from ledgerd.cli.verify import verify
 from tests.browser.kit import BROWSER
-from tests.integration.carrier.statements import forgeries, kit
+from tests.integration.carrier.billing.statements import forgeries, kit
 from tests.ledgerd.audit.statements.priced_calls import priced_calls
 
 pytestmark = BROWSER

@@ -12,7 +12,7 @@ from harness.warm_start import run_program
 from ledger.errors import StoreError
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.carrier.account_pages.database_socket import DatabaseRequest, request_database
+from ledgerd.carrier.service.account_api.database_socket import DatabaseRequest, request_database
 from ledgerd.rating.periods import format_day
 from tests.service_kit import kamailio_cdr, serving
 from tests.waiting import WAIT_S, wait_until

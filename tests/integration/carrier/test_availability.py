@@ -19,7 +19,7 @@ from harness.warm_start import run_program, start_speaking, trusted
 
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.installation.directory import Carrier
-from ledgerd.carrier.standby.link import read_primary_link
+from ledgerd.carrier.upkeep.standby.link import read_primary_link
 from tests.carrier_kit import CLOCK_VARIABLES, FAST, free_addresses, make_carrier, make_chain
 from tests.integration.carrier.settling_kit import (
     PROGRAMS,

@@ -14,7 +14,7 @@ from harness.warm_start import run_program, start_speaking
 
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.installation.directory import Carrier
-from ledgerd.carrier.standby.link import read_primary_link
+from ledgerd.carrier.upkeep.standby.link import read_primary_link
 from ledgerd.rating.periods import format_day
 from tests.carrier_kit import CLOCK_VARIABLES, free_addresses
 from tests.integration.carrier.settling_kit import (

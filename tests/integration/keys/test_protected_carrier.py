@@ -9,7 +9,7 @@ from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keyfile import read_private_file
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.invitations.inviter import Inviter
-from ledgerd.carrier.standby.follower import try_update
+from ledgerd.carrier.upkeep.standby.follower import try_update
 from ledgerd.cli.verify import verify
 from tests.carrier_kit import FAST, free_addresses
 from tests.passphrase_kit import contents_of, find_secrets, raw_secrets

@@ -17,16 +17,16 @@ from ledger.errors import PeerError
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keyfile import edit_tokens, new_token
 from ledgerd.carrier.installation.directory import Carrier
-from ledgerd.carrier.standby.follower import try_update
-from ledgerd.carrier.standby.link import remove_standby
-from ledgerd.carrier.workers.connection import ask_service
-from ledgerd.carrier.workers.enrolment import invite_worker, new_service_link, remove_worker
-from ledgerd.carrier.workers.messages import Heartbeat, News
+from ledgerd.carrier.mediation.workers.connection import ask_service
+from ledgerd.carrier.mediation.workers.enrolment import invite_worker, new_service_link, remove_worker
+from ledgerd.carrier.mediation.workers.messages import Heartbeat, News
+from ledgerd.carrier.upkeep.standby.follower import try_update
+from ledgerd.carrier.upkeep.standby.link import remove_standby
 from ledgerd.cli import ledgerctl
 from ledgerd.client.connection_errors import fetch_certificate
 from ledgerd.setup.cluster import make_cluster
 from tests.carrier_kit import make_carrier, make_chain
-from tests.integration.carrier.standby.kit import ledgerctl_output
+from tests.integration.carrier.upkeep.standby.kit import ledgerctl_output
 from tests.integration.cluster_kit import WarmAgent, WarmNode
 from tests.integration.proxy_kit import MISSING, Proxy
 from tests.service_kit import kamailio_cdr, serving

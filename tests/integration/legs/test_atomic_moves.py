@@ -15,13 +15,13 @@ import pytest
 from typer.testing import CliRunner
 
 from ledger.errors import StoreError
-from ledgerd.carrier.accounts.corrections import open_reroutings
+from ledgerd.carrier.billing.corrections import open_reroutings
 from ledgerd.carrier.billing.journal.own_journal import OwnJournal
 from ledgerd.carrier.billing.legs.writer import LegWriter
-from ledgerd.carrier.duplicates.delivered_calls import DeliveredCalls
-from ledgerd.carrier.routed_calls.held_calls import HeldCalls
-from ledgerd.carrier.router.router import Router
-from ledgerd.carrier.trunks.open_moves import OpenMoves
+from ledgerd.carrier.mediation.duplicates.delivered_calls import DeliveredCalls
+from ledgerd.carrier.mediation.routed_calls.held_calls import HeldCalls
+from ledgerd.carrier.mediation.router.router import Router
+from ledgerd.carrier.mediation.trunks.open_moves import OpenMoves
 from ledgerd.cli import ledgerctl
 from tests.integration.legs.kit import ADDRESSES, DAY, Carrier, deck, make_calls, upload
 from tests.integration.service.virtual_kit import virtual_carrier
@@ -57,7 +57,7 @@ WITH_BETA, WITH_OAK = {"beta": worth((6, 18))} | GAMMA, {"oak": worth((OAK_CENTS
 
 @pytest.fixture
 def alpha(tmp_path, monkeypatch):
-    monkeypatch.setattr("ledgerd.carrier.accounts.corrections.rerouting.RELEASED_CALLS_MAX", 1)
+    monkeypatch.setattr("ledgerd.carrier.billing.corrections.rerouting.RELEASED_CALLS_MAX", 1)
     with virtual_carrier(tmp_path, kind=Carrier) as carrier:
         carrier.add_partners()
         rates = {"prices": deck({"44": OAK_CENTS}), "their_prices": deck({"44": OAK_COSTS_CENTS})}

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.integration.carrier.sources.service.sources_kit import draw_calls, export
+from tests.integration.carrier.backoffice.imports.sources_kit import draw_calls, export
 from tests.integration.legs import test_late_trunk_changes
 from tests.integration.legs.kit import ADDRESSES, DAY, amounts_of, deck
 from tests.integration.legs.test_late_trunk_changes import close, transfer

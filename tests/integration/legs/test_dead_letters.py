@@ -11,7 +11,7 @@ from contextlib import closing
 import pytest
 
 from ledger.errors import StoreError
-from ledgerd.carrier.router.router import Router
+from ledgerd.carrier.mediation.router.router import Router
 from ledgerd.doctor.service_findings import examine_service
 from ledgerd.intake.agent.dead_letter_handler import DeadLetterHandler
 from ledgerd.intake.agent.delivery.delivery import Delivery

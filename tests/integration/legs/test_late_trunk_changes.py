@@ -11,8 +11,8 @@ import pytest
 import tomlkit
 
 from ledgerd.base.runtime.clock import now_utc
+from ledgerd.carrier.backoffice.trunks.moves import misrouted_calls, trunk_check
 from ledgerd.carrier.service.carrier_service import CarrierService
-from ledgerd.carrier.trunks.service.moves import misrouted_calls, trunk_check
 from tests.integration.legs.kit import ADDRESSES, CENTS_A_MINUTE, DAY, MIDNIGHT_S, Carrier, amounts_of, deck, make_calls
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError, until
@@ -386,9 +386,9 @@ def sizes(alpha):
 
 
 def forget_seen_trunks(alpha, monkeypatch):
-    monkeypatch.setattr("ledgerd.carrier.router.router.HOLD_MS", 1)
-    monkeypatch.setattr("ledgerd.carrier.routed_calls.held_calls.LONGER_HOLD_MS", 0)
-    monkeypatch.setattr("ledgerd.carrier.router.router.UPKEEP_S", 5)
+    monkeypatch.setattr("ledgerd.carrier.mediation.router.router.HOLD_MS", 1)
+    monkeypatch.setattr("ledgerd.carrier.mediation.routed_calls.held_calls.LONGER_HOLD_MS", 0)
+    monkeypatch.setattr("ledgerd.carrier.mediation.router.router.UPKEEP_S", 5)
     alpha.restart()
     until(lambda: not alpha.request("GET", "/v1/trunks")["seen"])
 

@@ -20,8 +20,8 @@ from ledgerd.carrier.billing.legs.writer import LegWriter
 from ledgerd.intake.agent.delivery.delivery import Delivery
 from ledgerd.intake.agent.spool.spool import Spool
 from ledgerd.intake.vault.vault import Vault
-from tests.integration.carrier.statements.forgeries import rows_of
-from tests.integration.carrier.statements.kit import get
+from tests.integration.carrier.billing.statements.forgeries import rows_of
+from tests.integration.carrier.billing.statements.kit import get
 from tests.integration.legs.kit import (
     ADDRESSES,
     CENTS_A_MINUTE,
@@ -100,7 +100,7 @@ def test_records_that_share_a_block_with_a_checkpoint_are_not_read_back(alpha, m
 
     calls, blocks, find = make_calls(20), [], NewLegs.find
     for name, value in (("POLL_S", 0.1), ("IDLE_ROUND_MS", 0), ("BATCHES_PAUSE_MS", 0)):
-        monkeypatch.setattr(f"ledgerd.carrier.books.service.anchoring.{name}", value)
+        monkeypatch.setattr(f"ledgerd.carrier.backoffice.payments.anchoring.{name}", value)
     alpha.add_partners()
     alpha.wait_until_idle()
     monkeypatch.setattr(NewLegs, "find", note_kinds)
@@ -160,7 +160,7 @@ def test_a_backdated_deck_replaces_all_legs_or_none(alpha, monkeypatch):
     alpha.deliver(calls[:5], "live")
     alpha.deliver(calls[5:], "live")
     with monkeypatch.context() as patch:
-        patch.setattr("ledgerd.carrier.accounts.repricing.STEP_RECORDS", 1)
+        patch.setattr("ledgerd.carrier.billing.accounts.repricing.STEP_RECORDS", 1)
         patch.setattr(LegWriter, "add_records_again", fail_at_second_step)
         alpha.request("POST", "/v1/partners/beta/rates", {"prices": deck(rates["beta"]), "first_day": str(DAY)})
         until(lambda: len(steps) > 1)

@@ -8,8 +8,8 @@ import pytest
 
 from ledger.errors import StoreError
 from ledgerd.base.runtime.keyfile import read_secret
-from ledgerd.carrier.routed_calls.manifests import ManifestLog
-from ledgerd.carrier.router.router import Router
+from ledgerd.carrier.mediation.routed_calls.manifests import ManifestLog
+from ledgerd.carrier.mediation.router.router import Router
 from ledgerd.intake.cdr.platforms.base import DocumentKind
 from ledgerd.intake.vault.vault import Vault
 from tests.integration.legs.kit import Carrier, amounts_of, make_calls

@@ -9,8 +9,8 @@ from random import Random
 
 import pytest
 
-from ledgerd.carrier.trunks.service.moves import comparison, completion, misrouted_calls, recorded_sides, trunk_check
-from ledgerd.carrier.trunks.service.moves.call_filter import CallFilter
+from ledgerd.carrier.backoffice.trunks.moves import comparison, completion, misrouted_calls, recorded_sides, trunk_check
+from ledgerd.carrier.backoffice.trunks.moves.call_filter import CallFilter
 from tests.integration.legs import test_late_trunk_changes
 from tests.integration.legs.kit import ADDRESSES, DAY, amounts_of, deck, make_calls
 from tests.integration.legs.test_late_trunk_changes import CALLS, OAK, misrouted, open_items, replace, tasks

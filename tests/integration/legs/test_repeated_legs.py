@@ -8,7 +8,7 @@ import pytest
 
 from ledgerd.carrier.billing.legs.duplicates import find_repeats
 from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue
-from tests.integration.carrier.sources.service.sources_kit import list_copies_as_release_1_4
+from tests.integration.carrier.backoffice.imports.sources_kit import list_copies_as_release_1_4
 from tests.integration.legs.kit import ADDRESSES, Carrier, amounts_of, make_calls
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError
@@ -29,7 +29,7 @@ def test_a_forked_call_is_billed_once(alpha, monkeypatch, is_recorded_twice):
     with monkeypatch.context() as patch:
         patch.setattr("ledgerd.carrier.billing.legs.repeated_legs.find_repeats", guard := Mock(wraps=find_repeats))
         for name in ("is_other_branch", "needs_generation") if is_recorded_twice else ():
-            patch.setattr(f"ledgerd.carrier.duplicates.call_matcher.{name}", Mock(return_value=False))
+            patch.setattr(f"ledgerd.carrier.mediation.duplicates.call_matcher.{name}", Mock(return_value=False))
         alpha.post_cdrs(call.cdr() for call in calls)
         alpha.post_cdrs(call._replace(talk_s=2).cdr() | {"from_tag": "b"} for call in calls)
         alpha.wait_until_idle()

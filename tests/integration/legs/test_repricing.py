@@ -8,8 +8,8 @@ from decimal import Decimal
 import pytest
 
 from ledger.errors import StoreError
-from ledgerd.carrier.accounts import repricing
-from ledgerd.carrier.accounts.follower import AccountFollower
+from ledgerd.carrier.billing.accounts import repricing
+from ledgerd.carrier.billing.accounts.follower import AccountFollower
 from ledgerd.carrier.billing.legs import partner_records
 from tests.integration.legs.kit import CENTS_A_MINUTE, DAY, Carrier, amounts_of, deck, make_calls
 from tests.integration.service.virtual_kit import virtual_carrier

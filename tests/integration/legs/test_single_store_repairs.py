@@ -11,7 +11,7 @@ import pytest
 
 from ledgerd.carrier.audit.audit import audit_carrier
 from ledgerd.carrier.audit.text_report import describe_report
-from tests.integration.carrier.sources.service.sources_kit import list_copies_as_release_1_4, make_day
+from tests.integration.carrier.backoffice.imports.sources_kit import list_copies_as_release_1_4, make_day
 from tests.integration.legs.kit import ADDRESSES, CENTS_A_MINUTE, DAY, Carrier, amounts_of, deck, make_calls, upload
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError, until
@@ -29,7 +29,7 @@ def alpha(tmp_path):
 @pytest.mark.parametrize(("first", "again"), [("live", "export"), ("export", "live"), ("live", "live")])
 @pytest.mark.parametrize("part", ["agent/vault", "chains/alpha-own/data/vault"])
 def test_calls_that_are_resent_after_a_vault_was_put_back_are_billed_once(alpha, monkeypatch, part, first, again):
-    monkeypatch.setattr("ledgerd.carrier.router.forgotten_calls.STEP_RECORDS", 8)
+    monkeypatch.setattr("ledgerd.carrier.mediation.router.forgotten_calls.STEP_RECORDS", 8)
     calls = make_calls(40)
     alpha.deliver(calls[:15], "live")
     backup = alpha.back_up()

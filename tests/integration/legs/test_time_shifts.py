@@ -5,8 +5,8 @@ from decimal import Decimal
 
 import pytest
 
-from tests.integration.carrier.statements import forgeries
-from tests.integration.carrier.statements.kit import get
+from tests.integration.carrier.billing.statements import forgeries
+from tests.integration.carrier.billing.statements.kit import get
 from tests.integration.legs.kit import CENTS_A_MINUTE, DAY, MIDNIGHT_S, Carrier, amounts_of, deck, make_calls, upload
 from tests.integration.service.test_own_records import check, rows_of, settle_output
 from tests.integration.service.virtual_kit import virtual_carrier

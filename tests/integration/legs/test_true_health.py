@@ -17,9 +17,9 @@ from tests.waiting import WAIT_S
 
 CALLS = make_calls(6)
 STAGES = {
-    "router": "ledgerd.carrier.router.router.Router.step",
+    "router": "ledgerd.carrier.mediation.router.router.Router.step",
     "chain": "ledgerd.intake.agent.delivery.outbox.Outbox.load",
-    "account": "ledgerd.carrier.accounts.follower.AccountFollower.catch_up",
+    "account": "ledgerd.carrier.billing.accounts.follower.AccountFollower.catch_up",
 }
 PAGE_BYTES = 4_096
 

@@ -123,9 +123,9 @@ def test_calls_without_a_partner_are_a_task_after_an_upgrade(alpha):
 @pytest.mark.parametrize("source", [None, "192.0.2.77"])
 def test_a_side_without_a_trunk_is_a_task_after_an_upgrade(alpha, monkeypatch, source):
     with monkeypatch.context() as patch:
-        patch.setattr("ledgerd.carrier.router.router.HOLD_MS", 1)
-        patch.setattr("ledgerd.carrier.routed_calls.held_calls.LONGER_HOLD_MS", 0)
-        patch.setattr("ledgerd.carrier.router.router.UPKEEP_S", 20)
+        patch.setattr("ledgerd.carrier.mediation.router.router.HOLD_MS", 1)
+        patch.setattr("ledgerd.carrier.mediation.routed_calls.held_calls.LONGER_HOLD_MS", 0)
+        patch.setattr("ledgerd.carrier.mediation.router.router.UPKEEP_S", 20)
         post(alpha, CALLS, src_ip=source)
         alpha.restart()
         alpha.advance(40)
@@ -140,9 +140,9 @@ def test_a_side_without_a_trunk_is_a_task_after_an_upgrade(alpha, monkeypatch, s
 def test_old_single_sides_are_one_call_only_if_they_have_one_called_number(alpha, monkeypatch, is_one_call):
     others = CALLS if is_one_call else [call._replace(called=f"{call.called[:-3]}999") for call in CALLS]
     with monkeypatch.context() as patch:
-        patch.setattr("ledgerd.carrier.router.router.HOLD_MS", 1)
-        patch.setattr("ledgerd.carrier.routed_calls.held_calls.LONGER_HOLD_MS", 0)
-        patch.setattr("ledgerd.carrier.router.router.UPKEEP_S", 20)
+        patch.setattr("ledgerd.carrier.mediation.router.router.HOLD_MS", 1)
+        patch.setattr("ledgerd.carrier.mediation.routed_calls.held_calls.LONGER_HOLD_MS", 0)
+        patch.setattr("ledgerd.carrier.mediation.router.router.UPKEEP_S", 20)
         post(alpha, CALLS, dst_ip="192.0.2.77")
         post(
             alpha, [call._replace(serial=call.serial + 10 * (not is_one_call)) for call in others], src_ip="192.0.2.78"

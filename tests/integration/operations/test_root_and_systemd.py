@@ -18,7 +18,7 @@ from ledgerd.base.runtime.file_owner import guard_data, name_unusable_file
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.machine_links import new_code
 from ledgerd.carrier.service.chain_runner import _describe
-from ledgerd.carrier.standby.follower import create_standby
+from ledgerd.carrier.upkeep.standby.follower import create_standby
 from ledgerd.cli.carrier import init
 from ledgerd.cli.ctl import doctor
 from ledgerd.intake.agent.discovery.source_finder import find_call_source

@@ -8,7 +8,7 @@ import stat
 from typer.testing import CliRunner
 
 from ledgerd.cli import ledgerctl
-from tests.integration.carrier.sources.service.sources_kit import carrier
+from tests.integration.carrier.backoffice.imports.sources_kit import carrier
 from tests.integration.legs.kit import make_calls
 from tests.integration.service.whole_way_kit import until
 

@@ -28,7 +28,7 @@ pytestmark = [pytest.mark.xdist_group("documents"), pytest.mark.usefixtures("tok
 VERIFY = "tests/ledgerd/cli/verify"
 NODE_PAGE = "tests/integration/operations/test_node_page.py"
 JOIN_PAGE = "tests/integration/cluster/test_join_page.py"
-BILLED_ELSEWHERE = "tests/ledgerd/carrier/trunks/test_billed_elsewhere.py"
+BILLED_ELSEWHERE = "tests/ledgerd/carrier/mediation/trunks/test_billed_elsewhere.py"
 ELSEWHERE = {
     ("docs/operate/carrier-chain.md", "Checkpoints"): (1, "tests/integration/legs/test_checkpoints.py"),
     ("docs/settle/traffic.md", "Traffic"): (1, "tests/integration/service/test_traffic.py"),
@@ -52,7 +52,7 @@ ELSEWHERE = {
     ("docs/settle/rates.md", "Rate notices"): (1, "tests/integration/carrier/settlement/test_settlement_docs.py"),
     ("docs/settle/rates.md", "Look up a number"): (
         1,
-        "tests/integration/carrier/partners/service/rate_review/test_rate_preview.py",
+        "tests/integration/carrier/backoffice/partners/service/rate_review/test_rate_preview.py",
     ),
     ("docs/settle/own-statements.md", "The statement"): (1, "tests/integration/service/test_own_records.py"),
     ("docs/start/join.md", "Share a chain"): (2, "tests/integration/carrier/test_invite_and_join.py"),
@@ -61,10 +61,13 @@ ELSEWHERE = {
     ("docs/start/join.md", "Join a chain"): (1, JOIN_PAGE),
     ("docs/start/join.md", "Admit a member"): (2, JOIN_PAGE),
     ("docs/operate/trunks.md", "Assign a trunk"): (1, "tests/integration/service/test_trunks.py"),
-    ("docs/operate/trunks.md", "Transfer a trunk"): (1, "tests/integration/carrier/trunks/service/test_transfers.py"),
+    ("docs/operate/trunks.md", "Transfer a trunk"): (
+        1,
+        "tests/integration/carrier/backoffice/trunks/test_transfers.py",
+    ),
     ("docs/operate/trunks.md", "Calls with only one side"): (
         1,
-        "tests/integration/carrier/trunks/service/test_one_sided_calls.py",
+        "tests/integration/carrier/backoffice/trunks/test_one_sided_calls.py",
     ),
     ("docs/operate/several-services.md", "Enter every trunk in every service"): (2, BILLED_ELSEWHERE),
     ("docs/operate/several-services.md", "Move a partner"): (2, BILLED_ELSEWHERE),
@@ -72,12 +75,12 @@ ELSEWHERE = {
     ("docs/operate/service.md", "Assign trunks"): (1, "tests/integration/service/test_three_carriers.py"),
     ("docs/operate/privacy.md", "Erase personal data"): (
         1,
-        "tests/integration/carrier/erasures/service/test_erasure.py",
+        "tests/integration/carrier/upkeep/erasures/service/test_erasure.py",
     ),
     ("docs/operate/service.md", "Check it"): (1, "tests/integration/service/test_three_carriers.py"),
     ("docs/operate/leaving.md", "Close the chain"): (2, "tests/integration/carrier/test_losing_and_leaving.py"),
     ("docs/operate/leaving.md", "Continue on a successor"): (1, "tests/integration/carrier/test_losing_and_leaving.py"),
-    ("docs/operate/leaving.md", "A larger chain"): (1, "tests/integration/carrier/leaving/test_lost_quorum.py"),
+    ("docs/operate/leaving.md", "A larger chain"): (1, "tests/integration/carrier/upkeep/leaving/test_lost_quorum.py"),
     ("docs/operate/keys.md", "Replace a lost node key"): (2, "tests/integration/cluster/test_wrong_files.py"),
     ("docs/audit/carrier-audit.md", "Audit a carrier"): (1, "tests/integration/carrier/audit/test_carrier_audit.py"),
     ("docs/audit/carrier-audit.md", "Export for an auditor"): (1, "tests/integration/project/test_demo.py"),
@@ -86,7 +89,7 @@ ELSEWHERE = {
     ("docs/operate/snapshots.md", "Restore a snapshot"): (1, "tests/integration/operations/test_snapshots.py"),
     ("docs/operate/snapshots.md", "After an erasure"): (1, "tests/integration/operations/test_snapshots.py"),
     ("docs/operate/availability.md", "Set up the standby"): (2, "tests/integration/carrier/test_availability.py"),
-    ("docs/operate/workers.md", "Add a worker"): (3, "tests/integration/carrier/workers/test_workers.py"),
+    ("docs/operate/workers.md", "Add a worker"): (3, "tests/integration/carrier/mediation/workers/test_workers.py"),
     ("docs/operate/availability.md", "Take over"): (1, "tests/integration/carrier/test_availability.py"),
     ("docs/operate/availability.md", "A member without a node"): (4, "tests/integration/carrier/test_availability.py"),
     ("docs/start/first-call.md", "Steps"): (1, "tests/integration/carrier/test_two_carriers.py"),

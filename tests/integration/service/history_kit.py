@@ -51,7 +51,7 @@ class Newcomer(Service):
 @contextmanager
 def newcomer(folder, monkeypatch):
     speed_up(monkeypatch)
-    parameters = msgspec.structs.replace(own_partners.PARAMETERS, record_window_ms=own_partners.RECORD_WINDOW_MS)
+    parameters = msgspec.structs.replace(own_chain.PARAMETERS, record_window_ms=own_chain.RECORD_WINDOW_MS)
     monkeypatch.setattr(own_chain, "PARAMETERS", parameters)
     service = Newcomer(folder, "alpha")
     service.carrier.agent_config.write_text('region = "DE"\n')

@@ -128,7 +128,7 @@ def test_metrics_have_amounts_only_for_those_who_may_read_them(tmp_path, monkeyp
 
         reader = alpha.request("POST", "/v1/tokens", {"name": "reader", "roles": ["settle-read"], "days": 1})["token"]
         totals = SimpleNamespace(calls={("beta", "matched"): 1}, amounts={("beta", "EUR"): (5, 1)})
-        monkeypatch.setattr("ledgerd.carrier.accounts.metrics.read_partner_totals", lambda *_: totals)
+        monkeypatch.setattr("ledgerd.carrier.billing.accounts.metrics.read_partner_totals", lambda *_: totals)
         monitor = alpha.request("POST", "/v1/tokens", {"name": "monitor", "roles": ["read"]})["token"]
         hidden = names(reader) - names(monitor)
         assert hidden == {"ledger_settle_charged", "ledger_settle_difference"}

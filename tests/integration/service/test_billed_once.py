@@ -10,7 +10,7 @@ import pytest
 from typer.testing import CliRunner
 
 from ledger.errors import LedgerError
-from ledgerd.carrier.account_pages.database_socket import open_database
+from ledgerd.carrier.service.account_api.database_socket import open_database
 from ledgerd.cli import ledgerctl
 from tests.integration.service.billing_model import Call
 from tests.integration.service.history_kit import DECK, day, export, newcomer
@@ -27,7 +27,7 @@ IN_UTC = {"timezone": "UTC"}
 
 @pytest.fixture
 def alpha(tmp_path, monkeypatch):
-    monkeypatch.setattr("ledgerd.carrier.trunks.service.moves.release.SEARCH_S", WAIT_S)
+    monkeypatch.setattr("ledgerd.carrier.backoffice.trunks.moves.release.SEARCH_S", WAIT_S)
     with newcomer(tmp_path, monkeypatch) as service:
         for name in SUPPLIERS:
             service.add_supplier(name)
@@ -98,7 +98,7 @@ def test_one_action_moves_both_accounts_with_the_corrected_durations(alpha, sour
         expect(alpha, **({} if owner == "alpha" else {owner: 130}))
     correct(alpha, "delta", "twin", 0)
     # The CDRs below arrive before the move is completed in the background.
-    monkeypatch.setattr("ledgerd.carrier.trunks.service.moves.completion._Progress.save", Mock())
+    monkeypatch.setattr("ledgerd.carrier.backoffice.trunks.moves.completion._Progress.save", Mock())
     give_trunk(alpha, "beta")
     assert apply_trunks(alpha, "beta")["restored"] == 1
     expect(alpha, beta=30)
@@ -158,8 +158,8 @@ def test_no_route_or_command_shows_or_signs_a_move_that_is_half_done(alpha, monk
     expect(alpha, beta=30)
     give_trunk(alpha, "gamma")
     with monkeypatch.context() as patch, open_database(alpha.carrier.own_chain.settlement) as earlier_command:
-        patch.setattr("ledgerd.carrier.trunks.move_gate.WAIT_S", 0.2)
-        patch.setattr("ledgerd.carrier.accounts.corrections.rerouting.send_changes", interrupt)
+        patch.setattr("ledgerd.carrier.mediation.trunks.move_gate.WAIT_S", 0.2)
+        patch.setattr("ledgerd.carrier.billing.corrections.rerouting.send_changes", interrupt)
         with pytest.raises(RefusedError, match="interrupted"):
             apply_trunks(alpha, "beta")
         with pytest.raises(RefusedError, match="calls are being moved"):
@@ -251,7 +251,7 @@ def withdraw_held_call(alpha):
 def test_a_call_that_follows_its_trunk_stops_the_closing_until_it_has_its_corrected_duration(alpha, monkeypatch):
     withdraw_held_call(alpha)
     with monkeypatch.context() as patch:
-        patch.setattr("ledgerd.carrier.trunks.service.moves.account_sides.AccountSides.correct", Mock())
+        patch.setattr("ledgerd.carrier.backoffice.trunks.moves.account_sides.AccountSides.correct", Mock())
         give_trunk(alpha, "delta")
         expect(alpha, delta=100)
         assert "waiting" in [obstacle["code"] for obstacle in obstacles(alpha, "delta")]
@@ -269,7 +269,7 @@ def test_a_call_on_its_way_to_another_account_is_not_restored(alpha, monkeypatch
     is_delivered = threading.Event()
     withdraw_held_call(alpha)
     with monkeypatch.context() as patch:
-        patch.setattr("ledgerd.carrier.trunks.service.moves.release.SEARCH_S", 0)
+        patch.setattr("ledgerd.carrier.backoffice.trunks.moves.release.SEARCH_S", 0)
         patch.setattr("ledgerd.intake.agent.delivery.delivery.Delivery._take_unsent", stall)
         give_trunk(alpha, "delta")
         until(is_delivered.is_set)
@@ -283,9 +283,9 @@ def test_a_side_whose_trunk_is_never_assigned_is_shown_as_expired_and_stays_a_ta
     alpha.send([cdr(alpha, "one", 100, age=3, source=CUSTOMER)])
     until_equal(alpha.open_calls, {"no_customer": 1})
     alpha.stop()
-    monkeypatch.setattr("ledgerd.carrier.router.router.HOLD_MS", 0)
-    monkeypatch.setattr("ledgerd.carrier.routed_calls.held_calls.LONGER_HOLD_MS", 0)
-    monkeypatch.setattr("ledgerd.carrier.router.router.UPKEEP_S", 0.5)
+    monkeypatch.setattr("ledgerd.carrier.mediation.router.router.HOLD_MS", 0)
+    monkeypatch.setattr("ledgerd.carrier.mediation.routed_calls.held_calls.LONGER_HOLD_MS", 0)
+    monkeypatch.setattr("ledgerd.carrier.mediation.router.router.UPKEEP_S", 0.5)
     alpha.start()
     until(lambda: "expired" in alpha.outcomes())
     assert alpha.open_calls() == {"no_customer": 1}

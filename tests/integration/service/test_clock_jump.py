@@ -48,7 +48,7 @@ def call(alpha, address, name, start_s):
 @pytest.fixture
 def two(virtual_machine, tmp_path, monkeypatch):
     """Yield two carriers with an agreed statement of 0.60 EUR."""
-    monkeypatch.setattr("ledgerd.carrier.router.router.UPKEEP_S", UPKEEP_S)
+    monkeypatch.setattr("ledgerd.carrier.mediation.router.router.UPKEEP_S", UPKEEP_S)
     monkeypatch.setattr("ledgerd.intake.agent.chain_agent.RETAIN_S", UPKEEP_S)
     with TwoServices(tmp_path, monkeypatch) as two:
         for one in two.both:

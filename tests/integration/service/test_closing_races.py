@@ -7,8 +7,8 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from ledgerd.carrier.router.router import Router
-from ledgerd.carrier.statements.account_state import AccountState
+from ledgerd.carrier.billing.statements.account_state import AccountState
+from ledgerd.carrier.mediation.router.router import Router
 from ledgerd.intake.agent.delivery.delivery import Delivery
 from tests.integration.service.billing_model import Call
 from tests.integration.service.test_invoice_checks import BETA, deck

@@ -81,7 +81,7 @@ def test_connected_file_and_its_upload_are_the_same_calls(alpha, tmp_path):
 
 
 def test_correct_file_is_not_disputed_while_our_calls_are_missing(alpha, monkeypatch):
-    monkeypatch.setattr("ledgerd.carrier.invoices.account_files.SURPLUS_CALLS_MAX", 0)
+    monkeypatch.setattr("ledgerd.carrier.assurance.invoices.account_files.SURPLUS_CALLS_MAX", 0)
     billed = {age: age for age in range(60, 70)}
     *later, earliest = cdrs(alpha, billed)
     alpha.add_supplier("beta", trunks=[BETA])

@@ -9,11 +9,11 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from ledgerd.carrier.invoices import checking
+from ledgerd.carrier.assurance.invoices import checking
 from tests.integration.service.billing_model import Call
 from tests.integration.service.lone_carrier_kit import lone_carrier
 from tests.integration.service.whole_way_kit import RefusedError, until, until_equal
-from tests.ledgerd.carrier.statements.files.test_balance_pdf import text_of
+from tests.ledgerd.carrier.billing.statements.files.test_balance_pdf import text_of
 
 DAYS = [datetime.now(UTC).date() - timedelta(ago) for ago in range(9, 4, -1)]
 ZONE, BETA = "Asia/Tokyo", "192.0.2.1"
@@ -142,7 +142,7 @@ def test_uploaded_files_are_checked_against_the_account(alpha, monkeypatch):
 
     assert alpha.request("POST", f"{PATH}/{again['check']['id']}/resolution", token=clerk)["resolved_by"] == "clerk"
     assert column(alpha, "in_doubt") == ["0.00", "0.00"]
-    monkeypatch.setattr("ledgerd.carrier.invoices.routes.BODY_BYTES_MAX", 100)
+    monkeypatch.setattr("ledgerd.carrier.assurance.invoices.routes.BODY_BYTES_MAX", 100)
     with pytest.raises(RefusedError, match=r"^413 .*Compress"):
         check(alpha, stated)
 

@@ -16,8 +16,8 @@ from ledger.codec import encode
 from ledger.errors import ConfigError
 from ledger.transaction import make_transaction
 from ledgerd.base.runtime.keyfile import read_key
-from ledgerd.carrier.accounts.follower import AccountFollower
 from ledgerd.carrier.app.notifications import Notifier
+from ledgerd.carrier.billing.accounts.follower import AccountFollower
 from ledgerd.carrier.installation.mail_outbox import MailOutbox, read_outbox
 from ledgerd.carrier.installation.mail_server import DEFAULT_PORTS, read_mail_server
 from ledgerd.cli import ledgerctl
@@ -105,7 +105,7 @@ def test_each_event_is_sent_once_despite_an_outage_and_restarts(tmp_path, monkey
     monkeypatch.setattr("ledgerd.carrier.app.notifications.POLL_S", 0.2)
     monkeypatch.setattr("ledgerd.carrier.app.notifications.EXPIRY_INTERVAL_MS", 500)
     monkeypatch.setattr("ledgerd.carrier.service.settlement_service.DISPUTE_INTERVAL_S", 0.5)
-    monkeypatch.setattr("ledgerd.carrier.overview.FIRST_READING_S", 3_600)
+    monkeypatch.setattr("ledgerd.carrier.assurance.overview.FIRST_READING_S", 3_600)
     rounds = count_calls(monkeypatch, Notifier, "_check_summary")
     reads = count_calls(monkeypatch, AccountFollower, "read_money")
     pair, smtp, day = TwoServices(tmp_path, monkeypatch), SmtpServer(tmp_path), str(TODAY - timedelta(5))
@@ -317,8 +317,8 @@ def test_server_that_confirms_slowly_gets_one_copy(tmp_path, monkeypatch):
 
 def test_failing_webhook_shows_in_the_metrics_and_the_status(tmp_path, monkeypatch):
     monkeypatch.setattr("ledgerd.carrier.app.notifications.POLL_S", 0.2)
-    monkeypatch.setattr("ledgerd.carrier.accounts.webhook_queue.RETRY_PAUSES_S", (0.05,))
-    monkeypatch.setattr("ledgerd.carrier.accounts.alerts.Webhook.post", lambda *_: "status 400")
+    monkeypatch.setattr("ledgerd.carrier.billing.accounts.webhook_queue.RETRY_PAUSES_S", (0.05,))
+    monkeypatch.setattr("ledgerd.carrier.billing.accounts.alerts.Webhook.post", lambda *_: "status 400")
     alpha = Service(tmp_path, "alpha")
     with webhook(tmp_path / "hook"):
         settlement = {"webhook_file": str(tmp_path / "hook")}

@@ -285,7 +285,7 @@ def erase_and_restore(alpha, folder):
 
 def test_accounts_without_a_partner_chain_bill_each_call_once(tmp_path, monkeypatch):
     for name in ("FIRST_READING_S", "REFRESH_S"):
-        monkeypatch.setattr(f"ledgerd.carrier.overview.{name}", 1)
+        monkeypatch.setattr(f"ledgerd.carrier.assurance.overview.{name}", 1)
     alpha = Service(tmp_path, "alpha")
     beta, gamma = OwnAccount(alpha, "beta"), OwnAccount(alpha, "gamma")
     alpha.start()

@@ -107,7 +107,7 @@ def test_withdrawn_calls_reach_their_new_partner_once(pairs, monkeypatch):
         raise LedgerError("interrupted")
 
     with monkeypatch.context() as patch:
-        patch.setattr("ledgerd.carrier.accounts.corrections.rerouting.send_changes", interrupt)
+        patch.setattr("ledgerd.carrier.billing.corrections.rerouting.send_changes", interrupt)
         with pytest.raises(RefusedError, match="interrupted"):
             alpha.settlement("/corrections/reroute", request)
     alpha.stop()

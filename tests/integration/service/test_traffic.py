@@ -16,8 +16,8 @@ from harness.reference_carrier.model import price_of
 from harness.reference_carrier.partners import REGION, Shape, make_partners
 from harness.reference_carrier.traffic import CARRIER_ADDRESS, Traffic
 
-from ledgerd.carrier.traffic import summing
-from ledgerd.carrier.traffic.service import traffic_upkeep
+from ledgerd.carrier.assurance.traffic import summing
+from ledgerd.carrier.assurance.traffic.service import traffic_upkeep
 from tests.integration.service.whole_way_kit import RefusedError, TwoServices, speed_up, until_equal
 from tests.waiting import WAIT_S
 

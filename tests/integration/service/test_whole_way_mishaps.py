@@ -23,7 +23,7 @@ from typer.testing import CliRunner
 
 from ledgerd.cli import ledgerctl
 from ledgerd.cli.ledgerctl import app as agent_app
-from tests.integration.carrier.standby.kit import ServiceWithStandby
+from tests.integration.carrier.upkeep.standby.kit import ServiceWithStandby
 from tests.integration.service.billing_model import Call
 from tests.integration.service.books_model import CUSTOMERS, SPARE, SUPPLIERS, BookedCall, Books
 from tests.integration.service.whole_way_kit import (

@@ -25,7 +25,7 @@ from ledgerd.carrier.app.main import THREADS_MAX, serve_carrier
 from ledgerd.carrier.audit.audit import audit_carrier
 from ledgerd.carrier.audit.text_report import describe_report
 from ledgerd.carrier.installation.directory import Carrier, ChainKeys, ChainSettings
-from ledgerd.carrier.trunks.trunks_file import write_trunks
+from ledgerd.carrier.mediation.trunks.trunks_file import write_trunks
 from ledgerd.cli import ledgerctl
 from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, corrected_document_event
 from ledgerd.intake.cdr.trunks.assigned import Trunk
@@ -39,7 +39,7 @@ from tests.waiting import WAIT_S, wait_until
 OWN_ADDRESS = "10.0.0.1"
 PARAMETERS = msgspec.structs.replace(FAST, slot_ms=100, heartbeat_slots=600)
 INTERVALS = {
-    "ledgerd.carrier.router.router.COLLECT_S": 0.05,
+    "ledgerd.carrier.mediation.router.router.COLLECT_S": 0.05,
     "ledgerd.intake.agent.dead_letter_handler.RETRY_POLL_INTERVAL_S": 0.1,
     "ledgerd.intake.agent.delivery.rules_monitor.STARTUP_POLL_S": 0.1,
     "ledgerd.intake.agent.inputs.watches.POLL_INTERVAL_S": 0.1,
@@ -49,7 +49,7 @@ INTERVALS = {
     "ledgerd.carrier.service.settlement_service.RETRY_DELAY_S": 0.2,
     "ledgerd.remote.governance.POLL_S": 0.1,
     "ledgerd.base.runtime.commit_pace.INTERVAL_S": 0.5,
-    "ledgerd.carrier.account_pages.page_service.KEEP_FACTOR": 0,
+    "ledgerd.carrier.service.account_api.page_service.KEEP_FACTOR": 0,
 }
 
 

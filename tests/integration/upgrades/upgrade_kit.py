@@ -14,7 +14,7 @@ from harness.warm_start import start_speaking
 from typer.testing import CliRunner
 
 from ledgerd.cli.verify import verify
-from tests.integration.carrier.statements.forgeries import unzip
+from tests.integration.carrier.billing.statements.forgeries import unzip
 from tests.integration.legs.kit import (
     ADDRESSES,
     CENTS_A_MINUTE,

@@ -9,8 +9,8 @@ import pytest
 
 from ledger.errors import StoreError
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.carrier.books.service import anchoring
-from ledgerd.carrier.standby.follower import try_update
+from ledgerd.carrier.backoffice.payments import anchoring
+from ledgerd.carrier.upkeep.standby.follower import try_update
 from ledgerd.doctor.standby_findings import examine_standby
 from ledgerd.node.backup import whole_backup
 from tests.integration.verdicts.kit import ERASED, OWN, PERSON, age, remove, run, succeed, world

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.ledgerd.carrier.router.sources_kit import NOW_MS
+from tests.ledgerd.carrier.mediation.router.sources_kit import NOW_MS
 from tests.ledgerd.carrier.settlement.carriers_kit import Carriers, at
 
 

@@ -10,7 +10,7 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 
 from ledgerd import Filters, FoundRecord, Refused, WrongArgument
-from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
+from ledgerd.carrier.service.account_api.api.extension import SETTLEMENT_API
 from ledgerd.client.found_records import RecordPages, query_of
 from ledgerd.client.node_requests import Request
 from ledgerd.node.api.openapi import openapi_document

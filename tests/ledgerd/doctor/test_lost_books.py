@@ -7,13 +7,13 @@ import pytest
 
 from ledger.errors import StoreError
 from ledger.util.time_units import DAY_MS
-from ledgerd.carrier.books.facts import BilledPeriod
-from ledgerd.carrier.books.requests import PaymentRequest
+from ledgerd.carrier.billing.books.facts import BilledPeriod
+from ledgerd.carrier.billing.books.requests import PaymentRequest
 from ledgerd.doctor.file_findings import examine_files
 from ledgerd.rating.periods import parse_period_days
 from tests.carrier_kit import make_carrier
-from tests.ledgerd.carrier.books.kit import Books
-from tests.ledgerd.carrier.books.test_entries import RELEASED
+from tests.ledgerd.carrier.billing.books.kit import Books
+from tests.ledgerd.carrier.billing.books.test_entries import RELEASED
 
 
 @pytest.mark.parametrize("damage", [lambda file: file.unlink(), lambda file: file.write_text("{")])

@@ -5,7 +5,7 @@ from prometheus_client import CollectorRegistry, generate_latest
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.base.runtime.disk_usage import DiskMonitor, DiskUsage, group_by_disk
-from ledgerd.carrier.accounts.metrics import InfoMetricFamily, _disk_metrics
+from ledgerd.carrier.billing.accounts.metrics import InfoMetricFamily, _disk_metrics
 from ledgerd.carrier.installation.service_status import ServiceStatus, WaitingStatus
 from ledgerd.doctor.answers import AgentAnswers, Answers, HealthAnswer
 from ledgerd.doctor.examine import examine

@@ -10,12 +10,12 @@ from collections.abc import Iterator
 from itertools import chain
 from typing import Final
 
-from ledgerd.carrier.books.books import CarrierBooks
-from ledgerd.carrier.books.records import CreditLimit, Entry, FeeEnd, MonthlyFee, PaymentTerm, Reversal
+from ledgerd.carrier.backoffice.partners.own_rates import OwnRates
+from ledgerd.carrier.billing.books.books import CarrierBooks
+from ledgerd.carrier.billing.books.records import CreditLimit, Entry, FeeEnd, MonthlyFee, PaymentTerm, Reversal
 from ledgerd.carrier.installation.activity import Activity, read_activity
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.own_chains import account_names
-from ledgerd.carrier.partners.own_rates import OwnRates
 from ledgerd.rating.currencies import format_money
 from ledgerd.rating.decks.deck_choices import BY_LRN
 

@@ -15,7 +15,7 @@ from aiohttp.typedefs import Handler
 
 from ledger.readable_json import parse_json
 from ledgerd.base.http.errors import ServiceDown
-from ledgerd.carrier.accounts.former_vaults import open_vault
+from ledgerd.carrier.billing.accounts.former_vaults import open_vault
 from ledgerd.carrier.installation.directory import Chain
 from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.former_chains import POLL_S

@@ -25,7 +25,7 @@ from ledgerd.carrier.app.access.auth_proxy import NAME_CHARACTERS_MAX
 from ledgerd.carrier.app.access.history import LISTED_MAX, list_activity
 from ledgerd.carrier.app.access.sessions import SESSION_MS
 from ledgerd.carrier.app.access.sign_in import SIGN_IN
-from ledgerd.carrier.books.service.money_routes import MONEY
+from ledgerd.carrier.backoffice.payments.money_routes import MONEY
 from ledgerd.carrier.installation.activity import Activity, record_activity
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.service.carrier_service import SERVICE

@@ -14,7 +14,7 @@ from ledger.errors import StoreDamaged
 from ledger.texts import Command, Text
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.carrier.books.books_file import BooksFile
+from ledgerd.carrier.billing.books.books_file import BooksFile
 from ledgerd.carrier.installation.activity import present_actor
 from ledgerd.carrier.installation.books_log import BooksLog, LogContents, LogEntry, make_entry, open_books_log
 from ledgerd.carrier.installation.own_chains import ACCOUNTS_DIRECTORY, account_names

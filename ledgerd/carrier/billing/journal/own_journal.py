@@ -47,6 +47,7 @@ from ledger.errors import StoreDamaged, StoreError
 from ledger.state.statements import StatementDigest
 from ledger.storage.durable_files import disk_errors
 from ledgerd.base.runtime.clock import now_ms
+from ledgerd.carrier.billing.books.bills import Bill
 from ledgerd.carrier.billing.journal import earlier_journals
 from ledgerd.carrier.billing.journal.encrypted_files import (
     RESTORE_HINT,
@@ -65,7 +66,6 @@ from ledgerd.carrier.billing.journal.logged_steps import (
 )
 from ledgerd.carrier.billing.journal.own_steps import Closing, RecordedCorrection, RecordedShift, TermsVersion
 from ledgerd.carrier.billing.link_keys import NONCE_BYTES, lock_directory
-from ledgerd.carrier.books.bills import Bill
 from ledgerd.carrier.installation.activity import present_actor
 from ledgerd.carrier.installation.books_log import LogContents, LogEntry, make_entry
 from ledgerd.carrier.installation.own_chains import JOURNAL_DIRECTORY, MOVED_FILE, PARTNER_FILE, Standing

@@ -9,6 +9,8 @@ from typing import Final
 
 import msgspec
 
+from ledgerd.carrier.billing.books.bills import Bill
+from ledgerd.carrier.billing.books.records import Entry
 from ledgerd.carrier.billing.formats.account_parts import (
     LOCAL_START,
     BillingTerms,
@@ -18,8 +20,6 @@ from ledgerd.carrier.billing.formats.account_parts import (
     TimeShift,
 )
 from ledgerd.carrier.billing.formats.statement import Statement
-from ledgerd.carrier.books.bills import Bill
-from ledgerd.carrier.books.records import Entry
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.periods import Cycle, Days
 

@@ -9,10 +9,10 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from decimal import Decimal
 
+from ledgerd.carrier.billing.books.facts import MonthCharges, month_end
 from ledgerd.carrier.billing.postings.books import BilledStatement, Books
 from ledgerd.carrier.billing.postings.entries import Side, other_side
 from ledgerd.carrier.billing.postings.views import Line
-from ledgerd.carrier.books.facts import MonthCharges, month_end
 from ledgerd.rating.money import round_total, to_call_units
 from ledgerd.rating.periods import Days, parse_period_days
 

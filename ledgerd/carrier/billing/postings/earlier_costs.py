@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from decimal import Decimal
 
+from ledgerd.carrier.billing.books.facts import EarlierCost
 from ledgerd.carrier.billing.postings.views import Line
-from ledgerd.carrier.books.facts import EarlierCost
 from ledgerd.rating.money import to_call_units
 from ledgerd.rating.periods import Days, parse_period_days
 

@@ -18,6 +18,7 @@ from ledger.state.decision import KeySignature
 from ledger.state_entries import AgreementEntry
 from ledgerd.carrier.billing.journal.own_accounts import OwnAccount
 from ledgerd.carrier.billing.journal.own_journal import JournalEntry
+from ledgerd.carrier.billing.statements.own_account_log import OwnAccountLog
 from ledgerd.carrier.billing.terms.proposed_terms import ProposedTerms
 from ledgerd.carrier.settlement.agreements.proposal import dispute_rules, make_terms
 from ledgerd.carrier.settlement.messages.agreement_terms import terms_digest
@@ -25,7 +26,6 @@ from ledgerd.carrier.settlement.messages.correspondence import Correspondence, M
 from ledgerd.carrier.settlement.messages.encrypted_messages import MessageContents, OfferWithTerms
 from ledgerd.carrier.settlement.messages.partner_messages import OfferStep
 from ledgerd.carrier.settlement.messages.settlement_client import SettlementClient
-from ledgerd.carrier.statements.own_account_log import OwnAccountLog
 
 CACHED_ACCOUNTS: Final = 1_024
 _DEFAULTS: Final = ProposedTerms()

@@ -18,12 +18,12 @@ from ledger.state.disputes import is_over
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
+from ledgerd.carrier.billing.statements.own_account_log import OwnAccountLog
 from ledgerd.carrier.billing.sums.billing_totals import DestinationLine, read_destination_lines
 from ledgerd.carrier.settlement.messages.correspondence import Correspondence
 from ledgerd.carrier.settlement.messages.encrypted_messages import MessageContents, ReferenceKeyDeletionNotice
 from ledgerd.carrier.settlement.messages.key_store import KeyStore
 from ledgerd.carrier.settlement.messages.settlement_client import SettlementClient
-from ledgerd.carrier.statements.own_account_log import OwnAccountLog
 
 STATED_DAYS_MAX: Final = 62
 """Number of days after which the chain accepts no more statements of a day."""

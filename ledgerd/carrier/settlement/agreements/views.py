@@ -25,6 +25,7 @@ from ledgerd.base.tables.workbooks import escape_formula
 from ledgerd.carrier.billing.formats.account_parts import BillingTerms, default_billing
 from ledgerd.carrier.billing.formats.comments import comment_text
 from ledgerd.carrier.billing.formats.price_lists import rate_of
+from ledgerd.carrier.billing.statements.own_account_log import OwnAccountLog
 from ledgerd.carrier.billing.terms.rate_views import RateView, rate_view
 from ledgerd.carrier.settlement.agreements.backdating import describe_backdating
 from ledgerd.carrier.settlement.agreements.offer_history import read_offers
@@ -35,7 +36,6 @@ from ledgerd.carrier.settlement.messages.agreement_terms import Terms
 from ledgerd.carrier.settlement.messages.correspondence import Correspondence, ReceivedOffer, offer_problem
 from ledgerd.carrier.settlement.messages.held_calls import oldest_held_ms
 from ledgerd.carrier.settlement.messages.settlement_client import SettlementClient
-from ledgerd.carrier.statements.own_account_log import OwnAccountLog
 from ledgerd.rating.decks.price_conditions import describe_condition
 from ledgerd.rating.money import RATE_PLACES, format_amount
 from ledgerd.rating.periods import Cycle, format_day

@@ -26,6 +26,10 @@ from ledgerd.carrier.billing.postings.entries import Side, member_index
 from ledgerd.carrier.billing.postings.lines import count_calls
 from ledgerd.carrier.billing.postings.posting import Difference, sum_differences
 from ledgerd.carrier.billing.postings.views import Approval
+from ledgerd.carrier.billing.statements.account_log import AccountLog, open_account
+from ledgerd.carrier.billing.statements.account_state import find_unfinished
+from ledgerd.carrier.billing.statements.refusals import raise_first
+from ledgerd.carrier.billing.statements.statements import send_draft
 from ledgerd.carrier.billing.sums.account_calls import read_calendar
 from ledgerd.carrier.settlement.calls.disputed_calls import (
     ALL_CALLS,
@@ -59,10 +63,6 @@ from ledgerd.carrier.settlement.messages.encrypted_messages import MessageConten
 from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts, require_shared
 from ledgerd.carrier.settlement.statements.shared_state import SharedAccountState
 from ledgerd.carrier.settlement.statements.statement_messages import signed_step
-from ledgerd.carrier.statements.account_log import AccountLog, open_account
-from ledgerd.carrier.statements.account_state import find_unfinished
-from ledgerd.carrier.statements.refusals import raise_first
-from ledgerd.carrier.statements.statements import send_draft
 from ledgerd.rating.money import format_amount, parse_amount
 from ledgerd.rating.periods import Days, format_period
 

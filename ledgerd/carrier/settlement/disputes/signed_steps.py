@@ -8,15 +8,15 @@ from __future__ import annotations
 from typing import Final
 
 from ledgerd.carrier.billing.postings.views import StatementReview
-from ledgerd.carrier.settlement.disputes.disputes import disputes_with
-from ledgerd.carrier.settlement.history.note_history import read_notes
-from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts
-from ledgerd.carrier.statements.account_log import AccountLog
-from ledgerd.carrier.statements.files.statement_rows import (
+from ledgerd.carrier.billing.statements.account_log import AccountLog
+from ledgerd.carrier.billing.statements.files.statement_rows import (
     SignedRow,
     describe_payments,
     statement_signatures,
 )
+from ledgerd.carrier.settlement.disputes.disputes import disputes_with
+from ledgerd.carrier.settlement.history.note_history import read_notes
+from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts
 
 _STEPS: Final = {
     "open": "Opened",

@@ -19,9 +19,9 @@ from ledgerd.carrier.billing.legs.partner_records import ChainEvent
 from ledgerd.carrier.billing.postings.books import Basis, BilledStatement
 from ledgerd.carrier.billing.postings.entries import Side, other_side
 from ledgerd.carrier.billing.postings.views import Signature
+from ledgerd.carrier.billing.statements.statement_history import SentStatement, StatementHistory
 from ledgerd.carrier.settlement.messages.correspondence import Correspondence
 from ledgerd.carrier.settlement.messages.partner_messages import SignedStep
-from ledgerd.carrier.statements.statement_history import SentStatement, StatementHistory
 from ledgerd.rating.periods import Days, overlaps
 
 

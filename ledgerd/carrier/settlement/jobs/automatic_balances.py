@@ -17,18 +17,18 @@ from ledger.errors import ConfigError, LedgerError
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.base.runtime import clock
 from ledgerd.base.runtime.logs import get_log
-from ledgerd.carrier.accounts.alerts import AlertSender
+from ledgerd.carrier.billing.accounts.alerts import AlertSender
 from ledgerd.carrier.billing.formats.balance import describe_balance
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.postings.entries import other_side
 from ledgerd.carrier.billing.postings.posting import deviation
 from ledgerd.carrier.billing.postings.views import Approval
+from ledgerd.carrier.billing.statements.account_log import open_account
+from ledgerd.carrier.billing.statements.account_state import AccountState
+from ledgerd.carrier.billing.statements.refusals import StatementMismatch
+from ledgerd.carrier.billing.statements.statements import send_statement
 from ledgerd.carrier.settlement.statements.approval import agree_to_statement
 from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts
-from ledgerd.carrier.statements.account_log import open_account
-from ledgerd.carrier.statements.account_state import AccountState
-from ledgerd.carrier.statements.refusals import StatementMismatch
-from ledgerd.carrier.statements.statements import send_statement
 from ledgerd.rating.money import format_amount
 from ledgerd.rating.periods import Calendar, Cycle, Days, format_day, period_of
 

@@ -17,9 +17,9 @@ import msgspec
 from ledger.state.disputes import dispute_at
 from ledger.state_entries import DisputeStage, DisputeState
 from ledger.util.time_units import DAY_MS
-from ledgerd.carrier.accounts.alert_texts import LAST_DAY_PREFIX, without_numbers
-from ledgerd.carrier.accounts.alerts import AlertSender
-from ledgerd.carrier.accounts.metrics import ServiceStatus
+from ledgerd.carrier.billing.accounts.alert_texts import LAST_DAY_PREFIX, without_numbers
+from ledgerd.carrier.billing.accounts.alerts import AlertSender
+from ledgerd.carrier.billing.accounts.metrics import ServiceStatus
 from ledgerd.carrier.billing.postings.entries import member_index
 from ledgerd.carrier.settlement.disputes.disputes import outcome_if_unanswered, reason_name
 from ledgerd.carrier.settlement.history.dispute_history import DisputeCase, read_disputes

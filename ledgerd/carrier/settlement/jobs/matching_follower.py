@@ -10,12 +10,12 @@ from typing import Any, Final
 
 from ledger.partner_references import ReferenceSecret
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.carrier.accounts.account_reader import AccountReader
-from ledgerd.carrier.accounts.block_steps import BlockStep
-from ledgerd.carrier.accounts.follower import AccountFollower, FollowerSettings
+from ledgerd.carrier.billing.accounts.account_reader import AccountReader
+from ledgerd.carrier.billing.accounts.block_steps import BlockStep
+from ledgerd.carrier.billing.accounts.follower import AccountFollower, FollowerSettings
+from ledgerd.carrier.billing.books.facts import OpenOffer
 from ledgerd.carrier.billing.legs.partner_records import ChainEvent, RecordToMatch
 from ledgerd.carrier.billing.terms.agreed_terms import AgreedTerms
-from ledgerd.carrier.books.facts import OpenOffer
 from ledgerd.carrier.settlement.agreements.iso_rounding import announce_iso
 from ledgerd.carrier.settlement.agreements.offers import offer_state
 from ledgerd.carrier.settlement.calls.live_matching import LiveMatcher

@@ -23,6 +23,10 @@ from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.postings.entries import other_side
 from ledgerd.carrier.billing.postings.obstacles import find_overlap, tolerated_differences
 from ledgerd.carrier.billing.postings.views import Approval, Gap, Obstacle, ToleratedDifference
+from ledgerd.carrier.billing.statements.account_log import open_period
+from ledgerd.carrier.billing.statements.refusals import Obstructed, StatementMismatch, apply_approval, raise_first
+from ledgerd.carrier.billing.statements.shared_particulars import store_particulars
+from ledgerd.carrier.billing.statements.statements import NO_APPROVAL
 from ledgerd.carrier.settlement.history.shared_statements import chain_days
 from ledgerd.carrier.settlement.messages.correspondence import Correspondence
 from ledgerd.carrier.settlement.messages.partner_messages import SignedStep
@@ -30,10 +34,6 @@ from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts
 from ledgerd.carrier.settlement.statements.statement_messages import (
     signed_step,
 )
-from ledgerd.carrier.statements.account_log import open_period
-from ledgerd.carrier.statements.refusals import Obstructed, StatementMismatch, apply_approval, raise_first
-from ledgerd.carrier.statements.shared_particulars import store_particulars
-from ledgerd.carrier.statements.statements import NO_APPROVAL
 from ledgerd.rating.periods import Days, format_period, overlaps
 
 SIGNING_MINUTES: Final = 10

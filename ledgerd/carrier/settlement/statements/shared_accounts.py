@@ -17,6 +17,11 @@ from ledgerd.carrier.billing.formats.account_parts import Correction, Correction
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.legs.partner_records import ChainEvent
 from ledgerd.carrier.billing.postings.statement_form import AGREED_FORM
+from ledgerd.carrier.billing.statements.account_log import AccountLog
+from ledgerd.carrier.billing.statements.account_state import AccountState
+from ledgerd.carrier.billing.statements.own_account_log import OwnAccountLog
+from ledgerd.carrier.billing.statements.statement_history import StatementHistory
+from ledgerd.carrier.billing.statements.unshifted_calls import refuse_held_calls
 from ledgerd.carrier.billing.terms.agreed_terms import AgreedTerms
 from ledgerd.carrier.billing.terms.correction_history import CorrectionHistory
 from ledgerd.carrier.installation.own_chains import keeps_own_accounts
@@ -26,11 +31,6 @@ from ledgerd.carrier.settlement.history.shared_statements import SharedStatement
 from ledgerd.carrier.settlement.messages.encrypted_messages import MessageContents
 from ledgerd.carrier.settlement.messages.settlement_client import SettlementClient
 from ledgerd.carrier.settlement.statements.shared_state import SharedAccountState
-from ledgerd.carrier.statements.account_log import AccountLog
-from ledgerd.carrier.statements.account_state import AccountState
-from ledgerd.carrier.statements.own_account_log import OwnAccountLog
-from ledgerd.carrier.statements.statement_history import StatementHistory
-from ledgerd.carrier.statements.unshifted_calls import refuse_held_calls
 from ledgerd.remote.governance import TransactionSubmitter
 
 

@@ -14,10 +14,10 @@ from ledgerd.carrier.billing.postings.books import BilledStatement, CallGroup
 from ledgerd.carrier.billing.postings.directions import find_one_sided, find_reversed, is_to_be_billed
 from ledgerd.carrier.billing.postings.entries import other_side
 from ledgerd.carrier.billing.postings.views import Gap
+from ledgerd.carrier.billing.statements.account_state import AccountState
 from ledgerd.carrier.billing.sums.call_sums import make_call_groups, read_call_sums
 from ledgerd.carrier.billing.sums.clock_offsets import describe_offset, measure_offsets
 from ledgerd.carrier.settlement.messages.correspondence import Correspondence
-from ledgerd.carrier.statements.account_state import AccountState
 from ledgerd.rating.periods import Days, format_period, overlaps
 
 

@@ -19,6 +19,7 @@ from ledger.state.statements import DAYS_KEPT, DAYS_KEPT_OF_MONTHS, StatementDig
 from ledger.state_entries import DisputeStage
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
+from ledgerd.carrier.billing.books.facts import OpenAmount
 from ledgerd.carrier.billing.formats.account_parts import StatementDetails
 from ledgerd.carrier.billing.formats.statement import StatementWithSecret, statement_digest
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
@@ -33,8 +34,12 @@ from ledgerd.carrier.billing.postings.obstacles import (
 )
 from ledgerd.carrier.billing.postings.posting import Draft, deviation
 from ledgerd.carrier.billing.postings.views import Account, Gap, Obstacle
+from ledgerd.carrier.billing.statements.account_doubts import find_assumed_directions
+from ledgerd.carrier.billing.statements.account_state import AccountState, first_day_after_deletion
+from ledgerd.carrier.billing.statements.refusals import raise_first
+from ledgerd.carrier.billing.statements.shared_particulars import store_particulars
+from ledgerd.carrier.billing.statements.statement_history import SentStatement
 from ledgerd.carrier.billing.sums.account_calls import read_events
-from ledgerd.carrier.books.facts import OpenAmount
 from ledgerd.carrier.settlement.agreements.iso_rounding import is_iso_agreed
 from ledgerd.carrier.settlement.agreements.reference_key_deletion import deletion_reports, reference_keys_deleted_before
 from ledgerd.carrier.settlement.agreements.terms_reader import accepted_offers, read_partner_terms
@@ -54,11 +59,6 @@ from ledgerd.carrier.settlement.statements.statement_messages import (
     list_unreported_prices,
     signed_step,
 )
-from ledgerd.carrier.statements.account_doubts import find_assumed_directions
-from ledgerd.carrier.statements.account_state import AccountState, first_day_after_deletion
-from ledgerd.carrier.statements.refusals import raise_first
-from ledgerd.carrier.statements.shared_particulars import store_particulars
-from ledgerd.carrier.statements.statement_history import SentStatement
 from ledgerd.rating.money import round_total
 from ledgerd.rating.periods import Days, format_day, format_period
 

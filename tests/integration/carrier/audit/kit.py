@@ -17,8 +17,8 @@ import msgspec
 
 from ledgerd.intake.vault.reference_secrets import read_reference_secrets, write_reference_secrets
 from ledgerd.intake.vault.vault import Vault
-from tests.integration.carrier.statements.kit import get
-from tests.integration.carrier.statements.test_signed_statements import restart
+from tests.integration.carrier.billing.statements.kit import get
+from tests.integration.carrier.billing.statements.test_signed_statements import restart
 from tests.integration.legs.kit import (
     CENTS_A_MINUTE,
     DAY,
@@ -95,7 +95,9 @@ class AuditedCarrier(Carrier):
     def record_second_branch(self, call):
         """Record a duplicate, as the router of an earlier release did."""
         never = Mock(return_value=False)
-        with patch.multiple("ledgerd.carrier.duplicates.call_matcher", is_other_branch=never, needs_generation=never):
+        with patch.multiple(
+            "ledgerd.carrier.mediation.duplicates.call_matcher", is_other_branch=never, needs_generation=never
+        ):
             self.post_cdrs([call._replace(talk_s=call.talk_s + 1).cdr() | {"from_tag": "b"}])
             self.wait_until_idle()
         self.rebuild_database()

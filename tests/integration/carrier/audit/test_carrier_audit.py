@@ -32,14 +32,14 @@ from ledgerd.carrier.audit.export_signature import SIGNATURES_FILE, hash_files
 from ledgerd.carrier.audit.findings import Findings
 from ledgerd.carrier.audit.sources import EXPORT_FILE, open_source
 from ledgerd.carrier.audit.units import parse_period
-from ledgerd.carrier.statements.files.timestamping import TimestampAuthority
+from ledgerd.carrier.billing.statements.files.timestamping import TimestampAuthority
 from ledgerd.cli import ledgerctl
 from ledgerd.cli.verify import verify
 from ledgerd.doctor.file_findings import examine_files
 from tests.integration.carrier.audit import kit
 from tests.integration.carrier.audit.kit import CHANGES, CLOSED_DAY, DAYS, DROPPED_DAY, OPEN_DAY
-from tests.integration.carrier.statements.authority import running_authority
-from tests.integration.carrier.statements.forgeries import unzip
+from tests.integration.carrier.billing.statements.authority import running_authority
+from tests.integration.carrier.billing.statements.forgeries import unzip
 from tests.integration.documented_commands import ROOT
 from tests.integration.legs.kit import amounts_of
 from tests.integration.service.virtual_kit import virtual_carrier

@@ -26,7 +26,7 @@ from harness.warm_start import run_program
 from ledgerd.audit.receipts.receipt import verify_receipt
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.spool_gap import open_gap
-from ledgerd.carrier.account_pages.database_socket import open_database
+from ledgerd.carrier.service.account_api.database_socket import open_database
 from ledgerd.intake.agent.inputs.kafka_offsets import SavedOffsets
 from ledgerd.intake.agent.inputs.kafka_topic import KafkaTopicReader, parse_topic_settings
 from ledgerd.intake.cdr.platforms.registry import Adapters

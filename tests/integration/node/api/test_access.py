@@ -15,8 +15,8 @@ from aiohttp.test_utils import TestClient, TestServer, make_mocked_request
 from ledgerd.base.http.client_limits import ClientLimits
 from ledgerd.base.http.messages import Forbidden, Head, TokenCheck
 from ledgerd.base.runtime.keyfile import ROLES, new_token, with_included_roles
-from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
-from ledgerd.carrier.account_pages.page_requests import WebPageRequest, WebPageResponse
+from ledgerd.carrier.service.account_api.api.extension import SETTLEMENT_API
+from ledgerd.carrier.service.account_api.page_requests import WebPageRequest, WebPageResponse
 from ledgerd.cli.common.extensions import load_settlement_api
 from ledgerd.intake.cdr.builder import CarrierProfile
 from ledgerd.intake.vault.vault import Vault

@@ -9,16 +9,16 @@ from decimal import Decimal
 import pytest
 from harness.earlier_releases import RELEASES, python_of
 
-from tests.integration.carrier.statements import account_histories
-from tests.integration.carrier.statements.account_histories import DAYS, Accountant, read_documents
-from tests.integration.carrier.statements.test_bills import check_bill
+from tests.integration.carrier.billing.statements import account_histories
+from tests.integration.carrier.billing.statements.account_histories import DAYS, Accountant, read_documents
+from tests.integration.carrier.billing.statements.test_bills import check_bill
 from tests.unpacking import install_release, unpack_commit
 from tests.virtual.machine import virtual_machine
 
 IN_RELEASE_1_8 = """
 import json, pathlib, sys
 sys.path[:0] = [".", "scripts"]
-from tests.integration.carrier.statements.account_histories import Accountant, read_documents, start_histories
+from tests.integration.carrier.billing.statements.account_histories import Accountant, read_documents, start_histories
 from tests.integration.service.virtual_kit import virtual_carrier
 
 folder = pathlib.Path(sys.argv[1])
@@ -50,7 +50,7 @@ def upgraded(tmp_path_factory):
     folder, release = tmp_path_factory.mktemp("carrier"), tmp_path_factory.mktemp("release") / "program"
     install_release(RELEASES["1.8.0"], release)
     unpack_commit(RELEASES["1.8.0"], release, "tests", "docs", "scripts")
-    shutil.copy(account_histories.__file__, release / "tests/integration/carrier/statements")
+    shutil.copy(account_histories.__file__, release / "tests/integration/carrier/billing/statements")
     subprocess.run([python_of(release), "-c", IN_RELEASE_1_8, folder], cwd=release, check=True, timeout=500)
     with virtual_machine() as machine:
         machine.clock.jump(3600)

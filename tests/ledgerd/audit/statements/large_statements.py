@@ -7,7 +7,15 @@ from hashlib import sha256
 
 from ledger.crypto import PrivateKey
 from ledger.genesis import Role, chain_id_of, genesis_from_json
-from tests.integration.carrier.statements.forgeries import FORMAT_2, rows_of, signed, table, unzip, with_calls, without
+from tests.integration.carrier.billing.statements.forgeries import (
+    FORMAT_2,
+    rows_of,
+    signed,
+    table,
+    unzip,
+    with_calls,
+    without,
+)
 
 KEY = PrivateKey.generate()
 FIRST_S = 1_790_000_000

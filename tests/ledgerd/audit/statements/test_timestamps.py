@@ -12,8 +12,8 @@ from cryptography.x509 import load_pem_x509_certificates
 from ledger.errors import InvalidProof
 from ledgerd.audit.statements.timestamp_responses import _SIGNED_DATA_PATH, _descend
 from ledgerd.audit.statements.timestamps import verify_timestamp
-from ledgerd.carrier.statements.files.timestamping import TimestampAuthority
-from tests.integration.carrier.statements.authority import openssl, running_authority
+from ledgerd.carrier.billing.statements.files.timestamping import TimestampAuthority
+from tests.integration.carrier.billing.statements.authority import openssl, running_authority
 
 MESSAGE = b"a statement"
 

@@ -9,9 +9,9 @@ from types import SimpleNamespace
 import pytest
 
 from ledger.errors import InputError
-from ledgerd.carrier.accounts.corrections.corrections import read_changes
+from ledgerd.carrier.assurance.traffic.exchange_rate_files import read_reference_rates
+from ledgerd.carrier.billing.corrections.corrections import read_changes
 from ledgerd.carrier.settlement.agreements import proposal, rates
-from ledgerd.carrier.traffic.exchange_rate_files import read_reference_rates
 
 NAMESPACE = "urn:oasis:names:tc:opendocument:xmlns"
 PROPOSED = SimpleNamespace(holidays=(), timezone="")

@@ -13,8 +13,8 @@ import pytest
 
 from ledger.errors import StoreDamaged, StoreError
 from ledgerd.carrier.installation.books_log import BooksLog, make_entry
-from tests.ledgerd.carrier.books.kit import Books
-from tests.ledgerd.carrier.books.test_entries import RELEASED
+from tests.ledgerd.carrier.billing.books.kit import Books
+from tests.ledgerd.carrier.billing.books.test_entries import RELEASED
 
 WRITER = """
 import pathlib, sys

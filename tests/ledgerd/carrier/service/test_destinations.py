@@ -6,7 +6,7 @@ import pytest
 
 from ledger.partner_references import ReferenceSecret
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.carrier.routed_calls.table import ALWAYS, ChainReferences, Destination, RoutingTable
+from ledgerd.carrier.mediation.routed_calls.table import ALWAYS, ChainReferences, Destination, RoutingTable
 from ledgerd.carrier.service.destinations import ChainFacts, cover_of_agreements, destinations_of
 from ledgerd.intake.cdr.call_routes import FROM_PARTNER
 from ledgerd.intake.cdr.partner_references import CallPartners

@@ -5,9 +5,9 @@ from decimal import Decimal
 from typer.testing import CliRunner
 
 from ledgerd.base.runtime.keyfile import read_secret
-from ledgerd.carrier.accounts.corrections.corrections import RecordChange, send_corrections
+from ledgerd.carrier.billing.corrections.corrections import RecordChange, send_corrections
+from ledgerd.carrier.billing.statements.statements import Approval, send_statement
 from ledgerd.carrier.settlement.statements.approval import agree_to_statement
-from ledgerd.carrier.statements.statements import Approval, send_statement
 from ledgerd.cli import ledgerctl
 from tests.carrier_kit import make_carrier
 from tests.ledgerd.carrier.settlement.carriers_kit import FIRST_DAY, Carrier, Carriers, at, deck

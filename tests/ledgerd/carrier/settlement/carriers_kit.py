@@ -38,13 +38,13 @@ from ledger.state_entries import DisputeRules, KeyEntry, KeyStatus, MemberEntry,
 from ledger.transaction import Kind, Transaction, make_transaction, tx_id_of
 from ledger.util.time_units import DAY_MS
 from ledgerd.audit.chain.raw_blocks import RawBlock
-from ledgerd.carrier.accounts import follower
-from ledgerd.carrier.accounts.corrections import reassignment
+from ledgerd.carrier.billing.accounts import follower
+from ledgerd.carrier.billing.corrections import reassignment
 from ledgerd.carrier.billing.formats.price_lists import PriceRow, price_list_digest
+from ledgerd.carrier.billing.statements import final_records
 from ledgerd.carrier.service.settlement_settings import SettleSettings, open_follower
 from ledgerd.carrier.settlement.messages.agreement_terms import Rounding, Terms
 from ledgerd.carrier.settlement.statements.shared_accounts import open_accounts
-from ledgerd.carrier.statements import final_records
 from ledgerd.intake.cdr.partner_references import PartnerReferences, parse_partners
 from ledgerd.intake.vault.call_destinations import find_destinations, parse_query
 from ledgerd.intake.vault.vault import RoutedRecords

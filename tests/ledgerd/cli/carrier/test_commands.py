@@ -6,8 +6,8 @@ import pytest
 from typer.testing import CliRunner
 
 from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.mediation.trunks.trunks_file import parse_trunk
 from ledgerd.carrier.service.chain_settings import read_platform, read_routing
-from ledgerd.carrier.trunks.trunks_file import parse_trunk
 from ledgerd.cli.carrier.pairing import finish
 from ledgerd.cli.ledgerctl import app
 from ledgerd.intake.cdr.call_routes import FROM_PARTNER

@@ -7,7 +7,7 @@ import pytest
 from typer.testing import CliRunner
 
 from ledgerd.carrier.billing.postings.views import Account
-from ledgerd.carrier.statements import account_views
+from ledgerd.carrier.billing.statements import account_views
 from ledgerd.cli.ledgerctl import app
 from ledgerd.cli.settle import balance
 from ledgerd.cli.settle.agreement import SettlementOptions

@@ -10,8 +10,8 @@ import pytest
 from typer.testing import CliRunner
 
 from ledger.errors import ConfigError, StoreError
-from ledgerd.carrier.account_pages.database_socket import DatabaseRequest, request_database
 from ledgerd.carrier.billing.legs.call_database import FILE_NAME
+from ledgerd.carrier.service.account_api.database_socket import DatabaseRequest, request_database
 from ledgerd.cli import ledgerctl
 from ledgerd.cli.settle.run import _print_differences
 from ledgerd.cli.settle.settle import app
@@ -83,6 +83,6 @@ def test_differences_takes_the_partner_as_an_argument(tmp_path, monkeypatch):
         partners.append(request.partner)
         return SimpleNamespace(differences=[], time_ms=0)
 
-    monkeypatch.setattr("ledgerd.carrier.account_pages.database_socket.request_database", answer)
+    monkeypatch.setattr("ledgerd.carrier.service.account_api.database_socket.request_database", answer)
     assert CliRunner().invoke(ledgerctl.app, ["differences", "beta", "--folder", str(tmp_path)]).exit_code == 0
     assert partners == ["beta"]

@@ -7,7 +7,7 @@ from itertools import accumulate, count, product
 import pytest
 from msgspec.structs import replace
 
-from ledgerd.carrier.router.sorter import CallSorter
+from ledgerd.carrier.mediation.router.sorter import CallSorter
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles
 from ledgerd.file_checks.exports.export_file import ExportFile
 from ledgerd.file_checks.exports.questions import open_questions, settled_choices

@@ -12,7 +12,7 @@ from ledger.errors import FieldError
 from ledger.partner_references import ReferencedCall, compute_reference_tokens
 from ledger.rules.ruleset import RuleSet
 from ledger.util.time_units import MINUTE_MS
-from ledgerd.carrier.routed_calls.table import ChainReferences
+from ledgerd.carrier.mediation.routed_calls.table import ChainReferences
 from ledgerd.intake.agent.building.build_results import BuiltRecord
 from ledgerd.intake.agent.building.call_assembly import JoinTimeouts
 from ledgerd.intake.agent.building.record_builder import ChainRules, RecordBuilder

@@ -20,7 +20,7 @@ from ledgerd.base.http.errors import ApiError, Forbidden, Unauthorized, problem_
 from ledgerd.base.http.json_responses import problem_response
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keyfile import Token, new_token
-from ledgerd.carrier.account_pages.api.extension import SETTLEMENT_API
+from ledgerd.carrier.service.account_api.api.extension import SETTLEMENT_API
 from ledgerd.node.api.ingest.batch import refused_view
 from ledgerd.node.api.ingest.endpoints import _batch_response, split_transactions
 from ledgerd.node.api.openapi import ROUTES as NODE_ROUTES

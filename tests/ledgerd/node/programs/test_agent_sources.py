@@ -24,7 +24,7 @@ from ledgerd.intake.agent.inputs.watches import SourceKind, Watch
 from ledgerd.intake.cdr.platforms.registry import Adapters
 from ledgerd.node.programs import agent_sources
 from ledgerd.node.programs.agent_sources import ConfiguredSources, SourceSettings
-from tests.ledgerd.carrier.router.test_router import Installation
+from tests.ledgerd.carrier.mediation.router.test_router import Installation
 from tests.ledgerd.intake.agent.inputs.test_followed_table import TABLE, Table, TableFollower, TableProgress
 from tests.ledgerd.intake.kafka.stand_in import Cluster
 

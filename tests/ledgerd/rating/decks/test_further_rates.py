@@ -6,7 +6,7 @@ import duckdb
 import pytest
 
 from ledger.errors import ConfigError
-from ledgerd.carrier.partners.rate_drafts import can_stay_open
+from ledgerd.carrier.backoffice.partners.rate_drafts import can_stay_open
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.price_list import read_deck
 

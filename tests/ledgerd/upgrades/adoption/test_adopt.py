@@ -14,8 +14,8 @@ from ledger.errors import ConfigError, LedgerError, StoreLocked, StoreVersion
 from ledger.storage.leveldb import LevelStore
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keyfile import read_secret
+from ledgerd.carrier.mediation.trunks.trunks_file import read_trunks
 from ledgerd.carrier.service.chain_settings import node_config, read_platform, settlement_options
-from ledgerd.carrier.trunks.trunks_file import read_trunks
 from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, dead_letter_event
 from ledgerd.intake.agent.spool.spool import Spool
 from ledgerd.intake.cdr.trunks.assigned import Trunk

@@ -8,12 +8,12 @@ from msgspec.structs import replace
 
 from ledgerd.carrier.audit import steps
 from ledgerd.carrier.audit.bills import check as audit
-from ledgerd.carrier.books.balances import compute_balances
-from ledgerd.carrier.books.biller import Biller
-from ledgerd.carrier.books.bills import list_separate_ids
-from ledgerd.carrier.books.books import CarrierBooks
-from ledgerd.carrier.books.facts import BilledPeriod
-from ledgerd.carrier.books.records import Entry, Reversal, Share
+from ledgerd.carrier.billing.books.balances import compute_balances
+from ledgerd.carrier.billing.books.biller import Biller
+from ledgerd.carrier.billing.books.bills import list_separate_ids
+from ledgerd.carrier.billing.books.books import CarrierBooks
+from ledgerd.carrier.billing.books.facts import BilledPeriod
+from ledgerd.carrier.billing.books.records import Entry, Reversal, Share
 
 PERIODS = [(day, day + 29) for day in range(0, 150, 30)]
 SIGNS = {"us": 1, "partner": -1}

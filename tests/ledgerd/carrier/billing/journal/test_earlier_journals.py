@@ -15,9 +15,9 @@ from ledgerd.carrier.billing.formats.balance import statement_payments
 from ledgerd.carrier.billing.journal.logged_steps import LoggedStep
 from ledgerd.carrier.billing.journal.own_accounts import OwnAccount
 from ledgerd.carrier.billing.link_keys import LinkKeys
+from ledgerd.carrier.billing.statements.statement_history import ClosingHistory
 from ledgerd.carrier.billing.terms.own_account_terms import read_own_corrections
 from ledgerd.carrier.billing.terms.own_terms import read_present_terms, store_terms
-from ledgerd.carrier.statements.statement_history import ClosingHistory
 from ledgerd.rating.periods import format_day
 
 EARLIER = json.loads(Path(__file__).with_name("journal_of_1_3.json").read_text())

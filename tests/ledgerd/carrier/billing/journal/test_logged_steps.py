@@ -11,7 +11,7 @@ from ledger.errors import StoreError
 from ledgerd.carrier.billing.journal.logged_steps import LoggedStep
 from ledgerd.carrier.installation.books_log import BooksLog
 from ledgerd.doctor.file_findings import examine_files
-from tests.ledgerd.carrier.books.kit import Books
+from tests.ledgerd.carrier.billing.books.kit import Books
 from tests.ledgerd.carrier.settlement.accounts_kit import InBooks
 from tests.ledgerd.carrier.settlement.carriers_kit import at
 

@@ -8,7 +8,7 @@ import pytest
 from ledgerd.carrier.billing.legs.batches import LeftOut, LegBatch, PendingBatches
 from ledgerd.carrier.billing.legs.leg import Leg
 from ledgerd.carrier.billing.legs.leg_facts import LegFacts
-from ledgerd.carrier.erasures.routed_trunks import erase_routed_trunks
+from ledgerd.carrier.upkeep.erasures.routed_trunks import erase_routed_trunks
 from ledgerd.intake.agent.delivery.outbox import Outbox, SignedTransaction
 from ledgerd.intake.vault.vault import Vault
 

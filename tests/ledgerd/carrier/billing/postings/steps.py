@@ -7,15 +7,20 @@ from decimal import Decimal
 from io import StringIO
 from typing import Any
 
-from ledgerd.carrier.accounts.corrections.corrections import RecordChange, send_corrections
+from ledgerd.carrier.billing.corrections.corrections import RecordChange, send_corrections
 from ledgerd.carrier.billing.postings.lines import describe_payments
 from ledgerd.carrier.billing.postings.views import Account, Approval, StatementReview
+from ledgerd.carrier.billing.statements.account_views import (
+    find_agreed,
+    iter_posted_calls,
+    read_account,
+    review_statement,
+)
+from ledgerd.carrier.billing.statements.files.statement_files import write_calls_csv
+from ledgerd.carrier.billing.statements.statements import send_statement
 from ledgerd.carrier.settlement.disputes.disputes import answer_dispute, open_dispute
 from ledgerd.carrier.settlement.jobs.call_price_sender import CallPriceSender
 from ledgerd.carrier.settlement.statements.approval import agree_to_statement
-from ledgerd.carrier.statements.account_views import find_agreed, iter_posted_calls, read_account, review_statement
-from ledgerd.carrier.statements.files.statement_files import write_calls_csv
-from ledgerd.carrier.statements.statements import send_statement
 from ledgerd.rating.periods import parse_period_days
 from tests.ledgerd.carrier.settlement.carriers_kit import Carrier, Carriers
 

@@ -12,21 +12,21 @@ from msgspec.structs import replace
 from ledger.errors import ConfigError
 from ledger.state_entries import OverdueOutcome
 from ledger.util.time_units import DAY_MS
-from ledgerd.carrier.accounts.corrections.corrections import RecordChange, read_changes
-from ledgerd.carrier.accounts.corrections.reassignment import find_reassignable, send_reassignment
+from ledgerd.carrier.billing.corrections.corrections import RecordChange, read_changes
+from ledgerd.carrier.billing.corrections.reassignment import find_reassignable, send_reassignment
 from ledgerd.carrier.billing.formats.balance import balance_document
 from ledgerd.carrier.billing.legs.agent_queries import AgentQueries
 from ledgerd.carrier.billing.postings.books import Basis
 from ledgerd.carrier.billing.postings.views import Approval
+from ledgerd.carrier.billing.statements.account_log import open_account
+from ledgerd.carrier.billing.statements.account_views import iter_posted_calls
+from ledgerd.carrier.billing.statements.refusals import Obstructed, StatementMismatch
+from ledgerd.carrier.billing.statements.statements import send_statement
 from ledgerd.carrier.settlement.agreements.reference_key_deletion import (
     delete_reference_keys,
     request_reference_key_deletion,
 )
 from ledgerd.carrier.settlement.disputes.notes import answer_note, propose_note
-from ledgerd.carrier.statements.account_log import open_account
-from ledgerd.carrier.statements.account_views import iter_posted_calls
-from ledgerd.carrier.statements.refusals import Obstructed, StatementMismatch
-from ledgerd.carrier.statements.statements import send_statement
 from ledgerd.rating.periods import parse_period_days
 from tests.ledgerd.carrier.billing.postings.kit import start_with
 from tests.ledgerd.carrier.billing.postings.steps import (

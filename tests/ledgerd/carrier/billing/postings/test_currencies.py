@@ -6,7 +6,7 @@ from decimal import Decimal
 import pytest
 
 from ledger.codec import decode, encode
-from ledgerd.carrier.leaving.archive_file import ArchivedStatement
+from ledgerd.carrier.upkeep.leaving.archive_file import ArchivedStatement
 from tests.ledgerd.carrier.billing.postings import steps
 from tests.ledgerd.carrier.settlement.carriers_kit import FIRST_DAY, Carriers, at, deck
 

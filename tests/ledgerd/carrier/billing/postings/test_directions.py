@@ -16,12 +16,12 @@ from typing import Any, NamedTuple
 import pytest
 
 from ledger.errors import ConfigError
-from ledgerd.carrier.accounts.corrections.corrections import RecordChange
-from ledgerd.carrier.accounts.corrections.rerouting import find_rerouting, send_rerouting
+from ledgerd.carrier.billing.corrections.corrections import RecordChange
+from ledgerd.carrier.billing.corrections.rerouting import find_rerouting, send_rerouting
 from ledgerd.carrier.billing.postings.views import DOUBT_KINDS, Gap, Payment
+from ledgerd.carrier.billing.statements.account_views import read_account, review_statement
 from ledgerd.carrier.billing.sums.account_calls import read_gaps
-from ledgerd.carrier.routed_calls.table import ChainReferences
-from ledgerd.carrier.statements.account_views import read_account, review_statement
+from ledgerd.carrier.mediation.routed_calls.table import ChainReferences
 from ledgerd.intake.cdr.partner_references import PartnerReferences, parse_partners
 from ledgerd.intake.cdr.trunks.call_sides import CallSides
 from ledgerd.rating.periods import parse_period_days

@@ -20,9 +20,9 @@ from ledgerd.carrier.billing.postings.books import (
 from ledgerd.carrier.billing.postings.lines import balances
 from ledgerd.carrier.billing.postings.obstacles import Threshold, find_unconfirmed
 from ledgerd.carrier.billing.postings.posting import draft_statement
+from ledgerd.carrier.billing.statements import statements
+from ledgerd.carrier.billing.statements.refusals import Obstructed
 from ledgerd.carrier.settlement.agreements.reference_key_deletion import request_reference_key_deletion
-from ledgerd.carrier.statements import statements
-from ledgerd.carrier.statements.refusals import Obstructed
 from ledgerd.rating.periods import format_day
 from tests.ledgerd.carrier.billing.postings.steps import account, adjustments, agree, claim, review, send, settle
 from tests.ledgerd.carrier.settlement.carriers_kit import FIRST_DAY, Carriers, Cdr, at, deck

@@ -9,19 +9,19 @@ import pytest
 
 from ledger.errors import ConfigError
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.carrier.accounts.corrections.corrections import RecordChange
-from ledgerd.carrier.accounts.corrections.time_shifts import ShiftRequest, send_shift
+from ledgerd.carrier.billing.corrections.corrections import RecordChange
+from ledgerd.carrier.billing.corrections.time_shifts import ShiftRequest, send_shift
 from ledgerd.carrier.billing.formats.price_lists import PriceRow
 from ledgerd.carrier.billing.postings.lines import describe_payments
 from ledgerd.carrier.billing.postings.tolerated import Tolerated
 from ledgerd.carrier.billing.postings.views import StatementReview
+from ledgerd.carrier.billing.statements.account_views import review_statement
+from ledgerd.carrier.billing.statements.own_calls import OwnCallCounter
+from ledgerd.carrier.billing.statements.refusals import Obstructed
 from ledgerd.carrier.billing.sums.overview import CallQuery, read_differences, read_partner_differences
 from ledgerd.carrier.installation.reconciliation import Size
 from ledgerd.carrier.settlement.agreements.terms_reader import read_agreed_terms
 from ledgerd.carrier.settlement.disputes.disputes import open_dispute
-from ledgerd.carrier.statements.account_views import review_statement
-from ledgerd.carrier.statements.own_calls import OwnCallCounter
-from ledgerd.carrier.statements.refusals import Obstructed
 from ledgerd.rating.periods import parse_period_days
 from tests.ledgerd.carrier.billing.postings.kit import start_with
 from tests.ledgerd.carrier.billing.postings.steps import (

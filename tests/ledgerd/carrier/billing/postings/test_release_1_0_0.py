@@ -24,8 +24,8 @@ import pytest
 from ledger.crypto import PrivateKey
 from ledger.errors import StoreDamaged
 from ledgerd.carrier.billing.formats.balance import balance_document
+from ledgerd.carrier.billing.statements.refusals import Obstructed
 from ledgerd.carrier.settlement.agreements.reference_key_deletion import delete_reference_keys
-from ledgerd.carrier.statements.refusals import Obstructed
 from tests.ledgerd.carrier.billing.postings.steps import account, adjustments, agree, review, settle
 from tests.ledgerd.carrier.settlement.carriers_kit import FIRST_DAY, Carriers
 

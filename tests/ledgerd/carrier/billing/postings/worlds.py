@@ -11,7 +11,7 @@ from tempfile import TemporaryDirectory
 
 from ledger.state.disputes import award_digest
 from ledger.util.time_units import DAY_MS
-from ledgerd.carrier.accounts.corrections.corrections import RecordChange, send_corrections
+from ledgerd.carrier.billing.corrections.corrections import RecordChange, send_corrections
 from ledgerd.carrier.billing.formats.price_lists import PriceRow
 from ledgerd.carrier.billing.postings.books import (
     Basis,
@@ -27,14 +27,14 @@ from ledgerd.carrier.billing.postings.entries import Cause, Entry
 from ledgerd.carrier.billing.postings.obstacles import Threshold, find_disagreements, find_overlap, is_lifted
 from ledgerd.carrier.billing.postings.posting import draft_statement
 from ledgerd.carrier.billing.postings.views import Approval
+from ledgerd.carrier.billing.statements.account_log import open_account
+from ledgerd.carrier.billing.statements.refusals import Obstructed
+from ledgerd.carrier.billing.statements.statements import send_statement
 from ledgerd.carrier.settlement.calls.disputed_calls import CallFilter
 from ledgerd.carrier.settlement.disputes.disputes import answer_dispute, open_dispute, submit_award
 from ledgerd.carrier.settlement.disputes.notes import answer_note, propose_note
 from ledgerd.carrier.settlement.messages.claims import Award, SignedAward, award_document_digest
 from ledgerd.carrier.settlement.statements.approval import agree_to_statement
-from ledgerd.carrier.statements.account_log import open_account
-from ledgerd.carrier.statements.refusals import Obstructed
-from ledgerd.carrier.statements.statements import send_statement
 from ledgerd.rating.money import format_price
 from ledgerd.rating.periods import Days, parse_period_days
 from tests.ledger.ledger_samples import CHAIN_ID

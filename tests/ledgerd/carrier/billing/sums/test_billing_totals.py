@@ -11,11 +11,6 @@ import pytest
 
 from ledger.cdr import Leg
 from ledger.errors import ConfigError
-from ledgerd.carrier.account_pages.database_socket import (
-    DatabaseRequest,
-    answer_request,
-    serve_socket,
-)
 from ledgerd.carrier.billing.legs.call_database import FILE_NAME
 from ledgerd.carrier.billing.legs.partner_records import RecordToMatch
 from ledgerd.carrier.billing.postings.books import Basis, Sums
@@ -30,6 +25,11 @@ from ledgerd.carrier.billing.sums.billing_totals import (
 )
 from ledgerd.carrier.billing.sums.call_sums import Breakdown, make_call_groups, read_call_sums
 from ledgerd.carrier.billing.sums.overview import count_ignored_records
+from ledgerd.carrier.service.account_api.database_socket import (
+    DatabaseRequest,
+    answer_request,
+    serve_socket,
+)
 from ledgerd.cli.settle.traffic import traffic
 from ledgerd.rating.periods import format_period, parse_period, parse_period_days
 from tests.integration.settle_pages_kit import pages_of

@@ -10,15 +10,15 @@ from itertools import count
 import pytest
 from msgspec.structs import replace
 
-from ledgerd.carrier.accounts.corrections.corrections import RecordChange, send_corrections
+from ledgerd.carrier.billing.corrections.corrections import RecordChange, send_corrections
 from ledgerd.carrier.billing.formats import call_trees
 from ledgerd.carrier.billing.formats.statement import make_statement, new_period
 from ledgerd.carrier.billing.postings.books import Basis
+from ledgerd.carrier.billing.statements import day_closing
 from ledgerd.carrier.billing.sums import day_trees
 from ledgerd.carrier.billing.sums.account_calls import ChargedCalls
 from ledgerd.carrier.billing.sums.call_sums import QUIET_MS
 from ledgerd.carrier.settlement.agreements.reference_key_deletion import delete_reference_keys
-from ledgerd.carrier.statements import day_closing
 from ledgerd.rating.periods import Days
 from tests.ledgerd.carrier.billing.postings.kit import start_with
 from tests.ledgerd.carrier.billing.postings.steps import settle

@@ -7,13 +7,13 @@ from contextlib import closing
 import pytest
 
 from ledger.errors import ConfigError
+from ledgerd.carrier.billing.statements.account_views import review_statement
 from ledgerd.carrier.settlement.agreements.rates import (
     describe_notice,
     draft_notice,
     list_notices,
     send_notice,
 )
-from ledgerd.carrier.statements.account_views import review_statement
 from ledgerd.rating.periods import parse_period_days
 from tests.ledgerd.carrier.billing.postings.kit import start_with
 from tests.ledgerd.carrier.settlement.carriers_kit import Carriers, at

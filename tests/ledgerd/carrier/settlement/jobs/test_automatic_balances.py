@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from structlog.testing import capture_logs
 
-from ledgerd.carrier.accounts.alerts import AlertSender
+from ledgerd.carrier.billing.accounts.alerts import AlertSender
 from ledgerd.carrier.settlement.jobs.automatic_balances import RECORDS_DELAY_MS, AutomaticBalances, due_periods
 from ledgerd.rating.periods import Calendar, format_period
 from tests.ledgerd.carrier.billing.postings.steps import account, review

@@ -12,8 +12,8 @@ from structlog.testing import capture_logs
 
 from ledger.state_entries import DisputeStage, OverdueOutcome
 from ledger.util.time_units import DAY_MS
-from ledgerd.carrier.accounts.alerts import AlertSender
-from ledgerd.carrier.accounts.metrics import ServiceStatus
+from ledgerd.carrier.billing.accounts.alerts import AlertSender
+from ledgerd.carrier.billing.accounts.metrics import ServiceStatus
 from ledgerd.carrier.settlement.jobs.dispute_alerts import (
     FIRST_ALERT,
     LAST_DAY_ALERT,

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from ledgerd.carrier.accounts.alerts import AlertSender
+from ledgerd.carrier.billing.accounts.alerts import AlertSender
 from ledgerd.carrier.service import settlement_service
 from tests.ledgerd.carrier.billing.postings import steps
 from tests.ledgerd.carrier.settlement.carriers_kit import WAIT_MS, Carriers, Cdr, at, deck

@@ -14,16 +14,16 @@ from random import Random
 
 import pytest
 
-from ledgerd.carrier.accounts.corrections.corrections import RecordChange, send_corrections
+from ledgerd.carrier.billing.books.books_file import BooksFile
+from ledgerd.carrier.billing.books.double_entry import list_postings
+from ledgerd.carrier.billing.corrections.corrections import RecordChange, send_corrections
 from ledgerd.carrier.billing.formats.price_lists import PriceRow
 from ledgerd.carrier.billing.postings.views import Approval, StatementReview
-from ledgerd.carrier.books.books_file import BooksFile
-from ledgerd.carrier.books.double_entry import list_postings
+from ledgerd.carrier.billing.statements.account_views import iter_posted_calls, read_account, review_statement
+from ledgerd.carrier.billing.statements.files.statement_files import write_calls_csv
+from ledgerd.carrier.billing.statements.statements import send_statement
 from ledgerd.carrier.settlement.jobs.call_price_sender import PAUSE_MS, CallPriceSender
 from ledgerd.carrier.settlement.statements.approval import agree_to_statement
-from ledgerd.carrier.statements.account_views import iter_posted_calls, read_account, review_statement
-from ledgerd.carrier.statements.files.statement_files import write_calls_csv
-from ledgerd.carrier.statements.statements import send_statement
 from ledgerd.rating.periods import Days, format_period
 from tests.ledgerd.carrier.billing.postings.model import DAY_MS, Call, Model, Record
 from tests.ledgerd.carrier.settlement.carriers_kit import FIRST_DAY, Carriers, Cdr, at

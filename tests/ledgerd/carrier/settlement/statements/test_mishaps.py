@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from ledger.errors import LedgerError
-from ledgerd.carrier.accounts.corrections.corrections import RecordChange
+from ledgerd.carrier.billing.corrections.corrections import RecordChange
+from ledgerd.carrier.billing.statements.refusals import Obstructed
 from ledgerd.carrier.settlement.statements.statement_messages import signed_step
-from ledgerd.carrier.statements.refusals import Obstructed
 from ledgerd.remote.governance import TransactionProgress
 from tests.ledgerd.carrier.billing.postings.steps import (
     account,

@@ -9,14 +9,14 @@ import pytest
 from msgspec.structs import replace
 
 from ledger.errors import ConfigError
-from ledgerd.carrier.accounts.account_money import account_facts
+from ledgerd.carrier.billing.accounts.account_money import account_facts
 from ledgerd.carrier.billing.formats.price_lists import rate_of
 from ledgerd.carrier.billing.postings.books import Basis
 from ledgerd.carrier.billing.postings.obstacles import Threshold, find_disagreements
+from ledgerd.carrier.billing.statements.account_log import open_account
 from ledgerd.carrier.settlement.agreements.backdating import describe_backdating
 from ledgerd.carrier.settlement.agreements.offered_decks import OfferedDeck
 from ledgerd.carrier.settlement.disputes.disputes import answer_dispute, disputes_with
-from ledgerd.carrier.statements.account_log import open_account
 from ledgerd.rating.periods import parse_period_days
 from tests.ledgerd.carrier.billing.postings.steps import account, answer, claim, drafts, send, settle, sync
 from tests.ledgerd.carrier.settlement.carriers_kit import FIRST_DAY, Carrier, Carriers, Cdr, at, deck

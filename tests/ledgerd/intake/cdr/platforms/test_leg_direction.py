@@ -9,8 +9,8 @@ import pytest
 from msgspec.structs import replace
 
 from ledger.cdr import Leg
-from ledgerd.carrier.routed_calls.table import RoutingTable
-from ledgerd.carrier.trunks.trunks_file import parse_trunk
+from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
+from ledgerd.carrier.mediation.trunks.trunks_file import parse_trunk
 from ledgerd.intake.cdr.call_routes import FROM_PARTNER, TO_PARTNER
 from ledgerd.intake.cdr.partner_references import PartnerReferences, parse_partners
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall

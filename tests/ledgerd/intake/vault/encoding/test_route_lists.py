@@ -3,7 +3,7 @@
 from contextlib import closing
 from itertools import product
 
-from ledgerd.carrier.erasures.routed_trunks import erase_routed_trunks
+from ledgerd.carrier.upkeep.erasures.routed_trunks import erase_routed_trunks
 from ledgerd.intake.cdr.call_routes import CallRoute, encode_routes
 from ledgerd.intake.vault.vault import Vault, VaultEntry
 

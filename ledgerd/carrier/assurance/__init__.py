@@ -1,0 +1,1 @@
+"""Checks that calls and money add up, and closes periods."""

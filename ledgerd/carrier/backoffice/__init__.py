@@ -1,0 +1,1 @@
+"""Takes what staff enter: partners, rates, trunks, files and payments."""

@@ -1,0 +1,77 @@
+"""Runs the intake that all chains share: the router, with the sources and the port of an agent.
+
+Source: docs/operate/service.md, "Connect your platform".
+"""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+
+from ledgerd.base.http.http_server import HttpServer
+from ledgerd.base.runtime.keyfile import Token, read_secret
+from ledgerd.carrier.backoffice.imports.checks.watch_observer import WatchObserver
+from ledgerd.carrier.backoffice.imports.rereading.row_filter import RereadRowFilter
+from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
+from ledgerd.carrier.mediation.router.router import Router, RouterSettings
+from ledgerd.carrier.mediation.workers.hub import WorkerHub
+from ledgerd.carrier.service.partner_rates import ChainHost, quote_calls
+from ledgerd.carrier.service.platform import RunningIntake, latest_final_time_ms, vault_of
+from ledgerd.file_checks.exports.worker import read_export
+from ledgerd.intake.agent.http_api import AgentHttpApi
+from ledgerd.intake.agent.inputs.watches import Watches
+from ledgerd.intake.cdr.platforms.registry import Adapters
+from ledgerd.intake.cdr.sensitive_calls import parse_sensitive
+from ledgerd.intake.config.options import AgentConfig, parse_address
+from ledgerd.node.backup.files_to_copy import BackupParts
+from ledgerd.node.backup.live_backup import serve_backups
+from ledgerd.node.programs.agent_sources import ConfiguredSources, cdr_source_settings
+from ledgerd.node.programs.ledger_agent import MIB, STOP_S, read_join_timeouts, start_server
+
+
+@asynccontextmanager
+async def running_intake(
+    carrier: Carrier,
+    config: AgentConfig,
+    table: RoutingTable,
+    tokens: Sequence[Token],
+    *,
+    accounts: ChainHost,
+    tls: ssl.SSLContext | None,
+) -> AsyncIterator[RunningIntake]:
+    """Accept and route CDRs while the context is open. Raises ConfigError or StoreError."""
+    adapters = Adapters(config.sources)
+    where = f"{carrier.settings_file}: agent_listen"
+    sources = ConfiguredSources(cdr_source_settings(config), adapters, config.kafka_config, read_export)
+    address = parse_address(carrier.settings.agent_listen, where=where)
+    settings = RouterSettings(
+        carrier.spool,
+        read_secret(carrier.secret),
+        adapters=adapters,
+        times=read_join_timeouts(config.sources, config.incomplete_call_timeout_s),
+        sensitive=parse_sensitive(config.sensitive, config.region),
+        reserve_bytes=config.reserve_mib * MIB,
+        final_time_ms=partial(latest_final_time_ms, accounts),
+        price_calls=partial(quote_calls, accounts),
+        vaults={chain.name: vault_of(chain) for chain in carrier.stored_chains()},
+    )
+    router = Router(settings, table)
+    router.intake.row_filter = RereadRowFilter(router)
+    async with AsyncExitStack() as stack:
+        stack.push_async_callback(router.stop)
+        stack.enter_context(serve_backups(BackupParts("agent", carrier.spool, None, router.vault, carrier.spool)))
+        workers = WorkerHub(carrier, router, config.kafka_config, sources.names)
+        stack.push_async_callback(workers.close)
+        observer = WatchObserver(router, accounts, carrier, config.region)
+        watches = Watches(sources.open(router, f"ledgerd.{carrier.name}", workers.share_topic, observer))
+        stack.push_async_callback(watches.stop)
+        api = AgentHttpApi(router, tokens, watches.watches)
+        server = HttpServer(api)
+        stack.push_async_callback(server.close, STOP_S)
+        listen = await start_server(server, address, where, tls)
+        router.start()
+        watches.start()
+        yield RunningIntake(router, api, listen, workers, watches.watches)

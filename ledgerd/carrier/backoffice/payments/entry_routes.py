@@ -1,0 +1,341 @@
+"""The routes for the statement of account, and for entries other than payments.
+
+Source: docs/settle/books.md.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from datetime import date
+from typing import Final, Literal
+
+import msgspec
+from aiohttp import web
+
+from ledger.util.time_units import DAY_MS
+from ledgerd.base.http.errors import NotFound, ServiceDown
+from ledgerd.base.http.routes import Binary, Content, Parameter, Route
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.typed_numbers import mask_telephone_numbers
+from ledgerd.base.schemas.types import MemberName
+from ledgerd.carrier.backoffice.payments.journal_routes import WORKBOOK, check_range, download
+from ledgerd.carrier.backoffice.payments.money_routes import (
+    MONEY,
+    ReversalRequest,
+    author_of,
+    check_partner,
+    reverse_entry,
+)
+from ledgerd.carrier.billing.books.account_statement import STATEMENT_COLUMNS, make_statement, statement_rows
+from ledgerd.carrier.billing.books.adjustments import (
+    booked_cost,
+    make_adjustment,
+    warn_of_duplicate,
+    warn_of_number,
+    warn_of_unbooked_invoice,
+)
+from ledgerd.carrier.billing.books.balances import compute_balances
+from ledgerd.carrier.billing.books.books import CarrierBooks
+from ledgerd.carrier.billing.books.monthly_fees import end_fee, last_days, start_fee
+from ledgerd.carrier.billing.books.movements import entry_movement
+from ledgerd.carrier.billing.books.records import Entry, MonthlyFee
+from ledgerd.carrier.billing.books.replay import AccountKey
+from ledgerd.carrier.billing.books.requests import EntryRequest, MonthlyFeeRequest, ShortText, choose_currency
+from ledgerd.carrier.billing.books.table_files import render_csv, render_workbook
+from ledgerd.carrier.billing.books.views import HeldAmount, MonthlyFeeView, OwnFigure, StatementOfAccount
+from ledgerd.carrier.service.carrier_service import SERVICE
+from ledgerd.carrier.service.json_requests import as_invalid_input, read_json, read_query
+from ledgerd.rating.currencies import format_money
+from ledgerd.rating.periods import EPOCH, format_period, parse_period_days, period_of
+
+
+class RecordedEntry(msgspec.Struct, frozen=True):
+    """An entry that was made or reversed."""
+
+    id: str
+    partner: str
+    description: str
+    currency: str
+    amount: str
+    """How much the entry adds to what the partner owes; negative if it is in the partner's favour."""
+    is_new: bool
+    """False if this had already been done."""
+    warning: str = ""
+    """Set if another fee or note has the same amount."""
+    warnings: list[str] = []
+    """Set if the reference, or the reason for a reversal, appears to contain a telephone number."""
+
+
+class MonthlyFees(msgspec.Struct, frozen=True):
+    """All monthly fees with a partner."""
+
+    monthly_fees: list[MonthlyFeeView]
+    warnings: list[str] = []
+    """Set if a new fee's reference appears to contain a telephone number."""
+
+
+class FeeEndRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Ends a monthly fee."""
+
+    last_month: str
+    """The last month to charge. Any later months that were booked are reversed."""
+    person: ShortText = ""
+    """Who ends the fee, if the token is shared."""
+
+
+class _Range(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    first_day: date = date.min
+    last_day: date = date.max
+
+
+class _ExportQuery(_Range, frozen=True):
+    format: Literal["csv", "xlsx"] = "csv"
+
+
+class _FigureQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    period: str
+    currency: str = ""
+
+
+def _describe_entry(books: CarrierBooks, entry: Entry, *, is_new: bool) -> RecordedEntry:
+    reversal = books.reversals.get(entry.id)
+    typed, shown = (reversal.reason, reversal.shown_reason) if reversal else (entry.reference, entry.shown_reference)
+    return RecordedEntry(
+        id=entry.id,
+        partner=entry.partner,
+        description=entry_movement(books, entry).text,
+        currency=entry.currency,
+        amount=format_money(entry.amount, entry.currency),
+        is_new=is_new,
+        warning=warn_of_duplicate(books, entry) if is_new else "",
+        warnings=warn_of_number(typed, shown),
+    )
+
+
+def _list_fees(books: CarrierBooks, partner: str) -> list[MonthlyFeeView]:
+    last_months = {fee_id: format_period(period_of(day, "month")) for fee_id, day in last_days(books).items()}
+    return [
+        MonthlyFeeView(
+            id=fee.id,
+            reference=fee.shown_reference,
+            creditor=fee.creditor,
+            amount=format_money(fee.face_amount, fee.currency),
+            currency=fee.currency,
+            first_month=format_period(period_of(fee.first_day, "month")),
+            last_month=last_months.get(fee.id, ""),
+            recorded_by=fee.actor,
+        )
+        for fee in books.records(MonthlyFee)
+        if fee.partner == partner
+    ]
+
+
+async def _read_statement(request: web.Request, query: _Range) -> StatementOfAccount:
+    keeper = request.app[MONEY]
+    partner = request.match_info["partner"]
+    check_partner(request, partner)
+    check_range(query.first_day, query.last_day)
+    problems = await keeper.refresh()
+    books = keeper.books.read()
+    chains = request.app[SERVICE].chains
+    unrelated = {name for name, runner in chains.items() if runner.partners and partner not in runner.partners}
+    days = (query.first_day - EPOCH).days, (query.last_day - EPOCH).days
+    numbers = keeper.statement_numbers()
+    return StatementOfAccount(
+        partner=partner,
+        currencies=[make_statement(books, partner, currency, days, numbers) for currency in keeper.currencies(partner)],
+        held=[
+            HeldAmount(format_period(period), account.currency, format_money(amount, account.currency))
+            for (account, period), amount in sorted(compute_balances(books, now_ms() // DAY_MS).held.items())
+            if account.partner == partner
+        ],
+        monthly_fees=_list_fees(books, partner),
+        problems=[problem for problem in problems if problem.chain not in unrelated],
+        disputed_invoices=keeper.disputed_invoices(partner),
+        open_periods=list(map(format_period, keeper.list_unclosed(partner))),
+    )
+
+
+async def get_statement(request: web.Request) -> StatementOfAccount:
+    """Return the statement of account with a partner."""
+    request.app[SERVICE].tokens.require(request, "settle-read")
+    return await _read_statement(request, read_query(request, _Range))
+
+
+async def get_statement_file(request: web.Request) -> web.Response:
+    """Return the statement of account as a file."""
+    request.app[SERVICE].tokens.require(request, "settle-read")
+    query = read_query(request, _ExportQuery)
+    statement = await _read_statement(request, query)
+    if problems := statement.problems:
+        raise ServiceDown(f"the statement may be incomplete: {problems[0].text}", where=problems[0].chain)
+    rows = statement_rows(statement.currencies)
+    if query.format == "csv":
+        body = render_csv(STATEMENT_COLUMNS, rows)
+    else:
+        body = await asyncio.to_thread(render_workbook, "Statement of account", STATEMENT_COLUMNS, rows)
+    return download(body, f"account-{statement.partner}", query.format)
+
+
+async def get_own_figure(request: web.Request) -> OwnFigure:
+    """Return what a supplier's invoice for a period would replace."""
+    request.app[SERVICE].tokens.require(request, "settle-read")
+    keeper = request.app[MONEY]
+    partner = request.match_info["partner"]
+    query = read_query(request, _FigureQuery)
+    check_partner(request, partner)
+    await keeper.refresh()
+    books = keeper.books.read()
+    with as_invalid_input():
+        currency = choose_currency(query.currency, keeper.currencies(partner))
+        cost = booked_cost(books, AccountKey(partner, currency), parse_period_days(query.period))
+    return OwnFigure(currency, *(format_money(amount, currency) for amount in (cost.calls, cost.fees, sum(cost))))
+
+
+async def post_entry(request: web.Request) -> RecordedEntry:
+    """Make an entry."""
+    bearer = request.app[SERVICE].tokens.require(request, "settle")
+    keeper = request.app[MONEY]
+    asked = await read_json(request, EntryRequest)
+    check_partner(request, asked.partner)
+    await keeper.refresh()
+    author = author_of(bearer.name, asked.person)
+    currencies = keeper.currencies(asked.partner)
+    open_periods = keeper.open_periods()
+    with as_invalid_input():
+        entry, is_new = keeper.books.enter(
+            lambda books: make_adjustment(books, asked, author, currencies, open_periods)
+        )
+    recorded = _describe_entry(keeper.book_due_entries(), entry, is_new=is_new)
+    warnings = warn_of_unbooked_invoice(entry, keeper.disputed_invoices(asked.partner))
+    return msgspec.structs.replace(recorded, warnings=[*recorded.warnings, *warnings])
+
+
+async def post_entry_reversal(request: web.Request) -> RecordedEntry:
+    """Reverse an entry of any kind."""
+    bearer = request.app[SERVICE].tokens.require(request, "settle")
+    entry_id = request.match_info["entry_id"]
+    before = request.app[MONEY].books.read()
+    if (entry := before.entries.get(entry_id)) is None:
+        raise NotFound("no such entry", where="entry_id", actual=entry_id)
+    books = await reverse_entry(request, entry, bearer.name)
+    return _describe_entry(books, entry, is_new=entry_id not in before.reversals)
+
+
+async def post_monthly_fee(request: web.Request) -> MonthlyFees:
+    """Add a monthly fee."""
+    bearer = request.app[SERVICE].tokens.require(request, "settle")
+    keeper = request.app[MONEY]
+    asked = await read_json(request, MonthlyFeeRequest)
+    check_partner(request, asked.partner)
+    await keeper.refresh()
+    author = author_of(bearer.name, asked.person)
+    currencies = keeper.currencies(asked.partner)
+    with as_invalid_input():
+        keeper.books.append(lambda books: start_fee(books, asked, author, currencies))
+    warnings = warn_of_number(asked.reference, mask_telephone_numbers(asked.reference))
+    return MonthlyFees(_list_fees(keeper.book_due_entries(), asked.partner), warnings)
+
+
+async def post_fee_end(request: web.Request) -> MonthlyFees:
+    """End a monthly fee."""
+    bearer = request.app[SERVICE].tokens.require(request, "settle")
+    file = request.app[MONEY].books
+    asked = await read_json(request, FeeEndRequest)
+    fee_id = request.match_info["fee_id"]
+    fee = next((fee for fee in file.read().records(MonthlyFee) if fee.id == fee_id), None)
+    if fee is None:
+        raise NotFound("no such monthly fee", where="fee_id", actual=fee_id)
+    with as_invalid_input():
+        changed = file.append(lambda books: end_fee(books, fee, asked.last_month, author_of(bearer.name, asked.person)))
+    return MonthlyFees(_list_fees(changed, fee.partner))
+
+
+_STATEMENT_PARAMETERS: Final = (
+    Parameter("partner", MemberName, "The partner's name."),
+    Parameter("first_day", str, "Defaults to the first entry.", example="2027-01-01"),
+    Parameter("last_day", str, "Included. Defaults to the last entry.", example="2027-03-31"),
+)
+_FEE_EXAMPLE: Final = {"partner": "beta", "amount": "25.00", "creditor": "us", "reference": "SIP trunk"}
+BOOKS_ROUTES: Final = (
+    Route(
+        "GET",
+        "/v1/books/accounts/{partner}",
+        get_statement,
+        "getStatementOfAccount",
+        "Get the statement of account with a partner",
+        parameters=_STATEMENT_PARAMETERS,
+        roles=["settle-read"],
+        errors=[404, 503],
+    ),
+    Route(
+        "GET",
+        "/v1/books/accounts/{partner}/export",
+        get_statement_file,
+        "exportStatementOfAccount",
+        "Download the statement of account with a partner",
+        parameters=[
+            *_STATEMENT_PARAMETERS,
+            Parameter("format", Literal["csv", "xlsx"], "The file format.", default="csv"),
+        ],
+        responses={200: Content(Binary, "See docs/settle/books.md.", media_types=["text/csv", WORKBOOK])},
+        roles=["settle-read"],
+        errors=[404, 503],
+    ),
+    Route(
+        "GET",
+        "/v1/books/accounts/{partner}/own-figure",
+        get_own_figure,
+        "getOwnFigure",
+        "Get the calls and fees that a supplier's invoice would replace",
+        parameters=[
+            Parameter("partner", MemberName, "The partner's name."),
+            Parameter("period", str, "It must consist of closed periods.", is_required=True, example="2027-01"),
+            Parameter("currency", str, "Required if the account has several currencies."),
+        ],
+        roles=["settle-read"],
+        errors=[404, 503],
+    ),
+    Route(
+        "POST",
+        "/v1/books/entries",
+        post_entry,
+        "postEntry",
+        "Enter a note, fee, opening balance, write-off or supplier's invoice",
+        body=Content(EntryRequest, example={"kind": "fee", "date": "2027-02-20", **_FEE_EXAMPLE}),
+        roles=["settle"],
+        errors=[404, 503],
+    ),
+    Route(
+        "POST",
+        "/v1/books/entries/{entry_id}/reversal",
+        post_entry_reversal,
+        "postEntryReversal",
+        "Reverse an entry",
+        parameters=[Parameter("entry_id", str, "The entry's `id`.")],
+        body=Content(ReversalRequest, example={"reason": "wrong partner"}),
+        roles=["settle"],
+        errors=[404, 503],
+    ),
+    Route(
+        "POST",
+        "/v1/books/monthly-fees",
+        post_monthly_fee,
+        "postMonthlyFee",
+        "Add a monthly fee",
+        body=Content(MonthlyFeeRequest, example={"first_month": "2027-01", **_FEE_EXAMPLE}),
+        roles=["settle"],
+        errors=[404, 503],
+    ),
+    Route(
+        "POST",
+        "/v1/books/monthly-fees/{fee_id}/end",
+        post_fee_end,
+        "postMonthlyFeeEnd",
+        "End a monthly fee",
+        parameters=[Parameter("fee_id", str, "The fee's `id`.")],
+        body=Content(FeeEndRequest, example={"last_month": "2027-06"}),
+        roles=["settle"],
+        errors=[404, 503],
+    ),
+)

@@ -1,0 +1,95 @@
+"""Begins to move the calls of one partner's account to the accounts that the present trunks give them.
+
+Source: docs/settle/balances.md, "Correct your trunks".
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from contextlib import ExitStack
+from typing import Final
+
+from ledger.util.time_units import DAY_MS
+from ledgerd.carrier.backoffice.trunks.moves.account_sides import AccountSides
+from ledgerd.carrier.backoffice.trunks.moves.passing_on import NewPartners
+from ledgerd.carrier.backoffice.trunks.moves.plan import MovePlan
+from ledgerd.carrier.billing.accounts.former_vaults import vaults_of
+from ledgerd.carrier.billing.formats.account_parts import CorrectionKind
+from ledgerd.carrier.mediation.routed_calls.withdrawn_calls import Fate, Release
+from ledgerd.carrier.service.carrier_service import CarrierService
+from ledgerd.carrier.service.chain_counts import count_chain
+from ledgerd.carrier.service.chain_runner import ChainRunner
+from ledgerd.carrier.service.destinations import destinations_of
+from ledgerd.intake.agent.call_counts import read_call_counts
+from ledgerd.intake.agent.chain_agent import ChainAgent
+
+SEARCH_S: Final = 5.0
+"""How long to wait for accounts that are receiving calls or reading them again."""
+POLL_S: Final = 0.2
+
+
+async def release_calls(
+    service: CarrierService, runner: ChainRunner, agent: ChainAgent, release: Release
+) -> Counter[Fate]:
+    """Open the moves of some calls, and count the calls by what becomes of them. Raises LedgerError."""
+    async with service.moves_lock:
+        sides = await _search_accounts(service, release)
+        async with service.paused_router() as router:
+            with ExitStack() as stack:
+                vaults = await asyncio.to_thread(stack.enter_context, vaults_of(runner, agent.vault, release.partner))
+                facts = [chain._replace(is_ready=True) for chain in service.chain_facts()]
+                carrier = service.carrier
+                finder = await asyncio.to_thread(
+                    NewPartners,
+                    router,
+                    runner.chain.name,
+                    agent,
+                    release,
+                    windows_ms=service.record_windows(),
+                    destinations=destinations_of(facts, carrier.name, carrier.settings.other_calls),
+                    vaults=vaults,
+                )
+                plan = await asyncio.to_thread(MovePlan, finder, sides)
+            if release.is_preview:
+                return plan.fates
+            if plan.moves and runner.chain.is_carriers_own:
+                service.move_gate.close()
+            # First, so that a crash at any later point stops the signatures until the move is complete.
+            await asyncio.to_thread(router.store.moves.save, plan.moves, plan.cancelled)
+            await asyncio.to_thread(router.store.earlier.delivered.withdraw, plan.withdrawn)
+            # At once: while a call counts as withdrawn from all its partners, its CDR would go to a further one.
+            await asyncio.to_thread(router.store.earlier.delivered.restore, plan.restored)
+            await router.reroute(finder.held, finder.recovered)
+        service.moves_due.set()
+        await asyncio.to_thread(
+            sides.correct, CorrectionKind.WITHDRAW, plan.taken_back, reason=release.reason, actor=release.actor
+        )
+    return plan.fates
+
+
+async def _search_accounts(service: CarrierService, release: Release) -> AccountSides:
+    """Return the records of the calls in all accounts. If any has moved before, it may still be on its way."""
+    setups_ms = {call.setup_ms for call in release.calls}
+    clock = asyncio.get_running_loop().time
+    has_moved = any(call.standing in {"returns", "elsewhere"} for call in release.calls)
+    # Even if a move names no new partner, its call may have followed its trunk since.
+    is_under_way = has_moved and bool(await service.read_router(lambda router: router.store.moves.find(setups_ms)))
+    deadline_s = clock() + (SEARCH_S if has_moved else 0)
+    while True:
+        has_arrived = not is_under_way or await _have_deliveries_arrived(service, setups_ms)
+        sides = await asyncio.to_thread(AccountSides, dict(service.chains), setups_ms)
+        sides.is_complete &= has_arrived
+        if sides.is_complete or clock() >= deadline_s:
+            return sides
+        await asyncio.sleep(POLL_S)
+
+
+async def _have_deliveries_arrived(service: CarrierService, setups_ms: set[int]) -> bool:
+    """Return whether the accounts have all calls of these days that the router has delivered."""
+    days = min(setups_ms) // DAY_MS, max(setups_ms) // DAY_MS
+    async with service.paused_router() as router:
+        counts = await asyncio.to_thread(read_call_counts, router.vault, *days)
+    last_ms = max((count.changed_ms for count in counts), default=0)
+    chains = await asyncio.gather(*(count_chain(runner, days) for runner in service.chains.values()))
+    return all(chain.pending_since_ms is None or chain.pending_since_ms > last_ms for chain in chains)

@@ -1,0 +1,1 @@
+"""Collects CDRs, removes duplicates, and finds the partners of each call."""

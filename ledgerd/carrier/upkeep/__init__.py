@@ -1,0 +1,1 @@
+"""Erases people, ends chains, and keeps a standby."""

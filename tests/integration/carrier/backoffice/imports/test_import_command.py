@@ -1,0 +1,46 @@
+"""``ledgerctl sources import`` says how to answer its questions."""
+
+import re
+import shlex
+
+from typer.testing import CliRunner
+
+from ledgerd.cli import ledgerctl
+from tests.integration.carrier.backoffice.imports.sources_kit import HEADER, carrier
+from tests.integration.legs.kit import amounts_of, make_calls
+from tests.integration.service.whole_way_kit import until
+
+
+def test_an_answer_can_be_copied_from_the_output(tmp_path):
+    part = make_calls(1)[0]._replace(talk_s=1_800)
+    (path := tmp_path / "calls.csv").write_text(f"Call-ID,{HEADER}" + 3 * f"long-call@example.com,{part.row()}")
+    with carrier(tmp_path) as alpha:
+        words = ["sources", "import", str(path), "--timezone", "UTC", "--home", str(alpha.carrier.path)]
+        refused = CliRunner().invoke(ledgerctl.app, words)
+        assert "the file was not imported" in str(refused.exception)
+        (option,) = re.findall(r"have their own duration: (--choices .*)", refused.output)
+        alpha.command("sources", "import", path, *shlex.split(option))
+        until(lambda: alpha.request("GET", "/v1/chains")["calls"]["delivered"], bool)
+        alpha.wait_until_idle()
+        assert alpha.close_day() == amounts_of([part._replace(talk_s=5_400)])
+
+
+def test_rows_that_the_filter_excludes_are_not_reported_as_failures(tmp_path):
+    rows = (f"{'in' if call.serial % 2 else 'out'},{call.row()}" for call in make_calls(6))
+    (path := tmp_path / "calls.csv").write_text(f"Kind,{HEADER}{''.join(rows)}")
+    with carrier(tmp_path) as alpha:
+        output = alpha.command("sources", "import", path, "--timezone", "UTC", "--choices", '{"where":["Kind=out"]}')
+        assert ("Skipped 3 rows" in output, "Unreadable" in output) == (True, False)
+
+
+def test_the_result_names_held_rows_and_a_repeated_file(tmp_path):
+    (path := tmp_path / "calls.csv").write_text(HEADER + "".join(call.row() for call in make_calls(6)))
+    with carrier(tmp_path, without_trunk="beta") as alpha:
+        first, again, shifted = (
+            " ".join(alpha.command("sources", "import", path, "--timezone", zone).split())
+            for zone in ("UTC", "UTC", "Asia/Tokyo")
+        )
+    assert re.search(r"Imported calls\.csv as \w+: 6 calls\. Held until .* set up: 6 rows", first)
+    assert again.startswith("No new calls in calls.csv")
+    assert shifted.startswith("No new calls in calls.csv")
+    assert "read them with other settings: 6 rows" in shifted
