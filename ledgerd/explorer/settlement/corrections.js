@@ -43,8 +43,7 @@ const KINDS = {
   redirect: "Trunk corrected",
 };
 const SHIFT_STATES = {
-  waiting:
-    "This shift applies once the other carrier's settlement service confirms it, usually within seconds.",
+  waiting: "This shift applies once the other carrier's settlement service confirms it, usually within seconds.",
   expired:
     "This shift does not apply, because the other carrier's settlement service did not confirm it within 7 days.",
 };
