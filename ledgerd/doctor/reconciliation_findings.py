@@ -10,6 +10,7 @@ from collections.abc import Iterator
 import msgspec
 
 from ledger.errors import LedgerError
+from ledgerd.carrier.billing.finding_kinds import Trait, has_trait
 from ledgerd.carrier.installation.reconciliation import Reconciliation
 from ledgerd.carrier.installation.service_status import ServiceStatus
 from ledgerd.doctor.findings import DoctorFinding, bad, good, warn
@@ -30,12 +31,11 @@ def findings_of_reconciliation(found: Reconciliation, status: ServiceStatus) -> 
     for item in found.items:
         # Held calls have a finding with their expiry, and calls that are on their way need none.
         is_on_its_way = item.kind == "waiting" and item.percent_done is None
-        # The agent's findings have the state of each source.
-        is_about_source = item.kind in {"unread_source", "source_gap"}
+        is_about_source = has_trait(item.kind, Trait.SEEN_BY_AGENT)
         if is_on_its_way or is_about_source or (item.kind == "no_agreement" and item.partner in status.waiting):
             continue
         worth = "" if item.worth is None else f", worth about {item.worth.amount} {item.worth.currency}"
-        level = bad if item.kind == "remainder" and item.size.calls > 0 else warn
+        level = bad if has_trait(item.kind, Trait.FAULT) and item.size.calls > 0 else warn
         todo = f"{item.remedy}: {item.command}" if item.command else item.remedy
         yield level("billing", item.partner or "calls", item.text + worth, todo)
     for each in found.unmatched_trunks:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from hashlib import sha256
-from typing import Final, Literal, NamedTuple
+from typing import Final, NamedTuple
 
 from ledgerd.base.runtime.clock import format_time
 from ledgerd.carrier.installation.reconciliation import ItemKind, Size
@@ -16,6 +16,8 @@ from ledgerd.rating.periods import format_day, runs_of
 
 ID_BYTES: Final = 4
 NAMES_MAX: Final = 3
+UP_TO: Final = "up to "
+ESTIMATED: Final = "an estimated "
 
 
 class Advice(NamedTuple):
@@ -25,6 +27,13 @@ class Advice(NamedTuple):
     """May contain ``{size}``."""
     remedy: str
     command: str = ""
+    qualifier: str = ""
+    """Precedes a text that begins with a size that is not exact."""
+
+    def with_values(self, **values: object) -> Advice:
+        """Fill in the values of a wording from ``KINDS``, except for the size and the partner after it."""
+        kept = {"size": "{size}", "with_partner": "{with_partner}"}
+        return Advice(*(part.format(**values, **kept) for part in self))
 
 
 class Question(NamedTuple):
@@ -60,25 +69,8 @@ class Finding(NamedTuple):
     """The partner at their other side, whose account has them."""
     price: Quote | None = None
     """As in ``OpenSide``. With the wording ``other_charges``, the estimated difference."""
-    wording: Literal[
-        "",
-        "possible_duplicates",
-        "lost_by_proxy",
-        "paired_calls",
-        "missing_numbers",
-        "missing_files",
-        "other_charges",
-        "assumed_terms",
-        "unread_answers",
-        "uncounted",
-        "unknown_trunks",
-        "unknown_side",
-        "removed_trunk",
-        "half_moved",
-        "comparing_trunks",
-        "waiting_or_duplicate",
-    ] = ""
-    """A case of its kind that has its own text."""
+    wording: str = ""
+    """A case of its kind that has its own text in ``KINDS``."""
     is_in_account: bool = False
     """The partner's account has them wrongly, so that a correction begins there."""
     holder: str = ""

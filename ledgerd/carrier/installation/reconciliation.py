@@ -52,7 +52,6 @@ ItemKind = Literal[
     "unfinished_import",
     "skipped_rows",
     "misread",
-    "unclear_attempts",
     "undoing",
     "dropped_copies",
     "expired",
@@ -115,6 +114,19 @@ class Worth(msgspec.Struct, frozen=True):
     """Whether it is based on the average price of other calls."""
 
 
+class Fix(msgspec.Struct, frozen=True):
+    """The page on which a finding is resolved."""
+
+    page: str
+    """What follows `#/` in its URL."""
+    action: str
+    """The text of the link."""
+    is_on_chain: bool = False
+    """The page belongs to the partner's chain, and not to the service."""
+    unknown_sides: tuple[str, ...] = ()
+    """The directions in which the calls lack a trunk, so that a proposed trunk may resolve it."""
+
+
 class OpenItem(msgspec.Struct, frozen=True):
     """Calls that may belong on a statement, but are not in any account, or whose price is in doubt."""
 
@@ -134,6 +146,18 @@ class OpenItem(msgspec.Struct, frozen=True):
     """The calls precede an account that is based on your records alone, which earlier rates extend."""
     percent_done: int | None = None
     """The progress, if the item is the comparison of earlier calls with changed trunks. Ignore ``size`` then."""
+    cause: str = ""
+    """The text without the size, which is the same in all periods; empty if the text has no size."""
+    label: str = ""
+    """The kind in a word or two."""
+    worth_label: str = ""
+    """The words that introduce ``worth``."""
+    fix: Fix | None = None
+    """Null if it takes the operator, or time."""
+    can_expire: bool = False
+    """The service's status says for how long the oldest of these calls can still be recorded."""
+    is_undecided: bool = False
+    """Keeping earlier calls as they were recorded ends the item."""
 
 
 def describe_worth(item: OpenItem) -> str:

@@ -51,7 +51,6 @@ BilledElsewhere = Annotated[
 ]
 _FORMAT_HELP = "international, 00, 011, or national:COUNTRY, e.g. national:DE. [default: inferred from the traffic]"
 _TIME_HELP = "a date or a time, by default in UTC, e.g. 2027-01-15T00:00+01:00"
-_UNDECIDED_KINDS = ("misrouted", "unbilled_side", "unstored", "uncomparable")
 _OR_KEEP = "If the change is only for new calls, run: ledgerctl trunks keep"
 _ADDRESS_OR_PATTERN = re.compile(r"[.:=]")
 _TRUNKS_HELP = "An address or network, FIELD=PATTERN, incoming:FIELD=PATTERN or outgoing:FIELD=PATTERN."
@@ -258,7 +257,7 @@ def keep(home: Home = None) -> None:
     carrier = Carrier.open(home)
     client = Client(carrier.api_url, carrier.read_admin_token())
     items = client.get("/v1/reconciliation")["items"]
-    items = [item for item in items if item["kind"] in _UNDECIDED_KINDS or item.get("percent_done") is not None]
+    items = [item for item in items if item["is_undecided"]]
     client.post("/v1/trunk-changes/keep", b"{}")
     for item in items:
         print_line(f"Kept as recorded: {item['text']}.")

@@ -31,16 +31,9 @@ export function mergeCauses(reports) {
 }
 
 /** Return the link to the fix as [href, label]; empty if there is none but the statement. */
-function fixOf({
-  kind,
-  needs_rates: needsRates,
-  stops_closing: stopsClosing,
-  is_question: isQuestion,
-  periods: [{ partner, chain }],
-}) {
+function fixOf({ kind, fix, periods: [{ partner, chain }] }) {
   if (kind === "unpriced") return [`chains/${chain}/#/settlement/unpriced?partner=${partner}`, "Show the calls"];
-  if (needsRates) return [`#/rates?partner=${partner}`, "Upload"];
-  return stopsClosing || isQuestion || kind === "silent_days" ? remedyLink(kind, `chains/${chain}/`, "", partner) : [];
+  return remedyLink(fix, `chains/${chain}/`, "");
 }
 
 function figuresOf({ calls, worth, periods }) {
@@ -72,7 +65,7 @@ export const causeList = (causes, proposals) =>
     { class: "tasks causes" },
     causes.map((cause) => {
       const [{ partner, chain, period }] = cause.periods;
-      const trunks = cause.stops_closing ? unknownTrunks(cause.kind, proposals) : null;
+      const trunks = cause.stops_closing ? unknownTrunks(cause, proposals) : null;
       const [href, label] = trunks ? [trunks.href, "Assign"] : fixOf(cause);
       const [problem, remedy, ...details] = trunks
         ? [withDisplayNames(`${trunks.text}.`), "Assign the calls to a partner."]

@@ -8,11 +8,9 @@ import * as f from "../lib/format.js";
 import { displayName } from "../lib/service_menu.js";
 import { progressBar } from "../lib/uploads.js";
 import { lastMonths, runForm, select, signingForm, submitStep, textInput } from "./forms.js";
-import { isComparison } from "./reconciliation.js";
 import { periodName } from "./settlement_api.js";
 
 const COUNTS = ["redirected", "reassigned", "repriced", "withdrawn", "restored", "passed_on"];
-const UNDECIDED_KINDS = ["misrouted", "unbilled_side", "unstored", "uncomparable"];
 /** A customer's number format also prices the supplier's side. */
 export const OTHER_PARTNERS =
   "These changes may affect other accounts. Afterwards, apply the trunks to all partners on the Trunks page.";
@@ -117,7 +115,7 @@ export function earlierCallsForm(partners) {
     runForm(form, async () => {
       const { items } = await fetchJson("v1/reconciliation");
       const undecided = items
-        .filter((item) => UNDECIDED_KINDS.includes(item.kind) || isComparison(item))
+        .filter((item) => item.is_undecided)
         .map(({ text }) => text)
         .join("; ");
       if (

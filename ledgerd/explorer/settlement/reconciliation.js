@@ -28,76 +28,18 @@ const OUTCOMES = {
   discarded: "Discarded",
   closed_chain: "On a closed chain",
 };
-/** @type {Record<string, string>} */
-const KINDS = {
-  unassigned: "Trunks",
-  expired: "Expired",
-  no_customer: "No customer",
-  no_supplier: "No supplier",
-  number_format: "Number format",
-  rate_by: "Ported numbers",
-  no_agreement: "Agreement",
-  unreferenced: "Not billed",
-  dead_letters: "Rejected",
-  recorded_twice: "Duplicates",
-  remainder: "Remainder",
-  moving: "Moving",
-  unread_messages: "Kafka",
-  expired_messages: "Kafka",
-  uncommitted_messages: "Kafka",
-  shared_group: "Kafka",
-  unread_source: "Source",
-  source_gap: "Source",
-};
-const SOURCE_KINDS = [
-  "silent_days",
-  "unread_files",
-  "unread_source",
-  "source_gap",
-  "source_notice",
-  "unfinished_import",
-  "skipped_rows",
-  "misread",
-  "undoing",
-  "dropped_copies",
-  "parallel_sources",
-];
-/** @type {Record<string, string>} */
-const WORTH = {
-  misread: "They are billed at",
-  no_customer: "They cost you",
-  no_supplier: "They are billed at",
-  number_format: "In doubt: up to",
-  rate_by: "In doubt: up to",
-};
-/** @type {Record<string, string[]>} */
-const UNKNOWN_SIDES = { unassigned: ["incoming", "outgoing"], no_customer: ["incoming"], no_supplier: ["outgoing"] };
 const NAMED_TRUNKS = 3;
 const DAY_MS = 86_400_000;
 const URGENT_MS = 14 * DAY_MS;
 
 /**
  * Return the link that resolves an item, as [href, label]; empty if it takes the operator.
- * @param {string} kind
+ * @param {{page: string, action: string, is_on_chain: boolean} | null} fix
  * @param {string} chainRoot the URL of the partner's chain, relative to the page
  * @param {string} serviceRoot the URL of the start page
- * @param {string} partner
  */
-export function remedyLink(kind, chainRoot, serviceRoot, partner) {
-  if (kind === "rate_by") return [`${serviceRoot}#/rates?partner=${partner}`, "Answer"];
-  if (kind in UNKNOWN_SIDES) return [`${serviceRoot}#/trunks`, "Assign"];
-  if (kind === "number_format") return [`${serviceRoot}#/trunks`, "Answer"];
-  if (kind === "dead_letters") return [`${serviceRoot}#/`, "Review"];
-  if (kind === "moving") return [`${serviceRoot}#/trunks?show=earlier`, "Apply"];
-  if (["misrouted", "unstored", "uncomparable"].includes(kind))
-    return [`${serviceRoot}#/trunks?show=earlier`, "Decide"];
-  if (SOURCE_KINDS.includes(kind)) return [`${serviceRoot}#/import`, "Review"];
-  if (["remainder", "expired", "unbilled_side"].includes(kind)) return [`${serviceRoot}#/import`, "Import"];
-  if (kind === "no_agreement") return [`${chainRoot}#/settlement/agreements`, "Propose"];
-  return ["unreferenced", "recorded_twice", "unshifted"].includes(kind)
-    ? [`${chainRoot}#/settlement/corrections`, "Correct"]
-    : [];
-}
+export const remedyLink = (fix, chainRoot, serviceRoot) =>
+  fix ? [`${fix.is_on_chain ? chainRoot : serviceRoot}#/${fix.page}`, fix.action] : [];
 
 /** Return the trunks that held calls suggest. Without them, the causes are described in general terms. */
 export const readProposals = (signal) =>
@@ -109,12 +51,12 @@ export const readProposals = (signal) =>
 export const proposalName = ({ address = [], fields = {}, tech_prefix: prefix }) =>
   [...address, ...Object.values(fields), prefix && `with the prefix ${prefix}`].filter(Boolean).join(" ");
 
-/** Return a sentence about the unknown trunks behind a kind of item, and the link that assigns the busiest; null if there are none. */
-export function unknownTrunks(kind, proposals) {
+/** Return a sentence about the unknown trunks behind an item, and the link that assigns the busiest; null if there are none. */
+export function unknownTrunks({ fix }, proposals) {
   const names = [
     ...new Set(
       proposals
-        .filter(({ trunk }) => UNKNOWN_SIDES[kind]?.includes(trunk.direction))
+        .filter(({ trunk }) => fix?.unknown_sides.includes(trunk.direction))
         .map(({ trunk }) => proposalName(trunk)),
     ),
   ];
@@ -129,9 +71,9 @@ export function unknownTrunks(kind, proposals) {
 }
 
 /** Return whether an item stands for the unfinished comparison of earlier calls with changed trunks. */
-export const isComparison = (item) => typeof item.percent_done === "number";
+const isComparison = (item) => typeof item.percent_done === "number";
 
-export const lacksTrunk = ({ kind }) => kind in UNKNOWN_SIDES;
+export const lacksTrunk = ({ fix }) => Boolean(fix?.unknown_sides.length);
 
 /** @param {string} command */
 export const operatorCommand = (command) =>
@@ -150,27 +92,24 @@ export function reconciliationTasks({ items, unmatched_trunks: trunks }, status,
     const chain = status.chains.find(
       (/** @type {any} */ each) => each.state === "running" && each.partners.includes(item.partner),
     );
-    const [href, action] = item.needs_rates
-      ? [`#/rates?partner=${item.partner}`, "Upload"]
-      : item.partner && !chain
-        ? []
-        : remedyLink(item.kind, `chains/${chain?.name}/`, "", item.partner);
+    const [href, action] =
+      item.partner && !chain && !item.needs_rates ? [] : remedyLink(item.fix, `chains/${chain?.name}/`, "");
     const leftMs =
       item.kind === "unassigned" ? status.unassigned_left_ms : status.waiting[item.partner]?.window_left_ms;
     const expiry =
-      typeof leftMs !== "number" || !["unassigned", "no_agreement", "waiting"].includes(item.kind)
+      typeof leftMs !== "number" || !item.can_expire
         ? ""
         : ` The oldest expires in ${f.plural(Math.max(0, Math.floor(leftMs / DAY_MS)), "day")}.`;
     const worth = item.worth
-      ? `${(!item.worth.is_estimate && WORTH[item.kind]) || "Worth about"} ${money(item.worth.amount, item.worth.currency)}.`
+      ? `${item.worth_label} ${money(item.worth.amount, item.worth.currency)}.`
       : "The value is unknown.";
-    const unknown = unknownTrunks(item.kind, proposals);
+    const unknown = unknownTrunks(item, proposals);
     const remedy =
       item.kind === "waiting"
         ? "The chain with this partner is missing or not running"
         : (unknown?.text ?? item.remedy);
     return {
-      kind: KINDS[item.kind] ?? (SOURCE_KINDS.includes(item.kind) ? "Sources" : "Waiting"),
+      kind: item.label,
       title: capitalised(item.text),
       href: unknown?.href ?? href,
       action,

@@ -447,16 +447,16 @@ const ACCEPTANCES = {
   unexplained: (value, currency) => `Accept an unexplained difference of up to ${money(value, currency)}`,
 };
 
-function fixOf({ code, kind }, { partner, period }) {
+function fixOf({ code, fix }, { partner, period }) {
   if (code === "order")
     return [viewUrl(statementPath(partner, period), { draft: "true" }), "Bill them with this period instead"];
   return code === "unpriced"
     ? [viewUrl("settlement/unpriced", { partner }), "Show the calls"]
-    : remedyLink(kind, "", "../../", partner);
+    : remedyLink(fix, "", "../../");
 }
 
 function obstacleItem(obstacle, review) {
-  const trunks = unknownTrunks(obstacle.kind, review.proposals);
+  const trunks = unknownTrunks(obstacle, review.proposals);
   const [href, label] = trunks ? [trunks.href, "Assign"] : fixOf(obstacle, review);
   const hint = obstacle.code === "unpriced" ? "They are billed once they have a rate" : (trunks?.text ?? obstacle.hint);
   return h(

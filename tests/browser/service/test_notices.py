@@ -44,6 +44,7 @@ async def repeat_a_notice(route):
     partner = route.request.post_data_json["partner"]
     periods = [{"partner": partner, "chain": "any", "period": str(day)} for day in (REAL_DAY - timedelta(1), REAL_DAY)]
     cause = {"id": "1", "kind": "silent_days", "text": "One day had few calls", "is_shared": True, "periods": periods}
+    cause["fix"] = {"page": "import", "action": "Review", "is_on_chain": False, "unknown_sides": []}
     cause["remedy"] = "Import them, e.g. from a backup. Or do nothing"
     cause |= {"calls": len(partner), "worth": [{"amount": str(len(partner)), "currency": "EUR"}]}
     await route.fulfill(json={"periods": [], "problems": [], "causes": [cause]})

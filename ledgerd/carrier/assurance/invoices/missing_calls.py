@@ -12,6 +12,7 @@ from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.carrier.assurance.invoices.account_files import CallTimes
 from ledgerd.carrier.assurance.reconciliation.service.reconcile import DAYS_MAX, Scope, reconcile
+from ledgerd.carrier.billing.finding_kinds import Trait, has_trait
 from ledgerd.carrier.installation.directory import Chain
 from ledgerd.carrier.installation.reconciliation import Size
 from ledgerd.carrier.mediation.routed_calls.table import HISTORY_MS
@@ -75,7 +76,7 @@ async def missing_call_questions(
         texts += [
             f"The account may lack some of your calls in this period: {item.text}. {item.remedy}."
             for item in reconciliation.items
-            if item.size.calls > 0 and item.kind not in {"silent_days", "rate_by"}
+            if item.size.calls > 0 and not has_trait(item.kind, Trait.SEEN_BY_INVOICE_CHECK)
         ]
         for day in reconciliation.days:
             deleted[day.day] = day.outcomes.get("discarded", Size()) + day.outcomes.get("expired", Size())

@@ -13,6 +13,7 @@ from typing import Final, Literal, NamedTuple
 import msgspec
 
 from ledgerd.carrier.billing.postings.statement_form import AGREED_FORM, OWN_FORM, StatementForm
+from ledgerd.carrier.installation.reconciliation import Fix
 
 GapKind = Literal[
     "unpriced", "waiting", "unread", "no-partner", "streaming", "frozen", "direction", "reversed", "one-sided",
@@ -145,6 +146,8 @@ class Obstacle(msgspec.Struct, frozen=True):
     """The command that removes the obstacle, if there is one."""
     percent_done: int | None = None
     """For ``waiting``, as in the reconciliation's item."""
+    fix: Fix | None = None
+    """For ``missing``, as in the reconciliation's item."""
 
 
 class Signature(msgspec.Struct, frozen=True):

@@ -19,17 +19,12 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from ledger.errors import ConfigError
-from ledger.texts import Command
 from ledger.util.time_units import MINUTE_MS
+from ledgerd.carrier.billing.finding_kinds import KINDS, Trait, has_trait, make_item
 from ledgerd.carrier.billing.journal.own_journal import OwnJournal
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.installation.reconciliation import OpenItem, Size
 
-_IN_ACCOUNTS: Final = frozenset({"rate_by", "recorded_twice", "parallel_sources"})
-"""The kinds of open item whose calls are in an account already."""
-_HELD: Final = frozenset({
-    "unassigned", "no_customer", "no_supplier", "number_format", "no_agreement", "waiting", "dead_letters",
-})  # fmt: skip
 _UNSHIFTED: Final = """SELECT count(*), sum(ceil(talk_ms / 1000))::BIGINT, min(start_ms) FROM book.seen
     WHERE partner = $partner AND shift_ms IS NULL AND talk_ms > 0 AND NOT is_duplicate
         AND start_ms >= $first AND start_ms < $after AND EXISTS (
@@ -39,13 +34,13 @@ _UNSHIFTED: Final = """SELECT count(*), sum(ceil(talk_ms / 1000))::BIGINT, min(s
 
 def may_arrive_later(items: Iterable[OpenItem]) -> bool:
     """Return whether any calls that the service has received may still reach an account."""
-    return any(item.size.calls > 0 and item.kind not in _IN_ACCOUNTS for item in items)
+    return any(item.size.calls > 0 and not has_trait(item.kind, Trait.IN_ACCOUNT) for item in items)
 
 
 def refuse_held_calls(items: Iterable[OpenItem]) -> None:
     """Raise ConfigError if any calls are held. This is for a chain, which cannot note that a shift has missed them."""
     for item in items:
-        if item.size.calls > 0 and item.kind in _HELD:
+        if item.size.calls > 0 and has_trait(item.kind, Trait.HELD):
             raise ConfigError(f"the shift would miss {item.text}", hint=f"{item.remedy}, and then shift the times")
 
 
@@ -69,13 +64,5 @@ def find_unshifted(
     values = {"partner": partner, "first": min(froms), "after": max(untils), "froms": froms, "untils": untils}
     ((calls, seconds, first_ms),) = tables.fetch_rows(_UNSHIFTED, values)
     if calls:
-        yield OpenItem(
-            kind="unshifted",
-            partner=partner,
-            size=(size := Size(calls, seconds)),
-            first_ms=first_ms,
-            worth=None,
-            text=f"{size} that reached the account after its times were shifted",
-            remedy="If their times are wrong too, repeat the shift",
-            command=str(Command(f"ledgerctl correction shift {partner} PERIOD --by SHIFT --reason TEXT")),
-        )
+        advice = KINDS["unshifted"].wordings[""].with_values(partner=partner)
+        yield make_item("unshifted", partner, Size(calls, seconds), first_ms, advice)

@@ -6,7 +6,6 @@ Source: docs/settle/closing.md.
 from __future__ import annotations
 
 import asyncio
-import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field
@@ -19,14 +18,13 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.sentences import split_first_sentence
 from ledgerd.carrier.assurance.reconciliation.service.checks.facts import Facts
 from ledgerd.carrier.assurance.reconciliation.service.reconcile import describe_findings, find_within_scope, read_priced
+from ledgerd.carrier.billing.finding_kinds import Trait, has_trait
 from ledgerd.carrier.billing.findings import Finding, format_days, question_id
 from ledgerd.carrier.billing.postings.views import Obstacle
 from ledgerd.carrier.billing.statements.own_calls import OwnCalls
-from ledgerd.carrier.installation.reconciliation import Worth
+from ledgerd.carrier.installation.reconciliation import Fix, Worth
 from ledgerd.carrier.service.carrier_service import CarrierService
 
-_WITH_ONE_REMEDY: Final = frozenset({"dead_letters", "recorded_twice", "remainder", "misrouted", "unstored"})
-"""The kinds of finding that are one cause, however many partners have them."""
 _AS_CAUSE: Final = {
     "waiting": ("Some calls have not reached their account yet", "Retry in a few minutes"),
     "unpriced": ("Some calls with {partner} have no rate", "Add the missing rates"),
@@ -58,6 +56,8 @@ class ClosingCause(msgspec.Struct, frozen=True, kw_only=True):
     """It can be confirmed among the questions of `/v1/sources`."""
     needs_rates: bool = False
     """As in the reconciliation's item."""
+    fix: Fix | None = None
+    """As in the reconciliation's item, for the partner of the first period."""
     is_shared: bool = False
     """Its calls may be any partner's, so they count once, whereas those of different partners add up."""
     calls: int = 0
@@ -127,16 +127,16 @@ class CauseCollector:
         first = found.findings[0]
         items = describe_findings(self._service, found.priced, found.findings)
         item = items[0]
-        text = re.sub(
-            rf"(up to |an estimated )?{re.escape(str(item.size))}( with {item.partner}\b)?", "calls", item.text
-        )
-        has_size = text != item.text
+        has_size = bool(item.cause)
+        text = item.cause or item.text
         text = _TO_MOVE_IN if _is_to_move_in(first) else text[0].upper() + text[1:]
         remedy = item.remedy
         if first.question is not None:
             days = format_days(finding.from_ms // DAY_MS for finding in found.findings)
             sentences = first.question.summary.replace("{days}", days) or first.question.text
             text, remedy = split_first_sentence(sentences)
+        is_question = first.question is not None and first.question.confirm is not None
+        has_fix = first.stops_closing or is_question or has_trait(item.kind, Trait.NOTICE_HAS_FIX)
         return ClosingCause(
             id=_id_of(first),
             kind=item.kind,
@@ -144,7 +144,8 @@ class CauseCollector:
             remedy=remedy,
             command=item.command,
             stops_closing=first.stops_closing,
-            is_question=first.question is not None and first.question.confirm is not None,
+            is_question=is_question,
+            fix=item.fix if has_fix else None,
             needs_rates=item.needs_rates,
             is_shared=not first.partner,
             calls=sum(each.size.calls for each in items) if has_size else 0,
@@ -169,7 +170,7 @@ def _id_of(finding: Finding) -> str:
         return question_id(_TO_MOVE_IN)
     if finding.question is not None:
         return question_id(finding.question.summary or finding.question.id, finding.stops_closing)
-    partner = "" if finding.kind in _WITH_ONE_REMEDY else finding.partner
+    partner = "" if has_trait(finding.kind, Trait.ONE_REMEDY) else finding.partner
     return question_id(finding.kind, finding.wording, finding.advice, finding.stops_closing, partner)
 
 
@@ -186,6 +187,7 @@ def _cause_of(obstacle: Obstacle, period: AffectedPeriod) -> ClosingCause:
         text=text,
         remedy=remedy,
         command=obstacle.command,
+        fix=obstacle.fix,
         calls=int(obstacle.value) if obstacle.code == "unpriced" else 0,
         percent_done=obstacle.percent_done,
         periods=[period],

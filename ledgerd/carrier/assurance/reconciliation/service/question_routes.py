@@ -24,6 +24,7 @@ from ledgerd.carrier.assurance.reconciliation.service.checks.check_list import V
 from ledgerd.carrier.assurance.reconciliation.service.checks.facts import Facts
 from ledgerd.carrier.backoffice.imports.source_list import QuestionView, SourceList
 from ledgerd.carrier.backoffice.imports.source_routes import lister_of
+from ledgerd.carrier.billing.finding_kinds import KINDS
 from ledgerd.carrier.billing.findings import Finding
 from ledgerd.carrier.billing.statements.own_calls import OwnCalls
 from ledgerd.carrier.installation.activity import record_activity
@@ -34,10 +35,6 @@ from ledgerd.carrier.service.chain_counts import count_chain
 from ledgerd.carrier.service.json_requests import read_json, read_query
 from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
 
-_CONFIRMATIONS: Final = {
-    "misread": "the calls are correct",
-    "parallel_sources": "the calls are separate",
-}
 _Time = Annotated[int, msgspec.Meta(ge=0, le=TIME_MS_MAX)]
 
 
@@ -115,7 +112,7 @@ def _describe_question(
         can_confirm=question.confirm is not None,
         can_retire=question.retire is not None,
         can_confirm_permanently=question.confirm_always is not None,
-        finding=_CONFIRMATIONS.get(item.kind, "no calls are missing"),
+        finding=KINDS[item.kind].confirmation,
         stops_closing=any(finding.stops_closing for finding in findings),
         is_size_known=findings[0].advice is None,
     )

@@ -17,6 +17,7 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.assurance.reconciliation.open_items import make_notices, make_open_items
 from ledgerd.carrier.assurance.reconciliation.service.checks.check_list import View, run_checks
 from ledgerd.carrier.assurance.reconciliation.service.checks.facts import Facts
+from ledgerd.carrier.billing.finding_kinds import KINDS, Trait, has_trait
 from ledgerd.carrier.billing.findings import Finding
 from ledgerd.carrier.billing.statements.own_calls import OwnCalls
 from ledgerd.carrier.installation.reconciliation import (
@@ -37,15 +38,11 @@ from ledgerd.carrier.service.chain_counts import count_chain
 from ledgerd.carrier.service.partner_rates import list_tariffs
 from ledgerd.intake.agent.call_counts import DELIVERED, RECEIVED, read_call_counts
 from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
-from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING
 from ledgerd.rating.periods import format_day
 
-_ESTIMATED: Final = frozenset({"silent_days", "unread_files", "unfinished_import"})
-_EXPECTED_KINDS: Final = frozenset({"waiting", "number_format", "dead_letters"})
 ROUTING_WAIT_S: Final = 10.0
 """How long a closing waits for the router to read the CDRs that have been acknowledged."""
 DAYS_MAX: Final = 62
-_UNKNOWN_SIDES: Final = {"no_customer": INCOMING, "no_supplier": OUTGOING}
 _Time = Annotated[int, msgspec.Meta(ge=0, le=TIME_MS_MAX)]
 
 
@@ -69,7 +66,7 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
     if facts.days[1] - facts.days[0] > DAYS_MAX:
         raise FieldError("the span is too long", where="until_ms", expected=f"at most {DAYS_MAX} days after from_ms")
     findings = await find_within_scope(facts)
-    if facts.partner and any(finding.kind in _ESTIMATED for finding in findings):
+    if facts.partner and any(_is_estimate(finding) for finding in findings):
         findings = await service.read_router(lambda _: _with_partners_share(facts, findings))
     describe = partial(describe_findings, service, await read_priced(facts, findings))
     return Reconciliation(
@@ -104,7 +101,7 @@ async def find_expected_calls(service: CarrierService, partner: str, until_ms: i
     findings = [
         finding
         for finding in await find_within_scope(facts)
-        if finding.kind in _EXPECTED_KINDS and (finding.partner or finding.kind == "waiting")
+        if has_trait(finding.kind, Trait.EXPECTED) and (finding.partner or finding.kind == "waiting")
     ]
     findings = [finding for finding in findings if finding.from_ms < until_ms]
     if all(finding.partner for finding in findings):
@@ -133,6 +130,10 @@ async def find_within_scope(facts: Facts) -> list[Finding]:
     return findings
 
 
+def _is_estimate(finding: Finding) -> bool:
+    return has_trait(finding.kind, Trait.SIZE_IS_ESTIMATE)
+
+
 def _with_partners_share(facts: Facts, findings: list[Finding]) -> list[Finding]:
     """Return the findings, with the estimates reduced to the partner's share of the traffic. Blocks."""
     received = delivered = Size()
@@ -157,7 +158,7 @@ def _with_partners_share(facts: Facts, findings: list[Finding]) -> list[Finding]
         seconds = -(-finding.size.seconds * delivered.seconds // whole.seconds)
         return finding._replace(size=Size(calls, seconds))
 
-    return [with_share(finding) if finding.kind in _ESTIMATED else finding for finding in findings]
+    return [with_share(finding) if _is_estimate(finding) else finding for finding in findings]
 
 
 async def read_priced(facts: Facts, findings: list[Finding]) -> list[OwnCalls]:
@@ -168,7 +169,7 @@ async def read_priced(facts: Facts, findings: list[Finding]) -> list[OwnCalls]:
         return [calls for calls in settled if calls.priced and facts.partner in {"", calls.partner}]
 
     priced = priced_in((await facts.read_balance()).flow.chains)
-    if priced or not any(finding.kind in _ESTIMATED or not finding.stops_closing for finding in findings):
+    if priced or not any(_is_estimate(finding) or not finding.stops_closing for finding in findings):
         return priced
     before = facts.days[0] - COMPARED_DAYS, facts.days[0] - 1
     return priced_in(await asyncio.gather(*(count_chain(runner, before) for runner in facts.runners)))
@@ -177,7 +178,8 @@ async def read_priced(facts: Facts, findings: list[Finding]) -> list[OwnCalls]:
 def _without_impossible_sides(service: CarrierService, partner: str, missing: list[Finding]) -> list[Finding]:
     """Leave out the calls that a partner's account has already, or for whose unknown side it has no rates. Blocks."""
     directions = {tariff.direction for tariff in list_tariffs(service) if tariff.partner == partner}
-    impossible = {kind for kind, side in _UNKNOWN_SIDES.items() if directions and side not in directions}
+    unknown_sides = {kind: row.fix.unknown_sides for kind, row in KINDS.items() if row.fix and row.fix.unknown_sides}
+    impossible = {kind for kind, sides in unknown_sides.items() if directions and directions.isdisjoint(sides)}
     return [calls for calls in missing if calls.other_partner != partner and calls.kind not in impossible]
 
 

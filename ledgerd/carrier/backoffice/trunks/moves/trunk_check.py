@@ -55,6 +55,7 @@ from ledgerd.carrier.backoffice.trunks.moves.misrouted_calls import Difference, 
 from ledgerd.carrier.backoffice.trunks.moves.retried_calls import RetriedCalls
 from ledgerd.carrier.backoffice.trunks.moves.slot_results import SlotResult
 from ledgerd.carrier.backoffice.trunks.moves.unread_calls import find_uncounted, find_unread
+from ledgerd.carrier.billing.finding_kinds import Trait, has_trait
 from ledgerd.carrier.billing.findings import Advice, Finding
 from ledgerd.carrier.billing.formats.account_parts import SHIFT_DAYS
 from ledgerd.carrier.billing.sums.account_calls import read_calendar
@@ -76,8 +77,6 @@ SETTLED_MS: Final = HOUR_MS
 """After this time, no call with the former trunks is still in the router."""
 ALWAYS_COMPARED_MS: Final = 62 * DAY_MS
 """If the former trunks are unknown, calls up to this age are compared even if no partner has an open period."""
-_ON_THEIR_WAY: Final = frozenset({"waiting", "moving", "no_agreement", "number_format"})
-"""The kinds of open item whose calls have yet to reach their account, which explains why it lacks them."""
 _EVERYTHING: Final = Period("", 0, TIME_MS_MAX)
 _START_POLL_S: Final = 1.0
 
@@ -173,7 +172,7 @@ def _without_explained(doubts: Sequence[_Doubt], known: Sequence[Finding]) -> It
     # The same, each with the partner at the call's known side first.
     asked = set[tuple[str, int, int]]()
     for item in known:
-        if item.kind in _ON_THEIR_WAY and item.size.calls > 0:
+        if has_trait(item.kind, Trait.BOUND_FOR_ACCOUNT) and item.size.calls > 0:
             on_their_way[item.partner].add((item.from_ms, item.until_ms))
         # While a decision is being carried out, its calls are in no particular partner's items.
         if item.kind == "waiting" and item.from_ms and not item.partner:

@@ -53,7 +53,7 @@ def find_unrated_ported_calls(facts: Facts) -> Iterator[Finding]:
         rates = f"the {product} rates" if product else "the rates"
         options = f"--direction {direction} --product {product}" if product else f"--direction {direction}"
         advice = Advice(
-            text=f"{size} {way} {partner} whose price by LRN differs from that by dialled number",
+            text=f"{{size}} {way} {partner} whose price by LRN differs from that by dialled number",
             remedy=f"Specify whether {rates} apply to the LRN or to the dialled number",
             command=f"ledgerctl rates rate-by {partner} lrn|number {options}",
         )

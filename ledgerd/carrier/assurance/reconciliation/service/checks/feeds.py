@@ -12,7 +12,15 @@ from typing import Final
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.carrier.assurance.reconciliation.service.checks.facts import Facts
-from ledgerd.carrier.billing.findings import Advice, Finding, Question, format_days, format_minute, question_id
+from ledgerd.carrier.billing.findings import (
+    ESTIMATED,
+    Advice,
+    Finding,
+    Question,
+    format_days,
+    format_minute,
+    question_id,
+)
 from ledgerd.carrier.installation.reconciliation import Size
 from ledgerd.carrier.mediation.sources.gaps import silent_days
 from ledgerd.carrier.mediation.sources.gaps.silent_days import COMPARED_DAYS, LONG_GAP_CALLS, Pace
@@ -132,9 +140,10 @@ def _about_end(facts: Facts, source: str, pace: Pace, silent: range, *, stops_cl
         retire=partial(accept, silent, range(silent.stop, FOREVER)),
     )
     advice = Advice(
-        text=f"an estimated {{size}} from {title}, which has sent none since {end} UTC",
+        text=f"{{size}} from {title}, which has sent none since {end} UTC",
         remedy="Import the later calls, or confirm on the Import page that no calls are missing",
         command="ledgerctl sources list",
+        qualifier=ESTIMATED,
     )
     # A period that ends within the usual silence is not affected.
     from_ms = (silent.start + pace.usual_silence_hours) * HOUR_MS
