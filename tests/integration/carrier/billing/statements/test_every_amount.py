@@ -41,6 +41,8 @@ TOTAL = amounts_of(CALLS, NEW_RATES)
 STATED = [amounts_of(calls)["beta"] for calls in (ON_TIME[:2], ON_TIME[2:6])]
 STATED.append(TOTAL["beta"] - sum(STATED))
 BALANCE = {"beta": TOTAL["beta"] + FEE - PAID, "gamma": -TOTAL["gamma"]}
+TO_PAY = [STATED[0], STATED[1], STATED[2] + FEE - (PAID - STATED[0] - STATED[1])]
+"""The payment follows the first two closings and settles them. The third statement deducts the rest."""
 
 
 def by_month(partner, calls=CALLS, rates=NEW_RATES):
@@ -91,7 +93,7 @@ def check_books(alpha):
 def check_statements(alpha):
     periods = {row["period"]: row for row in alpha.request("GET", f"{ACCOUNT}/accounts")["accounts"][0]["periods"]}
     agreed = {row["period"]: row["agreed"] for row in alpha.request("GET", f"{ACCOUNT}/balances")}
-    for week, amount, fee in zip(WEEKS, STATED, (0, 0, FEE), strict=True):
+    for week, amount, fee, to_pay in zip(WEEKS, STATED, (0, 0, FEE), TO_PAY, strict=True):
         path = f"statements/beta/{week}"
         review = alpha.request("GET", f"{ACCOUNT}/{path}")
         assert [add_up(each["payments"], "amount") for each in (review, periods[week], agreed[week])] == [amount] * 3
@@ -101,7 +103,8 @@ def check_statements(alpha):
         sheets = alpha.sheets("beta", week)
         (total,) = (row[7] for row in sheets["Amount to pay"] if row[3].startswith("Total"))
         assert total == sheets["Balance"][-1][3] == float(amount + fee)
-        assert sheets["Amount to pay"][-1][7] == float(review["bill"][0]["amount_to_pay"])
+        assert Decimal(review["bill"][0]["amount_to_pay"]) == to_pay
+        assert sheets["Amount to pay"][-1][7] == float(to_pay)
         for each in review, periods[week]:
             assert add_up(each["total"] or each["payments"], "amount") == amount + fee
         assert Decimal(alpha.due_dates("beta")[week][0]) == amount + fee
@@ -148,7 +151,7 @@ def test_every_amount_equals_the_model(tmp_path):
         alpha.advance(90)
         alpha.wait_until_idle()
         assert alpha.listed_totals("beta") == dict(zip(WEEKS, [*STATED[:2], STATED[2] + FEE], strict=True))
-        assert alpha.task_total("beta") == STATED[2] + FEE
+        assert alpha.task_total("beta") == TO_PAY[2]
         alpha.close(SUNDAYS[2])
 
         check_months(journal := read_journal(alpha), CALLS, NEW_RATES)
