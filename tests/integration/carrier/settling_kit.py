@@ -21,7 +21,7 @@ ADDRESSES = {"alpha": "192.0.2.1", "beta": "192.0.2.2"}
 TRUNKS = {"alpha": {"beta": {"address": ADDRESSES["beta"]}}, "beta": {"alpha": {"address": ADDRESSES["alpha"]}}}
 PROGRAMS = {
     "ledgerctl": "ledgerd.cli.ledgerctl",
-    "ledger-settle": "ledgerd.cli.ledgerctl",
+    "ledger-settle": "ledgerd.cli.settle.settle",
     "ledger-verify": "ledgerd.cli.verify.verify",
 }
 SUBSCRIBERS = "10.0.0.1"

@@ -71,7 +71,6 @@ class UpgradingParty(Party):
         self.stop()
         self.programs = None
         self.start()
-        self.wait_until_running(self.partner)
 
     def move_to(self, service):
         self.service = service
@@ -206,6 +205,14 @@ def arriving_calls(parties):
     sending.result()
 
 
+def upgrade(*parties):
+    """Upgrade some carriers, and only then wait for their chain, which may need all of them."""
+    for party in parties:
+        party.upgrade()
+    for party in parties:
+        party.wait_until_running(party.partner)
+
+
 def wait_for_calls(parties, days, count):
     for party in parties:
         party.wait_for_calls(party.partner, days, count, count)
@@ -250,14 +257,12 @@ def test_held_calls_a_dispute_and_balances_survive_upgrades_under_load(parties, 
     claim = alpha.run("ledgerctl", "dispute", "open", "beta", format_day(DISPUTED), "--reason", "duration").split()[1]
 
     with arriving_calls(parties) as calls[BUSY]:
-        alpha.upgrade()
-        if release not in MIXED_RELEASES:
-            beta.upgrade()
+        upgrade(*([alpha] if release in MIXED_RELEASES else parties))
         wait_for_calls(parties, (AGREED, HELD), 8)
         assert settle(alpha, beta, SENT_BY_NEW) == owed_by_alpha(calls[SENT_BY_NEW])
         assert settle(beta, alpha, SENT_BY_OLD) == owed_by_alpha(calls[SENT_BY_OLD])
         if release in MIXED_RELEASES:
-            beta.upgrade()
+            upgrade(beta)
 
     for party in parties:
         party.run("ledgerctl", "trunks", "add", party.partner, SPARE_TRUNK)
@@ -291,7 +296,8 @@ def test_carriers_with_standbys_upgrade_and_fail_over(parties):
         with arriving_calls(parties) as calls:
             for party, standby in standbys.items():
                 standby.upgrade()
-                party.upgrade()
+                standby.wait_for_update()
+                upgrade(party)
                 standby.wait_for_update()
             wait_for_calls(parties, (AGREED, AGREED), len(settled))
             agreed = agree_on_balance(alpha, beta, [AGREED])

@@ -1,5 +1,6 @@
 """Has an earlier release bill some calls, and checks that this one continues with the same books."""
 
+import os
 import shutil
 import signal
 import subprocess
@@ -58,12 +59,11 @@ class UpgradedCarrier(PresentCarrier):
                 assert process.stdout.readline()
                 self._bill_and_erase()
                 backup = "backup", self.folder / "earlier.backup", "--home", self.carrier.path
-                subprocess.run(
-                    [python, "-P", "-m", "ledgerd.cli.ledgerctl", *backup],
-                    check=True,
-                    capture_output=True,
-                    timeout=WAIT_S,
-                )
+                command = [python, "-P", "-m", "ledgerd.cli.ledgerctl", *backup]
+                # Up to 1.6, the copy that verifies a backup has no lock, so that of another test would delete it.
+                own = os.environ | {"TMPDIR": str(self.folder)}
+                done = subprocess.run(command, env=own, check=False, capture_output=True, text=True, timeout=WAIT_S)
+                assert done.returncode == 0, done.stdout + done.stderr
             finally:
                 process.terminate()
                 process.communicate(timeout=WAIT_S)
