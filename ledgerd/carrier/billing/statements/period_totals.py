@@ -52,22 +52,28 @@ def _bill_in_order(
 ) -> Iterator[tuple[Days, list[Bill]]]:
     """Yield the bills of open periods, as if they were closed now. calls: what the partner owes in each currency."""
     for days in sorted(calls):
+        owed = dict.fromkeys(earlier_costs, 0) | dict(calls[days])
         periods = [
-            BilledPeriod(
-                partner=partner,
-                days=days,
-                digest="",
-                currency=currency,
-                revenue=max(amount, 0),
-                cost=max(-amount, 0),
-                booked_day=0,
-                earlier_costs=earlier_costs.get(currency, ()),
-            )
-            for currency, amount in (dict.fromkeys(earlier_costs, 0) | dict(calls[days])).items()
+            _as_draft(partner, days, currency, amount, earlier_costs.get(currency, ()))
+            for currency, amount in owed.items()
             if currency != NO_CURRENCY
         ]
         yield days, biller.close(days, format_period(days), periods, now_ms()).bills
+        # Only the next statement has them.
         earlier_costs = {}
+
+
+def _as_draft(partner: str, days: Days, currency: str, owed: int, costs: tuple[EarlierCost, ...]) -> BilledPeriod:
+    return BilledPeriod(
+        partner=partner,
+        days=days,
+        digest="",
+        currency=currency,
+        revenue=max(owed, 0),
+        cost=max(-owed, 0),
+        booked_day=0,
+        earlier_costs=costs,
+    )
 
 
 def with_period_totals(accounts: Iterable[Account], log: AccountLog) -> Iterator[Account]:
@@ -86,33 +92,42 @@ def with_period_totals(accounts: Iterable[Account], log: AccountLog) -> Iterator
 
 
 def _with_totals(account: Account, books: CarrierBooks, journal: OwnJournal, own: str) -> Account:
+    """Return an account in which each period has its bill: the stored one if it is closed, and else its draft's."""
     partner = account.partner
-    part = read_account_books(journal, books)
-    periods = list(account.periods)
-    if _has_charges(part):
-        periods += find_further_periods(account, find_fee_days(part, partner, cast("Cycle", account.cycle)))
-        periods.sort(key=lambda each: (each.last_day, each.first_day), reverse=True)
-        periods = _move_adjustments(account, periods, own)
-    currencies = {line.currency for line in account.adjustments}
-    costs = {name: find_earlier_costs(account.adjustments, UNBILLED, partner, name) for name in currencies}
-    closed = read_bills(journal)
+    partner_books = read_account_books(journal, books)
+    periods = _with_periods_of_fees(account, partner_books, own)
+    stored = read_bills(journal)
     with_calls = [parse_period_days(each.period) for each in account.periods if not each.digest]
-    calls = {
-        parse_period_days(each.period): owed_by(partner, each.total or each.payments)
-        for each in periods
-        if not each.digest
-    }
-    drafts = dict(
-        _bill_in_order(Biller(part, partner, closed, with_calls, journal.listing.title), partner, calls, costs)
-    )
+    biller = Biller(partner_books, partner, stored, with_calls, journal.listing.title)
+    drafts = _draft_bills(biller, account, periods)
+    with_bills = []
+    for period in periods:
+        bills = stored.get(period.digest, []) if period.digest else drafts[parse_period_days(period.period)]
+        total = period.total
+        if any(bill.fees for bill in bills):
+            total = list_totals(bills, period.total or period.payments, own, partner)
+        with_bills.append(replace(period, total=total, bill=describe_bills(bills, own, partner)))
+    return replace(account, periods=with_bills)
 
-    def add_bill(period: AccountPeriod) -> AccountPeriod:
-        bills = closed.get(period.digest, []) if period.digest else drafts[parse_period_days(period.period)]
-        has_fees = any(bill.fees for bill in bills)
-        total = list_totals(bills, period.total or period.payments, own, partner) if has_fees else period.total
-        return replace(period, total=total, bill=describe_bills(bills, own, partner))
 
-    return replace(account, periods=list(map(add_bill, periods)))
+def _with_periods_of_fees(account: Account, partner_books: CarrierBooks, own: str) -> list[AccountPeriod]:
+    """Return an account's periods and those that have only fees and notes, the latest first."""
+    if not _has_charges(partner_books):
+        return list(account.periods)
+    fee_days = find_fee_days(partner_books, account.partner, cast("Cycle", account.cycle))
+    periods = [*account.periods, *find_further_periods(account, fee_days)]
+    periods.sort(key=lambda each: (each.last_day, each.first_day), reverse=True)
+    return _move_adjustments(account, periods, own)
+
+
+def _draft_bills(biller: Biller, account: Account, periods: Sequence[AccountPeriod]) -> dict[Days, list[Bill]]:
+    """Return the bills of the open ones among an account's periods."""
+    partner = account.partner
+    currencies = {line.currency for line in account.adjustments}
+    earlier_costs = {name: find_earlier_costs(account.adjustments, UNBILLED, partner, name) for name in currencies}
+    open_periods = (each for each in periods if not each.digest)
+    calls = {parse_period_days(each.period): owed_by(partner, each.total or each.payments) for each in open_periods}
+    return dict(_bill_in_order(biller, partner, calls, earlier_costs))
 
 
 def _move_adjustments(account: Account, periods: list[AccountPeriod], own: str) -> list[AccountPeriod]:
@@ -134,28 +149,39 @@ def with_due_totals(account: AccountFacts, books: CarrierBooks, journal: OwnJour
     """
     if account.problem:
         return account
-    part = read_account_books(journal, books)
-    if not (part.log or account.has_adjustments):
+    partner_books = read_account_books(journal, books)
+    if not (partner_books.log or account.has_adjustments):
         return account
+    return replace(account, open=_add_differences(account.open, _find_asked(account, partner_books, journal)))
+
+
+def _find_asked(account: AccountFacts, partner_books: CarrierBooks, journal: OwnJournal) -> dict[tuple[str, str], int]:
+    """Return what the drafts of the ended periods ask for, by period and currency."""
     with_calls = account.list_periods("running", "due")
-    periods = sorted([*account.list_periods("due"), *_find_periods_without_calls(account, part, with_calls)])
-    biller = Biller(part, account.partner, read_bills(journal), with_calls)
-    signed = _sum_signed_amounts(account, periods, with_calls)
-    asked = {
+    without_calls = _find_periods_without_calls(account, partner_books, with_calls)
+    signed = _sum_signed_amounts(account, sorted([*account.list_periods("due"), *without_calls]), with_calls)
+    biller = Biller(partner_books, account.partner, read_bills(journal), with_calls)
+    return {
         (format_period(days), bill.currency): bill.amount_to_pay
         for days, bills in _bill_in_order(biller, account.partner, signed, account.earlier_costs)
         for bill in bills
         if bill.fees or bill.total
     }
-    items = [
-        replace(item, additions=asked.pop((item.period, item.currency), 0) - item.amount)
-        if item.state == "due"
-        else item
-        for item in account.open
-    ]
-    items += (OpenAmount("due", currency, 0, period, additions=amount) for (period, currency), amount in asked.items())
-    items.sort(key=lambda item: parse_period_days(item.period) if item.period else UNBILLED)
-    return replace(account, open=items)
+
+
+def _add_differences(items: Sequence[OpenAmount], asked: Mapping[tuple[str, str], int]) -> list[OpenAmount]:
+    """Return open amounts in order, in which the calls and additions of each ended period come to what is asked."""
+    unlisted = dict(asked)
+    adjusted = []
+    for item in items:
+        if item.state == "due":
+            amount_to_pay = unlisted.pop((item.period, item.currency), 0)
+            adjusted.append(replace(item, additions=amount_to_pay - item.amount))
+        else:
+            adjusted.append(item)
+    for (period, currency), amount_to_pay in unlisted.items():
+        adjusted.append(OpenAmount("due", currency, 0, period, additions=amount_to_pay))
+    return sorted(adjusted, key=lambda item: parse_period_days(item.period) if item.period else UNBILLED)
 
 
 def _sum_signed_amounts(
@@ -173,13 +199,17 @@ def _sum_signed_amounts(
     return amounts
 
 
-def _find_periods_without_calls(account: AccountFacts, part: CarrierBooks, with_calls: Sequence[Days]) -> list[Days]:
+def _find_periods_without_calls(
+    account: AccountFacts, partner_books: CarrierBooks, with_calls: Sequence[Days]
+) -> list[Days]:
     """Return the ended periods that bill fees. Late fees and adjustments need one only if no other period is open."""
     today = now_ms() // DAY_MS
-    closed = [each.days for each in part.periods_in_force]
-    fee_days = find_fee_days(part, account.partner, account.cycle)
+    closed = [each.days for each in partner_books.periods_in_force]
+    fee_days = find_fee_days(partner_books, account.partner, account.cycle)
     periods = find_periods_of(fee_days, account.cycle, with_calls, closed)
-    has_late_items = account.has_adjustments or any(part.awaits_statement(each, ()) for each in part.entries_in_force)
+    has_late_items = account.has_adjustments or any(
+        partner_books.awaits_statement(each, ()) for each in partner_books.entries_in_force
+    )
     if has_late_items and not (periods or with_calls):
         return _find_last_ended(account.cycle, closed)
     return [days for days in periods if days[1] < today]

@@ -1,6 +1,6 @@
-"""Clients that leave in the middle, and clients that do not read: no fault of the node, and nobody else's wait.
+"""A client that leaves early or does not read causes no error in the node, and delays no other client.
 
-The API is served as ``ledgerd`` serves it; the server that aiohttp has for tests ends the work for whoever leaves.
+The API is served as by ``ledgerd``, because aiohttp's test server cancels the handler when its client leaves.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ def errors(caplog: pytest.LogCaptureFixture) -> list[str]:
 
 
 async def test_disconnect_during_a_request_logs_no_error(api: Api, caplog: pytest.LogCaptureFixture) -> None:
-    """As a proxy that gives up: an operator who reads of an error looks for one."""
+    """A proxy may give up at any time. An error in the log would make an operator look for a fault."""
     head = "Expect: 100-continue\r\nContent-Type: application/msgpack\r\nContent-Length: 9\r\n\r\n"
     reader, writer = await api.ask("POST /v1/transactions", head)
     assert await reader.readline() == b"HTTP/1.1 100 Continue\r\n"
@@ -91,7 +91,7 @@ async def test_disconnect_during_an_export_logs_no_error(api: Api, caplog: pytes
 
 @pytest.mark.usefixtures("_endless_export")
 async def test_stalled_export_reader_frees_its_slot(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    """There is room for two: as many sleeping laptops kept everybody from auditing."""
+    """Only two exports run at once, so two clients that do not read must not block all audits."""
     monkeypatch.setattr(streamed_responses, "EXPORT_TIMEOUT_S", 0.2, raising=False)
     sleeping = [await api.ask("GET /v1/export") for _ in range(streamed_responses.EXPORTS_MAX)]
     for reader, _ in sleeping:
@@ -109,7 +109,7 @@ async def test_stalled_event_reader_is_disconnected(api: Api, monkeypatch: pytes
 
 
 async def test_total_size_of_concurrent_request_bodies_is_bounded(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Sixty uploads that stood still took a gigabyte."""
+    """Stalled uploads would otherwise take any amount of memory."""
     monkeypatch.setattr(access, "BODIES_BYTES_MAX", 1_000, raising=False)
     head = "Content-Type: application/msgpack\r\nContent-Length: 900\r\n\r\n"
     slow, slow_writer = await api.ask("POST /v1/transactions", head + "x" * 800)

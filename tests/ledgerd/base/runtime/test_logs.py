@@ -44,7 +44,7 @@ def test_library_log_message_becomes_one_event_with_its_traceback() -> None:
 
 @pytest.mark.slow
 def test_unwritable_log_does_not_stop_the_program() -> None:
-    """A log on a full disk, or behind a pipe whose reader ended: the node ended with its next line."""
+    """A full disk, or a pipe whose reader has ended, must not stop the node."""
     reader, pipe = os.pipe()
     os.close(reader)
     command = [sys.executable, "-c", PROGRAM.format(level="info") + "print('goes on')"]
@@ -127,7 +127,7 @@ raise LookupError(number)
 
 @pytest.mark.parametrize("form", ["json", "text"])
 def test_exception_messages_are_not_logged(form: str) -> None:
-    """Kinds and places are, and the words of errors that tell of the program itself."""
+    """The type and place of an error are logged, and its text only if it is about the program itself."""
     command = [sys.executable, "-c", PRIVATE.format(form=form)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert (done.returncode, done.stdout) == (1, "")
@@ -148,7 +148,7 @@ def test_exception_messages_are_not_logged(form: str) -> None:
 
 
 async def test_background_task_failure_is_logged_at_once() -> None:
-    """Nobody waits for it: the program would go on without, and say so when it ends."""
+    """Nothing awaits such a task, so its error would otherwise appear only when the program ends."""
 
     async def fail() -> None:
         raise LookupError("+442071838750")
@@ -172,7 +172,7 @@ print("goes on", flush=True)
 
 @pytest.mark.parametrize("form", ["json", "text"])
 def test_logging_to_a_full_disk_does_not_stop_the_program(form: str) -> None:
-    """It ended with the line that told of the full disk, instead of waiting for room."""
+    """Logging that the disk is full must not end a program that waits for room."""
     command = [sys.executable, "-c", FULL.format(form=form)]
     with Path("/dev/full").open("w") as full:
         done = subprocess.run(command, stdout=subprocess.PIPE, stderr=full, text=True, timeout=60, check=False)

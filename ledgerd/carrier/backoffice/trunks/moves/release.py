@@ -17,6 +17,7 @@ from ledgerd.carrier.backoffice.trunks.moves.plan import MovePlan
 from ledgerd.carrier.billing.accounts.former_vaults import vaults_of
 from ledgerd.carrier.billing.formats.account_parts import CorrectionKind
 from ledgerd.carrier.mediation.routed_calls.withdrawn_calls import Fate, Release
+from ledgerd.carrier.mediation.router.router import Router
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_counts import count_chain
 from ledgerd.carrier.service.chain_runner import ChainRunner
@@ -36,30 +37,12 @@ async def release_calls(
     async with service.moves_lock:
         sides = await _search_accounts(service, release)
         async with service.paused_router() as router:
-            with ExitStack() as stack:
-                vaults = await asyncio.to_thread(stack.enter_context, vaults_of(runner, agent.vault, release.partner))
-                facts = [chain._replace(is_ready=True) for chain in service.chain_facts()]
-                carrier = service.carrier
-                finder = await asyncio.to_thread(
-                    NewPartners,
-                    router,
-                    runner.chain.name,
-                    agent,
-                    release,
-                    windows_ms=service.record_windows(),
-                    destinations=destinations_of(facts, carrier.name, carrier.settings.other_calls),
-                    vaults=vaults,
-                )
-                plan = await asyncio.to_thread(MovePlan, finder, sides)
+            finder, plan = await _plan_moves(service, router, runner, agent, release, sides)
             if release.is_preview:
                 return plan.fates
             if plan.moves and runner.chain.is_carriers_own:
                 service.move_gate.close()
-            # First, so that a crash at any later point stops the signatures until the move is complete.
-            await asyncio.to_thread(router.store.moves.save, plan.moves, plan.cancelled)
-            await asyncio.to_thread(router.store.earlier.delivered.withdraw, plan.withdrawn)
-            # At once: while a call counts as withdrawn from all its partners, its CDR would go to a further one.
-            await asyncio.to_thread(router.store.earlier.delivered.restore, plan.restored)
+            await asyncio.to_thread(_store_plan, router, plan)
             await router.reroute(finder.held, finder.recovered)
         service.moves_due.set()
         await asyncio.to_thread(
@@ -68,18 +51,57 @@ async def release_calls(
     return plan.fates
 
 
+async def _plan_moves(
+    service: CarrierService,
+    router: Router,
+    runner: ChainRunner,
+    agent: ChainAgent,
+    release: Release,
+    sides: AccountSides,
+) -> tuple[NewPartners, MovePlan]:
+    """Find the partners that the present trunks give the calls, and what must change for that. Stores nothing."""
+    carrier = service.carrier
+    # A chain that is still starting gets its calls later, so it must not change where they go.
+    chains = [chain._replace(is_ready=True) for chain in service.chain_facts()]
+    with ExitStack() as stack:
+        vaults = await asyncio.to_thread(stack.enter_context, vaults_of(runner, agent.vault, release.partner))
+        finder = await asyncio.to_thread(
+            NewPartners,
+            router,
+            runner.chain.name,
+            agent,
+            release,
+            windows_ms=service.record_windows(),
+            destinations=destinations_of(chains, carrier.name, carrier.settings.other_calls),
+            vaults=vaults,
+        )
+        return finder, await asyncio.to_thread(MovePlan, finder, sides)
+
+
+def _store_plan(router: Router, plan: MovePlan) -> None:
+    """Open the moves, and note which partners no longer have each call, or have it again. Blocks."""
+    # First, so that a crash at any later point stops the signatures until the move is complete.
+    router.store.moves.save(plan.moves, plan.cancelled)
+    delivered = router.store.earlier.delivered
+    delivered.withdraw(plan.withdrawn)
+    # At once: while a call counts as withdrawn from all its partners, its CDR would go to a further one.
+    delivered.restore(plan.restored)
+
+
 async def _search_accounts(service: CarrierService, release: Release) -> AccountSides:
     """Return the records of the calls in all accounts. If any has moved before, it may still be on its way."""
     setups_ms = {call.setup_ms for call in release.calls}
-    clock = asyncio.get_running_loop().time
-    has_moved = any(call.standing in {"returns", "elsewhere"} for call in release.calls)
+    if not any(call.standing in {"returns", "elsewhere"} for call in release.calls):
+        return await asyncio.to_thread(AccountSides, dict(service.chains), setups_ms)
     # Even if a move names no new partner, its call may have followed its trunk since.
-    is_under_way = has_moved and bool(await service.read_router(lambda router: router.store.moves.find(setups_ms)))
-    deadline_s = clock() + (SEARCH_S if has_moved else 0)
+    is_under_way = bool(await service.read_router(lambda router: router.store.moves.find(setups_ms)))
+    clock = asyncio.get_running_loop().time
+    deadline_s = clock() + SEARCH_S
     while True:
         has_arrived = not is_under_way or await _have_deliveries_arrived(service, setups_ms)
         sides = await asyncio.to_thread(AccountSides, dict(service.chains), setups_ms)
-        sides.is_complete &= has_arrived
+        if not has_arrived:
+            sides.is_complete = False
         if sides.is_complete or clock() >= deadline_s:
             return sides
         await asyncio.sleep(POLL_S)
