@@ -8,10 +8,12 @@ import re
 import subprocess
 import sys
 import tomllib
+from datetime import date
 from importlib import import_module
 from io import StringIO
 from itertools import pairwise
 from pathlib import Path
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -23,7 +25,7 @@ ROOT = Path(__file__).parent.parent
 
 sys.path.insert(0, str(ROOT / "scripts"))
 
-from benchmarks import against, finality, frames, rules, traffic, way_documents  # noqa: E402
+from benchmarks import against, finality, frames, interfaces, rules, traffic, way_documents  # noqa: E402
 from benchmarks import calls as call_rates  # noqa: E402
 from benchmarks.__main__ import PARTS, PUBLISHED  # noqa: E402
 from benchmarks.figures_file import add_run  # noqa: E402
@@ -242,10 +244,15 @@ def test_every_part_can_be_run_and_is_explained() -> None:
     assert all(callable(import_module(f"benchmarks.{module}").run) for part in PARTS.values() for module in part)
 
 
-def test_published_modules_are_those_that_the_tables_need() -> None:
+def test_published_modules_are_those_that_the_tables_need(monkeypatch) -> None:
     """The tables leave out what has not been measured, so a misspelt key would go unnoticed."""
     sources = {path.stem: path.read_text() for path in (ROOT / "scripts" / "benchmarks").glob("*.py")}
     sources["way"] += "".join(f'"way_agent_us_{platform.name}"' for platform in way_documents.PLATFORMS)
+    monkeypatch.setenv("LEDGERCTL_URL", "")
+    commands = interfaces._commands(Path(), SimpleNamespace(tx_id="", index=0, height=1, setup=date.min), "")
+    names = [*dict(commands), "GET /v1/records", *(f"GET /v1/records?{query}" for query in interfaces.SEARCHES)]
+    names += re.findall(r'_key\(size, "(.+?)"', sources["interfaces"])
+    sources["interfaces"] += "".join(f'"{interfaces._key("large", name)}"' for name in names)
     needed = {"peers"}
     for part, rows in published.ROWS.items():
         for row in rows:

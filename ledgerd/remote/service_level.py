@@ -15,6 +15,7 @@ from ledger.codec import decode, encode
 from ledger.errors import EncodingError, FieldError
 from ledger.rules.written_rule_compiler import FIELDS, RuleNode, field_names, parse_rule
 from ledger.state_entries import RuleEffect, WrittenRule
+from ledger.texts import Setting, Text
 from ledgerd.remote.rule_translation import ANSWERED, QUANTITIES, translate_rule
 from ledgerd.remote.rule_words import rule_text, zeroed_figure_sentences
 
@@ -173,7 +174,9 @@ def _scope(of: str, bad: str) -> str:
     conditions = []
     if not _words(of) & _OUTCOME_WORDS:
         if _words(bad) & (_OUTCOME_WORDS - {"answer_ms"}):
-            hint = "Specify the calls that it covers: --of attempts, or --of answered"
+            hint = Text(
+                "Specify the calls that it covers: ", Setting("of", "attempts"), ", or ", Setting("of", "answered")
+            )
             raise FieldError("the level tests a call's outcome, but covers only answered calls", where="of", hint=hint)
         conditions.append(ANSWERED)
     if of:
@@ -183,7 +186,7 @@ def _scope(of: str, bad: str) -> str:
         conditions.append(f"({text})" if parse_rule(text).sign == "or" else text)
     if not _words(of) & {"streaming", "stream"}:
         if _words(bad) & {"streaming", "stream"}:
-            hint = "Add --of 'service == \"streaming\"'"
+            hint = Text("Add ", Setting("of", 'service == "streaming"'))
             raise FieldError("the level tests streaming sessions, but does not cover them", where="of", hint=hint)
         conditions.append(NO_STREAMS)
     return " and ".join(conditions)

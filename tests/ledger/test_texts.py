@@ -47,6 +47,10 @@ def bare_texts(node):
     is_data = isinstance(node, ast.Call) and ast.unparse(node.func) in {"Setting", "Command"}
     if isinstance(node, ast.Constant) and isinstance(node.value, str):
         yield node.value
+    elif isinstance(node, ast.Call) and ast.unparse(node.func) == "Advice":
+        # Its command is a field of its own, which pages address to the operator.
+        for text_or_remedy in node.args[:2]:
+            yield from bare_texts(text_or_remedy)
     elif not is_docstring and not is_data:
         for child in ast.iter_child_nodes(node):
             yield from bare_texts(child)

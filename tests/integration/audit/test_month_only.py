@@ -27,7 +27,6 @@ from ledgerd.audit.chain import export
 from ledgerd.audit.chain.month_blocks import MonthBounds
 from ledgerd.audit.chain.raw_blocks import RawBlock, read_raw_block
 from ledgerd.levels import level_history
-from ledgerd.node.api import query_parameters
 from tests.integration.api_node import KEY, MEMBER, ApiNode, make_genesis
 from tests.integration.node.api.api_kit import Api, call_record, serving
 from tests.ledgerd.cli.verify.test_verify import Run, run
@@ -139,13 +138,7 @@ async def test_month_has_all_its_calls_without_reading_the_others(
 
 
 @pytest.mark.parametrize("month", ["2026-12", "2027-11"])
-async def test_first_and_open_months_are_counted_by_a_node_that_cannot_end_an_export_early(
-    run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, month: str
-) -> None:
-    check_names = query_parameters.check_names
-    monkeypatch.setattr(
-        query_parameters, "check_names", lambda given, names, **rest: check_names(given, {*names} - {"to"}, **rest)
-    )
+async def test_first_and_open_months_are_counted(run: Run, tmp_path: Path, month: str) -> None:
     async with old_chain(tmp_path) as chain:
         status, _, report = await chain.verify(run, "--month", month)
         assert (status, counts(report["shares"])) == (0, chain.expected(month))

@@ -426,8 +426,8 @@ def test_dropped_calls_are_a_task_until_they_are_restored_and_compared(alpha, mo
 
     for name in (
         "billing.sums.call_sums.QUIET_MS",
-        "statements.day_closing.INTERVAL_MS",
-        "statements.day_dropping.INTERVAL_MS",
+        "billing.statements.day_closing.INTERVAL_MS",
+        "billing.statements.day_dropping.INTERVAL_MS",
     ):
         monkeypatch.setattr(f"ledgerd.carrier.{name}", 0)
     alpha.deliver(CALLS, "live")

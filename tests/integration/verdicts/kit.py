@@ -130,6 +130,9 @@ class World:
         if not (self.files / "first.zip").exists():
             shutil.copy(self.files / "statement.zip", self.files / "first.zip")
         alpha.command("export", self.files / "calls.parquet", "--force", "--chain", "alpha-own")
+        reports = self.root.parent / f"reports-{day}"
+        alpha.command("report", f"{self.today:%Y-%m}", "--out", reports, "--chain", "alpha-own")
+        shutil.copy(next(reports.glob("*.json")), self.files / "report.json")
         client = Client(self.url, alpha.carrier.read_admin_token())
         record = client.get("/v1/records")["records"][0]
         receipt = client.get_bytes(f"/v1/records/{record['tx_id']}/{record['index']}/receipt")

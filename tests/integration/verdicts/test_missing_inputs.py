@@ -80,6 +80,9 @@ CHECKS = {
         f"ledger-verify export files/calls.parquet {OWN}/data --genesis {GENESIS}", ("files/calls.parquet", *STORE)
     ),
     "receipt": Check(f"ledger-verify receipt files/receipt.json --genesis {GENESIS}", ("files/receipt.json", GENESIS)),
+    "report": Check(
+        f"ledger-verify report files/report.json {OWN}/data --genesis {GENESIS}", ("files/report.json", *STORE)
+    ),
     "archive": Check(
         f"ledger-verify archive files/blocks.archive --genesis {GENESIS}", ("files/blocks.archive", GENESIS)
     ),

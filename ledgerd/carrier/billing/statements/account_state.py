@@ -14,6 +14,7 @@ from typing import Final, Self
 
 from ledger.partner_references import ReferenceSecret
 from ledger.state.agreements import pair_of
+from ledger.texts import Command
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import STEP_GUARD, format_time, now_ms, system_ms
 from ledgerd.carrier.billing.books.facts import OpenAmount
@@ -56,7 +57,7 @@ def find_unfinished(calendar: Calendar, days: Days) -> Iterator[Obstacle]:
             "not-over",
             f"the clock has jumped to {format_time(system_ms())[:10]}, and that date has not been confirmed",
             "Correct the clock, or confirm today's date",
-            command="ledgerctl confirm-clock YYYY-MM-DD",
+            command=str(Command("ledgerctl confirm-clock YYYY-MM-DD")),
         )
     elif now_ms() < max(calendar.start_ms(days[1] + 1), (days[1] + 1) * DAY_MS):
         where = "UTC" if zone == "UTC" else f"{zone} and in UTC"

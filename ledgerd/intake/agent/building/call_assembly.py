@@ -149,7 +149,8 @@ def make_joined_legs_wait(result: AssemblyResult) -> None:
     They are then retried together. A leg that waited alone would come back after the other was recorded, as a second
     call. A call that has been routed already does not wait.
     """
-    calls, result.calls = result.calls, []
+    calls = result.calls
+    result.calls = []
     for joined in calls:
         is_routed = any(part.slip for part in joined.parts)
         if joined.call.question and joined.call.group.startswith(LEGS) and not is_routed:

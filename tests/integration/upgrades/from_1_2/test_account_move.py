@@ -397,8 +397,8 @@ def is_dropped(alpha, day=0):
 def test_dropped_days_keep_their_amounts_and_return_when_they_change(alpha, monkeypatch):
     for name in (
         "billing.sums.call_sums.QUIET_MS",
-        "statements.day_closing.INTERVAL_MS",
-        "statements.day_dropping.INTERVAL_MS",
+        "billing.statements.day_closing.INTERVAL_MS",
+        "billing.statements.day_dropping.INTERVAL_MS",
     ):
         monkeypatch.setattr(f"ledgerd.carrier.{name}", 0)
     beta = OwnAccount(alpha, "beta")
@@ -435,7 +435,7 @@ def test_days_are_dropped_at_the_start_although_summing_them_takes_several_steps
     alpha.send([cdr(alpha, 0, 1000), cdr(alpha, 1, 100)])
     until_equal(beta.total, -1100)
     beta.close(0, 1)
-    for name in "billing.sums.call_sums.QUIET_MS", "statements.day_closing.STEP_CALLS":
+    for name in "billing.sums.call_sums.QUIET_MS", "billing.statements.day_closing.STEP_CALLS":
         monkeypatch.setattr(f"ledgerd.carrier.{name}", 0)
     restart(alpha, keep_days=1)
     until(lambda: is_dropped(alpha, 1))

@@ -15,7 +15,7 @@ from ledgerd.cli.ledgerctl import app
 from ledgerd.file_checks.verdict.profiles import parse_profile, read_profile
 
 SAMPLES = Path(__file__).parents[4] / "examples" / "settlement"
-FILES = "files --ours ours.csv --theirs theirs.csv --prices rates.csv"
+FILES = "compare --ours ours.csv --theirs theirs.csv --prices rates.csv"
 INVOICE = "invoice --invoice invoice.pdf --ours ours.csv --prices rates.csv"
 
 

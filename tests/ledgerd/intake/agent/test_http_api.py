@@ -336,7 +336,7 @@ async def test_every_adapter_has_its_path_and_its_types() -> None:
     desk = Desk()
     for name, adapter in Adapters().by_name.items():
         for media_type in adapter.media_types:
-            reply, _ = await desk.ask(b"\x00", f"/v1/ingest/{name}", content_type=f"{media_type}; charset=UTF-8")
+            reply, _ = await desk.ask(b"%PDF-1.7", f"/v1/ingest/{name}", content_type=f"{media_type}; charset=UTF-8")
             assert reply.status == 400
 
 

@@ -73,6 +73,9 @@ class Chain:
         self.records += [(member_id, record) for record in records]
         await node.tick(4)
 
+    async def sign_report(self, *arguments):
+        return await self.first.run("report", *arguments, "--submit-key", self.first.key_file)
+
     async def submit_random(self, age_max_ms: int = HOUR_MS) -> None:
         for member_id in KEYS:
             ends_ms = [self.api.node.now_ms - self.random.randrange(age_max_ms) for _ in range(60)]
@@ -284,7 +287,7 @@ async def write_report(chain: Chain) -> Path:
     await chain.submit_rated(OTHER, 345, 7)
     await chain.vote("good-calls", "low-carbon")
     await chain.submit_rated(MEMBER, 92, 8)
-    done = await chain.first.sign("report", MONTH, "--out", chain.directory / "reports")
+    done = await chain.sign_report(MONTH, "--out", chain.directory / "reports")
     assert (done.exit_code, "good-calls: breached: 8 bad calls among 100 covered" in done.output) == (0, True), done
     return chain.directory / "reports" / f"{MEMBER}-{MONTH}.json"
 
@@ -301,7 +304,7 @@ async def test_report_is_verified_offline_and_recounted(chain: Chain) -> None:
     assert [MEMBER, MONTH, "level good-calls", "share", "8.0000", "%"] in rows
     assert [MEMBER, MONTH, "traffic", "energy", "", "Wh"] in rows
     assert path.with_suffix(".pdf").read_bytes().startswith(b"%PDF")
-    assert "already exists" in (await chain.first.sign("report", MONTH, "--out", path.parent)).output
+    assert "already exists" in (await chain.sign_report(MONTH, "--out", path.parent)).output
     async with chain.api.client.get(f"/v1/levels/{MONTH}/{OTHER}/pdf") as response:
         assert (response.status, (await response.read())[:4]) == (200, b"%PDF")
 
@@ -347,7 +350,7 @@ async def test_false_report_is_rejected(chain: Chain) -> None:
 
 async def test_report_needs_no_level(chain: Chain) -> None:
     await chain.submit_rated(MEMBER, 5, 0)
-    assert (await chain.first.sign("report", MONTH, "--out", chain.directory)).exit_code == 0
+    assert (await chain.sign_report(MONTH, "--out", chain.directory)).exit_code == 0
     status, said = await chain.verify("report", chain.directory / f"{MEMBER}-{MONTH}.json", chain.url)
     assert (status, "Answered calls: 5" in said) == (0, True), said
-    assert "has not reached this month" in (await chain.first.sign("report", NEXT_MONTH)).output
+    assert "has not reached this month" in (await chain.sign_report(NEXT_MONTH)).output

@@ -143,5 +143,6 @@ def test_wrong_pin_is_tried_once_and_no_unit_restarts_after_it(faulty_token, mon
         with pytest.raises(SystemExit) as ending:
             ledgerctl.main()
     assert (ending.value.code, faulty_token.calls("login")) == (5, 1)
-    final = [re.search(r"^RestartPreventExitStatus=(.*)", unit.read_text(), re.MULTILINE)[1].split() for unit in UNITS]
+    restarting = [text for unit in UNITS if "\nRestart=" in (text := unit.read_text())]
+    final = [re.search(r"^RestartPreventExitStatus=(.*)", text, re.MULTILINE)[1].split() for text in restarting]
     assert ["5" in statuses for statuses in final] == [True] * 4
