@@ -62,7 +62,14 @@ class Receipt:
     data: bytes = field(repr=False)
 
     def save(self, path: str | os.PathLike[str]) -> None:
-        """Write the receipt to a file. To verify the file, run ``ledger-verify receipt FILE --genesis GENESIS``."""
+        """Write the receipt to a file, which only its owner can read if it reveals private fields.
+
+        To verify the file, run ``ledger-verify receipt FILE --genesis GENESIS``.
+        """
+        if self.revealed:
+            Path(path).touch(0o600)
+            # An existing file would keep its mode.
+            Path(path).chmod(0o600)
         Path(path).write_bytes(self.data)
 
     def __str__(self) -> str:

@@ -103,3 +103,14 @@ def test_receipt_and_genesis_can_be_given_as_file_paths(tmp_path: Path) -> None:
     assert check_receipt(tmp_path / "receipt.json", str(tmp_path / "genesis.json")) == receipt
     assert "it counts" in str(receipt)
     assert len(repr(receipt)) < 3_000
+
+
+@pytest.mark.parametrize("exists", [False, True])
+def test_only_the_owner_can_read_a_saved_receipt_with_private_fields(tmp_path: Path, *, exists: bool) -> None:
+    one = next(one for one in GOOD["receipts"] if json.loads(one["file"]).get("revealed"))
+    file = tmp_path / "receipt.json"
+    if exists:
+        file.touch()
+        file.chmod(0o644)
+    check_receipt(one["file"].encode(), GOOD["genesis"][one["genesis"]].encode()).save(file)
+    assert (file.stat().st_mode & 0o777, file.read_text()) == (0o600, one["file"])
