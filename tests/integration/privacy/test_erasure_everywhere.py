@@ -161,7 +161,7 @@ class Carrier:
 
 
 @pytest.mark.timeout(120)
-async def test_no_file_has_an_erased_number(tmp_path, database, monkeypatch):
+async def test_no_file_has_an_erased_number(tmp_path, database, monkeypatch, capfd, caplog):
     carrier, kafka = Carrier(tmp_path, database), Cluster()
     kafka.put(0, line("kafka"))
     monkeypatch.setattr("ledgerd.node.programs.agent_sources.make_consumer", lambda *_: kafka.open())
@@ -203,3 +203,4 @@ async def test_no_file_has_an_erased_number(tmp_path, database, monkeypatch):
     assert "later-spool/dead/letters.jsonl" in files_with(BYSTANDER, services)
     assert f"LEFT {before}: 2 CDRs" in carrier.vault(spool, "verify", "--backup", before)[1]
     assert f"LEFT {meanwhile}: 1 CDR" in carrier.vault(spool, "verify", "--backup", meanwhile)[1]
+    assert ANNA[-9:] not in "".join(capfd.readouterr()) + caplog.text

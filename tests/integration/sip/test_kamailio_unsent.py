@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
+import shutil
 import sys
 import time
 from pathlib import Path
 
 import pytest
 
-from tests.integration.proxy_kit import MISSING, proxy_with
+from tests.integration.proxy_kit import CALLER, MISSING, proxy_with
 from tests.ledgerd.intake.agent.inputs.follow_kit import FollowingAgent
 from tests.waiting import until
 
@@ -71,3 +73,22 @@ async def test_no_cdr_is_lost_while_the_agent_is_unavailable(tmp_path: Path) -> 
     await agent.run()
     found = [*agent.call_ids, *(cdr["call_id"] for cdr in proxy.sink.cdrs)]
     assert set(found) == {call.call_id for call in made}
+
+
+async def test_no_number_is_in_the_arguments_or_the_environment_of_a_command(tmp_path: Path, monkeypatch) -> None:
+    """Every user of the machine can read arguments. Stand-ins note their own and those of the shell that runs them."""
+    (folder := tmp_path / "bin").mkdir()
+    seen, file = tmp_path / "seen", tmp_path / "unsent.jsonl"
+    for name in ("cat", "find", "mkdir", "rm", "wc"):
+        note = f"{shutil.which('cat')} /proc/$PPID/cmdline /proc/$$/cmdline /proc/$$/environ >> {seen}"
+        (folder / name).write_text(f'#!/bin/sh\n{note}\nexec {shutil.which(name)} "$@"\n')
+        (folder / name).chmod(0o755)
+    monkeypatch.setenv("PATH", f"{folder}:{os.environ['PATH']}")
+    async with proxy_with(tmp_path, {"UNSENT_FILE": f'"{file}"'}) as proxy:
+        proxy.sink.refuse = 1_000_000
+        await place_all(proxy.exchange, BUSY_CALLS[:1], None)
+        await until(lambda: cdrs_in(file) == 1)
+        assert CALLER in file.read_text()
+        assert CALLER not in proxy._kamailio.output()
+    assert 'cat "$batch"' in seen.read_text()
+    assert CALLER not in seen.read_text()
