@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import csv
 import json
-import re
 from functools import cache
 from random import Random
 from typing import Final
@@ -16,8 +15,7 @@ from ledger.commitment import PRIVATE_FIELDS
 from ledger.errors import ConfigError, EncodingError, FieldError, InputError
 from ledger.readable_json import parse_json, to_readable
 from ledgerd.base.http.errors import ApiError
-from ledgerd.base.http.form_fields import parse_form
-from ledgerd.base.http.messages import TokenCheck, check_query
+from ledgerd.base.http.messages import TokenCheck, parse_form
 from ledgerd.client.errors import LedgerdError
 from ledgerd.client.live_events import EventReader
 from ledgerd.client.node_requests import Answer, is_temporary, json_of_success
@@ -30,46 +28,13 @@ from ledgerd.node.api.records.search_pages import PageToken, _read_token, _write
 from tests.fuzzing.files import folder_with
 from tests.fuzzing.target import Target
 from tests.ledger.record_samples import good_record
-from tests.ledgerd.base.http.http_peer import Peer, post
 from tests.ledgerd.file_checks.exports.switch_kit import WRITERS, model
 
-CHUNKED: Final = b"POST /c HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n2\r\nde\r\n0\r\nT: x\r\n\r\n"
-GET: Final = b"GET /two?uuid=1 HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer lt_1\r\n\r\n"
 FIELDS: Final = frozenset({"caller", "call_id", "id"})
 FILTERS: Final = b"from=2026-11-24T10:00:00Z&carrier=alba&sip=4xx&mos_below=3.5&codec=opus&zone=GB&service=voice"
 EVENTS: Final = b': ping\ndata: {"event":"final",\r\ndata:"height":7}\n\nid: 1\ndata: 3\n\n'
 PROBLEM: Final = {"type": "urn:ledgerd:problem:busy", "title": "Busy", "status": 503, "detail": "later", "where": "x"}
 QUERY: Final = bytes(8)
-DATE: Final = re.compile(rb"Date: [^\r]+")
-TOO_LONG: Final = re.compile(rb"HTTP/1.1 (413|431) ")
-
-
-def answers_to(*parts: bytes) -> bytes:
-    """Return what the agent's server answers to a stream that comes in parts, without the time."""
-    peer = Peer()
-    peer.echo.body_bytes_max = 1 << 20
-    for part in parts:
-        peer.connection.data_received(part)
-    return DATE.sub(b"", peer.pipe.written)
-
-
-def check_server(data: bytes) -> None:
-    """Have a stream read at once, and cut in two: the answers must be the same.
-
-    But for what is too long: it is refused as soon as that is known.
-    """
-    middle = len(data) // 2
-    at_once, in_two = answers_to(data), answers_to(data[:middle], data[middle:])
-    assert at_once == in_two or TOO_LONG.search(at_once + in_two)
-
-
-def check_form(data: bytes) -> None:
-    """Read a form as the standard library reads it, or refuse it."""
-    try:
-        found = parse_form(data, FIELDS)
-    except FieldError:
-        return
-    assert found == dict(parse_qsl(data.decode("utf-8", "replace"), keep_blank_values=True))
 
 
 def check_authorization(data: bytes) -> None:
@@ -153,10 +118,8 @@ def record_converters() -> list[RecordConverter]:
 
 
 TARGETS: Final = (
-    Target("http-server", lambda: [GET, CHUNKED, post(b"x=1") + post(b""), post(b"x", "/forbidden")], check_server),
-    Target("http-form", lambda: [b"caller=%2b44&call_id=1%40a+b&id=", b"caller=\xc3\xa9"], check_form),
     Target("http-authorization", lambda: [b"Bearer lt_1", b"Basic YTpsdF8x"], check_authorization, (ApiError,)),
-    Target("http-query", lambda: [b"id=1&caller=%2b44"], lambda data: check_query(data, FIELDS), (FieldError,)),
+    Target("http-query", lambda: [b"id=1&caller=%2b44"], lambda data: parse_form(data, FIELDS), (FieldError,)),
     Target("record-filters", lambda: [FILTERS], check_filters, (EncodingError,)),
     Target("record-page", lambda: [_write_token(PageToken(QUERY, 7, 1, 2)).encode()], check_page, (FieldError,)),
     Target("json-record", records, check_record, (EncodingError,)),

@@ -1,1 +1,1 @@
-"""HTTP servers, and what they share: access control, limits, error responses and fast parsing of requests."""
+"""HTTP servers, and what they share: access control, limits and error responses."""

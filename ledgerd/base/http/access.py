@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterator, Seque
 from contextlib import contextmanager
 from dataclasses import dataclass
 from hashlib import sha256
-from typing import Final, NamedTuple, cast
+from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
 from aiohttp import hdrs, web
@@ -73,8 +73,7 @@ class Visit:
     """Whether a part of this process has called the route, through ``LocalApi``."""
 
 
-VISIT: Final = web.RequestKey("visit", Visit) if hasattr(web, "RequestKey") else cast("web.RequestKey[Visit]", "visit")
-"""Older versions of aiohttp take only strings as keys, and newer ones warn of them."""
+VISIT: Final = web.RequestKey("visit", Visit)
 
 
 def token_digest(text: str) -> str:
@@ -211,7 +210,7 @@ def count_body_memory(request: web.Request, body: bytes) -> Iterator[None]:
         bodies.size -= len(body)
 
 
-async def body_chunks(request: web.Request) -> AsyncIterator[bytes]:
+async def body_chunks(request: web.BaseRequest) -> AsyncIterator[bytes]:
     """Yield a body as it arrives. Raises TooSlow if it stalls or only trickles, however fast it began."""
     clock = asyncio.get_running_loop().time
     left_s = BODY_PAUSE_S

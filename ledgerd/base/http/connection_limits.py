@@ -10,15 +10,14 @@ from __future__ import annotations
 
 import asyncio
 import ssl
+from collections.abc import Callable
 from dataclasses import dataclass
-from functools import partial
 from itertools import chain
 from typing import Final, cast
 
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from ledgerd.base.http.client_limits import ClientLimits, LimitedConnection
 from ledgerd.base.http.json_responses import LINE_BYTES_MAX, HttpConnection
 from ledgerd.base.runtime.listeners import start_listening
 from ledgerd.base.runtime.logs import get_log
@@ -27,7 +26,6 @@ from ledgerd.base.runtime.process.file_limit import backlog_allowed, connections
 CONNECTIONS_MAX: Final = 1_024
 TLS_S: Final = 5.0
 """Time limit for the TLS handshake. During the handshake, asyncio cannot close a connection."""
-BACKLOG: Final = 128
 LINGER_S: Final = 10.0
 """How long the rest of a request is still read, if the response was sent before the whole request had arrived."""
 STALLED_S: Final = 1.0
@@ -47,6 +45,7 @@ class PortLimits:
         line_bytes: longest URL of a request.
         header_bytes: longest single header of a request.
         headers_max: maximum number of headers.
+        backlog: how many connections may wait to be accepted.
     """
 
     silent_max: int = CONNECTIONS_MAX
@@ -55,18 +54,24 @@ class PortLimits:
     line_bytes: int = LINE_BYTES_MAX
     header_bytes: int = 8 * 1024
     headers_max: int = 128
+    backlog: int = 128
 
 
 class PortListener:
-    """Accepts connections to an application within limits; must be created before the application starts."""
+    """Accepts connections within limits. The server must tell it of each request: see ``middleware``."""
 
     def __init__(
-        self, app: web.Application, option: str, limits: PortLimits, clients: ClientLimits | None = None
+        self,
+        option: str,
+        limits: PortLimits,
+        make_connection: Callable[..., HttpConnection] = HttpConnection,
+        on_refusal: Callable[[], None] | None = None,
     ) -> None:
-        """Prepare a port for ``app``; ``option`` names it in the log. clients: limits for each client."""
+        """option: names the port in the log. on_refusal: called if a connection is refused because all are busy."""
         self._option = option
         self._limits = limits
-        self._make = HttpConnection if clients is None else partial(LimitedConnection, clients)
+        self._make = make_connection
+        self._on_refusal = on_refusal
         self._silent: dict[HttpConnection, asyncio.TimerHandle] = {}
         self._accepted_s: dict[HttpConnection, float] = {}
         """When each open connection was accepted, by the event loop's clock."""
@@ -74,7 +79,6 @@ class PortListener:
         """The connections that are between two requests, the longest idle one first."""
         self._log_due_s = 0.0
         self._room = connections_allowed(CONNECTIONS_MAX)
-        app.middlewares.insert(0, self._note_request)
 
     async def open(self, server: web.Server, host: str, port: int, tls: ssl.SSLContext | None) -> asyncio.Server:
         """Listen on a port for ``server``, which runs the application. Raises OSError."""
@@ -84,7 +88,7 @@ class PortListener:
             port,
             ssl=tls,
             ssl_handshake_timeout=TLS_S if tls else None,
-            backlog=backlog_allowed(BACKLOG),
+            backlog=backlog_allowed(self._limits.backlog),
         )
 
     def _accept(self, server: web.Server) -> asyncio.BaseProtocol:
@@ -98,6 +102,8 @@ class PortListener:
                 get_log("ledgerd").warning("too many connections", port=self._option, most=self._room)
             unused = self._least_used(loop.time())
             if unused is None:
+                if self._on_refusal is not None:
+                    self._on_refusal()
                 return _RefusedConnection()
             self._close(unused)
         limits = self._limits
@@ -146,7 +152,13 @@ class PortListener:
         self._silent[handler] = loop.call_later(self._limits.request_s - TLS_S, self._close, handler)
 
     @web.middleware
-    async def _note_request(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+    async def middleware(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        """Note each request of an application. This must be its first middleware."""
+        self.note_request(request)
+        return await handler(request)
+
+    def note_request(self, request: web.BaseRequest) -> None:
+        """Count the connection as busy until the current task has ended."""
         connection = cast("HttpConnection", request.protocol)
         if (timer := self._silent.pop(connection, None)) is not None:
             timer.cancel()
@@ -156,7 +168,6 @@ class PortListener:
             self._idle.pop(connection, None)
             # The request's task also sends the response.
             task.add_done_callback(lambda _: self._note_idle(connection))
-        return await handler(request)
 
     def _note_idle(self, connection: HttpConnection) -> None:
         if connection in self._accepted_s:

@@ -5,26 +5,19 @@ from __future__ import annotations
 import base64
 import binascii
 import hmac
-import time
 from collections.abc import Collection, Sequence
-from email.utils import formatdate
-from functools import lru_cache
 from hashlib import sha256
-from http import HTTPStatus
 from typing import Final, Protocol
 from urllib.parse import parse_qsl
 
-import httptools
 import msgspec
 
-from ledgerd.base.http.errors import Forbidden, HeadTooLarge, Unauthorized
+from ledgerd.base.http.errors import Forbidden, Unauthorized
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keyfile import with_included_roles
 from ledgerd.base.runtime.spelling import check_names
 
-HEAD_BYTES_MAX: Final = 16 * 1024
-"""Maximum size of the request line and all headers together."""
-HEADERS_MAX: Final = 64
+FORM_TYPE: Final = "application/x-www-form-urlencoded"
 TOKEN_BYTES_MAX: Final = 512
 CACHED_TOKENS_MAX: Final = 1_000
 """Maximum number of accepted Authorization headers to remember, so that they need not be hashed again."""
@@ -142,50 +135,9 @@ def password_of(credentials: bytes) -> bytes:
         return b""
 
 
-def head_too_large() -> HeadTooLarge:
-    """Return the error for a request whose URL and headers are too long."""
-    expected = f"at most {HEAD_BYTES_MAX} bytes and {HEADERS_MAX} headers"
-    return HeadTooLarge("the request headers are too large", where="request", expected=expected)
-
-
-@lru_cache(256)
-def path_of(url: bytes) -> bytes:
-    """Return the path of a request's URL, empty if it has none."""
-    if not url.startswith(b"/"):
-        # RFC 9112, 3.2.2: a server takes whole URLs too.
-        try:
-            return bytes(httptools.parse_url(url).path or b"/")
-        except httptools.HttpParserError:
-            return b""
-    return url.partition(b"?")[0]
-
-
-def check_query(query: bytes, known: Collection[str]) -> None:
-    """Raise FieldError for an unknown or repeated query parameter."""
-    if query:
-        # Decode it first: as bytes, parse_qsl accepts only ASCII.
-        fields = parse_qsl(query.decode("utf-8", "replace"), keep_blank_values=True)
-        check_names([name for name, _ in fields], known)
-
-
-def encode_reply(reply: Reply, *, is_last: bool = False, is_head: bool = False) -> bytes:
-    """Return the bytes of a response.
-
-    is_last: the connection is closed after it. is_head: leave out the body, because the method of the request was HEAD.
-    """
-    body = reply.body
-    begin = _response_head(reply.status, reply.content_type, int(time.time()))
-    if not reply.headers and not is_last and not is_head:
-        return b"%b%d\r\n\r\n%b" % (begin, len(body), body)
-    lines = [b"%b: %b\r\n" % header for header in reply.headers]
-    if is_last:
-        lines.append(b"Connection: close\r\n")
-    return b"%b%d\r\n%b\r\n%b" % (begin, len(body), b"".join(lines), b"" if is_head else body)
-
-
-@lru_cache(64)
-def _response_head(status: int, content_type: bytes, second: int) -> bytes:
-    """Return the beginning of a response, up to the value of Content-Length. ``second``: seconds since 1970."""
-    date = formatdate(second, usegmt=True)
-    line = f"HTTP/1.1 {status} {HTTPStatus(status).phrase}\r\nDate: {date}\r\nCache-Control: no-store\r\n"
-    return b"%bContent-Type: %b\r\nContent-Length: " % (line.encode("ascii"), content_type)
+def parse_form(form: bytes, known: Collection[str]) -> dict[str, str]:
+    """Return the fields of a form or a query by name. Raises FieldError for unknown and repeated ones."""
+    # Decode it first: as bytes, parse_qsl accepts only ASCII.
+    fields = parse_qsl(form.decode("utf-8", "replace"), keep_blank_values=True)
+    check_names([name for name, _ in fields], known)
+    return dict(fields)

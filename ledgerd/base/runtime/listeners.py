@@ -3,15 +3,35 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import socket
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from typing import Any, Final
 
+from ledger.errors import ConfigError
 from p2p.addresses import ALL_INTERFACES
 
+PRIVILEGED_PORT_ADVICE: Final = (
+    "Only root may listen on a port below 1024. Listen on a higher one, such as 9090, and forward the port to it"
+)
 HANDOVER_TURNS: Final = 4
 """Turns of the event loop from ``accept`` to the transport, to ``connection_made``, and to the protocol's task."""
+
+
+@contextmanager
+def listen_errors(where: str, in_use_hint: str = "") -> Iterator[None]:
+    """Turn an OSError into a ConfigError about listening; ``where``: the option and its address."""
+    try:
+        yield
+    except OSError as error:
+        if error.errno == errno.EADDRINUSE:
+            hint = "Check whether this program is already running, or choose another port (0 picks a free one)"
+            raise ConfigError("the port is in use", where=where, hint=in_use_hint or hint) from None
+        hint = "Use one of this machine's addresses, or 0.0.0.0 for all of them"
+        if error.errno == errno.EACCES:
+            hint = f"{PRIVILEGED_PORT_ADVICE}. See docs/operate/service.md, Ports"
+        raise ConfigError(f"cannot listen: {error.strerror}", where=where, hint=hint) from None
 
 
 async def start_listening(

@@ -19,8 +19,8 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeVar
 
 from ledger.errors import ConfigError, EncodingError
-from ledgerd.base.http.http_server import listen_errors
 from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.listeners import listen_errors
 from ledgerd.cli.agent.cdr_trial import (
     ConvertedCall,
     RefusedCdr,

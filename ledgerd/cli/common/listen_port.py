@@ -9,7 +9,7 @@ from typing import Final
 
 import typer
 
-from ledgerd.base.http.http_server import PRIVILEGED_PORT_ADVICE
+from ledgerd.base.runtime.listeners import PRIVILEGED_PORT_ADVICE
 
 _FIRST_UNPRIVILEGED_PORT: Final = 1024
 

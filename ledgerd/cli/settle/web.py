@@ -100,7 +100,7 @@ async def _serve(app: Application, address: Address, tls: SSLContext | None, not
 
     from aiohttp.web import AppRunner, TCPSite
 
-    from ledgerd.base.http.http_server import listen_errors
+    from ledgerd.base.runtime.listeners import listen_errors
 
     stop = asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):

@@ -29,7 +29,7 @@ from prometheus_client.registry import Collector
 from ledger.errors import FieldError, LedgerError
 from ledgerd.base.http import errors
 from ledgerd.base.http.errors import ApiError, Internal, SomeRecordsRefused, TooLarge, UnsupportedMediaType, status_of
-from ledgerd.base.http.messages import Head, KnownToken, Reply, TokenCheck, check_query
+from ledgerd.base.http.messages import Head, KnownToken, Reply, TokenCheck, parse_form
 from ledgerd.base.runtime.histogram import LATENCY_BUCKETS_S, Histogram
 from ledgerd.base.runtime.logs import log_refusal
 from ledgerd.base.runtime.program_version import program_version
@@ -256,7 +256,7 @@ def _check_ingest_query(query: bytes) -> None:
     Proxies drop a CDR after status 400, but keep it after 404 until the operator has corrected the URL.
     """
     try:
-        check_query(query, INGEST_PARAMETERS)
+        parse_form(query, INGEST_PARAMETERS)
     except FieldError as error:
         raise _not_found(error.what, where=error.where, expected=error.expected) from None
 

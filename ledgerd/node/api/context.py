@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, cast
+from typing import Final
 
 from aiohttp import web
 
@@ -103,7 +103,5 @@ CDR_INTAKE: web.AppKey[Callable[[str], RecordStore]] = web.AppKey("cdr intake")
 """If the application has it, it returns for a ``VIEWED_PARTNER`` what takes posted CDRs in place of the node."""
 ROUTER: web.AppKey[Callable[[], SpoolService]] = web.AppKey("router")
 """Comes with ``CDR_INTAKE``, and returns the owner of the spool behind it."""
-VIEWED_PARTNER: Final = (
-    web.RequestKey("view", str) if hasattr(web, "RequestKey") else cast("web.RequestKey[str]", "view")
-)
+VIEWED_PARTNER: Final = web.RequestKey("view", str)
 """If it is not empty, a request to the carrier's chain is only about the account with this partner."""

@@ -13,7 +13,7 @@ from typing import Final
 import msgspec
 
 from ledger.errors import FieldError, LedgerError
-from ledgerd.base.http.messages import Head, KnownToken, Reply, TokenCheck, check_query
+from ledgerd.base.http.messages import Head, KnownToken, Reply, TokenCheck, parse_form
 from ledgerd.base.runtime.keyfile import Token
 from ledgerd.intake.agent.agent import Agent
 from ledgerd.intake.agent.http_api import AgentHttpApi, internal_error_reply
@@ -88,7 +88,7 @@ class AgentHttpApiWithQueries(AgentHttpApi):
             self._reading_check.check(authorization)
             if head.path == ASSIGN_PATH:
                 self._assigning_check.check(authorization)
-            check_query(head.query, ())
+            parse_form(head.query, ())
         else:
             super().check_head(head)
 

@@ -14,13 +14,14 @@ import socket
 import ssl
 import time
 from contextlib import AsyncExitStack
-from typing import Any, Final
+from typing import Final
 
 from ledgerd.base.http.certificates import read_certificate
-from ledgerd.base.http.http_server import HttpServer, listen_errors
+from ledgerd.base.http.http_server import HttpServer
 from ledgerd.base.http.server_tls import API_OPTION, ServerTls
 from ledgerd.base.runtime.keyfile import ReloadableFile, key_from_process, read_tokens
 from ledgerd.base.runtime.keys import passphrases
+from ledgerd.base.runtime.listeners import listen_errors
 from ledgerd.base.runtime.logs import run_in_background, set_up_logs
 from ledgerd.base.runtime.python_process import run_main
 from ledgerd.intake.config.options import Address
@@ -158,15 +159,15 @@ class CallServer(HttpServer):
     """The HTTP server for proxies, which also reports connections and delays to ``ProxyMonitor``."""
 
     def __init__(self, endpoints: CallEndpoints) -> None:
-        super().__init__(endpoints)
+        super().__init__(endpoints, endpoints.proxies.add_refused_connection)
         self._endpoints = endpoints
         self._sampling: asyncio.Task[None] | None = None
 
     async def start(self, host: str, port: int, tls: ssl.SSLContext | None = None) -> int:
         """Listen for proxies, and start measuring delays; return the port."""
         port = await super().start(host, port, tls)
-        if self._server is not None:
-            self._endpoints.proxies.set_listening_sockets(self._server.sockets)
+        if self.listener is not None:
+            self._endpoints.proxies.set_listening_sockets(self.listener.sockets)
         self._sampling = run_in_background(self._measure_event_loop_delay())
         return port
 
@@ -175,13 +176,6 @@ class CallServer(HttpServer):
         if self._sampling is not None:
             self._sampling.cancel()
         await super().close(timeout_s)
-
-    def add_connection(self, connection: Any) -> bool:
-        """Add a connection, or count it as refused and return False if there are too many."""
-        is_accepted = super().add_connection(connection)
-        if not is_accepted:
-            self._endpoints.proxies.add_refused_connection()
-        return is_accepted
 
     async def _measure_event_loop_delay(self) -> None:
         """Measure how late the event loop of this process runs, until cancelled."""

@@ -13,8 +13,8 @@ import pytest
 from ledger.errors import ConfigError, LedgerError
 from ledger.genesis import chain_id_of, genesis_from_json
 from ledger.storage.file_access import find_denial
-from ledgerd.base.http.http_server import listen_errors
 from ledgerd.base.runtime.file_owner import guard_data, name_unusable_file
+from ledgerd.base.runtime.listeners import listen_errors
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.machine_links import new_code
 from ledgerd.carrier.service.chain_runner import _describe

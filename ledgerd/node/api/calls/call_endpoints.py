@@ -24,9 +24,8 @@ from aiohttp import web
 from ledger.errors import EncodingError, LedgerError
 from ledgerd.base.http.access import read_body
 from ledgerd.base.http.errors import Internal, MethodNotAllowed, NotFound, problem_of
-from ledgerd.base.http.form_fields import FORM_TYPE, parse_form
 from ledgerd.base.http.json_responses import PROBLEM_TYPE, raw_response
-from ledgerd.base.http.messages import Head, Reply, TokenCheck
+from ledgerd.base.http.messages import FORM_TYPE, Head, Reply, TokenCheck, parse_form
 from ledgerd.base.http.request_log import log_request
 from ledgerd.base.runtime.keyfile import Token
 from ledgerd.base.runtime.logs import format_traceback, get_log, is_debugging, log_refusal
@@ -104,7 +103,7 @@ Answer: TypeAlias = Response | Coroutine[Any, Any, Response]
 class CallEndpoints:
     """Processes the requests of SIP proxies about calls.
 
-    It runs in ``ledgerd.base.http.http_server.HttpServer``, which is much faster than a general web server.
+    It runs in ``ledgerd.base.http.http_server.HttpServer``.
     """
 
     body_bytes_max: Final = BODY_BYTES_MAX

@@ -7,7 +7,7 @@ from typing import Annotated, Any, Final
 from msgspec import Meta
 
 from ledger.models.tables import CODECS
-from ledgerd.base.http.form_fields import FORM_TYPE
+from ledgerd.base.http.messages import FORM_TYPE
 from ledgerd.base.http.routes import JSON, Content, Parameter, Route, between, file_response, parameters_of, text
 from ledgerd.base.schemas import calls, numbers
 from ledgerd.base.schemas.submissions import RecordResult

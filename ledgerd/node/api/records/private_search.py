@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import lru_cache
 from itertools import islice
-from typing import Final, cast
+from typing import Final
 
 from aiohttp import web
 
@@ -43,9 +43,7 @@ from ledgerd.node.api.records.search_pages import ORDERS, first_keys, read_rows
 from ledgerd.node.api.records.table.record_table import RecordTable
 
 BODY_BYTES_MAX: Final = 16 * 1024
-SEARCH_BODY: Final = (
-    web.RequestKey("search body", bytes) if hasattr(web, "RequestKey") else cast("web.RequestKey[bytes]", "search body")
-)
+SEARCH_BODY: Final = web.RequestKey("search body", bytes)
 """Kept with a request, so that a service can repeat the search on another chain."""
 FOUND_MAX: Final = 50
 """Maximum number of records in a response; the newest are chosen."""

@@ -71,7 +71,8 @@ class PlacementService:
         app.router.add_post("/cps/{number}/ppts", self._post_passport)
         app.router.add_get("/cps/{number}/ppts", self._list_passports)
         app.router.add_get("/cps/{number}/ppts/{name}", self._get_passport)
-        self._listener = PortListener(app, "stir_cps_listen", LIMITS)
+        self._listener = PortListener("stir_cps_listen", LIMITS)
+        app.middlewares.insert(0, self._listener.middleware)
         self._runner = web.AppRunner(app, access_log=None, shutdown_timeout=STOP_S)
 
     async def start(self, address: Address, tls: ssl.SSLContext) -> int:

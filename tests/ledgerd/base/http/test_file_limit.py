@@ -14,7 +14,7 @@ SERVER = f"""
 import asyncio, resource, sys
 resource.setrlimit(resource.RLIMIT_NOFILE, ({FILES}, {FILES}))
 from ledgerd.base.http.http_server import HttpServer
-from tests.ledgerd.base.http.http_peer import Echo
+from tests.ledgerd.base.http.echo import Echo
 
 async def main():
     server = HttpServer(Echo())

@@ -38,7 +38,7 @@ def test_a_token_that_was_taken_back_is_refused_at_once() -> None:
 
 def test_a_token_that_has_ended_is_refused_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     clock = [4_000_000]
-    monkeypatch.setattr(messages.time, "time_ns", lambda: clock[0])
+    monkeypatch.setattr("time.time_ns", lambda: clock[0])
     tokens = TokenCheck([Token(b"one", ends_ms=5)])
     for _ in range(2):
         tokens.check(b"Bearer one")
