@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
+from asn1crypto import core, parser
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes
@@ -37,7 +38,6 @@ _CURVES: Final = (ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)
 _PEM_CERTIFICATE: Final = re.compile(rb"-----BEGIN (?:X509 )?CERTIFICATE-----([^-]*)")
 _PEM_REVOCATION_LIST: Final = re.compile(rb"-----BEGIN X509 CRL-----([^-]*)")
 _SEQUENCE: Final = 0x30
-_LONG_LENGTH: Final = 0x80
 _NULL: Final = b"\x05\x00"
 _ECDSA_WITH_SHA2: Final = bytes.fromhex("06082a8648ce3d0403")
 """The DER encoding of the object identifiers 1.2.840.10045.4.3.N, without N."""
@@ -130,34 +130,16 @@ def _ecdsa_algorithm(element: bytes, parameter: bytes) -> bytes:
 
 
 def _sequence(*members: bytes) -> bytes:
-    content = b"".join(members)
-    if len(content) < _LONG_LENGTH:
-        return bytes([_SEQUENCE, len(content)]) + content
-    length = len(content).to_bytes((len(content).bit_length() + 7) // 8)
-    return bytes([_SEQUENCE, _LONG_LENGTH + len(length)]) + length + content
+    return bytes(core.Sequence(contents=b"".join(members)).dump())
 
 
 def _sequence_members(der: bytes) -> Iterator[bytes]:
     """Yield the elements of a DER sequence, each with its tag and length. Raises ValueError."""
-    at, end = _content_range(der, 0)
-    if der[0] != _SEQUENCE or end != len(der):
-        raise ValueError("invalid DER encoding")
+    rest: bytes = core.Sequence.load(der, strict=True).contents
     for _ in range(MEMBERS_MAX):
-        if at == end:
+        if not rest:
             return
-        _, after = _content_range(der, at)
-        yield der[at:after]
-        at = after
+        size = parser.peek(rest)
+        yield rest[:size]
+        rest = rest[size:]
     raise ValueError("invalid DER encoding")
-
-
-def _content_range(der: bytes, at: int) -> tuple[int, int]:
-    """Return where the content of the element at ``at`` starts and ends. Raises ValueError."""
-    start = at + 2
-    length = int.from_bytes(der[at + 1 : at + 2])
-    if length >= _LONG_LENGTH:
-        start += length - _LONG_LENGTH
-        length = int.from_bytes(der[at + 2 : start])
-    if start + length > len(der):
-        raise ValueError("truncated DER encoding")
-    return start, start + length

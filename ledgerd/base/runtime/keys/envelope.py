@@ -14,7 +14,6 @@ Source: docs/reference/stored-data.md, "Encrypted keys".
 from __future__ import annotations
 
 import base64
-import binascii
 import hashlib
 import re
 import secrets
@@ -31,6 +30,8 @@ ROUNDS: Final = 600_000
 SALT_BYTES: Final = 16
 _BLOCK_BYTES: Final = 16
 _DIGEST_BYTES: Final = 32
+_ROUNDS_MAX: Final = 1 << 23
+"""A damaged file must not keep a start waiting for hours."""
 _KEY_LABEL: Final = b"ENCRYPTED PRIVATE KEY"
 _SECRET_LABEL: Final = b"LEDGERD ENCRYPTED SECRET"
 _PEM_BLOCK: Final = re.compile(
@@ -38,21 +39,14 @@ _PEM_BLOCK: Final = re.compile(
     rb"(?P<body>.*?)-----END (?P=label)-----(?:\r?\n)?",
     re.DOTALL,
 )
-_INTEGER: Final = 0x02
-_OCTETS: Final = 0x04
-_SEQUENCE: Final = 0x30
-_PBES2: Final = bytes.fromhex("06092a864886f70d01050d")
-_PBKDF2: Final = bytes.fromhex("06092a864886f70d01050c")
-_HMAC_SHA256: Final = bytes.fromhex("300c06082a864886f70d02090500")
-_AES_256_CBC: Final = bytes.fromhex("060960864801650304012a")
-_PARAMETERS: Final = re.compile(
-    re.escape(_PBKDF2) + rb"\x30.\x04\x10(?P<salt>.{16})\x02\x03(?P<rounds>[\x00-\x7f]..)"
-    + re.escape(_HMAC_SHA256) + rb"\x30." + re.escape(_AES_256_CBC) + rb"\x04\x10(?P<iv>.{16})"
-    rb"\x04(?:[\x00-\x7f]|\x81.|\x82..|\x83...|\x84....)(?P<ciphertext>.+)",
-    re.DOTALL,
-)  # fmt: skip
-"""Matches what ``_seal`` writes. Keys in other forms, such as those of ``openssl``, go to ``cryptography``."""
 _KEY_FAULTS: Final = (ValueError, TypeError, UnsupportedAlgorithm, InternalError)
+
+
+class _Envelope(NamedTuple):
+    salt: bytes
+    rounds: int
+    iv: bytes
+    ciphertext: bytes
 
 
 class Lock(NamedTuple):
@@ -89,8 +83,8 @@ def has_plain_key(data: bytes) -> bool:
 def salt_of(data: bytes) -> bytes | None:
     """Return the salt of contents that this module has encrypted; None for others."""
     block = _PEM_BLOCK.search(data)
-    parameters = None if block is None else _parameters_of(block)
-    return None if parameters is None else parameters["salt"]
+    envelope = None if block is None else _read_envelope(block)
+    return None if envelope is None else envelope.salt
 
 
 def encrypt_keys(data: bytes, lock: Lock) -> bytes:
@@ -103,14 +97,14 @@ def encrypt_keys(data: bytes, lock: Lock) -> bytes:
             key = serialization.load_pem_private_key(block[0], None)
         except _KEY_FAULTS:
             raise ValueError("invalid private key") from None
-        return _to_pem(_KEY_LABEL, _seal(_to_pkcs8(key, serialization.Encoding.DER), lock))
+        return _seal(_KEY_LABEL, _to_pkcs8(key, serialization.Encoding.DER), lock)
 
     return _PEM_BLOCK.sub(encrypt, data)
 
 
 def encrypt_secret(data: bytes, lock: Lock) -> bytes:
     """Encrypt the whole contents of a file."""
-    return _to_pem(_SECRET_LABEL, _seal(data + hashlib.sha256(data).digest(), lock))
+    return _seal(_SECRET_LABEL, data + hashlib.sha256(data).digest(), lock)
 
 
 def decrypt(data: bytes, passphrase: bytes) -> bytes | None:
@@ -134,10 +128,10 @@ def _is_encrypted_block(block: re.Match[bytes]) -> bool:
 
 
 def _decrypt_secret(block: re.Match[bytes], passphrase: bytes) -> bytes:
-    parameters = _parameters_of(block)
-    if parameters is None:
+    envelope = _read_envelope(block)
+    if envelope is None:
         raise ValueError("invalid envelope")
-    plain = _open(parameters, passphrase)
+    plain = _open(envelope, passphrase)
     secret = plain[:-_DIGEST_BYTES]
     if hashlib.sha256(secret).digest() != plain[-_DIGEST_BYTES:]:
         raise ValueError("wrong digest")
@@ -145,11 +139,11 @@ def _decrypt_secret(block: re.Match[bytes], passphrase: bytes) -> bytes:
 
 
 def _decrypt_key(block: re.Match[bytes], passphrase: bytes) -> bytes:
-    parameters = _parameters_of(block)
-    if parameters is None:
+    envelope = _read_envelope(block)
+    if envelope is None:
         key = serialization.load_pem_private_key(block[0], passphrase)
     else:
-        key = serialization.load_der_private_key(_open(parameters, passphrase), None)
+        key = serialization.load_der_private_key(_open(envelope, passphrase), None)
     return _to_pkcs8(key, serialization.Encoding.PEM)
 
 
@@ -157,46 +151,54 @@ def _to_pkcs8(key: PrivateKeyTypes, encoding: serialization.Encoding) -> bytes:
     return key.private_bytes(encoding, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
 
 
-def _parameters_of(block: re.Match[bytes]) -> re.Match[bytes] | None:
-    try:
-        return _PARAMETERS.search(base64.b64decode(block["body"]))
-    except binascii.Error:
-        return None
-
-
 @lru_cache(maxsize=32)
 def _derive_key(passphrase: bytes, salt: bytes, rounds: int) -> bytes:
     return hashlib.pbkdf2_hmac("sha256", passphrase, salt, rounds)
 
 
-def _seal(plain: bytes, lock: Lock) -> bytes:
-    """Return the DER of an ``EncryptedPrivateKeyInfo``."""
+def _seal(label: bytes, plain: bytes, lock: Lock) -> bytes:
+    """Return a PEM block with an ``EncryptedPrivateKeyInfo``."""
+    from asn1crypto import core, keys, pem
+
     iv = secrets.token_bytes(_BLOCK_BYTES)
     padder = padding.PKCS7(8 * _BLOCK_BYTES).padder()
     encryptor = Cipher(algorithms.AES(_derive_key(lock.passphrase, lock.salt, ROUNDS)), modes.CBC(iv)).encryptor()
     ciphertext = encryptor.update(padder.update(plain) + padder.finalize()) + encryptor.finalize()
-    pbkdf2 = _der(_SEQUENCE, _der(_OCTETS, lock.salt), _der(_INTEGER, ROUNDS.to_bytes(3)), _HMAC_SHA256)
-    pbes2 = _der(_SEQUENCE, _der(_SEQUENCE, _PBKDF2, pbkdf2), _der(_SEQUENCE, _AES_256_CBC, _der(_OCTETS, iv)))
-    return _der(_SEQUENCE, _der(_SEQUENCE, _PBES2, pbes2), _der(_OCTETS, ciphertext))
+    pbkdf2 = {
+        "salt": {"specified": lock.salt},
+        "iteration_count": ROUNDS,
+        "prf": {"algorithm": "sha256", "parameters": core.Null()},
+    }
+    pbes2 = {
+        "key_derivation_func": {"algorithm": "pbkdf2", "parameters": pbkdf2},
+        "encryption_scheme": {"algorithm": "aes256_cbc", "parameters": iv},
+    }
+    info = {"encryption_algorithm": {"algorithm": "pbes2", "parameters": pbes2}, "encrypted_data": ciphertext}
+    return bytes(pem.armor(label.decode(), keys.EncryptedPrivateKeyInfo(info).dump()))
 
 
-def _open(parameters: re.Match[bytes], passphrase: bytes) -> bytes:
+def _read_envelope(block: re.Match[bytes]) -> _Envelope | None:
+    """Return what ``_seal`` has written; None for other forms, which go to ``cryptography``."""
+    if not _is_encrypted_block(block):
+        return None
+    from asn1crypto import keys
+
+    try:
+        info = keys.EncryptedPrivateKeyInfo.load(base64.b64decode(block["body"]))
+        method = info["encryption_algorithm"]
+        form = method.kdf, method.kdf_hmac, method.encryption_cipher, method.encryption_mode, method.key_length
+        envelope = _Envelope(
+            method.kdf_salt, method.kdf_iterations, method.encryption_iv, info["encrypted_data"].native
+        )
+    except (ValueError, TypeError, KeyError, AttributeError):
+        return None
+    is_ours = form == ("pbkdf2", "sha256", "aes", "cbc", 32) and len(envelope.salt) == SALT_BYTES
+    return envelope if is_ours and 0 < envelope.rounds < _ROUNDS_MAX else None
+
+
+def _open(envelope: _Envelope, passphrase: bytes) -> bytes:
     """Return the plain text of an envelope. Raises ValueError for most wrong passphrases, but not for all."""
-    key = _derive_key(passphrase, parameters["salt"], int.from_bytes(parameters["rounds"]))
-    decryptor = Cipher(algorithms.AES(key), modes.CBC(parameters["iv"])).decryptor()
+    key = _derive_key(passphrase, envelope.salt, envelope.rounds)
+    decryptor = Cipher(algorithms.AES(key), modes.CBC(envelope.iv)).decryptor()
     unpadder = padding.PKCS7(8 * _BLOCK_BYTES).unpadder()
-    return unpadder.update(decryptor.update(parameters["ciphertext"]) + decryptor.finalize()) + unpadder.finalize()
-
-
-def _der(tag: int, *parts: bytes) -> bytes:
-    content = b"".join(parts)
-    if len(content) < 0x80:
-        return bytes([tag, len(content)]) + content
-    length = len(content).to_bytes((len(content).bit_length() + 7) // 8)
-    return bytes([tag, 0x80 + len(length)]) + length + content
-
-
-def _to_pem(label: bytes, der: bytes) -> bytes:
-    text = base64.b64encode(der)
-    lines = [text[start : start + 64] for start in range(0, len(text), 64)]
-    return b"\n".join([b"-----BEGIN " + label + b"-----", *lines, b"-----END " + label + b"-----", b""])
+    return unpadder.update(decryptor.update(envelope.ciphertext) + decryptor.finalize()) + unpadder.finalize()
