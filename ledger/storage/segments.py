@@ -13,7 +13,6 @@ import errno
 import itertools
 import os
 import struct
-import sys
 import zlib
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
@@ -24,11 +23,7 @@ from typing import Final, NamedTuple
 from ledger.errors import StoreDamaged, StoreError
 from ledger.storage.durable_files import disk_errors, store_error_of, sync_directory, write_all
 from ledger.storage.store import BodyReader
-
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
+from ledger.util.zstandard import zstd
 
 SEGMENT_BYTES: Final = 64 << 20
 """Size at which the next segment is begun; a larger batch still goes into one file."""

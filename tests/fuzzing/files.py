@@ -8,7 +8,6 @@ from __future__ import annotations
 import io
 import json
 import struct
-import sys
 import tarfile
 import zlib
 from collections.abc import Iterator
@@ -25,6 +24,7 @@ from ledger.genesis import chain_id_of, genesis_from_json
 from ledger.state_entries import VotingEntry
 from ledger.storage.leveldb_log_repair import cut_unfinished_write
 from ledger.storage.segments import Segments, bodies_at
+from ledger.util.zstandard import zstd
 from ledgerd.audit.archive import archive_file
 from ledgerd.audit.archive.archive_file import ArchivedBlock, ArchiveProof, ArchiveReader, FrameType, Span
 from ledgerd.audit.chain.export import ExportReader, export_block, export_finality, make_preamble
@@ -68,11 +68,6 @@ from tests.ledgerd.intake.agent.spool.kit import DOCUMENTS, START
 from tests.ledgerd.intake.vault.kit import WHOLE_CDR
 from tests.p2p.message_vectors import IDS as BLOCK_IDS
 from tests.p2p.message_vectors import example_block
-
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
 
 RECEIPTS: Final = json.loads((Path(__file__).parents[1] / "vectors" / "receipts.json").read_text())
 BLOCK: Final = example_block()

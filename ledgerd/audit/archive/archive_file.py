@@ -21,7 +21,6 @@ Source: docs/reference/file-formats.md, "Block archive".
 from __future__ import annotations
 
 import struct
-import sys
 from collections.abc import Callable, Iterable, Iterator
 from enum import IntEnum
 from itertools import pairwise
@@ -38,14 +37,10 @@ from ledger.state.state_tree import DEPTH_MAX
 from ledger.state_entries import KeyEntry
 from ledger.storage.store import Store
 from ledger.transaction import Transaction
+from ledger.util.zstandard import zstd
 from ledgerd.audit.chain.raw_blocks import read_raw_block
 from ledgerd.audit.frames import HEADER_BYTES, Frame, FrameReader, Readable, make_frame
 from ledgerd.audit.proofs.final_block import FinalBlock, ProofReader
-
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
 
 T = TypeVar("T")
 

@@ -321,7 +321,7 @@ class ReadAhead:
 
 def _count_cores() -> int:
     """Return the number of cores that this process may use."""
-    return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+    return len(os.sched_getaffinity(0))
 
 
 def _block_size(block: RawBlock) -> int:

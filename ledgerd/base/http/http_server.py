@@ -19,11 +19,11 @@ from aiohttp import hdrs, web
 from aiohttp.http_exceptions import BadHttpMessage, LineTooLong
 
 from ledger.errors import LedgerError
-from ledgerd.base.http.access import body_chunks
 from ledgerd.base.http.connection_limits import PortLimits, PortListener
 from ledgerd.base.http.errors import ApiError, Busy, HeadTooLarge, TooLarge
 from ledgerd.base.http.json_responses import HttpConnection
 from ledgerd.base.http.messages import Head, Reply
+from ledgerd.base.http.request_bodies import body_chunks
 from ledgerd.base.runtime.listeners import stop_listening
 
 HEAD_BYTES_MAX: Final = 16 * 1024

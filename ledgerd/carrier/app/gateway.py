@@ -18,13 +18,14 @@ from aiohttp import hdrs, web
 from msgspec.structs import replace
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 
-from ledgerd.base.http.access import BODY_MEMORY, BodyMemory, host_check_middleware, read_body
+from ledgerd.base.http.access import host_check_middleware
 from ledgerd.base.http.errors import NotFound, Unauthorized
 from ledgerd.base.http.json_responses import json_response, problem_middleware, raw_response
 from ledgerd.base.http.local_api import LOCAL_API
 from ledgerd.base.http.openapi import make_document, mount_document
 from ledgerd.base.http.probes import probe_routes, readiness_response
 from ledgerd.base.http.reading import is_open
+from ledgerd.base.http.request_bodies import BODY_MEMORY, BodyMemory, read_body
 from ledgerd.base.http.routes import Content, Parameter, Route, add_routes, file_response
 from ledgerd.base.schemas.types import Count, JsonObject, MemberName
 from ledgerd.carrier.app.access.changed_trunks import apply_changed_trunks

@@ -10,7 +10,7 @@ import msgspec
 from aiohttp import web
 
 from ledger.errors import ConfigError, FieldError, LedgerError, PeerError
-from ledgerd.base.http.access import read_body
+from ledgerd.base.http.request_bodies import read_body
 
 BODY_BYTES_MAX: Final = 4096
 T = TypeVar("T")

@@ -18,7 +18,6 @@ from ledger.errors import ConfigError, LedgerError
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.base.runtime.keyfile import read_token
-from ledgerd.base.runtime.structlog_import import import_structlog
 from ledgerd.cli.common.ca_file import set_trusted_ca
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.config_options import ConfigFile, add_config_options
@@ -49,7 +48,6 @@ def run(config: ConfigFile = None, *, flags: dict[str, Any]) -> None:
     options = load_agent_config(flags, os.environ, config)
     # Before the imports: aiohttp reads the trusted certificates when it is imported.
     set_trusted_ca(str(options.ca_file or ""))
-    import_structlog()
     from ledgerd.base.runtime.logs import set_up_logs
     from ledgerd.node.programs.ledger_agent import run_agent
 

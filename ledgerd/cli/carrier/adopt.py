@@ -15,7 +15,6 @@ import typer
 
 from ledger.errors import ConfigError
 from ledgerd.base.runtime.file_owner import keep_owner
-from ledgerd.base.runtime.structlog_import import import_structlog
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.setup.carrier_location import HOME_VARIABLE, home_path, new_home_path, start_command
 
@@ -51,7 +50,6 @@ def adopt(
 
     Stop the three services first. Their data is copied, and they cannot start again once the copy is complete.
     """
-    import_structlog()
     from ledgerd.base.runtime.logs import set_up_logs
     from ledgerd.upgrades.adoption.adopt import adopt as move_installation
     from ledgerd.upgrades.adoption.old_installation import read_installation

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 import typer
 
 from ledgerd.base.runtime.file_owner import guard_data
-from ledgerd.base.runtime.structlog_import import import_structlog
 from ledgerd.cli.settle.agreement import SettlementOptions
 
 if TYPE_CHECKING:
@@ -104,7 +103,6 @@ def run(
 
     Example: ledger-settle run --submit-key submit.pem --member-secret secret --node http://127.0.0.1:8080
     """
-    import_structlog()
     from ledgerd.base.runtime.logs import set_up_logs
     from ledgerd.carrier.billing.accounts.alerts import read_webhook
     from ledgerd.carrier.service.settlement_service import retry_until_answered, run_settle

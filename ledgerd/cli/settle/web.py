@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from ledger.errors import ConfigError
-from ledgerd.base.runtime.structlog_import import import_structlog
 
 if TYPE_CHECKING:
     from ssl import SSLContext
@@ -54,7 +53,6 @@ def web(
     """
     import asyncio
 
-    import_structlog()
     from ledgerd.base.runtime.keyfile import new_token, read_token
     from ledgerd.base.runtime.logs import set_up_logs
     from ledgerd.file_checks.web.server import create_app

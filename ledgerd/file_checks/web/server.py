@@ -19,10 +19,11 @@ from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
 from ledger.errors import ConfigError
-from ledgerd.base.http.access import BODY_MEMORY, BodyMemory, Tokens, body_chunks, host_check_middleware, read_body
+from ledgerd.base.http.access import Tokens, host_check_middleware
 from ledgerd.base.http.errors import ApiError, Forbidden, NotFound
 from ledgerd.base.http.json_responses import json_response, problem_middleware, raw_response
 from ledgerd.base.http.page_headers import CONTENT_TYPES, HEADERS
+from ledgerd.base.http.request_bodies import BODY_MEMORY, BodyMemory, body_chunks, read_body
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keyfile import Token
 from ledgerd.file_checks.verdict.choices import Choices

@@ -11,9 +11,10 @@ from dataclasses import replace
 
 from aiohttp import web
 
-from ledgerd.base.http.access import BODY_MEMORY, BodyMemory, Tokens
+from ledgerd.base.http.access import Tokens
 from ledgerd.base.http.client_limits import ClientLimits
 from ledgerd.base.http.json_responses import problem_middleware
+from ledgerd.base.http.request_bodies import BODY_MEMORY, BodyMemory
 from ledgerd.base.http.request_log import log_requests, request_count_middleware
 from ledgerd.base.http.routes import add_routes
 from ledgerd.node.api.app import load_archived_blocks

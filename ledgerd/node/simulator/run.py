@@ -237,7 +237,7 @@ def _shrink(report: Report, name: str) -> Report:
 def _run_all(choice: ScheduleSelection, options: argparse.Namespace) -> int:
     """Run many schedules, and print their results."""
     seeds = range(options.seed, options.seed + options.schedules)
-    jobs = options.jobs or len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+    jobs = options.jobs or len(os.sched_getaffinity(0))
     total = RunResult()
     is_interrupted = False
     with ProgressDisplay(len(seeds)) as ticker:

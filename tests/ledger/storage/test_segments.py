@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import struct
-import sys
 import zlib
 from pathlib import Path
 
@@ -13,12 +12,8 @@ from hypothesis import strategies as st
 
 from ledger.errors import StoreDamaged
 from ledger.storage.segments import BODY_BYTES_MAX, BodyPosition, Segments, bodies_at
+from ledger.util.zstandard import zstd
 from tests.ledger.storage.kit import IDS, place_of
-
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
 
 BODY = bytes(range(200)) * 20
 

@@ -15,11 +15,12 @@ from ledgerd import commands
 getattr(commands, sys.argv[0])()
 """
 """Runs a command; its last line names the modules that it has loaded."""
-BY_NOBODY = {"rich", "pygments", "duckdb", "dask", "fsspec", "xlsxwriter", "fpdf"}
-"""Needed for tables, traces in colour and files of other programs."""
+BY_NOBODY = {"duckdb", "dask", "fsspec", "xlsxwriter", "fpdf"}
+"""Needed for tables, and for files of other programs."""
 BY_NO_SERVICE = {"cryptography.x509", "ledgerd.setup.cluster", "ledgerd.setup.development", "ledgerd.node.simulator"}
 """Needed with TLS, and by development chains."""
-SERVICES = {"aiohttp", "structlog", "prometheus_client"}
+SERVICES = {"aiohttp", "structlog", "rich", "pygments", "prometheus_client"}
+"""structlog imports the next two."""
 
 
 @pytest.mark.slow

@@ -10,10 +10,11 @@ from types import SimpleNamespace
 import pytest
 from aiohttp import web
 
-from ledgerd.base.http.access import BODY_MEMORY, BodyMemory, Tokens, host_check_middleware, read_body
+from ledgerd.base.http.access import Tokens, host_check_middleware
 from ledgerd.base.http.errors import Overloaded
 from ledgerd.base.http.json_responses import json_response, problem_middleware
 from ledgerd.base.http.local_api import LOCAL_API, LocalApi
+from ledgerd.base.http.request_bodies import BODY_MEMORY, BodyMemory, read_body
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.intake.agent.delivery.node_client import LocalNode
 from ledgerd.intake.config.options import Address

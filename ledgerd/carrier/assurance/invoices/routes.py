@@ -13,8 +13,8 @@ import msgspec
 from aiohttp import hdrs, web
 
 from ledger.errors import FieldError, StoreError
-from ledgerd.base.http.access import read_body
 from ledgerd.base.http.errors import NotFound, TooLarge
+from ledgerd.base.http.request_bodies import read_body
 from ledgerd.base.http.routes import Content, Parameter, Route, file_response
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keyfile import read_secret

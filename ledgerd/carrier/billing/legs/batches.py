@@ -9,7 +9,6 @@ Source: docs/adr/0061.
 from __future__ import annotations
 
 import sqlite3
-import sys
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from itertools import chain
@@ -17,13 +16,9 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
-
 from ledger.errors import StoreDamaged
 from ledger.util.time_units import DAY_MS
+from ledger.util.zstandard import zstd
 from ledgerd.carrier.billing.legs.leg import Leg
 from ledgerd.intake.vault.schema import PENDING_LEGS_SCHEMA
 from ledgerd.intake.vault.vault import Vault

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import sys
 import tempfile
 import weakref
 from collections import defaultdict
@@ -11,12 +10,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
-
 from ledger.storage.durable_files import disk_errors, write_all
+from ledger.util.zstandard import zstd
 
 COMPRESSED_BYTES_MIN: Final = 2_048
 """Starting the compressor costs more than a smaller part is worth."""

@@ -11,8 +11,8 @@ from typing import Final
 from aiohttp import web
 
 from ledger.errors import FieldError
-from ledgerd.base.http.access import body_chunks
 from ledgerd.base.http.errors import UnsupportedMediaType
+from ledgerd.base.http.request_bodies import body_chunks
 from ledgerd.base.http.routes import Binary, Content, Parameter, Route
 from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.uploads.uploaded_files import UploadedFile, UploadedFiles, UploadState

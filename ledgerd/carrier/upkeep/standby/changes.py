@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import os
 import shutil
-import sys
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
@@ -24,12 +23,8 @@ import msgspec
 
 from ledger.errors import PeerError
 from ledger.storage.durable_files import sync_directory, write_all
+from ledger.util.zstandard import zstd
 from ledgerd.audit.frames import Readable
-
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
 
 BLOCK_BYTES: Final = 64 * 1024
 DIGEST_BYTES: Final = 16

@@ -30,7 +30,7 @@ from typing import Any, Final, Literal, NamedTuple
 import msgspec
 
 from ledger.errors import ConfigError
-from ledger.storage.durable_files import disk_errors, sync_directory, write_all
+from ledger.storage.durable_files import disk_errors, replacing_file, sync_directory, write_all
 from ledgerd.intake.agent.call_counts import CORRECTED, DROPPED, ERASED_LETTER, RETRIED, CallCount, CountChanges
 from ledgerd.intake.cdr.call_routes import account_of_slip, only_counted, slip_for_corrected
 from ledgerd.intake.cdr.platforms.base import DocumentKind
@@ -383,24 +383,17 @@ class DeadLetterQueue:
 
     def compact(self) -> None:
         """Rewrite the file without closed dead letters. If this raises StoreError, the file is unchanged."""
-        temporary = self._path.with_suffix(".new")
         with self._locked():
             self.refresh()
-            with disk_errors(self._path):
-                with temporary.open("wb") as file:
-                    os.fchmod(file.fileno(), 0o600)
-                    file.writelines(msgspec.json.encode(sum_event(count)) + b"\n" for count in self._closed.values())
-                    for place in self._places.values():
-                        file.write(self._read_line(place))
-                        for mark in (place.retry, place.due):
-                            if mark is not None:
-                                file.write(msgspec.json.encode(mark) + b"\n")
-                    file.flush()
-                    os.fsync(file.fileno())
-                # After a crash before this line, the old file is there, and after it the new one: no dead letter can be
-                # lost.
-                temporary.rename(self._path)
-                sync_directory(self._directory)
+            with disk_errors(self._path), replacing_file(self._path) as file:
+                # A compaction up to 1.8 that was interrupted left this copy, which may have erased numbers.
+                self._path.with_suffix(".new").unlink(missing_ok=True)
+                file.writelines(msgspec.json.encode(sum_event(count)) + b"\n" for count in self._closed.values())
+                for place in self._places.values():
+                    file.write(self._read_line(place))
+                    for mark in (place.retry, place.due):
+                        if mark is not None:
+                            file.write(msgspec.json.encode(mark) + b"\n")
             self.refresh()
 
     def _append(self, letters: Sequence[QueueEvent]) -> None:

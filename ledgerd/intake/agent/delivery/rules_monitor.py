@@ -24,6 +24,7 @@ from ledger.genesis import Genesis, Parameters, RuleSetPin, chain_id_of
 from ledger.readable_json import from_readable
 from ledger.state.rule_set_cache import RuleInputs
 from ledger.state_entries import WrittenRule
+from ledger.storage.durable_files import replace_file
 from ledgerd.intake.agent.building.record_builder import RulesInForce, genesis_rules
 from ledgerd.intake.agent.delivery.delivery import AskNode
 from ledgerd.intake.agent.delivery.node_answers import NodeAnswer
@@ -111,9 +112,7 @@ class RulesMonitor:
         self.is_able.set()
         # If the file cannot be written, the next start asks a node.
         with contextlib.suppress(OSError):
-            temporary = self.path.with_suffix(".new")
-            temporary.write_bytes(encode(self.in_force))
-            temporary.replace(self.path)
+            replace_file(self.path, encode(self.in_force))
         self._log.info("chain rules changed", decisions=found.decisions, version=found.terms.version)
 
     async def may_have_changed_since(self, taken_ms: int) -> bool:

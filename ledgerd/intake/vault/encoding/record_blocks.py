@@ -16,7 +16,6 @@ from __future__ import annotations
 
 import sqlite3
 import struct
-import sys
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from itertools import groupby, islice
@@ -25,12 +24,8 @@ from zlib import crc32
 
 import msgspec
 
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
-
 from ledger.cdr import RECORD_KEY_BYTES
+from ledger.util.zstandard import zstd
 
 BLOCK_RECORDS: Final = 64
 """A block is about a fourteenth of a page, so little of a page stays empty."""

@@ -10,16 +10,11 @@ Source: docs/operate/privacy.md, "The vault".
 
 from __future__ import annotations
 
-import sys
 from functools import cache
 from importlib.resources import files
 from typing import Final
 
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
-
+from ledger.util.zstandard import zstd
 from ledgerd.intake.vault.old_rows import old_kamailio_compression
 
 FIELDS_DICTIONARY: Final = 1

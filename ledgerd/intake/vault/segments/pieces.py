@@ -14,7 +14,6 @@ Source: docs/adr/0057.
 from __future__ import annotations
 
 import secrets
-import sys
 from collections.abc import Callable, Iterable, Sequence
 from itertools import accumulate, compress
 from operator import ne, sub
@@ -24,12 +23,8 @@ import msgspec
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
-
 from ledger.commitment import PRIVATE_FIELDS, PrivateField, PrivateName
+from ledger.util.zstandard import zstd
 from ledgerd.intake.vault.encoding.salt_trees import SALT_BYTES, Leaf, Node, leaf_at, leaves_below, prune, salts_of
 from ledgerd.intake.vault.entries import StoredFields
 from ledgerd.intake.vault.key_lines import NONCE_BYTES

@@ -22,10 +22,10 @@ import msgspec
 from aiohttp import web
 
 from ledger.errors import EncodingError, LedgerError
-from ledgerd.base.http.access import read_body
 from ledgerd.base.http.errors import Internal, MethodNotAllowed, NotFound, problem_of
 from ledgerd.base.http.json_responses import PROBLEM_TYPE, raw_response
 from ledgerd.base.http.messages import FORM_TYPE, Head, Reply, TokenCheck, parse_form
+from ledgerd.base.http.request_bodies import read_body
 from ledgerd.base.http.request_log import log_request
 from ledgerd.base.runtime.keyfile import Token
 from ledgerd.base.runtime.logs import format_traceback, get_log, is_debugging, log_refusal

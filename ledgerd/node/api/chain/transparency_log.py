@@ -24,8 +24,8 @@ from ledgerd.audit.proofs.final_block import FinalBlock, ProofReader
 from ledgerd.audit.proofs.history_tree import CHUNK_LEAVES, HistoryTree
 from ledgerd.audit.transparency_log.signed_notes import NOTE_BYTES_MAX, LogKey
 from ledgerd.audit.transparency_log.tiles import Tile, parse_tile, tile_bytes
-from ledgerd.base.http.access import read_body
 from ledgerd.base.http.errors import NotConfigured, NotFound
+from ledgerd.base.http.request_bodies import read_body
 from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.tasks import cancel_tasks
 from ledgerd.base.schemas.chain import Cosigned

@@ -21,8 +21,8 @@ from ledger.state.state import State, StateKey, entry_type, state_path
 from ledger.state.transition import block_time_ms
 from ledger.state_entries import KeyEntry, KeyStatus, Producer
 from ledgerd.audit.proofs.final_block import ProofReader
-from ledgerd.base.http.access import count_body_memory, read_body
 from ledgerd.base.http.errors import NotFound
+from ledgerd.base.http.request_bodies import count_body_memory, read_body
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.schemas import governance as schemas
 from ledgerd.node.api.backend import Backend

@@ -12,9 +12,9 @@ from aiohttp import web
 from ledger.emergency_priority import URGENT_BYTES_MAX
 from ledger.errors import AllowanceExceeded, EncodingError, LedgerError
 from ledger.transaction import TRANSACTION_BYTES_MAX
-from ledgerd.base.http.access import count_body_memory, read_body
 from ledgerd.base.http.errors import NotConfigured, NotFound, Overloaded, SomeRecordsRefused, status_of
 from ledgerd.base.http.json_responses import json_response, problem_response
+from ledgerd.base.http.request_bodies import count_body_memory, read_body
 from ledgerd.base.schemas.submissions import Refused, TransactionResult, TransactionResults
 from ledgerd.intake.agent.spool_service import SpoolService
 from ledgerd.intake.cdr.platforms.base import BODY_BYTES_MAX as CDR_BODY_BYTES_MAX

@@ -10,8 +10,8 @@ import asyncio
 from aiohttp import web
 
 from ledger.errors import LedgerError
-from ledgerd.base.http.access import count_body_memory, read_any_body
 from ledgerd.base.http.messages import Head, Reply
+from ledgerd.base.http.request_bodies import count_body_memory, read_any_body
 from ledgerd.intake.agent.http_api import AgentHttpApi, reply_to_post
 from ledgerd.intake.agent.inputs.intake import IntakeResult
 from ledgerd.intake.agent.spool_service import SpoolService

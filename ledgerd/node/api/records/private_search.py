@@ -22,8 +22,8 @@ from ledger.cdr import CallRecord, LinkedRecord, read_record, record_key_of
 from ledger.errors import EncodingError, FieldError, LedgerError
 from ledger.readable_json import parse_json
 from ledger.transaction import Transaction
-from ledgerd.base.http.access import read_body
 from ledgerd.base.http.errors import NotConfigured
+from ledgerd.base.http.request_bodies import read_body
 from ledgerd.base.runtime.spelling import check_names
 from ledgerd.base.schemas.records import FindRequest, OwnRecords
 from ledgerd.intake.cdr.account_tags import account_tag

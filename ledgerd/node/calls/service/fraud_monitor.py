@@ -18,6 +18,7 @@ from typing import Final
 import msgspec
 
 from ledger.errors import EncodingError
+from ledger.storage.durable_files import replacing_file
 from ledger.util.time_units import HOUR_MS
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.logs import get_log
@@ -177,16 +178,13 @@ class FraudMonitor:
     def _save(self, path: Path, pause_s: float) -> None:
         with self._writing:
             self.process_events()
-            new = path.with_name(f"{FILE}.new")
             with self._lock:
                 parts = encode_baselines(self._detector.baselines())
             try:
-                with new.open("wb") as file:
-                    new.chmod(0o600)
+                with replacing_file(path) as file:
                     while part := self._next_part(parts):
                         file.write(part)
                         time.sleep(pause_s)
-                new.replace(path)
             except OSError as error:
                 self._log.warning("baselines: writing failed, trying again in an hour", reason=str(error))
 

@@ -15,11 +15,11 @@ from typing import Final
 from aiohttp import web
 
 from ledger.errors import EncodingError, config_errors
-from ledgerd.base.http.access import BODY_MEMORY, BodyMemory, read_body
 from ledgerd.base.http.certificates import ServerCertificate
 from ledgerd.base.http.connection_limits import PortLimits, PortListener
 from ledgerd.base.http.errors import Forbidden, NotFound, TooManyRequests
 from ledgerd.base.http.json_responses import json_response, problem_middleware
+from ledgerd.base.http.request_bodies import BODY_MEMORY, BodyMemory, read_body
 from ledgerd.base.runtime.clock import steady_ms
 from ledgerd.base.runtime.listeners import stop_listening
 from ledgerd.base.runtime.logs import run_in_background

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from ledgerd.base.http import access
+from ledgerd.base.http import request_bodies
 from ledgerd.base.runtime.keyfile import new_token
 from ledgerd.intake.config.options import Address
 from ledgerd.node.api.app import make_app
@@ -110,10 +110,10 @@ async def test_stalled_event_reader_is_disconnected(api: Api, monkeypatch: pytes
 
 async def test_total_size_of_concurrent_request_bodies_is_bounded(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     """Stalled uploads would otherwise take any amount of memory."""
-    monkeypatch.setattr(access, "BODIES_BYTES_MAX", 1_000, raising=False)
+    monkeypatch.setattr(request_bodies, "BODIES_BYTES_MAX", 1_000, raising=False)
     head = "Content-Type: application/msgpack\r\nContent-Length: 900\r\n\r\n"
     slow, slow_writer = await api.ask("POST /v1/transactions", head + "x" * 800)
-    await until(lambda: api.app[access.BODY_MEMORY].size == 800)
+    await until(lambda: api.app[request_bodies.BODY_MEMORY].size == 800)
     other, _ = await api.ask("POST /v1/transactions", head + "x" * 900)
     assert (await other.readline()).split()[1] == b"503"
     slow_writer.write(b"x" * 100)

@@ -8,9 +8,9 @@ from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
 from ledger.crypto import PrivateKey
-from ledgerd.base.http.access import BODY_MEMORY
 from ledgerd.base.http.draining import drain_on_shutdown
 from ledgerd.base.http.json_responses import problem_middleware
+from ledgerd.base.http.request_bodies import BODY_MEMORY
 from ledgerd.node.api.chain.event_replay import ResumedEvents
 from ledgerd.node.service.snapshot_start import make_progress_api
 from tests.integration.node.api.api_kit import AUTH, document, serving
@@ -56,7 +56,7 @@ async def test_node_that_fetches_a_snapshot_is_alive_but_not_ready():
 
 @pytest.mark.parametrize("trickles", [False, True])
 async def test_stalled_body_gets_408_and_frees_its_memory(api, monkeypatch, trickles):
-    monkeypatch.setattr("ledgerd.base.http.access.BODY_PAUSE_S", 0.2)
+    monkeypatch.setattr("ledgerd.base.http.request_bodies.BODY_PAUSE_S", 0.2)
     reader, writer = await asyncio.open_connection(api.client.host, api.client.port)
     head = f"Authorization: {AUTH['Authorization']}\r\nContent-Type: application/json\r\nContent-Length: 9000000"
     writer.write(f"POST /v1/records HTTP/1.1\r\nHost: localhost\r\n{head}\r\n\r\n".encode() + b" " * 1_000_000)

@@ -8,7 +8,7 @@ from itertools import pairwise
 
 import pytest
 
-from ledgerd.base.http import access, connection_limits, http_server
+from ledgerd.base.http import connection_limits, http_server, request_bodies
 from ledgerd.base.http.http_server import HEAD_BYTES_MAX, HEADERS_MAX, HttpServer
 from ledgerd.base.http.messages import Reply
 from tests.ledgerd.base.http.echo import BODY_BYTES_MAX, Echo, post
@@ -167,7 +167,7 @@ async def test_total_size_of_bodies_is_limited(site, monkeypatch):
 
 
 async def test_a_stalled_body_times_out(site, monkeypatch):
-    monkeypatch.setattr(access, "BODY_PAUSE_S", 0.05)
+    monkeypatch.setattr(request_bodies, "BODY_PAUSE_S", 0.05)
     peer = await site.send(post(b"x" * 9)[:-1])
     assert ((await peer.answer())[0], b"Connection: close" in peer.head, site.server.body_bytes) == (408, True, 0)
 

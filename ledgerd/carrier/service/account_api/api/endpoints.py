@@ -21,9 +21,9 @@ from aiohttp import web
 from ledger.errors import ConfigError, FieldError, LedgerError
 from ledger.texts import Setting, Text
 from ledgerd.audit.statements.page import render_verifier_page
-from ledgerd.base.http.access import read_body
 from ledgerd.base.http.errors import ChangeNotAllowed, NotConfigured, NotFound
 from ledgerd.base.http.json_responses import json_response, raw_response
+from ledgerd.base.http.request_bodies import read_body
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.billing.sums.overview import ORDERS, CallQuery
 from ledgerd.carrier.service.account_api.page_requests import (

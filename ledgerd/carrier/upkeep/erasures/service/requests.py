@@ -17,8 +17,8 @@ import msgspec
 from aiohttp import web
 
 from ledger.errors import ConfigError, FieldError, StoreError
-from ledgerd.base.http.access import read_body
 from ledgerd.base.http.errors import Busy, NotFound
+from ledgerd.base.http.request_bodies import read_body
 from ledgerd.base.http.routes import Content, Parameter, Route
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log, run_in_background

@@ -12,18 +12,13 @@ import lzma
 import os
 import re
 import stat
-import sys
 import zlib
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import IO, Final, NamedTuple
 
 from ledger.errors import StoreError
-
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
+from ledger.util.zstandard import zstd
 
 HEAD_BYTES: Final = 16 * 1024
 """A file is recognised by this much of its beginning, which is longer than any platform's column names."""

@@ -9,6 +9,7 @@ import msgspec
 import pytest
 
 from ledger.errors import PeerError
+from ledger.util.zstandard import zstd
 from ledgerd.carrier.billing.legs.call_database import CallDatabase, open_read_only
 from ledgerd.carrier.upkeep.standby import follower, large_databases
 from ledgerd.carrier.upkeep.standby.changes import (
@@ -19,7 +20,6 @@ from ledgerd.carrier.upkeep.standby.changes import (
     encode_frame,
     read_changes,
     take_inventory,
-    zstd,
 )
 from ledgerd.carrier.upkeep.standby.file_changes import FileOpener
 from ledgerd.carrier.upkeep.standby.link import PrimaryLink, read_primary_link, write_link

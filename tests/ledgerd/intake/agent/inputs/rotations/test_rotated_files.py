@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from ledger.errors import StoreError
-from ledgerd.intake.agent.inputs.rotations.rotated_files import zstd  # type: ignore[attr-defined]
+from ledger.util.zstandard import zstd  # type: ignore[attr-defined]
 from ledgerd.intake.agent.inputs.source_states import read_state
 from tests.ledgerd.intake.agent.inputs.test_followed_file import Log
 
