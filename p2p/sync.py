@@ -392,7 +392,7 @@ class Sync:
         """Send the requested bodies, as many as the link carries in a second but at least one, and name the missing."""
         bodies: list[BlockBody] = []
         missing: list[bytes] = []
-        # An earlier release penalises an answer that takes longer than five seconds.
+        # A longer answer would hold up the link, and the peer might give up waiting.
         bytes_left = min(self._link_of(sender).burst_bytes, limits.BODIES_BYTES_MAX)
         for block_id in message.block_ids:
             block = read_if_available(self._chain.block, block_id)

@@ -131,8 +131,7 @@ class OwnNumber(Client):
             self.key,
             from_ms=now_ms,
             until_ms=until_ms,
-            # Older nodes do not return it, and do not accept signatures that include it.
-            member_id=node.get("member_id"),
+            member_id=node["member_id"],
         )
         answer: int = self._post_signed("", {"registration": registration})["until_ms"]
         self._renew_s = time.monotonic() + RENEW_S

@@ -132,7 +132,6 @@ class PeerAnswer(msgspec.Struct, frozen=True):
     agent: str
     is_open_plaintext: bool
     link: LinkReport | None = None
-    """None from releases up to 1.5."""
 
 
 class ProposalContent(msgspec.Struct, frozen=True):

@@ -261,7 +261,7 @@ def _add_metrics(agent: AgentAnswers, client: Client) -> AgentAnswers:
 
 
 class _LevelsAnswer(msgspec.Struct):
-    """The part of ``/v1/governance`` about service levels, which earlier releases lack."""
+    """The part of ``/v1/governance`` about service levels, which a node of 1.8 lacks."""
 
     breaches: list[Breach] = []
 
@@ -275,9 +275,7 @@ def _complete_node_answers(client: Client, node: NodeAnswers, timeout_s: float) 
             document = _get(client, path)
             return read_answer(document.get(name) if name else document, kind)
         except LedgerError as error:
-            # Earlier releases lack these routes.
-            if not (path in {DECISIONS, GOVERNANCE} and isinstance(error, ApiFault) and error.status == 404):
-                unanswered[path] = error.sentence()
+            unanswered[path] = error.sentence()
             return None
 
     # Requested after the status, so that the votes for the block that was final then are known.

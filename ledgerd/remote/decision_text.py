@@ -8,15 +8,12 @@ from typing import Any, Final
 from ledger.crypto import key_id_of
 from ledger.genesis import Role
 from ledger.readable_json import from_readable
-from ledger.rules.written_rule_compiler import HAS_SINCE
 from ledger.state_entries import WrittenRule
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.remote.rule_words import VERDICT_WORDS, rule_consequences, rule_in_words
 from ledgerd.remote.service_level import Level, explain_level, format_limit, level_of
 
 ROLE_WORDS: Final = {Role.NODE: "node", Role.SUBMIT: "submit", Role.GOVERN: "governance"}
-EARLIER_RELEASES_STOP: Final = "nodes, agents and verifiers of release 1.4 or earlier will stop"
-"""The consequence of moving a chain to protocol version HAS_SINCE."""
 
 
 def level_in_json(rule: dict[str, Any]) -> Level | None:
@@ -82,8 +79,6 @@ def _changes(decision: dict[str, Any], in_force: dict[str, Any]) -> Iterator[str
     rules = decision["rules"]
     if version != in_force["protocol"]["version"]:
         yield f"protocol version {version} instead of {in_force['protocol']['version']}"
-    if in_force["protocol"]["version"] < HAS_SINCE <= version:
-        yield EARLIER_RELEASES_STOP
     if parameters is not None:
         for name, before, after in _differences(in_force["parameters"], parameters):
             yield f"{name} {after} instead of {before}"

@@ -80,7 +80,7 @@ class Token(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
     sha256: str
     roles: list[str]
     ends_ms: Annotated[int, msgspec.Meta(ge=0)] = 0
-    """When the token expires; 0: never. Not written if it is 0, so that earlier releases can read the file."""
+    """When the token expires; 0: never."""
     chains: list[str] = []
     """The chains of a service for which it is valid. Without any, ``transactions`` is valid for the shared ones."""
     has_exact_roles: bool = False
@@ -90,7 +90,7 @@ class Token(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
 def with_former_reading(tokens: Iterable[Token]) -> list[Token]:
     """Return a standalone node's tokens. Those from when anyone could read it gain ``read``.
 
-    Their file is not rewritten, because it may be read-only, and an earlier release could not read it afterwards.
+    Their file is not rewritten, because it may be read-only.
     """
     return [
         token

@@ -123,14 +123,12 @@ def record(
 @expand_option_classes
 def peers(node: NodeQueryOptions) -> None:
     """Show connected peers."""
-    rows = [peer | {"link": _describe_link(peer.get("link"))} for peer in node.get("/v1/peers")["peers"]]
+    rows = [peer | {"link": _describe_link(peer["link"])} for peer in node.get("/v1/peers")["peers"]]
     print_rows(rows, empty="no peers")
 
 
-def _describe_link(link: dict[str, Any] | None) -> str:
-    """Return the round trip of a connection, and what is unusual about it. Releases up to 1.5 report no link."""
-    if link is None:
-        return ""
+def _describe_link(link: dict[str, Any]) -> str:
+    """Return the round trip of a connection, and what is unusual about it."""
     parts = [f"{link['round_trip_ms']:,} ms"]
     if link["send_full_ms"] or link["receive_full_ms"]:
         parts.append("full")

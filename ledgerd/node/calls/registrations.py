@@ -120,7 +120,7 @@ def make_registration(
 ) -> Registration:
     """Return a registration of a user; a registration with a ``certificate`` is signed with the user's ``key``.
 
-    member_id: the member at whose node the user registers, which the signature covers. None, as in older programs:
+    member_id: the member at whose node the user registers, which the signature covers. With None,
     only the number's own carrier accepts the registration.
     nonce: 12 random bytes. Raises FieldError for an address that cannot be in a SIP message.
     """

@@ -438,7 +438,7 @@ class AdmissionQueue:
         if not self._engine.pool.has_room_for(tx):
             raise UnusableTransaction(NO_ROOM, where="pool")
         self._allowances.check(tx, now_ms=self._time_ms)
-        # [IGNORE] A decision can take effect now, for peers with an older program do not know these transactions
+        # [IGNORE] A decision can take effect now
         if tx.envelope.kind is Kind.AMEND:
             self._check_governance_payload(tx)
 

@@ -228,6 +228,7 @@ def test_doctor_passes_a_healthy_network_and_reports_a_stopped_node(tmp_path: Pa
                 "token",
                 "calls",
                 "files",
+                "levels",
                 "jobs",
                 "routing",
                 "standby",

@@ -20,7 +20,7 @@ from ledgerd.cli.common.output import escape_controls, print_json, print_line
 from ledgerd.cli.ctl.halt_check import check_seats
 from ledgerd.cli.ctl.signing import GovernanceOptions
 from ledgerd.remote.decision_changes import ChainRules, contains_changes, decision_of
-from ledgerd.remote.decision_text import EARLIER_RELEASES_STOP, describe_changes
+from ledgerd.remote.decision_text import describe_changes
 from ledgerd.remote.decisions import RuleChangeRequest, find_decision, make_decision, submit_signature
 from ledgerd.remote.governance import TransactionSubmitter
 from ledgerd.remote.quorum import member_weights, missing_approval_lines
@@ -62,11 +62,7 @@ def propose_decision(
         for change in describe_changes(to_readable(decision), state):
             print_line(f"changes  {change}")
     if not request.version and state["protocol"]["version"] < HAS_SINCE <= decision.version:
-        typer.echo(
-            f"Warning: this decision also raises the protocol version to {decision.version}. Once it takes effect, "
-            f"{EARLIER_RELEASES_STOP}. Have every member upgrade first",
-            err=True,
-        )
+        typer.echo(f"Warning: this decision also raises the protocol version to {decision.version}", err=True)
         if sys.stdin.isatty():
             typer.confirm("Continue?", abort=True, err=True)
     approve_decision(signer, state, decision, as_json=options.as_json, is_forced=is_forced)

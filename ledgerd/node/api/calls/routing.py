@@ -203,7 +203,7 @@ async def _phone_credentials(
     key = await calls.request(UserRegistrations.user_key, digits)
     if registration.card is None or key != registration.card.public_key:
         return None
-    # Only with a list of revoked links, because the proxy configuration of 1.0.0 refuses a user name with an id.
+    # The proxy needs the ID only to look it up in the list of revoked links.
     is_revocable = await calls.request(UserRegistrations.revoked_links) is not None
     return phone.credentials(digits, registration.until_ms, link_id(key) if is_revocable else "")
 

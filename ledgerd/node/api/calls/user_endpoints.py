@@ -115,7 +115,7 @@ async def post_own_record(request: web.Request) -> web.Response:
         hint = "Hang up, then retry"
         raise FieldError("the carrier's proxy has not reported the end of this call", where="id", hint=hint)
     _check_own_record(call, call.end, record)
-    # Programs of earlier releases, which record calls to their users as voice, show no numbers.
+    # A page that records a call to its user as voice shows no numbers.
     if message.revealed is not None or is_caller or record.service == Service.WEBRTC:
         _check_numbers(call, record, message.revealed)
     ingest, parse = await json_record_intake(context)

@@ -121,7 +121,7 @@ def _newest_records(
 
     Also returns the value of ``after`` with which the search continues with older records, None if there are none.
 
-    Used if the vault has no index of Call-IDs, as in older releases: then each call must be decrypted and compared.
+    Used if the vault has no index of Call-IDs: then each call must be decrypted and compared.
     """
     rows = vault.records_before(before, CALLS_MAX)
     return _with_cursors(rows, months), str(rows[-1].number) if len(rows) == CALLS_MAX else None

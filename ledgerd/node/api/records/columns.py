@@ -106,7 +106,7 @@ COLUMNS: Final = {
 
 ``counts`` is false for a duplicate, and null for a user's own record of a call. A column for that mark would need a new
 ``TABLE_FORMAT``, and so a rebuild. This way, ``WHERE counts`` also counts each call once in an archived partition
-and in an export, whose columns stay those that earlier releases verify.
+and in an export.
 """
 
 IS_ORIGINAL: Final = "counts IS NOT false"

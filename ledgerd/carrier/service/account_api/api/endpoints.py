@@ -615,7 +615,6 @@ def _to_api_error(fault: RequestErrorDetails) -> NotFound | ChangeNotAllowed:
         where=fault.where if fault.reason is None else Setting(fault.where),
         expected=fault.expected,
         actual=fault.actual,
-        # The service of release 1.1.0 sends no parts.
         hint=Text(*parts) if parts else fault.hint,
         reason=fault.reason or "invalid",
     )

@@ -124,7 +124,7 @@ def test_only_a_rule_with_has_raises_the_version_beyond_that_of_shared_chains() 
     request = NOTHING._replace(written=(replace(plain, text="not has(quality.mean.mos_milli)"),))
     decision = make_decision(state, request)
     assert decision.version == 5
-    assert "release 1.4 or earlier will stop" in describe_changes(to_readable(decision), state)[1]
+    assert describe_changes(to_readable(decision), state)[0] == "protocol version 5 instead of 3"
     with pytest.raises(FieldError, match="requires protocol version 5"):
         make_decision(state, request._replace(version=4))
 
