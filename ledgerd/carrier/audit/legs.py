@@ -68,6 +68,8 @@ CREATE TABLE assigned AS
     WHERE partner <> '' AND {IS_OTHER_RECORD} ORDER BY key;
 CREATE TABLE ported AS SELECT key_of(partner, place) AS key, dialled, lrn FROM book.ported"""
 
+# From here on, r is the record, l its leg, c the correction in force, k the digits that were kept of an erased number,
+# p the numbers of a ported call, and b the call's last row on a statement.
 _PAIRS: Final = f"""
 SELECT key, coalesce(r.partner, l.partner) AS partner, r.key IS NOT NULL AS has_record, l.key IS NOT NULL AS has_leg,
     r, l, c, k, p, b.billed, b.key IS NOT NULL AS is_listed,
@@ -84,6 +86,7 @@ FROM (FROM assigned WHERE {{part}}) r
         FROM billed WHERE {{part}} GROUP BY key
     ) b USING (key)"""
 
+# The first way in which a leg departs from its record and corrections; NULL if there is none.
 _DIFFERENCE: Final = f"""CASE
     WHEN NOT has_record OR l.partner <> r.partner
         THEN fault('the leg has no record on the chain that belongs to this account')

@@ -169,23 +169,7 @@ async def check_file(
             return await _refuse(runner, request.partner, result.outcome, choices)
         await asyncio.to_thread(save_choices, profile, choices.checked(), prepared.account_zone)
         findings.questions += await asyncio.to_thread(_ask_about_decks, runner, profile, prepared, result, new_answers)
-        if (follower := runner.settlement.follower) is None:
-            raise ServiceDown("this chain is not running", hint=_RETRY)
-        await asyncio.to_thread(require_calls, follower.tables, request.partner, *result.span_ms)
-        if result.has_claim and not result.is_signed:
-            findings.questions += await missing_call_questions(
-                service,
-                runner.chain,
-                request.partner,
-                result.span_ms,
-                gaps=find_gaps(prepared.times, result.span_ms) if result.has_more_traffic else [],
-                choices=prepared.job.choices,
-                answers=request.answers,
-            )
-            # Last, so that a call which the check lacked is either in the reconciliation or in these totals.
-            totals = await asyncio.to_thread(CallTotals.read, follower.tables, request.partner)
-            if totals.differs_from(prepared.totals, result.span_ms):
-                findings.questions.append(Question(_CALLS_CHANGED, []))
+        findings.questions += await _ask_about_our_calls(service, runner, request, prepared, result)
         _withhold_letter(findings, result)
         if unknown := prepared.unknown_numbers:
             findings.notes.append(
@@ -200,6 +184,31 @@ async def check_file(
     check = _summarise(request, result, digest, actor)
     await asyncio.to_thread(store.add, check, parts, read_secret(runner.chain.member_secret))
     return CheckResult(check, _with_controls(result.outcome, choices))
+
+
+async def _ask_about_our_calls(
+    service: CarrierService, runner: ChainRunner, request: CheckSettings, prepared: _Prepared, result: worker.JobResult
+) -> list[Question]:
+    """Return the reasons why a claim may only come from calls that the account lacks. Raises LedgerError."""
+    if (follower := runner.settlement.follower) is None:
+        raise ServiceDown("this chain is not running", hint=_RETRY)
+    await asyncio.to_thread(require_calls, follower.tables, request.partner, *result.span_ms)
+    if not result.has_claim or result.is_signed:
+        return []
+    questions = await missing_call_questions(
+        service,
+        runner.chain,
+        request.partner,
+        result.span_ms,
+        gaps=find_gaps(prepared.times, result.span_ms) if result.has_more_traffic else [],
+        choices=prepared.job.choices,
+        answers=request.answers,
+    )
+    # Last, so that a call which the check lacked is either in the reconciliation or in these totals.
+    totals = await asyncio.to_thread(CallTotals.read, follower.tables, request.partner)
+    if totals.differs_from(prepared.totals, result.span_ms):
+        questions.append(Question(_CALLS_CHANGED, []))
+    return questions
 
 
 def _withhold_letter(findings: Findings, result: worker.JobResult) -> None:
@@ -342,15 +351,7 @@ def _prepare(
     partner = request.partner
     if follower is None or running is None or agent is None:
         raise ServiceDown("this chain is not running", hint=_RETRY)
-    if not follower.wait_until_synced(running.node.engine.final.height, SYNC_WAIT_S):
-        raise ServiceDown("the account's calls are still being read", hint=_RETRY)
-    if not (agreements := follower.terms_with(partner)):
-        raise ConfigError(f"there is no account with {partner} on this chain")
-    if find_unapplied(follower.tables, agreements):
-        raise ServiceDown("the account's calls are still being priced again", hint=_RETRY)
-    if agreements[-1].schedule is not None:
-        schedule = OwnRates(runner.chain.carrier, partner).read_schedule()
-        agreements[-1] = dataclasses.replace(agreements[-1], schedule=schedule)
+    agreements = _read_current_terms(runner, follower, partner, running.node.engine.final.height)
 
     async def read_transaction(tx_id: str) -> list[bytes]:
         try:
@@ -379,6 +380,7 @@ def _prepare(
     folder = path.parent
     period = choices.checked().period
     if not period and request.kind != "invoice" and AccountCalls(follower.tables, partner, "").are_worth_narrowing:
+        # A first run only finds the file's days, so that not all calls of a large account have to be written.
         search = msgspec.structs.replace(job, finds_days=True)
         days = asyncio.run_coroutine_threadsafe(_run(search, folder, show), loop).result().days
         period = f"{days[0]}..{days[1]}" if days else ""
@@ -397,6 +399,22 @@ def _prepare(
     return _Prepared(
         job, unknown, agreements=agreements, products=calls.products, account_zone=zone, times=times, totals=totals
     )
+
+
+def _read_current_terms(
+    runner: ChainRunner, follower: AccountFollower, partner: str, final_height: int
+) -> list[PartnerTerms]:
+    """Return a partner's agreements, once its calls are read and priced by them. Raises ServiceDown, ConfigError."""
+    if not follower.wait_until_synced(final_height, SYNC_WAIT_S):
+        raise ServiceDown("the account's calls are still being read", hint=_RETRY)
+    if not (agreements := follower.terms_with(partner)):
+        raise ConfigError(f"there is no account with {partner} on this chain")
+    if find_unapplied(follower.tables, agreements):
+        raise ServiceDown("the account's calls are still being priced again", hint=_RETRY)
+    if agreements[-1].schedule is not None:
+        schedule = OwnRates(runner.chain.carrier, partner).read_schedule()
+        agreements[-1] = dataclasses.replace(agreements[-1], schedule=schedule)
+    return agreements
 
 
 async def _run(job: worker.Job, folder: Path, show: ShowProgress) -> worker.JobResult:

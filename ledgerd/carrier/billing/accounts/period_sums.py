@@ -48,14 +48,16 @@ def _merge_days(account: AccountState, sums: Sequence[CallSums]) -> list[CallSum
     alike = defaultdict[object, list[CallSums]](list)
     for each in sums:
         kind = each.is_incoming, each.currency, each.outcome, each.is_corrected
-        alike[period_with(each.day), month_end(each.day), kind, bisect_left(cut_offs, max(each.last_heights))].append(
-            each
-        )
-    return [
-        group[0]._replace(
-            first_heights=min(each.first_heights for each in group),
-            last_heights=max(each.last_heights for each in group),
-            totals=tuple(map(sum, zip(*(each.totals for each in group), strict=True))),
-        )
-        for group in alike.values()
-    ]
+        # A statement bills only the calls up to its block, so those on either side of a cut-off stay apart.
+        cut_off = bisect_left(cut_offs, max(each.last_heights))
+        alike[period_with(each.day), month_end(each.day), kind, cut_off].append(each)
+    return list(map(_add_up, alike.values()))
+
+
+def _add_up(group: Sequence[CallSums]) -> CallSums:
+    """Return the sum of some days, under the first of them."""
+    return group[0]._replace(
+        first_heights=min(each.first_heights for each in group),
+        last_heights=max(each.last_heights for each in group),
+        totals=tuple(map(sum, zip(*(each.totals for each in group), strict=True))),
+    )

@@ -26,7 +26,9 @@ def list_accruals(books: CarrierBooks) -> Iterator[Movement]:
     """Yield pairs of movements that add up to zero."""
     billed: _SplitMonths = {}
     for period in books.periods:
-        amounts = _sum_by_month(period, billed if period.superseded_day is None else dict(billed))
+        # A superseded statement is reversed, so later ones must not build on what it has billed.
+        is_in_force = period.superseded_day is None
+        amounts = _sum_by_month(period, billed if is_in_force else dict(billed))
         for (day, role), amount in sorted(amounts.items()):
             for movement in _accrue(charge_movement(books, period, role, amount), day):
                 yield from with_reversal(movement, period)

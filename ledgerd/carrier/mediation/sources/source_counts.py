@@ -88,8 +88,11 @@ class SourceCounts:
         """The last result of ``read_hours`` with its hour, because a closing asks once for each partner."""
         with vault.read_connection() as db:
             since = db.execute("SELECT value FROM routing WHERE name = 'hours since'").fetchone()
-        self.hours_since_ms: int = since[0] if since else now_ms * bool(read_received_by_day(vault))
+        self.hours_since_ms: int = since[0] if since else 0
         if since is None:
+            # The sums begin now. The manifests still give the rows of earlier calls, but not their hours.
+            if read_received_by_day(vault):
+                self.hours_since_ms = now_ms
             earlier = [count for manifest in manifests for count in manifest.counts]
             with vault.transaction() as db:
                 self.add_rows(db, earlier, now_ms)

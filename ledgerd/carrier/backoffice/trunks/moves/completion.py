@@ -57,6 +57,7 @@ async def completing_moves(service: CarrierService) -> AsyncIterator[None]:
 
 
 async def _keep_completing(service: CarrierService, in_round: asyncio.Lock) -> None:
+    """Take rounds of steps, and tell the gate at which readers wait whether any move is still under way."""
     pause_s = 0.0
     gate = service.move_gate
     while True:
@@ -78,6 +79,7 @@ async def _keep_completing(service: CarrierService, in_round: asyncio.Lock) -> N
             is_under_way = bool(decisions) or any(each.is_under_way for each in rounds)
         except LedgerError as error:
             get_log("service").warning("moving calls failed", error=error.sentence())
+        # If the gate was closed again meanwhile, it was for moves that this round has not seen.
         if closings == gate.closings:
             gate.note_round(is_under_way=is_under_way, has_progressed=has_progressed)
         checked.set()
@@ -211,37 +213,65 @@ def _advance_alike(
 ) -> None:
     """Take the next step of the moves between two partners. runner: None if their chain is closed."""
     first = moves[0]
-    durations_ms, directions, withdrawals, shifts_ms = (list[tuple[AccountSide, int]]() for _ in range(4))
+    corrections = _Corrections()
     with _open_vaults(runner, first.partner) as vaults:
         for move in moves:
-            has_left = _has_left(sides, move)
             target = _find_target(sides, move, read_call_id(vaults, move.call.record_key))
-            progress.partners[move.key] = {move.leaves[1] if move.leaves else "", target.partner if target else ""}
-            if not has_left and move.takes_back:
-                former = (side for side in sides.with_times_of(move.call) if side.record == move.leaves)
-                withdrawals += [(side, move.billed_ms) for side in former]
-            shift_ms = 0 if target is None else sides.missing_shift_ms(target, move)
-            if target is not None and shift_ms and target.chain == progress.table.own_chain:
-                shifts_ms.append((target, shift_ms))
-            elif shift_ms:
-                progress.unshifted.add(move.key)
-            if target is not None and _needs_duration(move, sides.corrected_ms(target)):
-                durations_ms.append((target, move.billed_ms))
-                if not target.may_go(move.new_direction):
-                    directions.append((target, DIRECTIONS.index(move.new_direction)))
-            elif target is not None and has_left and shift_ms:
-                if (waiting := replace(move, leaves=None, new_partner=target.partner)) != move:
-                    progress.changed.append(waiting)
-            elif target is not None and has_left:
-                progress.finished.append(move.key)
-                progress.arrived.append(WithdrawnSide.of(move.call, target.partner))
-            elif move.leaves and has_left:
-                progress.changed.append(replace(move, leaves=None))
-    sides.correct(CorrectionKind.WITHDRAW, withdrawals, reason=first.reason, actor=first.actor)
-    # First, so that a restored record never counts at the side from which it was withdrawn.
-    sides.correct(CorrectionKind.REDIRECT, directions, reason=first.reason, actor=first.actor)
-    sides.correct(CorrectionKind.CORRECT, durations_ms, reason=first.reason, actor=first.actor)
-    sides.shift(shifts_ms, reason=first.reason, actor=first.actor)
+            _advance_one(move, target, sides, corrections, progress)
+    corrections.apply(sides, reason=first.reason, actor=first.actor)
+
+
+@dataclass
+class _Corrections:
+    """Those that some moves need, each as a record with its new value."""
+
+    withdrawals: list[tuple[AccountSide, int]] = field(default_factory=list)
+    directions: list[tuple[AccountSide, int]] = field(default_factory=list)
+    durations_ms: list[tuple[AccountSide, int]] = field(default_factory=list)
+    shifts_ms: list[tuple[AccountSide, int]] = field(default_factory=list)
+
+    def apply(self, sides: AccountSides, *, reason: str, actor: str) -> None:
+        sides.correct(CorrectionKind.WITHDRAW, self.withdrawals, reason=reason, actor=actor)
+        # Before the durations, so that a restored record never counts at the side from which it was withdrawn.
+        sides.correct(CorrectionKind.REDIRECT, self.directions, reason=reason, actor=actor)
+        sides.correct(CorrectionKind.CORRECT, self.durations_ms, reason=reason, actor=actor)
+        sides.shift(self.shifts_ms, reason=reason, actor=actor)
+
+
+def _advance_one(
+    move: OpenMove, target: AccountSide | None, sides: AccountSides, corrections: _Corrections, progress: _Progress
+) -> None:
+    """Note a move's next step. target: its record in the new account; None if that has not arrived.
+
+    A move is finished once the call has left its former account, and the target has its duration and time shift.
+    """
+    has_left = _has_left(sides, move)
+    progress.partners[move.key] = {move.leaves[1] if move.leaves else "", target.partner if target else ""}
+    if not has_left and move.takes_back:
+        former = (side for side in sides.with_times_of(move.call) if side.record == move.leaves)
+        corrections.withdrawals += [(side, move.billed_ms) for side in former]
+    if target is None:
+        if move.leaves and has_left:
+            progress.changed.append(replace(move, leaves=None))
+        return
+
+    shift_ms = sides.missing_shift_ms(target, move)
+    if shift_ms and target.chain == progress.table.own_chain:
+        corrections.shifts_ms.append((target, shift_ms))
+    elif shift_ms:
+        progress.unshifted.add(move.key)
+
+    if _needs_duration(move, sides.corrected_ms(target)):
+        corrections.durations_ms.append((target, move.billed_ms))
+        if not target.may_go(move.new_direction):
+            corrections.directions.append((target, DIRECTIONS.index(move.new_direction)))
+    elif has_left and shift_ms:
+        waits_for_shift = replace(move, leaves=None, new_partner=target.partner)
+        if waits_for_shift != move:
+            progress.changed.append(waits_for_shift)
+    elif has_left:
+        progress.finished.append(move.key)
+        progress.arrived.append(WithdrawnSide.of(move.call, target.partner))
 
 
 def _has_left(sides: AccountSides, move: OpenMove) -> bool:
@@ -291,8 +321,11 @@ def _find_target(sides: AccountSides, move: OpenMove, call_id: str | None) -> Ac
     records = [side for side in records if side.record != move.leaves]
     # A held call follows its trunk, so it may have reached another partner than the expected one.
     counted = [side for side in records if sides.corrected_ms(side) != 0 and side.may_go(move.new_direction)]
-    own = [side for side in records if side.partner == move.new_partner]
-    if len(own) > 1 or move.is_loop:
-        own = [side for side in own if side.may_go(move.new_direction)]
-    targets = counted or [side for side in own if sides.corrected_ms(side) == 0]
+    expected = [side for side in records if side.partner == move.new_partner]
+    has_both_sides = len(expected) > 1 or move.is_loop
+    if has_both_sides:
+        expected = [side for side in expected if side.may_go(move.new_direction)]
+    # A call that returns to an account gets back the record that was withdrawn there.
+    withdrawn = [side for side in expected if sides.corrected_ms(side) == 0]
+    targets = counted or withdrawn
     return targets[0] if len(targets) == 1 else None
