@@ -6,7 +6,7 @@ Source: docs/settle/balances.md, "What stops a signature".
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from typing import NamedTuple
 
@@ -116,11 +116,17 @@ def find_overcharges(draft: Draft, threshold: Threshold) -> Iterator[Obstacle]:
 
 
 def find_disagreements(
-    draft: Draft, stated: Sequence[Entry], threshold: Threshold, *, is_outdated: bool
+    draft: Draft,
+    stated: Sequence[Entry],
+    threshold: Threshold,
+    *,
+    is_outdated: bool,
+    count_shortened: Callable[[Days], int] = lambda _days: 0,
 ) -> Iterator[Obstacle]:
     """Yield the obstacles to agreeing to a partner's statement.
 
     draft: what the statement must be by our books. is_outdated: the books have changed since it was made.
+    count_shortened: returns how many calls of a period would lack digits that their rates need, if they were erased.
     """
     for currency, amount in deviation(draft.entries, stated).items():
         money = f"{Decimal(format_amount(amount)):,} {currency}"
@@ -136,6 +142,17 @@ def find_disagreements(
                 "that the partner has priced. This happens if you have erased their numbers, or no longer keep them"
             )
             hint = "Accept the difference, which then remains in your account as an open item"
+            yield Obstacle("unexplained", text, hint, "unexplained", format_amount(amount))
+        elif shortened := sum(map(count_shortened, _find_other_prices(draft.entries, stated, currency))):
+            text = (
+                f"the statement has the same calls and minutes as your records, but its prices differ by {money}. "
+                f"Backdated rates depend on the last digits of up to {count_calls(shortened)}, "
+                "so your own prices may be wrong if you have erased these numbers, or no longer keep them"
+            )
+            hint = (
+                "If so, accept the difference, which then remains in your account as an open item. "
+                "Otherwise send your own statement"
+            )
             yield Obstacle("unexplained", text, hint, "unexplained", format_amount(amount))
         else:
             text = f"the statement differs from the sender's own records by {money}"
@@ -155,6 +172,18 @@ def _count_lost_prices(expected: Sequence[Entry], stated: Sequence[Entry], curre
             lost[entry.days, entry.charged_by] += sign * entry.unpriced
     ours, theirs = ([each for each in side if lost[each.days, each.charged_by] <= 0] for side in (expected, stated))
     return 0 if currency in deviation(ours, theirs) else (+lost).total()
+
+
+def _find_other_prices(expected: Sequence[Entry], stated: Sequence[Entry], currency: str) -> set[Days]:
+    """Return the periods whose amounts differ, provided that the two statements have the same calls and seconds."""
+    sizes = Counter[tuple[Days, int, str]]()
+    amounts = Counter[tuple[Days, int]]()
+    for entries, sign in ((expected, 1), (stated, -1)):
+        for entry in (entry for entry in entries if entry.currency == currency):
+            sizes[entry.days, entry.charged_by, "calls"] += sign * entry.calls
+            sizes[entry.days, entry.charged_by, "seconds"] += sign * entry.seconds
+            amounts[entry.days, entry.charged_by] += sign * entry.amount
+    return set() if any(sizes.values()) else {days for (days, _), amount in amounts.items() if amount}
 
 
 def _find_differences(draft: Draft, differences: Mapping[str, Difference], threshold: Threshold) -> Iterator[Obstacle]:

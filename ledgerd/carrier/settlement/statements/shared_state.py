@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
-from functools import cached_property
+from functools import cached_property, partial
 
 import msgspec
 
@@ -52,6 +52,7 @@ from ledgerd.carrier.settlement.messages.encrypted_messages import MessageConten
 from ledgerd.carrier.settlement.messages.partner_messages import CarryOver
 from ledgerd.carrier.settlement.messages.settlement_client import SettlementClient
 from ledgerd.carrier.settlement.statements.shared_doubts import find_shared_doubts
+from ledgerd.carrier.settlement.statements.shortened_numbers import count_shortened_numbers
 from ledgerd.carrier.settlement.statements.statement_messages import (
     PRICE_MESSAGES_MAX,
     has_unreported_revisions,
@@ -164,7 +165,10 @@ class SharedAccountState(AccountState):
             yield from find_overcharges(draft, threshold)
             return
         is_outdated = bool(deviation(draft.entries, received.entries)) and self._has_changed_since(received, draft)
-        disagreements = list(find_disagreements(draft, received.entries, threshold, is_outdated=is_outdated))
+        count = partial(count_shortened_numbers, self)
+        disagreements = list(
+            find_disagreements(draft, received.entries, threshold, is_outdated=is_outdated, count_shortened=count)
+        )
         yield from disagreements
         if draft.billed_height > received.cut_off and all(obstacle.code != "stale" for obstacle in disagreements):
             text = "the statement is out of date: some of its calls were recorded after it was created"
@@ -235,8 +239,9 @@ class SharedAccountState(AccountState):
         )
 
     def list_claims(self) -> Iterator[OpenAmount]:
-        """Yield the amounts that either carrier claims in open disputes."""
+        """Yield the amounts that either carrier claims in open disputes, and what else depends on these."""
         pending = self.history.latest_pending()
+        wholes = {ruling.dispute_id: ruling.whole for ruling in self.rulings}
         for case in self.cases:
             if is_over(case.state) or case.standing is None:
                 continue
@@ -246,14 +251,21 @@ class SharedAccountState(AccountState):
             amount = round_total(case.standing.amount, self.places_of(case.currency))
             sent = None if case.days is None else pending.get(case.days)
             is_about_calls = case.claim is not None and case.claim.count > 0
+            is_anticipated = is_about_calls and sent is not None and sent.basis.sender == case.state.opened_by
+            sign = -1 if case.opener == self.partner else 1
+            period = "" if case.days is None else format_period(case.days)
+            # The claimant's statement has deducted the calls' whole difference, even if the last offer is lower.
+            whole = round_total(wholes.get(case.state.dispute_id, 0), self.places_of(case.currency))
+            if is_anticipated and whole > amount:
+                yield OpenAmount("difference", case.currency, sign * (amount - whole), period)
             yield OpenAmount(
                 state="claim",
                 currency=case.currency,
-                amount=-amount if case.opener == self.partner else amount,
-                period="" if case.days is None else format_period(case.days),
+                amount=sign * amount,
+                period=period,
                 dispute_id=case.state.dispute_id.hex() if is_our_turn else "",
                 deadline_ms=case.state.due_ms,
-                is_anticipated=is_about_calls and sent is not None and sent.basis.sender == case.state.opened_by,
+                is_anticipated=is_anticipated,
             )
 
 

@@ -18,7 +18,7 @@ from ledgerd.carrier.settlement.agreements.backdating import describe_backdating
 from ledgerd.carrier.settlement.agreements.offered_decks import OfferedDeck
 from ledgerd.carrier.settlement.disputes.disputes import answer_dispute, disputes_with
 from ledgerd.rating.periods import parse_period_days
-from tests.ledgerd.carrier.billing.postings.steps import account, answer, claim, drafts, send, settle, sync
+from tests.ledgerd.carrier.billing.postings.steps import account, answer, claim, drafts, review, send, settle, sync
 from tests.ledgerd.carrier.settlement.carriers_kit import FIRST_DAY, Carrier, Carriers, Cdr, at, deck
 
 pytestmark = pytest.mark.slow
@@ -46,7 +46,8 @@ def owed_and_in_doubt(pair: Carriers, one: Carrier) -> tuple[Decimal, Decimal]:
     """Return what alpha owes and what is in doubt, by one carrier's start page."""
     sums = Counter[bool]()
     for item in open_items(pair, one):
-        sums[item.state in {"difference", "claim"}] += item.amount if one is pair.beta else -item.amount
+        amount = -item.amount if item.is_anticipated else item.amount
+        sums[item.state in {"difference", "claim"}] += amount if one is pair.beta else -amount
     return Decimal(sums[False]) / 10_000, Decimal(sums[True]) / 10_000
 
 
@@ -61,6 +62,15 @@ def test_each_day_counts_once_with_its_award(pair: Carriers, disputed: str, awar
         send(pair, pair.alpha, later)
     assert drafts(pair, MONTH) == {f"alpha pays beta {11 - award}.00 EUR."}
     assert [owed_and_in_doubt(pair, one) for one in pair.both] == [(11 - award, 0)] * 2
+
+
+@pytest.mark.parametrize(("claimed", "offered"), [("4", ""), ("3", ""), ("4", "1")])
+def test_all_that_a_failed_claim_would_add_is_in_doubt(pair: Carriers, claimed: str, offered: str) -> None:
+    """The claimant's statement has its own records, so a lower claim or offer leaves the same amount open."""
+    dispute = claim(pair, pair.alpha, MONTH, "duration", amount=claimed)
+    if offered:
+        answer(pair.beta, dispute, "counter", amount=offered)
+    assert [owed_and_in_doubt(pair, one) for one in pair.both] == [(7, 4)] * 2
 
 
 def test_a_months_statement_replaces_that_of_a_disputed_day_in_the_list(pair: Carriers) -> None:
@@ -118,3 +128,16 @@ def test_a_price_that_only_we_lack_is_not_blamed_on_the_partner(pair: Carriers, 
     ]
     obstacle, *_ = find_disagreements(stated._replace(entries=ours), stated.entries, Threshold(), is_outdated=False)
     assert (cause in obstacle.text, obstacle.value) == (True, "2.00")
+
+
+def test_a_backdated_prefix_that_needs_erased_digits_is_not_blamed_on_the_partner(pair: Carriers) -> None:
+    """Only beta can still tell that a call of 5 minutes has the new rate of 3.00."""
+    pair.call("erased", at(28), 300, called="+447700900123")
+    sync(pair)
+    pair.alpha.vault = {key: number for key, number in pair.alpha.vault.items() if number != "+447700900123"}
+    special = replace(deck("3.00")[0], prefix="4477009001")
+    pair.agree_terms([*deck("1.00"), special], FIRST_DAY)
+    send(pair, pair.beta, MONTH)
+    (obstacle,) = (each for each in review(pair, pair.alpha, MONTH).obstacles if each.code == "unexplained")
+    assert obstacle.value == "10.00"
+    assert "up to 1 call, so your own prices may be wrong if you have erased" in obstacle.text
