@@ -1,6 +1,6 @@
 """``ledgerctl``: sets up a node or carrier, shows and changes a chain, and bills partners.
 
-Source: docs/operate/operations.md, "Commands".
+Source: docs/operate/service.md, "Commands".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """All that is known about each kind of finding. Pages, commands and the doctor take text, remedy and link from here.
 
-Source: docs/settle/checks.md.
+Source: docs/settle/closing.md, "What stops a closing".
 """
 
 from __future__ import annotations

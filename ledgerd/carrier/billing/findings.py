@@ -1,6 +1,6 @@
 """What a check finds. Obstacles, notices, open items and questions are all views of these findings.
 
-Source: docs/settle/checks.md.
+Source: docs/settle/closing.md, "What stops a closing".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Creates and restores backups.
 
-Source: docs/operate/upkeep.md, "Backup and restore".
+Source: docs/operate/service.md, "Backup and restore".
 """
 
 from __future__ import annotations

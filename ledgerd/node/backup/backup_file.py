@@ -1,6 +1,6 @@
 """The file format of backups: a tar archive whose last member has the checksums of all others.
 
-Source: docs/operate/upkeep.md, "Backup and restore".
+Source: docs/operate/service.md, "Backup and restore".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Chooses what a backup takes if no directory is named.
 
-Source: docs/operate/upkeep.md, "Backup and restore".
+Source: docs/operate/service.md, "Backup and restore".
 """
 
 from __future__ import annotations

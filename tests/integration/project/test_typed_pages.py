@@ -84,7 +84,7 @@ ELSEWHERE = {
     ("docs/operate/keys.md", "Replace a lost node key"): (2, "tests/integration/cluster/test_wrong_files.py"),
     ("docs/audit/carrier-audit.md", "Audit a carrier"): (1, "tests/integration/carrier/audit/test_carrier_audit.py"),
     ("docs/audit/carrier-audit.md", "Export for an auditor"): (1, "tests/integration/project/test_demo.py"),
-    ("docs/operate/upkeep.md", "Backup and restore"): (1, "tests/integration/carrier/test_losing_and_leaving.py"),
+    ("docs/operate/service.md", "Backup and restore"): (1, "tests/integration/carrier/test_losing_and_leaving.py"),
     ("docs/operate/snapshots.md", "Back up with restic"): (2, "tests/integration/operations/test_snapshots.py"),
     ("docs/operate/snapshots.md", "Restore a snapshot"): (1, "tests/integration/operations/test_snapshots.py"),
     ("docs/operate/snapshots.md", "After an erasure"): (1, "tests/integration/operations/test_snapshots.py"),

@@ -1,6 +1,6 @@
 """Remembers the answered calls that a proxy's timer ended, as after a lost BYE. Their durations may be far too long.
 
-Source: docs/settle/checks.md, "Notices".
+Source: docs/settle/closing.md, "Notices".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Hours and days are counted from 1970, in UTC.
 
-Source: docs/settle/checks.md, "The calls have stopped".
+Source: docs/settle/closing.md, "The calls have stopped".
 """
 
 from __future__ import annotations

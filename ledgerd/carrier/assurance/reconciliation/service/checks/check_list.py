@@ -4,7 +4,7 @@ A fact or a gross fault stops a closing, and a suspicion is a notice. What the d
 docs/settle/wrong-bills.md, and no reason for a further check. Each check must pass the months in
 tests/integration/carrier/assurance/reconciliation/service/checks/test_honest_months.py.
 
-Source: docs/settle/checks.md.
+Source: docs/settle/closing.md, "What stops a closing".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Checks the days on which calls have arrived. A feed is a platform, or all files with one layout.
 
-Source: docs/settle/checks.md, "The calls have stopped" and "Notices".
+Source: docs/settle/closing.md, "The calls have stopped" and "Notices".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Checks the imports and the watched files: whether all their rows were read, and whether they were read correctly.
 
-Source: docs/settle/checks.md, "Facts".
+Source: docs/settle/closing.md, "Facts".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Checks whether recorded calls may be billed twice, or for too long.
 
-Source: docs/operate/duplicates.md, and docs/settle/checks.md, "Notices".
+Source: docs/operate/duplicates.md, and docs/settle/closing.md, "Notices".
 """
 
 from __future__ import annotations
