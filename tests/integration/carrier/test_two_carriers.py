@@ -174,10 +174,11 @@ def check_the_readmes_difference(alpha, beta, start):
     """Report one call as 600 and as 660 seconds, and wait until each carrier prints what the README shows."""
     append_cdrs(alpha.folder / "Master.csv", start, [("+447700900051", 600, "office", "beta")])
     append_cdrs(beta.folder / "Master.csv", start, [("+447700900051", 660, "alpha", "customer")])
-    blocks = [block for block in blocks_of("README.md") if block.section == "See where two carriers disagree"]
-    for machine, block in zip((alpha, beta), blocks, strict=True):
-        shown = re.sub(r"\d{4}-\d\d-\d\d [\d:]{8}", f"{start:%Y-%m-%d %H:%M:%S}", block.answer)
-        assert wait_for_difference(machine, block.commands) == shown
+    (block,) = (block for block in blocks_of("README.md") if block.section == "See where two carriers disagree")
+    shown = re.sub(r"\d{4}-\d\d-\d\d [\d:]{8}", f"{start:%Y-%m-%d %H:%M:%S}", block.answer)
+    assert wait_for_difference(alpha, block.commands) == shown
+    mirrored = "alpha    differs: talk  incoming   United Kingdom Mobile  660 s  600 s   -0.0850 EUR"
+    assert wait_for_difference(beta, "ledgerctl differences alpha").endswith(f"{start:%H:%M:%S}  {mirrored}")
 
 
 def wait_for_difference(machine, command):
