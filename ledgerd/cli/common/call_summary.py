@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from ledger.models.rounding import divide_half_up
-from ledgerd.cli.common.formatting import format_energy, format_time, mos_of_record
+from ledgerd.cli.common.formatting import format_energy, format_mos, format_time, mos_of_record
 
 ALL_LOST_PPM: Final = 1_000_000
 ONE_WAY_PPM: Final = 950_000
@@ -42,15 +42,15 @@ def describe_quality(record: Mapping[str, Any]) -> dict[str, str]:
     method, mos_milli = rating
     quality = record["quality"]
     if quality is None:
-        return {"MOS": f"{_mos(mos_milli)} ({method})"}
+        return {"MOS": f"{format_mos(mos_milli)} ({method})"}
     facts = {
-        "MOS": f"{_mos(mos_milli)} ({quality['kind'].upper()}, {quality['band']}, {method})",
+        "MOS": f"{format_mos(mos_milli)} ({quality['kind'].upper()}, {quality['band']}, {method})",
         "cause": "; ".join(filter(None, [_describe_fault(quality), _network_figures(quality["mean"])])),
         "heard by": _SIDES.get(quality["observer"], f"not known (measured by: {quality['observer']})"),
     }
     if (worst := quality["worst"]) is not None:
         moment = f"{_seconds(worst['at_ms'])} after setup"
-        facts["worst moment"] = f"MOS {_mos(worst['mos_milli'])}, {moment}: {_network_figures(worst)}"
+        facts["worst moment"] = f"MOS {format_mos(worst['mos_milli'])}, {moment}: {_network_figures(worst)}"
     return facts
 
 
@@ -79,11 +79,6 @@ def _network_figures(reading: Mapping[str, int]) -> str:
     return (
         f"loss {reading['loss_ppm'] / 10_000:g} %, jitter {reading['jitter_us'] / 1_000:g} ms, round trip {round_trip}"
     )
-
-
-def _mos(mos_milli: int) -> str:
-    """Return two decimals, or three if it has them: 3.597 is below a limit of 3.6."""
-    return f"{mos_milli / 1_000:.{3 if mos_milli % 10 else 2}f}"
 
 
 def _seconds(duration_ms: int) -> str:

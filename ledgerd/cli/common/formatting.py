@@ -35,6 +35,11 @@ def add_readable_times(facts: dict[str, Any]) -> dict[str, Any]:
     return told
 
 
+def format_mos(mos_milli: int) -> str:
+    """Return a call's MOS with two decimals, or three if it has them: 3.597 is below a limit of 3.6."""
+    return f"{mos_milli / 1_000:.{3 if mos_milli % 10 else 2}f}"
+
+
 def mos_of_record(record: Mapping[str, Any]) -> tuple[str, int] | None:
     """Return method and MOS x 1000 of a record, None if it has no MOS."""
     # A call has a MOS for each direction and their mean, a streaming session only one MOS.

@@ -11,7 +11,7 @@ from urllib.parse import urlencode
 import typer
 
 from ledger.errors import ConfigError
-from ledgerd.cli.common.formatting import format_time, mos_of_record
+from ledgerd.cli.common.formatting import format_mos, format_time, mos_of_record
 from ledgerd.cli.common.output import print_json, print_rows, write_new_file
 from ledgerd.remote import Client
 
@@ -152,7 +152,7 @@ def _table_row(document: dict[str, Any]) -> dict[str, Any]:
         **{name: private.get(name, {}).get("value", "erased") for name in SHOWN_FIELDS},
         "sip": record["sip_code"],
         "talk_s": f"{talk_ms / 1000:.1f}",
-        "mos": f"{rating[1] / 1000:.2f}" if rating else None,
+        "mos": format_mos(rating[1]) if rating else None,
         "state": document["promise"]["state"],
         "record": f"{document['tx_id']}/{document['index']}",
     }

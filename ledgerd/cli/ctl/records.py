@@ -12,7 +12,7 @@ import typer
 
 from ledger.errors import ConfigError
 from ledgerd.cli.common.day_names import resolve_time
-from ledgerd.cli.common.formatting import format_significant, format_time
+from ledgerd.cli.common.formatting import format_mos, format_significant, format_time
 from ledgerd.cli.common.options import PrivateQueryOptions, expand_option_classes
 from ledgerd.cli.common.output import print_rows, warn_if_incomplete
 from ledgerd.cli.ctl.own_calls import print_own_calls
@@ -199,7 +199,7 @@ def _table_row(record: dict[str, Any]) -> dict[str, Any]:
         "leg": record["leg"],
         "sip": record["sip_code"],
         "talk_s": f"{talk_ms / 1000:.1f}",
-        "mos": None if mos_milli is None else f"{mos_milli / 1000:.2f}",
+        "mos": None if mos_milli is None else format_mos(mos_milli),
         "zone": record["grid_zone"],
         "wh": None if energy_mj is None else format_significant(energy_mj / 3_600_000),
         **({} if record["counts"] else {"counts": False}),

@@ -15,6 +15,7 @@ from ledgerd.cli.common.formatting import (
     describe_event,
     describe_flag,
     describe_totals,
+    format_mos,
     format_time,
     mos_of_record,
 )
@@ -224,6 +225,6 @@ def _table_row(index: int, record: dict[str, Any], *, is_void: bool) -> dict[str
         "sip": record["sip_code"],
         "talk_s": talk_ms // 1000,
         "method": rating[0] if rating else None,
-        "mos": f"{rating[1] / 1000:.2f}" if rating else None,
+        "mos": format_mos(rating[1]) if rating else None,
         "co2_ug": energy["co2_ug"] if energy else None,
     }

@@ -20,7 +20,7 @@ from tests.integration.node.joined_kit import JoinedNode
 from tests.integration.node.recording_kit import END_S, KAMAILIO, cdr
 
 CALLER = "+442079460007"
-BAD = {"mos_avg": "2.1", "loss_avg": "8", "jitter_avg": "30", "rtt_avg": "120000"}
+BAD = {"mos_avg": "3.597", "loss_avg": "8", "jitter_avg": "30", "rtt_avg": "120000"}
 
 
 def client_of(node, *more_urls, kind=Client):
@@ -77,7 +77,7 @@ def test_the_command_prints_a_line_for_each_record(node):
     with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
         lines = [json.loads(process.stdout.readline()) for _ in range(61)]
         process.kill()
-    assert (lines[0]["tx_id"], lines[0]["mos_milli"]) == (node.bad[0], 2_100)
+    assert (lines[0]["tx_id"], lines[0]["mos_milli"]) == (node.bad[0], 3_597)
     assert len({line["cursor"] for line in lines}) == 61
 
 
@@ -100,11 +100,13 @@ def test_a_ticket_leads_from_a_number_and_a_time_to_the_cause(node):
     found = node.succeed("records", "--number", CALLER, "--from", f"{day}{setup.hour}:{setup:%M}", "--mos-below", "3.6")
     (place,) = re.findall(r"[0-9a-f]{64}/\d+", found)
     assert place == "{}/{}".format(*node.bad)
+    for table in (found, node.succeed("records", "--mos-below", "3.6")):
+        assert " 3.597 " in table
     assert "no matching calls" in node.succeed("records", "--number", CALLER, "--sip", "4xx")
 
     summary, fields = " ".join(node.succeed("show", "record", place).split()).split("All fields:")
     cause = "loss 8 %, jitter 30 ms, round trip 120 ms"
-    for text in (CALLER, "answered, 59.8 s of talk", "MOS 2.10", f"cause {cause}", "heard by"):
+    for text in (CALLER, "answered, 59.8 s of talk", "MOS 3.597", f"cause {cause}", "heard by"):
         assert text in summary
     assert "packets_lost not counted" in fields
 
@@ -112,7 +114,9 @@ def test_a_ticket_leads_from_a_number_and_a_time_to_the_cause(node):
     verified = run_program(
         "ledgerd.cli.verify.verify", "receipt", "receipt.json", "--genesis", "genesis.json", folder=node.desk
     )
-    assert re.search(r"MOS: 2\.10.*cause: loss 8 %.*energy: .*Wh, .*CO2e", verified.stdout + verified.stderr, re.DOTALL)
+    assert re.search(
+        r"MOS: 3\.597.*cause: loss 8 %.*energy: .*Wh, .*CO2e", verified.stdout + verified.stderr, re.DOTALL
+    )
 
 
 @pytest.mark.parametrize("pattern", ["+4420*", "*0007", "+44207946%", "+44 20 7946 XXXX", "+4420...", "_44.", "^44"])
