@@ -48,7 +48,8 @@ export async function showOverview(main, { announce, voteNotice }, signal) {
       type: "button", "aria-pressed": String(name === period), "data-period": name, onclick: () => choose(name),
     }, title)));
   const [quality, qualityBody] = part("quality", "Voice quality", link("quality", "By route, codec and hour"));
-  const [sums, callsBody] = part("calls", "Calls", link("calls", "Show calls"));
+  const callsLink = link("calls", "Show calls");
+  const [sums, callsBody] = part("calls", "Calls", callsLink);
   const [energy, energyBody] = part("energy", "Energy and CO\u2082 by grid zone", link("energy", "By day, member and codec"));
   const [latest, latestBody] = part("latest", "Latest blocks", link("blocks", "All blocks"));
   const whole = [
@@ -93,6 +94,7 @@ export async function showOverview(main, { announce, voteNotice }, signal) {
       for (const body of [qualityBody, energyBody]) change(body, h("p", { class: "empty-note" }, "Not available."));
       return;
     }
+    callsLink.href = callsUrl({ from: calls.from && isoTime(calls.from) });
     // The notice of a backfill already says that the first blocks are missing.
     change(callsBody, callsView(data.node.backfill ? { ...calls, from_height: 1 } : calls, data.periods.all.records));
     change(qualityBody, qualityView(calls));

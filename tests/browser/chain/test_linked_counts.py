@@ -72,6 +72,8 @@ async def test_totals_of_the_overview_and_a_member_list_all_their_calls(page, ch
         await show(page, node)
         await page.get_by_role("button", name=period, exact=True).click()
         await expect(page.locator("dl.stats dd").first).to_contain_text(period.lower().replace("all", "all calls"))
+        counted = await page.locator("dl.stats a").first.get_attribute("href")
+        await expect(page.get_by_role("link", name="Show calls")).to_have_attribute("href", counted)
         for path, text in await page.locator("dl.stats a").evaluate_all(LINKS):
             assert await count_listed(page, node, path) == int(text)
     assert int(text) == CALLS
