@@ -9,6 +9,10 @@ import { saveReceipt } from "./history_store.js";
 const CALLS_MAX = 50;
 /** The node forgets a call after this time. */
 const LIFETIME_MS = 13 * 3_600_000;
+/** The node reports a call's arrival and its end, but not when it is answered. */
+const ARRIVED = "ringing or answered";
+/** A declined call that was still ringing has ended by then. */
+const DECLINE_MS = 5_000;
 
 export class NumberCalls {
   /** `list` shows the calls that are under way. `onError` gets a sentence if a call gets no receipt. */
@@ -48,7 +52,7 @@ export class NumberCalls {
     if (!call) return;
     if (event.event === "arrived") {
       call.refusal ??= event.refused ? "barred" : null;
-      this.showState(call, call.refusal ? "declining" : "ringing", event.verdict);
+      this.showState(call, call.refusal ? "declining" : ARRIVED, event.verdict);
     }
     if (event.event === "ended") {
       call.ended = event;
@@ -88,7 +92,7 @@ export class NumberCalls {
     if (!row) return;
     row.verdict = verdict || row.verdict;
     setContent(row.state, text, row.verdict && [" · ", h("span", { class: "tag" }, row.verdict)]);
-    row.button.hidden = !["incoming", "ringing"].includes(text);
+    row.button.hidden = !["incoming", ARRIVED].includes(text);
   }
 
   /** Ask the carrier to stop a call. Only the call's end shows that it did. */
@@ -99,7 +103,7 @@ export class NumberCalls {
     if (!isInTime) {
       call.refusal = null;
       this.showState(call, isInTime === null ? "not declined: the node did not respond" : "too late to decline");
-    }
+    } else setTimeout(() => this.showState(call, "not stopped: it may have been answered already"), DECLINE_MS);
     this.save();
   }
 

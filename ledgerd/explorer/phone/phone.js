@@ -456,6 +456,7 @@ class Phone {
     const onHangUp = () => call.hangUp();
     const trouble = problem ? h("p", { class: "banner warn", role: "alert" }, problem) : null;
     if (call?.phase === "talking") {
+      this.spoken.textContent = "";
       setContent(this.live, panels.liveFacts(call, this.line.now()));
       return panels.talkPanel({
         call, live: this.live, onMute: (isMuted) => call.setMuted(isMuted), onDigit: (digit) => call.sendDigit(digit), onHangUp,

@@ -178,10 +178,15 @@ async def test_browser_call_to_a_softphone_obeys_the_user(
         await dial(caller, BEN)
         if outcome == "Incoming":
             await expect(caller.locator(".clock")).to_have_text(re.compile("0:0[1-9]"))
+            await expect(caller.locator(".phone > [role=status]").first).to_be_empty()
+            await ben.get_by_role("button", name="Decline").click()
+            await expect(ben.locator("[data-call] [data-state]")).to_contain_text(
+                re.compile("not stopped|too late"), timeout=PATIENCE_MS
+            )
             await caller.get_by_role("button", name="Hang up").click()
         else:
             if outcome == "Declined by you":
-                await expect(ben.locator("[data-call] [data-state]")).to_have_text("ringing · announced")
+                await expect(ben.locator("[data-call] [data-state]")).to_have_text("ringing or answered · announced")
                 await ben.get_by_role("button", name="Decline").click()
             await expect(caller.get_by_label("Last call")).to_contain_text("declined the call")
     await expect(ben.locator(".history > li").first).to_contain_text(f"{number} · {outcome}")
@@ -203,7 +208,7 @@ async def test_ordinary_caller_is_stopped_by_the_user(phones, softphone_port, tm
         sipp(tmp_path, "softphone", RINGS, "-i", "127.0.0.1", "-p", softphone_port),
         sipp(tmp_path, "caller", calls, "-i", CALLER_HOST, "-p", free_udp_port(), proxy),
     ):
-        await expect(ben.locator("[data-call] [data-state]")).to_have_text("ringing · announced")
+        await expect(ben.locator("[data-call] [data-state]")).to_have_text("ringing or answered · announced")
         await ben.get_by_role("button", name="Decline").click()
     await expect(ben.locator(".history > li").first).to_contain_text(f"{number} · Declined by you")
     assert number in await receipt_of(ben, phones, tmp_path)
