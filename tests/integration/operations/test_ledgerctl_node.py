@@ -218,8 +218,8 @@ def test_show_prints_records_and_transactions_as_text(node: LocalNode, handed: l
 @pytest.mark.parametrize(
     ("arguments", "error"),
     [
-        (("show", "block", "999999"), "there is no block at this height"),
-        (("show", "block", "xyz"), "invalid path"),
+        (("block", "999999"), "there is no block at this height"),
+        (("block", "xyz"), "invalid path"),
         (("tx", "../status"), "invalid path"),
         (("record", "00" * 32 + "/0"), "transaction not found"),
     ],

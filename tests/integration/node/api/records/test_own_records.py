@@ -170,9 +170,8 @@ async def test_the_command_shows_state_and_receipt_in_one_step(api, tmp_path, mo
     assert isinstance(many.exception, LedgerError)
     assert many.exception.sentence().startswith("--receipt: the search must match exactly one record (found 6 records)")
     assert not (tmp_path / "other.json").exists()
-    refused = await run("--number", CALLER, "--sip", "200")
-    assert isinstance(refused.exception, LedgerError)
-    assert refused.exception.where == "--sip"
+    for sip, count in (("200", 6), ("4xx", 0)):
+        assert len(json.loads((await run("--number", CALLER, "--sip", sip, "--json")).stdout)["records"]) == count
 
 
 async def test_records_command_sorts_calls_in_the_requested_order(api, monkeypatch):
