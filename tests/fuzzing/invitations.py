@@ -66,7 +66,7 @@ def check_reply(data: bytes) -> None:
 
 
 def standby_changes() -> list[bytes]:
-    compressed = Receiver(reads_compressed=True).encode_block(0, bytes(500), b"")
+    compressed = Receiver().encode_block(0, bytes(500), b"")
     later = KeptBlock(0, bytes(16)), Part(bytes(16), 0, b"abc"), Include(bytes(16)), Commit(1, 2, 2)
     return [
         b"".join(map(encode_frame, (Remove("a/b/"), Write("a/c", 3), Block(0, b"abc"), Commit(1, 2)))),

@@ -2,9 +2,7 @@
 
 Each frame is preceded by its length (4 bytes). An empty frame only shows that the sender is still working.
 
-A standby of release 1.6 knows only ``Remove``, ``Write``, ``Block``, ``Commit`` and ``Abort``, and ignores further
-fields. The other frames are sent only if its request asks for them. The size of a block must never change, because
-primary and standby compare digests of blocks.
+The size of a block must never change, because primary and standby compare digests of blocks.
 """
 
 from __future__ import annotations
@@ -99,9 +97,9 @@ class Commit(_Frame, frozen=True):
     copied_ms: int
     """The copy has everything that the primary had stored by this time on its clock."""
     database_ms: int | None = None
-    """The same for the oldest settlement database; 0 if this process has not sent it yet. None from release 1.6."""
+    """The same for the oldest settlement database; 0 if this process has not sent it yet. Stored ones may lack it."""
     is_retired: bool | None = None
-    """Whether the primary has stopped its service for a take-over. None from release 1.6."""
+    """Whether the primary has stopped its service for a take-over. Stored ones may lack it."""
     unfinished: list[bytes] = []
     """The digests of the parts that the standby should keep."""
 
@@ -119,14 +117,15 @@ _DECODER: Final[msgspec.msgpack.Decoder[_Sent]] = msgspec.msgpack.Decoder(_Sent)
 
 @dataclass(frozen=True)
 class Receiver:
-    """What a standby can read, and what it has kept of earlier updates. The defaults are those of release 1.6.
+    """What a standby has kept of earlier updates.
 
     Attributes:
-        part_bytes: how much it takes of the changes to a large database in one update; 0 if it cannot read parts.
+        reads_compressed: always true. A primary of release 1.8 compresses only if it is told so.
+        part_bytes: how much it takes of the changes to a large database in one update. A first copy has no parts.
         part_sizes: how much it has of such changes, by their digest in hex.
     """
 
-    reads_compressed: bool = False
+    reads_compressed: bool = True
     kept_blocks: frozenset[bytes] = frozenset()
     part_bytes: int = 0
     part_sizes: Mapping[str, int] = field(default_factory=dict)
@@ -135,7 +134,7 @@ class Receiver:
         """Return the shortest frame that gives this standby a block."""
         if digest in self.kept_blocks:
             return encode_frame(KeptBlock(offset, digest))
-        if self.reads_compressed and len(compressed := zstd.compress(data, COMPRESSION_LEVEL)) < len(data):
+        if len(compressed := zstd.compress(data, COMPRESSION_LEVEL)) < len(data):
             return encode_frame(CompressedBlock(offset, compressed))
         return encode_frame(Block(offset, data))
 

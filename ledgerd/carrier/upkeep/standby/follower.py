@@ -104,11 +104,10 @@ def check_is_complete(link: PrimaryLink) -> None:
 def _fetch(home: Path, link: PrimaryLink, inventory: Inventory | None) -> PrimaryLink:
     if not link.sequence:
         # There is no earlier copy to protect, and the inventory says what an interrupted attempt has left.
-        with ask_primary(link, "copy", inventory, Receiver(reads_compressed=True)) as response:
+        with ask_primary(link, "copy", inventory, Receiver()) as response:
             return _record_commit(home, link, apply_changes(read_changes(response), home / STANDBY_COPY))
     with closing(Received(home)) as received:
         receiver = Receiver(
-            reads_compressed=True,
             kept_blocks=frozenset(received.block_digests()),
             part_bytes=link.part_bytes,
             part_sizes=received.part_sizes(),

@@ -58,7 +58,6 @@ class _Comparison:
     """The changes that turn the standby's files ``before`` into ``after``."""
 
     before: Copy
-    is_compressed: bool
     frames: IO[bytes]
     after: Copy = field(default_factory=dict)
     digest: bytes = b""
@@ -66,10 +65,9 @@ class _Comparison:
     is_cancelled: threading.Event = field(default_factory=threading.Event)
     done: Future[None] = field(default_factory=Future)
 
-    def starts_from(self, files: Copy, receiver: Receiver) -> bool:
-        """Return whether the changes apply to what a standby has, and it can read them."""
-        is_readable = receiver.reads_compressed or not self.is_compressed
-        return is_readable and _contents(files) == _contents(self.before)
+    def starts_from(self, files: Copy) -> bool:
+        """Return whether the changes apply to what a standby has."""
+        return _contents(files) == _contents(self.before)
 
     def cancel(self) -> None:
         self.is_cancelled.set()
@@ -105,13 +103,13 @@ class LargeDatabases:
         """Return the digests of the changes of which the standby may have parts."""
         return [comparison.digest for comparison in self._comparisons.values() if comparison.digest]
 
-    def is_ready(self, folder: str, before: Copy, receiver: Receiver) -> bool:
+    def is_ready(self, folder: str, before: Copy) -> bool:
         """Return whether the changes to a database can be sent; if not, see that they are being prepared.
 
         before: the standby's files of that database.
         """
         comparison = self._comparisons.get(folder)
-        if comparison is not None and comparison.starts_from(before, receiver):
+        if comparison is not None and comparison.starts_from(before):
             if not comparison.done.done():
                 return False
             comparison.done.result()
@@ -119,7 +117,7 @@ class LargeDatabases:
                 return True
         self.keep_only(self._comparisons.keys() - {folder})
         frames = TemporaryFile(dir=self._opener.home)  # noqa: SIM115 - closed by cancel
-        comparison = self._comparisons[folder] = _Comparison(before, receiver.reads_compressed, frames)
+        comparison = self._comparisons[folder] = _Comparison(before, frames)
         comparison.done = self._thread.submit(self._run, folder, comparison)
         return False
 
@@ -150,7 +148,6 @@ class LargeDatabases:
         comparison.digest = digest.digest()[:DIGEST_BYTES]
 
     def _changes(self, folder: str, comparison: _Comparison) -> Iterator[bytes]:
-        receiver = Receiver(reads_compressed=comparison.is_compressed)
         listing = list_folders(self._opener.home, [folder], prefix=SETTLEMENT_DATABASE)
         time.sleep(TIMESTAMP_STEP_S)
         yield from (encode_frame(Remove(name)) for name in sorted(comparison.before.keys() - listing.keys()))
@@ -158,7 +155,7 @@ class LargeDatabases:
             with ExitStack() as stack:
                 file = self._opener.open(name, version, stack)
                 comparison.after[name] = yield from file.changes_since(
-                    comparison.before.get(name, CopiedFile()), receiver
+                    comparison.before.get(name, CopiedFile()), Receiver()
                 )
         check_unchanged(listing, list_folders(self._opener.home, [folder], prefix=SETTLEMENT_DATABASE))
 
@@ -170,19 +167,13 @@ class LargeDatabases:
         comparison = self._comparisons[folder]
         handle = comparison.frames.fileno()
         size = os.fstat(handle).st_size
-        if receiver.part_bytes:
-            start = receiver.part_sizes.get(comparison.digest.hex(), 0)
-            offsets = range(start, min(size, start + receiver.part_bytes), BLOCK_BYTES)
-            for offset in offsets:
-                yield encode_frame(Part(comparison.digest, offset, os.pread(handle, BLOCK_BYTES, offset)))
-            if start + len(offsets) * BLOCK_BYTES < size:
-                return None
-            yield encode_frame(Include(comparison.digest))
-        else:
-            # A standby of release 1.6 needs all at once. Whole frames, because keep-alives may come between them.
-            comparison.frames.seek(0)
-            while head := comparison.frames.read(4):
-                yield head + comparison.frames.read(int.from_bytes(head))
+        start = receiver.part_sizes.get(comparison.digest.hex(), 0)
+        offsets = range(start, min(size, start + receiver.part_bytes), BLOCK_BYTES)
+        for offset in offsets:
+            yield encode_frame(Part(comparison.digest, offset, os.pread(handle, BLOCK_BYTES, offset)))
+        if start + len(offsets) * BLOCK_BYTES < size:
+            return None
+        yield encode_frame(Include(comparison.digest))
         return {**comparison.after, folder: CopiedFile(copied_ms=comparison.copied_ms)}
 
 

@@ -91,7 +91,7 @@ class PrimaryLink(msgspec.Struct, frozen=True, kw_only=True):
     """How much of a large database's changes the link can carry with each update."""
 
 
-class StandbyRequest(msgspec.Struct, frozen=True):
+class StandbyRequest(msgspec.Struct, frozen=True, kw_only=True):
     """Asks the primary for its changes, to stop its service for good, or to exit after that."""
 
     step: Step
@@ -99,7 +99,8 @@ class StandbyRequest(msgspec.Struct, frozen=True):
     copied_ms: int
     inventory: Inventory | None = None
     database_ms: int = 0
-    receiver: Receiver = Receiver()
+    receiver: Receiver
+    """Required, so that a standby which could not read the last changes cannot stop the primary either."""
 
 
 def read_standby_link(home: Path) -> StandbyLink | None:

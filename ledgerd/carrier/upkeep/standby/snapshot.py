@@ -141,7 +141,7 @@ class _Snapshot:
             else:
                 if files is None:
                     in_background.add(folder)
-                    self.ready_folders += [folder] if self._large.is_ready(folder, kept, self._receiver) else []
+                    self.ready_folders += [folder] if self._large.is_ready(folder, kept) else []
             if files is None:
                 lagging |= {**kept, folder: self._before.get(folder, CopiedFile())}
             else:

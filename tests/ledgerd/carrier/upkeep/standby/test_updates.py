@@ -22,7 +22,7 @@ from ledgerd.carrier.upkeep.standby.changes import (
     take_inventory,
 )
 from ledgerd.carrier.upkeep.standby.file_changes import FileOpener
-from ledgerd.carrier.upkeep.standby.link import PrimaryLink, read_primary_link, write_link
+from ledgerd.carrier.upkeep.standby.link import PrimaryLink, StandbyRequest, read_primary_link, write_link
 from ledgerd.carrier.upkeep.standby.snapshot import Update, oldest_database_ms, stream_snapshot
 from ledgerd.doctor.standby_findings import examine_standby
 from tests.waiting import wait_until
@@ -39,10 +39,10 @@ class Link:
         self.standby.mkdir()
         write_link(self.standby, PrimaryLink(endpoint="", pins=[], credential=b""))
         self.opener, self.large = FileOpener(self.home), large_databases.LargeDatabases(self.home)
-        self.copies, self.cut_at, self.sent, self.is_of_1_6 = [{}], None, b"", False
+        self.copies, self.cut_at, self.sent = [{}], None, b""
 
     def frames(self, link, receiver):
-        update = Update(self.copies[link.sequence], Receiver() if self.is_of_1_6 else receiver, not link.sequence)
+        update = Update(self.copies[link.sequence], receiver, not link.sequence)
         after = yield from stream_snapshot(self.opener, self.large, [], update)
         self.copies.append(after)
         database_ms = oldest_database_ms(after, 1 << 60)
@@ -102,11 +102,9 @@ def test_blocks_that_a_crash_has_damaged_are_fetched_again(link):
     assert (link.update(), link.is_equal()) == ("", True)
 
 
-@pytest.mark.parametrize("is_of_1_6", [False, True])
-def test_blocks_are_compressed_only_for_a_standby_that_asks(link, is_of_1_6):
-    link.is_of_1_6 = is_of_1_6
+def test_blocks_are_compressed(link):
     (link.home / "sparse").write_bytes(b"".join(bytes([number]) * BLOCK_BYTES for number in range(4)))
-    assert (link.update(), link.is_equal(), len(link.sent) > BLOCK_BYTES) == ("", True, is_of_1_6)
+    assert (link.update(), link.is_equal(), len(link.sent) > BLOCK_BYTES) == ("", True, False)
 
 
 def test_block_that_decompresses_to_more_than_a_block_is_refused():
@@ -115,15 +113,20 @@ def test_block_that_decompresses_to_more_than_a_block_is_refused():
         next(read_changes(io.BytesIO(frame)))
 
 
-def test_standby_of_release_1_6_can_read_a_commit():
-    earlier = msgspec.defstruct("Commit", [("sequence", int), ("copied_ms", int)], array_like=True, tag=True)
-    frame = encode_frame(Commit(1, 2, 3, is_retired=True, unfinished=[bytes(16)]))
-    assert msgspec.msgpack.decode(frame[4:], type=earlier) == earlier(1, 2)
+def test_a_stored_commit_may_have_only_its_first_fields():
+    data = msgspec.msgpack.encode(["Commit", 1, 2])
+    assert list(read_changes(io.BytesIO(len(data).to_bytes(4) + data))) == [Commit(1, 2)]
 
 
-@pytest.mark.parametrize("is_of_1_6", [False, True])
-def test_large_database_delays_nothing_and_arrives_whole(link, is_of_1_6):
-    link.is_of_1_6, draw, may_compare = is_of_1_6, random.Random(1), threading.Event()
+def test_a_request_must_say_what_its_standby_reads():
+    request = {"step": "stop", "sequence": 1, "copied_ms": 2}
+    with pytest.raises(msgspec.ValidationError, match="receiver"):
+        msgspec.convert(request, StandbyRequest)
+    assert msgspec.to_builtins(StandbyRequest(**request, receiver=Receiver()))["receiver"]["reads_compressed"]
+
+
+def test_large_database_delays_nothing_and_arrives_whole(link):
+    draw, may_compare = random.Random(1), threading.Event()
 
     @contextmanager
     def slow_comparison(_folder):
@@ -141,7 +144,7 @@ def test_large_database_delays_nothing_and_arrives_whole(link, is_of_1_6):
 
     def has_arrived():
         (link.home / "books").write_bytes(books := draw.randbytes(10))
-        if len(sizes) % 2 and not is_of_1_6:
+        if len(sizes) % 2:
             link.update(cut_at=2 * BLOCK_BYTES)
         assert (link.update(), (link.copy / "books").read_bytes()) == ("", books)
         sizes.append(len(link.sent))
@@ -155,7 +158,7 @@ def test_large_database_delays_nothing_and_arrives_whole(link, is_of_1_6):
     finally:
         may_compare.set()
     wait_until(lambda: sizes, has_arrived)
-    assert (max(sizes) < 5 * BLOCK_BYTES) != is_of_1_6
+    assert max(sizes) < 5 * BLOCK_BYTES
     assert (link.update(), link.is_equal(), received_bytes(link)) == ("", True, 0)
 
 
