@@ -20,7 +20,6 @@ from ledgerd.base.runtime.keyfile import read_key, read_secret, read_token, read
 from ledgerd.base.runtime.spool_files import FORMAT_LINE
 from ledgerd.base.runtime.spool_gap import EXPIRED_SUFFIX
 from ledgerd.carrier.audit.completeness import find_incomplete_statements
-from ledgerd.carrier.billing.books.books_file import BooksFile
 from ledgerd.carrier.billing.journal.logged_steps import check_no_account_is_lost
 from ledgerd.carrier.billing.journal.own_accounts import OwnAccounts
 from ledgerd.carrier.installation.books_log import open_books_log
@@ -35,6 +34,7 @@ from ledgerd.intake.config.options import load_agent_config
 from ledgerd.intake.vault.key_files import check_key_file_lengths
 from ledgerd.node.backup.books_gap import read_books_gap
 from ledgerd.node.programs.agent_sources import cdr_source_settings
+from ledgerd.upgrades.from_1_3.json_books import read_any_books
 
 RESTORE: Final = (
     "Restore this file from your latest backup, and repeat any later changes to it. See "
@@ -148,7 +148,7 @@ def _checks_of_carrier(carrier: Carrier) -> _Checks:
         carrier.tokens: partial(read_tokens, carrier.tokens),
         carrier.admin_token: partial(_check_token, carrier.admin_token, carrier.tokens),
         carrier.trunks: lambda: (read_trunks(carrier), read_declared_trunks(carrier)),
-        carrier.books: BooksFile(carrier.path).read,
+        carrier.books: partial(read_any_books, carrier.path),
         carrier.agent_config: partial(_watch_names, carrier),
         carrier.spool / "FORMAT": partial(_check_spool_format, carrier.spool / "FORMAT"),
     }

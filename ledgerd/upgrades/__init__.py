@@ -1,4 +1,5 @@
-"""Conversions of a carrier's data that run once. The service imports each only if it finds such data.
+"""Converts stored data to its present form, so that the packages below need not know any other.
 
-Readers of formats that are never converted stay beside their stores, as do the conversions of a node's or agent's own.
+``steps`` has the chain for a carrier's directory. Readers of forms that are never converted stay beside their stores,
+as do the conversions that a node, an agent or a settlement database applies when it is opened.
 """

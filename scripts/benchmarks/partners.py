@@ -37,6 +37,7 @@ from ledgerd.intake.agent.inputs.file_feed import AgentConnection
 from ledgerd.rating.periods import format_day
 from ledgerd.remote import Client
 from ledgerd.remote.governance import TransactionSubmitter, wait_for_last_votes
+from ledgerd.upgrades.service_conversions import ServiceConversions
 
 PARTNERS = scaled(20, 1)
 CALLS = scaled(40_000, 20)
@@ -97,7 +98,7 @@ def serving_here(carriers: Sequence[Carrier]) -> Iterator[None]:
         stop = asyncio.Event()
 
         async def serve_one(carrier: Carrier) -> None:
-            async with running_service(carrier) as service:
+            async with running_service(carrier, ServiceConversions()) as service:
                 await service.run(stop)
 
         running = asyncio.gather(*map(serve_one, carriers))

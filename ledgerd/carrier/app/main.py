@@ -11,14 +11,13 @@ import signal
 import sys
 from collections.abc import AsyncIterator, Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, closing, nullcontext, suppress
+from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, closing, nullcontext
 from functools import partial
 from pathlib import Path
 from typing import Final
 
 from aiohttp import web
 
-from ledger.errors import LedgerError
 from ledgerd.base.http.connection_limits import PortLimits
 from ledgerd.base.runtime.c_modules import log_missing_modules
 from ledgerd.base.runtime.disk_usage import warn_world_readable
@@ -39,7 +38,6 @@ from ledgerd.carrier.backoffice.imports.intake import running_intake
 from ledgerd.carrier.backoffice.payments.anchoring import anchoring
 from ledgerd.carrier.backoffice.payments.money_routes import MONEY
 from ledgerd.carrier.backoffice.trunks.moves.completion import completing_moves
-from ledgerd.carrier.installation.contacts import save_contacts
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.invitations.server import routes as invitation_routes
 from ledgerd.carrier.installation.last_run import guarding_clock, keep_noting_run
@@ -47,6 +45,7 @@ from ledgerd.carrier.mediation.workers.messages import PATH as WORKER_PATH
 from ledgerd.carrier.mediation.workers.worker import run_worker
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_settings import check_carrier_listeners, node_options, settlement_options
+from ledgerd.carrier.service.conversions import Conversions
 from ledgerd.carrier.service.service_tls import open_peer_tls
 from ledgerd.carrier.upkeep.standby.follower import follow
 from ledgerd.carrier.upkeep.standby.link import TAKE_OVER_ADVICE, WAITING_ADVICE
@@ -64,7 +63,7 @@ THREADS_MAX: Final = 256
 """Threads for blocking work, started as needed. With the default of a few, one slow chain could occupy them all."""
 
 
-def run_service(home: Path) -> int:
+def run_service(home: Path, conversions: Conversions) -> int:
     """Run the service until SIGTERM or SIGINT; return the exit status. Raises LedgerError if it cannot start."""
     os.umask(0o077)
     raise_file_limit()
@@ -79,10 +78,10 @@ def run_service(home: Path) -> int:
     carrier = Carrier.open(home)
     check_carrier_listeners(carrier)
     unlock_for_service([home / MARKER, carrier.secret, carrier.tls_key, carrier.api_tls_files[1]])
-    return run_main(_serve(carrier), CARRIER_GC_OBJECTS)
+    return run_main(_serve(carrier, conversions), CARRIER_GC_OBJECTS)
 
 
-async def _serve(carrier: Carrier) -> int:
+async def _serve(carrier: Carrier, conversions: Conversions) -> int:
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     loop.set_default_executor(ThreadPoolExecutor(THREADS_MAX))
@@ -96,7 +95,7 @@ async def _serve(carrier: Carrier) -> int:
         (stop if is_terminal_closed else reload).set()
 
     loop.add_signal_handler(signal.SIGHUP, on_hangup)
-    await serve_carrier(carrier, stop, _announce, reload)
+    await serve_carrier(carrier, conversions, stop, _announce, reload)
     return 0
 
 
@@ -119,6 +118,7 @@ def _announce(service: CarrierService) -> None:
 
 async def serve_carrier(
     carrier: Carrier,
+    conversions: Conversions,
     stop: asyncio.Event,
     on_ready: Callable[[CarrierService], None],
     reload: asyncio.Event | None = None,
@@ -133,7 +133,7 @@ async def serve_carrier(
             if not primary.may_serve():
                 await _serve_only_standby(carrier, primary, stop)
                 continue
-            async with running_service(carrier, primary) as service, AsyncExitStack() as tasks:
+            async with running_service(carrier, conversions, primary) as service, AsyncExitStack() as tasks:
                 if reload is not None:
                     tasks.callback(run_in_background(_reload_certificates(service, reload)).cancel)
                 on_ready(service)
@@ -192,22 +192,27 @@ def _defer_checkpoints(service: CarrierService, folder: Path) -> AbstractContext
 
 
 @asynccontextmanager
-async def running_service(carrier: Carrier, primary: Primary | None = None) -> AsyncIterator[CarrierService]:
-    """Open the ports and the intake; the chains start with ``run``. Raises ConfigError or StoreError."""
+async def running_service(
+    carrier: Carrier, conversions: Conversions, primary: Primary | None = None
+) -> AsyncIterator[CarrierService]:
+    """Convert the directory, and open the ports and the intake; the chains start with ``run``. Raises LedgerError."""
     with guarding_clock(carrier):
-        async with _open_service(carrier, primary) as service:
+        await asyncio.to_thread(conversions.convert_directory, carrier)
+        async with _open_service(carrier, conversions, primary) as service:
             yield service
 
 
 @asynccontextmanager
-async def _open_service(carrier: Carrier, primary: Primary | None) -> AsyncIterator[CarrierService]:
+async def _open_service(
+    carrier: Carrier, conversions: Conversions, primary: Primary | None
+) -> AsyncIterator[CarrierService]:
     settings = carrier.settings
     file = carrier.settings_file
     listen = parse_address(settings.listen, where=f"{file}: listen")
     api = parse_address(settings.api, where=f"{file}: api")
     hosts = load_config(node_options(settings.node, file), {}).allowed_hosts
     settlement_options(carrier)
-    service = CarrierService(carrier, running_intake)
+    service = CarrierService(carrier, running_intake, conversions)
     peers = web.Application()
     peers.router.add_routes(
         [web.get(PATH, PeerPort(service.transport_of, service.is_closed).handle), *invitation_routes(carrier)]
@@ -222,9 +227,6 @@ async def _open_service(carrier: Carrier, primary: Primary | None) -> AsyncItera
         # The intake first: its lock tells a second service on this directory why it cannot start.
         await service.start()
         service.tls.publish_api_certificate()
-        # Company details of release 1.4 get their digests. The doctor and each closing report any damage.
-        with suppress(LedgerError):
-            await asyncio.to_thread(save_contacts, carrier, {})
         stack.callback(asyncio.create_task(service.measure_disk()).cancel)
         stack.callback(run_in_background(service.account_lag.run()).cancel)
         stack.callback(asyncio.create_task(keep_noting_run(carrier)).cancel)
@@ -237,5 +239,5 @@ async def _open_service(carrier: Carrier, primary: Primary | None) -> AsyncItera
         await stack.enter_async_context(sending_notifications(service, gateway[MONEY], gateway[ALARMS]))
         await stack.enter_async_context(gateway[OVERVIEW].refreshing())
         await stack.enter_async_context(completing_moves(service))
-        await stack.enter_async_context(anchoring(service, gateway[MONEY].books))
+        await stack.enter_async_context(anchoring(service))
         yield service

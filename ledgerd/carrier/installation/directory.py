@@ -3,6 +3,7 @@
 ::
 
     carrier.toml          CarrierSettings
+    carrier.format        the format number of all this, from the first start on
     govern.pem            governance key, to be taken offline; govern.pub stays
     tls.pem, tls.key      certificate of the port for partners
     link.key              the copy of both that the standby and the workers have pinned
@@ -69,6 +70,7 @@ from ledgerd.base.runtime.keyfile import (
 )
 from ledgerd.base.runtime.toml_tables import toml_text
 from ledgerd.base.runtime.toml_writer import update_toml
+from ledgerd.carrier.installation.directory_format import read_format
 from ledgerd.carrier.installation.endpoint import parse_endpoint
 from ledgerd.carrier.installation.own_chains import (
     FORMER_SUFFIX,
@@ -308,7 +310,7 @@ class Carrier:
 
     @classmethod
     def open(cls, home: Path | None = None) -> Carrier:
-        """Read the directory ``home``, or else the one that the environment names. Raises ConfigError."""
+        """Read the directory ``home``, or else the one that the environment names. Raises LedgerError."""
         path = home_path(home)
         if is_standby(path) or is_standby(path.parent):
             raise ConfigError("this machine is a standby", where=str(path), hint="Run the command on the primary")
@@ -326,6 +328,7 @@ class Carrier:
             )
         file = path / SETTINGS_FILE
         table = read_toml(file)
+        read_format(path)
         if isinstance(endpoint := table.get("endpoint"), str) and endpoint and "://" not in endpoint:
             table["endpoint"] = parse_endpoint(endpoint, where=f"{file}: endpoint")
         settings = convert_table(table, CarrierSettings, where=str(file))

@@ -46,6 +46,7 @@ from ledgerd.carrier.service.account_lag import AccountLag
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.chain_settings import read_platform, read_routing
 from ledgerd.carrier.service.closing_notice import announce_closing
+from ledgerd.carrier.service.conversions import Conversions
 from ledgerd.carrier.service.destinations import ChainFacts, destinations_of
 from ledgerd.carrier.service.former_chains import FormerChains
 from ledgerd.carrier.service.own_chain import found_own_chain
@@ -86,10 +87,11 @@ class CarrierService:
     listen: Address
     intake: RunningIntake
 
-    def __init__(self, carrier: Carrier, running_intake: OpenIntake) -> None:
+    def __init__(self, carrier: Carrier, running_intake: OpenIntake, conversions: Conversions) -> None:
         """Read the directory. Raises ConfigError."""
         self.carrier = carrier
         self._running_intake = running_intake
+        self.conversions = conversions
         self.tls = ServiceTls(carrier)
         self.chains: dict[str, ChainRunner] = {}
         self.closed: dict[str, ChainFacts] = {}

@@ -19,7 +19,7 @@ from typing import Any, Final, Protocol
 import structlog
 from aiohttp import web
 
-from ledger.errors import LedgerError, StoreDamaged, StoreFull
+from ledger.errors import LedgerError, StoreDamaged
 from ledger.genesis import Genesis
 from ledger.partner_references import AgreementStarts
 from ledger.util.time_units import DAY_MS
@@ -53,7 +53,7 @@ from ledgerd.carrier.mediation.trunks.move_gate import MoveGate
 from ledgerd.carrier.service.account_api.api.extension import SETTLEMENT_API
 from ledgerd.carrier.service.chain_settings import agent_settings, node_config, read_links, settlement_settings
 from ledgerd.carrier.service.closing_notice import recall_closing, remember_closing
-from ledgerd.carrier.service.conversions import convert_rejected_counts, keep_erased_numbers
+from ledgerd.carrier.service.conversions import Conversions
 from ledgerd.carrier.service.destinations import cover_of_agreements
 from ledgerd.carrier.service.link_key_check import LinkKeyState, check_link_keys
 from ledgerd.carrier.service.local_settlement import local_page_requester, wake_after_final_blocks
@@ -99,6 +99,7 @@ class ChainHost(Protocol):
     """The trunks of all partners, without destinations."""
     routes_changed: asyncio.Event
     move_gate: MoveGate
+    conversions: Conversions
 
     @property
     def local_url(self) -> str:
@@ -467,8 +468,7 @@ class ChainRunner:
         settings = agent_settings(self.chain, self.platform, self.linking, url=self._url, api=self._host.local_api)
         settings = replace(settings, is_admitted=lambda: node.identity.member_id is not None)
         moved_counts = [CallCount(*count) for move in self.moves.values() for count in move.counts]
-        with contextlib.suppress(StoreFull):
-            await asyncio.to_thread(convert_rejected_counts, self.chain.spool, vault, moved_counts)
+        await asyncio.to_thread(self._host.conversions.before_agent, self.chain, vault, moved_counts)
         agent: ChainAgent
         if self.chain.is_carriers_own:
             self._new_legs = NewLegs(vault, settings.genesis)
@@ -478,6 +478,7 @@ class ChainRunner:
                 price_records=self._new_legs.price,
                 manifested_batch=self._host.router.store.manifests.last_batch,
                 wake_router=self._wake_router,
+                open_leftover_spool=self._host.conversions.open_leftover_spool,
             )
         else:
             agent = Agent(replace(settings, collect=self._host.wait_until_routed), vault)
@@ -502,8 +503,7 @@ class ChainRunner:
         def serve() -> None:
             structlog.contextvars.bind_contextvars(chain=self.chain.name)
             make_private_directory(self.chain.settlement)
-            if self.chain.is_carriers_own:
-                keep_erased_numbers(self.chain, agent.vault)
+            self._host.conversions.before_settlement(self.chain, agent.vault)
             settings = settlement_settings(self.chain, self.make_client(), outbox=self._host.outbox)
             if isinstance(settings.settlement, OwnAccountLog):
                 settings.settlement.final_records.local_vault = LocalVault(agent.vault, find_in_vault)

@@ -1,32 +1,39 @@
-"""Looks for data of release 1.3 when a chain starts, and imports a conversion only if there may be some."""
+"""What the service asks of ``ledgerd.upgrades``, which the command hands to it. Methods block."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from pathlib import Path
+from typing import Protocol
 
-from ledger.errors import LedgerError
-from ledgerd.base.runtime.logs import get_log
-from ledgerd.carrier.installation.directory import Chain
-from ledgerd.intake.agent.call_counts import REJECTED, CallCount, read_counts_since
+from ledgerd.carrier.billing.legs.call_database import DatabaseReader
+from ledgerd.carrier.billing.statements.account_log import AccountLog
+from ledgerd.carrier.installation.directory import Carrier, Chain
+from ledgerd.carrier.mediation.router.own_chain_agent import LeftoverSpool
+from ledgerd.intake.agent.call_counts import CallCount
 from ledgerd.intake.vault.vault import Vault
 
 
-def convert_rejected_counts(directory: Path, vault: Vault, moved: Iterable[CallCount]) -> None:
-    """Convert a chain's counts of rejected calls. moved: the counts of former chains. Blocks; raises StoreError."""
-    former = [*read_counts_since(vault, 0, (REJECTED,)), *(count for count in moved if count.outcome == REJECTED)]
-    if former:
-        from ledgerd.upgrades.from_1_3.former_counts import add_to_dead_letters
+class Conversions(Protocol):
+    """The conversions of a carrier's data. Each does nothing if it finds none, and can be repeated after a kill."""
 
-        add_to_dead_letters(directory, former)
+    def convert_directory(self, carrier: Carrier) -> None:
+        """Run before anything else reads the directory. Raises StoreError."""
 
+    def before_agent(self, chain: Chain, vault: Vault, moved: Iterable[CallCount]) -> None:
+        """Run once a chain's vault is open. moved: the counts of its former chains. Raises StoreError."""
 
-def keep_erased_numbers(chain: Chain, vault: Vault) -> None:
-    """Keep the digits that price the calls of erased persons. Blocks; after a failure, the next start tries again."""
-    try:
-        if any(erasure.kind == "subject" for erasure in vault.erasure.logged_erasures()):
-            from ledgerd.upgrades.from_1_3.earlier_erasures import store_erased_digits
+    def before_settlement(self, chain: Chain, vault: Vault) -> None:
+        """Run while a chain's settlement database is closed."""
 
-            store_erased_digits(chain, vault)
-    except LedgerError as error:
-        get_log("service").warning("settlement: reading calls failed", chain=chain.name, error=error.sentence())
+    def open_leftover_spool(self, directory: Path) -> LeftoverSpool | None:
+        """Return the spool of the carrier's chain, if it has one. Raises StoreError."""
+
+    def adopt_retention(self, former: Vault, own: Vault, own_chain: Chain) -> None:
+        """Prepare the carrier's vault for an account that is on a chain of its own. Raises LedgerError."""
+
+    def move_account(self, chain: Chain, settlement: AccountLog, tables: DatabaseReader, vault: Vault) -> None:
+        """Move such an account, once its running chain has recorded all calls. Raises LedgerError."""
+
+    def finish_move(self, chain: Chain) -> None:
+        """Move the rest, once that chain has stopped. Raises LedgerError."""

@@ -217,8 +217,6 @@ class FormerChains:
         return None if own is None else own.agent
 
     async def _move(self, runner: ChainRunner) -> None:
-        from ledgerd.upgrades.from_1_2.account_move import adopt_retention, move_account
-
         host = self._host
         chain = runner.chain
         if chain.read_settings().peers:
@@ -230,7 +228,7 @@ class FormerChains:
         follower = runner.settlement.follower
         if own is None or agent is None or follower is None:
             return
-        await asyncio.to_thread(adopt_retention, agent.vault, own.vault, host.carrier.own_chain)
+        await asyncio.to_thread(host.conversions.adopt_retention, agent.vault, own.vault, host.carrier.own_chain)
         settlement = settlement_settings(chain, runner.make_client()).settlement
         try:
             async with host.paused_router():
@@ -240,7 +238,8 @@ class FormerChains:
             async with agent.without_retries():
                 await self._wait_until(lambda: not agent.backlog, "it has calls that are not recorded yet")
                 try:
-                    await run_in_thread(partial(move_account, chain, settlement, follower.tables, agent.vault))
+                    move = host.conversions.move_account
+                    await run_in_thread(partial(move, chain, settlement, follower.tables, agent.vault))
                 finally:
                     # A move may fail after its rename, and the service may have stopped the chain by then.
                     if chain.has_moved:
@@ -271,9 +270,13 @@ class FormerChains:
         for chain in list(self._unfinished):
             if (agent := self._own_agent()) is None or chain.path.name in self._host.chains:
                 continue
-            if self._is_due(chain.name) and await self._attempt(chain.name, _finish(chain, agent)):
+            if self._is_due(chain.name) and await self._attempt(chain.name, self._finish(chain, agent)):
                 self._unfinished.remove(chain)
                 self.failures.pop(chain.path.name, None)
+
+    async def _finish(self, chain: Chain, own_agent: ChainAgent) -> None:
+        await asyncio.to_thread(self._host.conversions.finish_move, chain)
+        await own_agent.reload_dead_letters()
 
     async def _apply_retention(self) -> None:
         """Apply the policy of the carrier's vault to the former vaults, which have no agent to do so."""
@@ -297,13 +300,6 @@ class FormerChains:
                 for month in vault.erasure.apply_retention(time_ms):
                     log.info("retention: month deleted", month=month.what, records=month.records, held=month.held)
                 vault.erasure.note_confirmed_time(time_ms)
-
-
-async def _finish(chain: Chain, own_agent: ChainAgent) -> None:
-    from ledgerd.upgrades.from_1_2.account_move import finish_move
-
-    await asyncio.to_thread(finish_move, chain)
-    await own_agent.reload_dead_letters()
 
 
 def _has_account(former: Chain) -> bool:

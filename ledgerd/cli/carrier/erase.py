@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import sys
+from contextlib import suppress
 from functools import partial
 from typing import Annotated
 
@@ -85,6 +86,12 @@ def erase(
 
 
 def _erase_from_carrier(carrier: Carrier, request: ErasureRequest) -> ErasureReport:
+    from ledgerd.upgrades.steps import convert_directory
+
+    # A service has converted the directory whose lock it holds.
+    with keep_owner(carrier.path), suppress(StoreLocked):
+        if not request.dry_run:
+            convert_directory(carrier)
     erasure = CarrierErasure.begin(carrier, read_platform(carrier), request, partial(keep_prices, carrier, None))
     with keep_owner(carrier.path):
         if _is_served(carrier):

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ledger.errors import ConfigError, LedgerError
+from ledger.errors import ConfigError, LedgerError, StoreDamaged
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.cli.common.carrier_defaults import Home, open_node_directory, tokens_for
 from ledgerd.cli.common.options import Json, Urls, choose_urls, read_token
@@ -138,6 +138,7 @@ def _with_node_files(findings: list[DoctorFinding], node: NodeDirectory) -> list
 
 def _examine_carrier(home: Path | None, chain: str, timeout_s: float) -> list[DoctorFinding]:
     from ledgerd.carrier.installation.directory import Carrier
+    from ledgerd.carrier.installation.directory_format import FORMAT_FILE
     from ledgerd.doctor.file_findings import damaged_file, examine_owners
     from ledgerd.doctor.service_findings import examine_service
     from ledgerd.doctor.standby_findings import examine_standby
@@ -154,6 +155,8 @@ def _examine_carrier(home: Path | None, chain: str, timeout_s: float) -> list[Do
             raise
         file = home_path(home) / SETTINGS_FILE
         return [damaged_file(file, error if file.exists() else ConfigError("the file is missing"))]
+    except StoreDamaged as error:
+        return [damaged_file(home_path(home) / FORMAT_FILE, error)]
     return examine_service(carrier, timeout_s=timeout_s, chain_name=chain and carrier.chain(chain).name)
 
 

@@ -13,9 +13,13 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from ledger.state.agreements import pair_of
+from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.carrier.billing.formats.price_lists import PriceRow, conditions_from_terms, rate_of
 from ledgerd.carrier.billing.journal.earlier_journals import EarlierTerms, read_deck, read_terms
-from ledgerd.carrier.billing.journal.own_journal import OwnJournal
+from ledgerd.carrier.billing.journal.own_journal import JournalEntry, OwnJournal
+from ledgerd.carrier.installation.directory import Chain
+from ledgerd.carrier.installation.own_chains import read_own_partner
 from ledgerd.rating.decks.price_conditions import PriceListConditions
 from ledgerd.rating.decks.rate_table import RateTerms
 from ledgerd.rating.periods import Calendar
@@ -31,7 +35,18 @@ class _Agreement(NamedTuple):
     stored: EarlierTerms
 
 
-def copy_decks_to_schedule(journal: OwnJournal, store: ScheduleStore, own: str, partner: str) -> None:
+def convert_rates(chain: Chain) -> None:
+    """Give the account on a chain of its own a schedule, unless it has one. Raises LedgerError."""
+    if not chain.has_single_account:
+        return
+    journal = OwnJournal(chain.settlement, read_secret(chain.member_secret))
+    if not journal.has_schedule:
+        with journal.changing():
+            _copy_decks(journal, journal.rates, chain.carrier.name, read_own_partner(chain.settlement))
+            journal.append(JournalEntry(now_ms(), rate_steps=len(journal.rates.read().steps)))
+
+
+def _copy_decks(journal: OwnJournal, store: ScheduleStore, own: str, partner: str) -> None:
     """Create the schedule, with an upload for each deck that applies at some time. Raises StoreError."""
     # If the journal is lost, this fails before any schedule is replaced.
     journal.read_entry(1)

@@ -1,1 +1,1 @@
-"""Converts the spool, the counts and the erased calls that release 1.3 left on the carrier's chain."""
+"""Converts the books of release 1.3, and the spool, counts and erased calls that it left on the carrier's chain."""

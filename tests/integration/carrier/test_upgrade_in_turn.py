@@ -14,6 +14,7 @@ from harness.warm_start import run_program, start_speaking
 
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.installation.directory_format import FORMAT_FILE, FORMAT_VERSION, read_format
 from ledgerd.carrier.upkeep.standby.link import read_primary_link
 from ledgerd.rating.periods import format_day
 from tests.carrier_kit import CLOCK_VARIABLES, free_addresses
@@ -285,6 +286,28 @@ def test_held_calls_a_dispute_and_balances_survive_upgrades_under_load(parties, 
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("parties", [LATEST_RELEASE], indirect=True)
+def test_a_standby_follows_an_earlier_primary_and_converts_when_it_is_promoted(parties):
+    alpha, beta = parties
+    calls = [Call(AGREED, 100), Call(AGREED, 11, "beta")]
+    with ExitStack() as stack:
+        standby = Standby(alpha, stack)
+        standby.upgrade()
+        for party in parties:
+            party.send(calls)
+        wait_for_calls(parties, (AGREED, AGREED), len(calls))
+        standby.wait_for_update()
+        assert not list(standby.home.rglob(FORMAT_FILE))
+
+        standby.take_over(alpha)
+        alpha.programs = None
+        assert read_format(standby.home) == FORMAT_VERSION
+        alpha.wait_until_running(alpha.partner)
+        wait_for_calls(parties, (AGREED, AGREED), len(calls))
+        assert settle(alpha, beta, AGREED) == owed_by_alpha(calls)
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("parties", [LATEST_RELEASE], indirect=True)
 def test_carriers_with_standbys_upgrade_and_fail_over(parties):
     """A standby follows through the upgrades, and takes over with every call and each signed balance."""
     alpha, beta = parties
@@ -297,6 +320,7 @@ def test_carriers_with_standbys_upgrade_and_fail_over(parties):
             for party, standby in standbys.items():
                 standby.upgrade()
                 standby.wait_for_update()
+                assert not list(standby.home.rglob(FORMAT_FILE))
                 upgrade(party)
                 standby.wait_for_update()
             wait_for_calls(parties, (AGREED, AGREED), len(settled))

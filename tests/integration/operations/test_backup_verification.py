@@ -41,7 +41,7 @@ DISPENSABLE = {
 OPTIONAL = (
     *("govern.pem deleted", "node.toml deleted", "platform.token deleted", "books.head deleted"),
     *("profiles/* deleted", "profiles/* emptied", "*/agent-spool deleted", "*/calls.duckdb deleted"),
-    "chains/*/agent/FORMAT deleted",
+    *("chains/*/agent/FORMAT deleted", "carrier.format deleted"),
 )
 """A directory may be like this without any damage, or the program creates the file again."""
 

@@ -31,6 +31,7 @@ from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, corrected_d
 from ledgerd.intake.cdr.trunks.assigned import Trunk
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
 from ledgerd.setup.free_ports import reserve_port
+from ledgerd.upgrades.service_conversions import ServiceConversions
 from tests.carrier_kit import FAST, make_carrier
 from tests.integration.service.billing_model import NAMES
 from tests.service_kit import Served
@@ -135,7 +136,7 @@ class Service:
             loop.set_default_executor(ThreadPoolExecutor(THREADS_MAX))
             self._stop.set_result(lambda: loop.call_soon_threadsafe(stop.set))
             try:
-                await serve_carrier(self.carrier, stop, started.set_result)
+                await serve_carrier(self.carrier, ServiceConversions(), stop, started.set_result)
             except Exception as error:
                 if started.done():
                     raise

@@ -5,15 +5,24 @@
 
 import os
 import shutil
+import subprocess
+import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal
 
 import pytest
 
+from ledgerd.base.runtime.keyfile import read_secret
+from ledgerd.carrier.billing.books.books_file import BooksFile
+from ledgerd.carrier.billing.journal.own_accounts import OwnAccounts
+from ledgerd.carrier.installation.directory import Carrier
+from ledgerd.carrier.installation.directory_format import FORMAT_VERSION, read_format
+from ledgerd.upgrades.from_1_3.json_books import read_any_books
 from tests.integration.fault_kit import fill, small_disk
 from tests.integration.legs.kit import REAL_DAY, amounts_of
 from tests.integration.service.whole_way_kit import RefusedError
+from tests.integration.upgrades import killed_steps
 from tests.integration.upgrades.upgrade_kit import BETA, CALLS, EARLIER, ERASED, EVE, EVE_CALLS, PAID, UpgradedCarrier
 from tests.schema_kit import check_schemas
 
@@ -169,6 +178,25 @@ def test_the_first_starts_are_killed(alpha):
     for pattern in KILLS[alpha.release][0 if IS_WIDER else -2 :]:
         alpha.kill_at_change_of(pattern)
     check_after_restart(alpha)
+
+
+def describe_accounts(home):
+    """Return the number of steps and the uploads of each account."""
+    return {
+        partner: (account.revision, [(each.tariff, each.time_ms) for each in account.schedule.read().uploads])
+        for chain in Carrier.open(home).chains()
+        for partner, account in OwnAccounts(chain.settlement, read_secret(chain.member_secret), "alpha").read().items()
+    }
+
+
+def test_the_steps_are_killed_at_each_sync(alpha, tmp_path):
+    books = read_any_books(alpha.carrier.path)
+    subprocess.run([sys.executable, "-m", killed_steps.__name__, alpha.carrier.path, tmp_path / "copies"], check=True)
+    *killed, whole = sorted((tmp_path / "copies").iterdir())
+    accounts = describe_accounts(whole)
+    assert (bool(killed), bool(books.log), accounts.keys()) == (True, True, {"beta", "gamma"})
+    for home in (*killed, whole):
+        assert (read_format(home), BooksFile(home).read(), describe_accounts(home)) == (FORMAT_VERSION, books, accounts)
 
 
 @pytest.mark.skipif(not IS_WIDER, reason="LEDGERD_UPGRADES is not set")

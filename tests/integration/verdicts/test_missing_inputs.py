@@ -46,6 +46,7 @@ OPTIONAL = {
             "*/trunks.history *",
         ),
         *("*/agent/cursor *", "*/agent/id *", "*/agent/watch*", "* alpha/books.head *", "*/agent/FORMAT remove"),
+        "*/carrier.format remove",
     ],
     "catches up from the chain or the vault": ["*/calls.duckdb age", "*/beta/settlement age", "*/beta/agent age"],
     "need not exist, and nothing else records that it did": [

@@ -71,11 +71,3 @@ def test_each_program_imports_only_the_modules_it_needs(
     found = {*done.stdout.splitlines()[-1].split()}
     assert loaded <= found, done.stderr
     assert found & (BY_NOBODY | not_loaded) == set()
-
-
-@pytest.mark.slow
-def test_the_service_imports_conversions_only_when_it_needs_them() -> None:
-    code = "import sys, ledgerd.carrier.app.main; print(*sys.modules)"
-    modules = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.split()
-    assert "ledgerd.carrier.service.conversions" in modules
-    assert "ledgerd.upgrades" not in modules

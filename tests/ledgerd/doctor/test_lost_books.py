@@ -11,6 +11,7 @@ from ledgerd.carrier.billing.books.facts import BilledPeriod
 from ledgerd.carrier.billing.books.requests import PaymentRequest
 from ledgerd.doctor.file_findings import examine_files
 from ledgerd.rating.periods import parse_period_days
+from ledgerd.upgrades.steps import convert_directory
 from tests.carrier_kit import make_carrier
 from tests.ledgerd.carrier.billing.books.kit import Books
 from tests.ledgerd.carrier.billing.books.test_entries import RELEASED
@@ -45,6 +46,7 @@ def test_books_that_lost_their_conversion_are_repaired_with_or_without_the_earli
     file, marker = carrier.path / "books.json", carrier.path / "books.payments"
     shutil.copy(RELEASED / "books.json", file)
     marker.touch()
+    convert_directory(carrier)
     earlier = Books(carrier.path).read()
     Books(carrier.path).pay("2027-01", "1")
     # The log is damaged from its first line on, and there is no backup of it.
@@ -61,6 +63,7 @@ def test_books_that_lost_their_conversion_are_repaired_with_or_without_the_earli
         assert "books.json" in finding.what
         marker.unlink()
     assert list(examine_files(carrier)) == []
+    convert_directory(carrier)
     books = Books(carrier.path)
     if not has_copy:
         assert books.read().log == ()

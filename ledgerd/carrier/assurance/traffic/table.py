@@ -30,6 +30,7 @@ from ledgerd.carrier.assurance.traffic.spellings import Spellings
 from ledgerd.carrier.assurance.traffic.sums import SUM_TABLES, UNSUMMED, current_sql, losses_sql, moves_sql, summing_sql
 from ledgerd.carrier.billing.legs.call_database import BLOCK_BYTES
 from ledgerd.carrier.billing.legs.damaged_database import first_line, is_damage
+from ledgerd.node.backup.installation import TRAFFIC_FILES
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -163,13 +164,8 @@ class TrafficDatabase:
 
 def delete_database(path: Path) -> None:
     """Delete a database that is not open, and all else that was derived from legs. Raises OSError."""
-    delete_earlier_database(path)
     _delete(path.parent, f"{path.name}*")
-
-
-def delete_earlier_database(path: Path) -> None:
-    """Delete the file that release 1.3 had beside this one, with its copy of every call. Raises OSError."""
-    _delete(path.parent, "traffic.duckdb*")
+    _delete(path.parent, TRAFFIC_FILES)
 
 
 def delete_temporary_files(path: Path) -> None:

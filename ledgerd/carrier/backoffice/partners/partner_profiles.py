@@ -44,10 +44,7 @@ class PartnerProfile:
 
     def read(self) -> Profile:
         """Return the profile, which is empty until something is saved."""
-        if not self._path.exists():
-            return Profile()
-        profile = read_profile(self._path)
-        return profile._replace(decks={key: _with_notices(deck) for key, deck in profile.decks.items()})
+        return read_profile(self._path) if self._path.exists() else Profile()
 
     def update(self, change: Callable[[Profile], Profile]) -> None:
         """Change the profile atomically, unless the result could not be read back."""
@@ -121,15 +118,6 @@ def deck_key(direction: str, product: str) -> str:
     return f"{direction}-{product}" if product else direction
 
 
-def _with_notices(deck: DeckProfile) -> DeckProfile:
-    """Return a deck's profile in which undeclared terms stop no closing. Release 1.4.0 stored that they do."""
-    questions = tuple(
-        msgspec.structs.replace(question, stops_closing=False) if question.subject in UNDECLARED_TERMS else question
-        for question in deck.questions
-    )
-    return msgspec.structs.replace(deck, questions=questions)
-
-
 def _as_question(guess: Guess, upload: str) -> DeckQuestion:
     return DeckQuestion(
         subject=guess.subject,
@@ -137,5 +125,5 @@ def _as_question(guess: Guess, upload: str) -> DeckQuestion:
         confirm=dict(guess.confirm),
         alternatives={other.reading: dict(other.options) for other in guess.alternatives},
         upload=upload,
-        stops_closing=not guess.is_default,
+        stops_closing=not guess.is_default and guess.subject not in UNDECLARED_TERMS,
     )

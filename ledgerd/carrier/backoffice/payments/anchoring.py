@@ -20,7 +20,6 @@ from ledger.transaction import Kind
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.ticks import poll_until
-from ledgerd.carrier.billing.books.books_file import BooksFile
 from ledgerd.carrier.billing.statements.own_account_log import OwnAccountLog
 from ledgerd.carrier.installation.books_log import BooksChanged, file_version, open_books_log
 from ledgerd.carrier.installation.checkpoints import (
@@ -49,9 +48,9 @@ NOT_ANCHORED_TASK: Final = ServiceTask(
 
 
 @asynccontextmanager
-async def anchoring(service: CarrierService, books: BooksFile) -> AsyncIterator[None]:
+async def anchoring(service: CarrierService) -> AsyncIterator[None]:
     """Record checkpoints in the background until the ``with`` block ends."""
-    writer = _CheckpointWriter(service, books)
+    writer = _CheckpointWriter(service)
     task = run_in_background(writer.run())
     try:
         yield
@@ -62,10 +61,9 @@ async def anchoring(service: CarrierService, books: BooksFile) -> AsyncIterator[
 
 
 class _CheckpointWriter:
-    def __init__(self, service: CarrierService, books: BooksFile) -> None:
+    def __init__(self, service: CarrierService) -> None:
         self._service = service
         self._books = open_books_log(service.carrier.path)
-        self._convert_earlier_books = books.convert
         self.lock = asyncio.Lock()
         self._accounts: OwnAccountLog | None = None
         """Those whose chain has anchors, and whose earlier data is named by steps."""
@@ -130,8 +128,6 @@ class _CheckpointWriter:
                 # The damage is reported elsewhere, and the account's next step has the digests.
                 with suppress(StoreDamaged):
                     account.journal.name_earlier_data()
-            with suppress(StoreDamaged):
-                self._convert_earlier_books()
             self._accounts = accounts
         if self._anchor is None:
             anchor = read_anchor(accounts.signer)

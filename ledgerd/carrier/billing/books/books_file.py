@@ -1,12 +1,8 @@
-"""The periods, entries and payments in the log of the books.
-
-Earlier releases kept them in ``books.json``. That file is copied to the log when the books are anchored, or changed.
-"""
+"""The periods, entries and payments in the log of the books."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 from threading import RLock
@@ -15,7 +11,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from ledger.storage.durable_files import read_if_present, replace_file
+from ledger.storage.durable_files import read_if_present
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.billing.books.books import CarrierBooks
 from ledgerd.carrier.billing.books.facts import BilledPeriod
@@ -28,27 +24,32 @@ from ledgerd.carrier.installation.books_log import (
     make_entry,
     open_books_log,
 )
+from ledgerd.carrier.installation.directory_format import not_converted
 
-_CONVERTED: Final = b'{"format":3,"moved_to":"books.log"}'
-"""Replaces a converted ``books.json``. Without the file, an earlier release would start with empty books."""
+JSON_FILE: Final = "books.json"
+"""The books in the form without a log. They must never be taken for empty ones."""
+CONVERTED: Final = b'{"format":3,"moved_to":"books.log"}'
+"""Its contents once the log has them."""
 _RECORD_DECODER: Final = msgspec.json.Decoder(Record)
 
 
-class _Format(msgspec.Struct):
-    format: int = 1
-
-
-def _decode_earlier(data: bytes) -> CarrierBooks:
-    from ledgerd.upgrades.from_1_2.books import decode_first_format
-
-    try:
-        is_first_format = msgspec.json.decode(data, type=_Format).format == 1
-        books = decode_first_format(data) if is_first_format else msgspec.json.decode(data, type=CarrierBooks)
-    except (msgspec.DecodeError, UnicodeDecodeError):
-        hint = "Restore the file from a backup. Without one, delete it and books.payments, and restart"
-        raise damaged_books("the file cannot be read", "books.json", hint) from None
-    # The file does not say in which order its periods and records were added.
-    return replace(books, periods=tuple(replace(period, position=0) for period in books.periods))
+def read_unconverted(home: Path, contents: LogContents) -> bytes | None:
+    """Return ``books.json`` if a log lacks it; empty if that file is lost. Raises StoreError."""
+    data = read_if_present(home / JSON_FILE)
+    converted = [entry.decode(str) for entry in contents.entries if entry.kind == "conversion"]
+    # If this marker exists, so must the file.
+    if data is None and (converted or not (home / "books.payments").exists()):
+        return None
+    if data == CONVERTED:
+        if not converted:
+            raise damaged_books("the log lacks the entries that were moved to it from books.json")
+        return None
+    if sha256(data or b"").hexdigest() in converted:
+        return None
+    if any(entry.kind in {"record", "period"} for entry in contents.entries):
+        hint = "Move the file away, or restore it together with books.log and books.head"
+        raise damaged_books("the file does not belong to the present log", JSON_FILE, hint)
+    return data or b""
 
 
 def _key_of(period: BilledPeriod) -> tuple[str, str, str]:
@@ -73,7 +74,8 @@ def _with_entries(books: CarrierBooks, entries: Sequence[LogEntry]) -> CarrierBo
     return CarrierBooks(periods=tuple(periods.values()), log=tuple(log))
 
 
-def _entries_of(books: CarrierBooks) -> Iterator[LogEntry]:
+def entries_of(books: CarrierBooks) -> Iterator[LogEntry]:
+    """Yield the entries with which some books are added to the log."""
     for period in books.periods:
         yield make_entry("period", period, actor=period.actor, time_ms=now_ms())
     for record in books.log:
@@ -89,17 +91,13 @@ class BooksFile:
         self._lock = RLock()
         self._contents = LogContents()
         self._books = CarrierBooks()
-        self._earlier_file = home / "books.json"
-        self._earlier_marker = home / "books.payments"
-        """If it exists, so must ``books.json``."""
-        self._earlier_version: object = ()
-        self._unconverted: tuple[str, CarrierBooks] | None = None
-        """The hash and the contents of ``books.json``, until the log has them."""
+        self._json_file = home / JSON_FILE
+        self._checked_version: object = ()
 
     def read(self) -> CarrierBooks:
         """Return the books."""
         with self._lock:
-            earlier_version = file_version(self._earlier_file)
+            json_version = file_version(self._json_file)
             contents = self._log.read()
             if contents is not self._contents:
                 if not contents.continues(self._contents):
@@ -107,36 +105,11 @@ class BooksFile:
                     raise damaged_books("the log has lost lines since it was last read", hint=hint)
                 self._books = _with_entries(self._books, contents.entries[len(self._contents.entries) :])
                 self._contents = contents
-                if self._unconverted is not None:
-                    self._earlier_version = ()
-            if earlier_version != self._earlier_version:
-                self._unconverted = self._read_unconverted()
-                self._earlier_version = earlier_version
-            return self._books if self._unconverted is None else self._unconverted[1]
-
-    def _read_unconverted(self) -> tuple[str, CarrierBooks] | None:
-        data = read_if_present(self._earlier_file)
-        converted = [entry.decode(str) for entry in self._contents.entries if entry.kind == "conversion"]
-        if data is None and (converted or not self._earlier_marker.exists()):
-            return None
-        if data == _CONVERTED:
-            if not converted:
-                raise damaged_books("the log lacks the entries that were moved to it from books.json")
-            return None
-        if (digest := sha256(data or b"").hexdigest()) in converted:
-            return None
-        books = _decode_earlier(data or b"")
-        if self._books != CarrierBooks():
-            hint = "Move the file away, or restore it together with books.log and books.head"
-            raise damaged_books("the file does not belong to the present log", "books.json", hint)
-        return digest, books
-
-    def convert(self) -> None:
-        """Copy the books of an earlier release to the log, unless that has been done."""
-        with self._lock:
-            self.read()
-            if self._unconverted is not None:
-                self._write(CarrierBooks())
+            if json_version != self._checked_version:
+                if read_unconverted(self._json_file.parent, contents) is not None:
+                    raise not_converted("the books", self._json_file)
+                self._checked_version = json_version
+            return self._books
 
     def add_periods(self, periods: Iterable[BilledPeriod]) -> None:
         """Add the periods that are new, and mark those that were superseded."""
@@ -188,12 +161,4 @@ class BooksFile:
             self.append(missing)
 
     def _write(self, added: CarrierBooks) -> None:
-        if self._unconverted is None:
-            self._log.append(lambda _: list(_entries_of(added)))
-            return
-        digest, earlier = self._unconverted
-        conversion = make_entry("conversion", digest, actor="", time_ms=now_ms())
-        self._log.append(lambda _: [conversion, *_entries_of(earlier), *_entries_of(added)])
-        # If the file stays after a crash or a failure here, its hash shows that it was converted.
-        with suppress(OSError):
-            replace_file(self._earlier_file, _CONVERTED)
+        self._log.append(lambda _: list(entries_of(added)))

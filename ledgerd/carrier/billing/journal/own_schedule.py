@@ -15,6 +15,7 @@ from pathlib import Path
 
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.billing.journal.own_journal import JournalEntry, OwnJournal
+from ledgerd.carrier.installation.directory_format import not_converted
 from ledgerd.rating.schedule.database import damaged
 from ledgerd.rating.schedule.rates import Upload
 from ledgerd.rating.schedule.store import Schedule
@@ -33,10 +34,11 @@ class OwnSchedule:
         self._last_read: tuple[object, Sequence[Upload]] = None, ()
 
     def read(self) -> Schedule:
-        """Return the rates that count. The first call migrates an account of release 1.2.0."""
+        """Return the rates that count."""
         if not (counted := self.journal.rate_steps) and not self.journal.has_schedule:
-            self._migrate()
-            counted = self.journal.rate_steps
+            # A lost journal has its own error.
+            self.journal.read_entry(1)
+            raise not_converted("the account's rates", self.journal.path)
         schedule = self._schedule
         if len(schedule.steps) != counted:
             steps = self._read_stored()
@@ -92,14 +94,6 @@ class OwnSchedule:
                 if upload.undone_ms is None:
                     self.store.undo(upload.number, actor=actor, time_ms=now_ms())
             self.publish()
-
-    def _migrate(self) -> None:
-        with self.journal.changing():
-            if not self.journal.has_schedule:
-                from ledgerd.upgrades.from_1_2.earlier_decks import copy_decks_to_schedule
-
-                copy_decks_to_schedule(self.journal, self.store, self.own, self.partner)
-                self.journal.append(JournalEntry(now_ms(), rate_steps=len(self.store.read().steps)))
 
 
 def _version_of(path: Path) -> object:

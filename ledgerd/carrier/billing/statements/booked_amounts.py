@@ -24,6 +24,7 @@ from ledgerd.carrier.billing.statements.dated_account import ClosedAt, books_at,
 from ledgerd.carrier.billing.statements.letterhead import read_title
 from ledgerd.carrier.billing.statements.statement_bills import describe_rows, has_books, read_bills
 from ledgerd.carrier.billing.statements.statement_history import StatementHistory
+from ledgerd.carrier.billing.statements.without_bills.amounts import find_unpaid
 from ledgerd.rating.currencies import format_money
 from ledgerd.rating.periods import format_day, overlaps, parse_period_days
 
@@ -113,9 +114,7 @@ def add_shared_account(
 
 
 def _deduct_credit(review: StatementReview, books: CarrierBooks, signings: Sequence[ClosedAt]) -> dict[str, str]:
-    """Return what the PDF of the last of some signings asked for in the release that signed it."""
-    from ledgerd.upgrades.from_1_8.earlier_amounts import find_unpaid
-
+    """Return what the PDF of the last of some signings asked for, if it deducts credit."""
     return {
         currency: format_money(abs(usable_part(find_unpaid(books, review.partner, currency, signings), owed)), currency)
         for currency, owed in owed_by(review.partner, review.payments).items()

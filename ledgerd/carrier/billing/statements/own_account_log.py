@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from contextlib import AbstractContextManager, suppress
 from pathlib import Path
 
-from ledger.errors import LedgerError, StoreDamaged, StoreError
+from ledger.errors import LedgerError, StoreError
 from ledger.partner_references import ReferenceSecret
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.billing.formats.account_parts import Correction, TimeShift
@@ -65,16 +65,12 @@ class OwnAccountLog(AccountLog):
     def refresh_terms(self, events: Sequence[ChainEvent]) -> tuple[list[ReferenceSecret], AgreedTerms]:  # noqa: ARG002
         """Complete interrupted steps; return all link keys, and their terms."""
         for partner, account in self.accounts.read().items():
-            if (damage := self.find_damage(partner)) is None:
+            if self.find_damage(partner) is None:
                 account.schedule.publish()
                 account.journal.enter_in_log()
                 # Until this succeeds, the bills are computed whenever they are read.
                 with suppress(StoreError):
                     store_earlier_bills(account.journal)
-            elif not isinstance(damage, StoreDamaged) and account.revision and not account.journal.rate_steps:
-                # The rates of release 1.2.0 cannot be converted yet, e.g. on a full disk. Reading the account's calls
-                # now would show them without prices, and it is the only one on its chain.
-                raise damage
         links = self.key_store.read_reference_keys()
         agreed = self.read_terms(links)
         # Terms that a command stored between the two reads seem to lack their keys.

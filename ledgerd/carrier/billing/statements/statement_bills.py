@@ -24,6 +24,7 @@ from ledgerd.carrier.billing.statements.account_books import (
     read_books_of,
 )
 from ledgerd.carrier.billing.statements.account_state import NO_CURRENCY
+from ledgerd.carrier.billing.statements.without_bills.bills import compute_earlier_bills
 from ledgerd.node.backup.books_gap import read_books_gap
 from ledgerd.rating.currencies import format_money
 from ledgerd.rating.periods import Days, format_day, overlaps, parse_period_days
@@ -72,8 +73,6 @@ def _list_missing(journal: OwnJournal) -> set[str]:
 def _compute_missing(journal: OwnJournal) -> dict[str, list[Bill]]:
     if not (digests := _list_missing(journal)):
         return {}
-    from ledgerd.upgrades.from_1_8.earlier_bills import compute_earlier_bills
-
     return compute_earlier_bills(read_books_of(journal), journal, digests)
 
 

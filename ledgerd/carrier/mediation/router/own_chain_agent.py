@@ -13,12 +13,14 @@ import contextlib
 import sqlite3
 from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
+from pathlib import Path
+from typing import Protocol
 
 from ledger.emergency_priority import URGENT_RECORDS_MAX, may_be_urgent
 from ledger.errors import StoreError
 from ledger.storage.durable_files import disk_errors
 from ledgerd.base.runtime.batch_turns import batch_turn
-from ledgerd.base.runtime.clock import now_ms, steady_ms
+from ledgerd.base.runtime.clock import LedgerClock, now_ms, steady_ms
 from ledgerd.base.runtime.spool_files import check_or_write_format
 from ledgerd.base.runtime.ticks import poll_until
 from ledgerd.intake.agent.agent_service import PURGE_POLL_S, PURGE_S
@@ -26,16 +28,35 @@ from ledgerd.intake.agent.building.build_results import BuiltRecord, RejectedDoc
 from ledgerd.intake.agent.building.routed_sides import BatchReceipt, RoutedSide, SideFate
 from ledgerd.intake.agent.chain_agent import IDLE_S, PACING_MS_MAX, RESUME_POLL_S, AgentSettings, ChainAgent
 from ledgerd.intake.agent.delivery.node_selection import BACKOFF_MS_MAX
-from ledgerd.intake.agent.delivery.outbox import SignedTransaction
+from ledgerd.intake.agent.delivery.outbox import Outbox, SignedTransaction
 from ledgerd.intake.agent.delivery.record_window import WaitingCallScanner
 from ledgerd.intake.agent.delivery.routed_batches import read_last_batch, save_batch
-from ledgerd.intake.agent.recorder import BuiltBatch, CandidateRecord, PriceRecords
+from ledgerd.intake.agent.recorder import BuiltBatch, CandidateRecord, PriceRecords, Recorder
 from ledgerd.intake.agent.spool.frames import Frame, detach_slip
-from ledgerd.intake.agent.spool.spool import has_spool
 from ledgerd.intake.agent.spool_processor import AHEAD_RECORDS_MAX
 from ledgerd.intake.cdr.call_routes import decode_slip
 from ledgerd.intake.cdr.platforms.registry import Adapters
 from ledgerd.intake.vault.vault import Vault
+
+
+class LeftoverSpool(Protocol):
+    """A spool in the agent's directory, which is recorded and then deleted. Methods block, and raise StoreError."""
+
+    unread_count: int
+    oldest_ms: int | None
+
+    @property
+    def exists(self) -> bool:
+        """Whether its files are still there."""
+
+    def compare_with(self, outbox: Outbox, open_gap: Callable[[], None]) -> None:
+        """Skip the documents that the vault has, and open a gap if it lacks earlier ones."""
+
+    def record_next(self, outbox: Outbox, recorder: Recorder, clock: LedgerClock) -> bool:
+        """Record the next batch; return whether there was one."""
+
+    def close(self) -> None:
+        """Release its files."""
 
 
 class OwnChainAgent(ChainAgent):
@@ -49,10 +70,12 @@ class OwnChainAgent(ChainAgent):
         price_records: PriceRecords,
         manifested_batch: int,
         wake_router: Callable[[], None],
+        open_leftover_spool: Callable[[Path], LeftoverSpool | None],
     ) -> None:
         """manifested_batch: the last batch that the router has a manifest of. Raises StoreError, ConfigError."""
         self._manifested_batch = manifested_batch
         self._wake_router = wake_router
+        self._open_leftover_spool = open_leftover_spool
         self._last_late_batch = 0
         super().__init__(
             settings.spool,
@@ -69,20 +92,17 @@ class OwnChainAgent(ChainAgent):
             self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             # Commands and restores recognise an agent's directory by this file.
             check_or_write_format(self.directory)
-        self._former_spool = None
-        if has_spool(self.directory):
-            from ledgerd.upgrades.from_1_3.former_spool import FormerSpool
-
-            self._former_spool = FormerSpool(self.directory)
-            stack.callback(self._former_spool.close)
+        self._leftover_spool = self._open_leftover_spool(self.directory)
+        if self._leftover_spool is not None:
+            stack.callback(self._leftover_spool.close)
 
     @property
-    def _has_former_spool(self) -> bool:
-        return self._former_spool is not None and self._former_spool.exists
+    def _has_leftover_spool(self) -> bool:
+        return self._leftover_spool is not None and self._leftover_spool.exists
 
     def _compare_with_vault(self) -> None:
-        if self._former_spool is not None:
-            self._former_spool.compare_with(self._outbox, self._open_gap)
+        if self._leftover_spool is not None:
+            self._leftover_spool.compare_with(self._outbox, self._open_gap)
         self._last_batch = read_last_batch(self.vault)
         if self._last_batch < self._manifested_batch:
             self._open_gap()
@@ -140,9 +160,9 @@ class OwnChainAgent(ChainAgent):
             self._announce_late_batch()
 
     async def _record_waiting_calls(self) -> None:
-        """Record the calls that are due, and those that an earlier release has spooled, until cancelled."""
+        """Record the calls that are due, and those in a leftover spool, until cancelled."""
         while True:
-            await poll_until(lambda: self._is_able and (self._waiting.count or self._has_former_spool), IDLE_S)
+            await poll_until(lambda: self._is_able and (self._waiting.count or self._has_leftover_spool), IDLE_S)
             try:
                 while self._is_able and await self._in_thread(self._commit_waiting_calls):
                     self._announce_late_batch()
@@ -159,8 +179,8 @@ class OwnChainAgent(ChainAgent):
     def _commit_waiting_calls(self) -> bool:
         """Commit the next batch of them; return whether there was one."""
         batch = self._begin_batch()
-        if self._former_spool is not None and self._former_spool.exists:
-            return self._former_spool.record_next(self._outbox, self._recorder, self._clock)
+        if self._leftover_spool is not None and self._leftover_spool.exists:
+            return self._leftover_spool.record_next(self._outbox, self._recorder, self._clock)
         self._recorder.add_due_calls(batch, batch.now_ms)
         if batch.is_empty:
             return False
@@ -220,16 +240,16 @@ class OwnChainAgent(ChainAgent):
             raise StoreError("the agent is stopping", where=str(self.directory))
 
     async def wait_until_purged(self) -> None:
-        """Wait, at most ``PURGE_S``, until the spool of an earlier release is deleted."""
+        """Wait, at most ``PURGE_S``, until any leftover spool is deleted."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(PURGE_S):
-                while self._has_former_spool and not self._is_stopping:  # noqa: ASYNC110 - a thread changes it
+                while self._has_leftover_spool and not self._is_stopping:  # noqa: ASYNC110 - a thread changes it
                     await asyncio.sleep(PURGE_POLL_S)
 
     @property
     def _unbuilt_count(self) -> int:
-        return 0 if self._former_spool is None else self._former_spool.unread_count
+        return 0 if self._leftover_spool is None else self._leftover_spool.unread_count
 
     @property
     def _oldest_unbuilt_ms(self) -> int | None:
-        return None if self._former_spool is None else self._former_spool.oldest_ms
+        return None if self._leftover_spool is None else self._leftover_spool.oldest_ms

@@ -13,6 +13,7 @@ import pytest
 
 from ledger.errors import StoreDamaged, StoreError
 from ledgerd.carrier.installation.books_log import BooksLog, make_entry
+from ledgerd.upgrades.from_1_3.json_books import convert_books, read_any_books
 from tests.ledgerd.carrier.billing.books.kit import Books
 from tests.ledgerd.carrier.billing.books.test_entries import RELEASED
 
@@ -95,7 +96,10 @@ def test_writers_that_are_killed_lose_no_acknowledged_entry(tmp_path):
 
 def test_earlier_books_are_converted_once_and_never_ignored(tmp_path):
     shutil.copy(RELEASED / "books.json", tmp_path)
-    earlier, file = Books(tmp_path).read(), tmp_path / "books.json"
+    earlier, file = read_any_books(tmp_path), tmp_path / "books.json"
+    with pytest.raises(StoreDamaged, match="not been converted"):
+        Books(tmp_path).read()
+    convert_books(tmp_path)
     payment = Books(tmp_path).pay("2027-01", "1")
     converted = file.read_bytes()
     # A crash may come between the commit and the replacement of the file.
@@ -103,6 +107,8 @@ def test_earlier_books_are_converted_once_and_never_ignored(tmp_path):
         file.write_bytes(contents)
         books = Books(tmp_path).read()
         assert (books.periods, books.log) == (earlier.periods, (*earlier.log, payment))
+        convert_books(tmp_path)
+        assert (Books(tmp_path).read(), file.read_bytes()) == (books, converted)
     file.write_text('{"format": 2}')
     with pytest.raises(StoreDamaged, match="does not belong"):
         Books(tmp_path).read()

@@ -26,7 +26,6 @@ from ledgerd.carrier.assurance.traffic.table import (
     TrafficDatabase,
     TrafficTable,
     delete_database,
-    delete_earlier_database,
     delete_temporary_files,
 )
 from ledgerd.carrier.billing.legs.call_database import FILE_NAME, FOREVER_MS, open_read_only
@@ -101,7 +100,6 @@ class TrafficService:
         """Update the sums while the context is open. Enter it before the chains start."""
         # A chain may be about to remove the traces of deleted prefixes, which the sums have too.
         has_deleted = any(self._host.carrier.chains_path.glob(f"*/settlement/{FILE_NAME}.deleted"))
-        delete_earlier_database(self._path)
         (delete_database if has_deleted else delete_temporary_files)(self._path)
         task = run_in_background(self._run())
         try:

@@ -18,6 +18,7 @@ from ledgerd.carrier.billing.books.positions import describe_payment, list_on_ac
 from ledgerd.carrier.billing.books.records import AccountNames
 from ledgerd.carrier.billing.books.table_files import render_csv
 from ledgerd.carrier.billing.books.views import OnAccount
+from ledgerd.upgrades.from_1_3.json_books import convert_books
 from tests.ledgerd.carrier.billing.books.kit import Books
 
 RELEASED = Path(__file__).with_name("release_1_2_0")
@@ -186,6 +187,7 @@ def test_books_of_release_1_2_0_keep_their_journal(books, tmp_path):
         return render_csv(JournalRow._fields, rows).decode().splitlines()
 
     shutil.copy(RELEASED / "books.json", tmp_path)
+    convert_books(tmp_path)
     header, *lines = (RELEASED / "journal.csv").read_text().splitlines()
     expected = [f"{header},statement", *(f"{line}," for line in lines)]
     assert journal() == expected

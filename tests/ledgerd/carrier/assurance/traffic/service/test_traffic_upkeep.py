@@ -57,11 +57,8 @@ async def test_closed_chains_are_read_and_an_unreadable_one_is_named(tmp_path, m
         chains_path=tmp_path,
         chains=lambda: chains,
     )
-    for name in ("traffic.duckdb", "traffic.duckdb.wal"):
-        (tmp_path / name).write_bytes(b"of release 1.3")
     traffic = traffic_upkeep.TrafficService(SimpleNamespace(carrier=carrier, chains={}))
     async with traffic.running():
-        assert not list(tmp_path.glob("traffic.duckdb*"))
         for _ in range(2):
             await check_while_learning(traffic)
             query = "SELECT customer, supplier, revenue - cost FROM transit_sums"

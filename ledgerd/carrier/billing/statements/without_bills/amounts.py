@@ -1,4 +1,4 @@
-"""How releases up to 1.8 chose the fees and the amount to pay of a statement. Their documents must not change."""
+"""Chooses the fees and the amount to pay of a statement without a bill. Its documents must not change."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def find_billed_entries(books: CarrierBooks, partner: str, days: Days, earlier: 
 
 
 def _covers(closing: ClosedAt, day: int) -> bool:
-    """The first releases carried no entries forward, so none is owed again."""
+    """A closing without a position carried no entries forward, so none is owed again."""
     return day <= closing.days[1] and (closing.position is None or day >= closing.days[0])
 
 
@@ -49,7 +49,7 @@ def find_unpaid(
 ) -> int:
     """Return what the books left to pay for the last of some closings. books: as they were then.
 
-    is_in_turn: it took credit after the earlier statements, as in release 1.8. Before, credit went by due date.
+    is_in_turn: it took credit after the earlier statements, and not by due date.
     """
     days = closings[-1].days
     periods = tuple(

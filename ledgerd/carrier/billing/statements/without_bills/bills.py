@@ -1,4 +1,4 @@
-"""Computes the bills of statements that release 1.8 or earlier closed, with the amounts that their PDFs have."""
+"""Computes the bills of closings that have none, with the amounts that their PDFs have."""
 
 from __future__ import annotations
 
@@ -16,8 +16,12 @@ from ledgerd.carrier.billing.journal.own_steps import Closing
 from ledgerd.carrier.billing.statements.account_books import owed_by, read_account_books
 from ledgerd.carrier.billing.statements.dated_account import ClosedAt, books_at, list_accounts, movements_until
 from ledgerd.carrier.billing.statements.letterhead import read_title
+from ledgerd.carrier.billing.statements.without_bills.amounts import (
+    find_billed_entries,
+    find_unpaid,
+    list_fees_and_notes,
+)
 from ledgerd.rating.periods import Days
-from ledgerd.upgrades.from_1_8.earlier_amounts import find_billed_entries, find_unpaid, list_fees_and_notes
 
 
 def compute_earlier_bills(books: CarrierBooks, journal: OwnJournal, digests: Collection[str]) -> dict[str, list[Bill]]:

@@ -1,0 +1,1 @@
+"""Converts the partners' profiles of release 1.4."""
