@@ -2,9 +2,9 @@
 
 import json
 import re
-import shutil
 import subprocess
 from decimal import Decimal
+from pathlib import Path
 
 import pytest
 from harness.earlier_releases import RELEASES, python_of
@@ -18,7 +18,7 @@ from tests.virtual.machine import virtual_machine
 IN_RELEASE_1_8 = """
 import json, pathlib, sys
 sys.path[:0] = [".", "scripts"]
-from tests.integration.carrier.billing.statements.account_histories import Accountant, read_documents, start_histories
+from tests.integration.carrier.statements.account_histories import Accountant, read_documents, start_histories
 from tests.integration.service.virtual_kit import virtual_carrier
 
 folder = pathlib.Path(sys.argv[1])
@@ -50,7 +50,9 @@ def upgraded(tmp_path_factory):
     folder, release = tmp_path_factory.mktemp("carrier"), tmp_path_factory.mktemp("release") / "program"
     install_release(RELEASES["1.8.0"], release)
     unpack_commit(RELEASES["1.8.0"], release, "tests", "docs", "scripts")
-    shutil.copy(account_histories.__file__, release / "tests/integration/carrier/billing/statements")
+    # That release has these tests one directory higher.
+    kit = Path(account_histories.__file__).read_text().replace("carrier.billing.statements", "carrier.statements")
+    (release / "tests/integration/carrier/statements/account_histories.py").write_text(kit)
     subprocess.run([python_of(release), "-c", IN_RELEASE_1_8, folder], cwd=release, check=True, timeout=500)
     with virtual_machine() as machine:
         machine.clock.jump(3600)
