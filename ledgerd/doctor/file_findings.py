@@ -34,6 +34,7 @@ from ledgerd.intake.config.options import load_agent_config
 from ledgerd.intake.vault.key_files import check_key_file_lengths
 from ledgerd.node.backup.books_gap import read_books_gap
 from ledgerd.node.programs.agent_sources import cdr_source_settings
+from ledgerd.upgrades.config_keys import translate_keys
 from ledgerd.upgrades.from_1_3.json_books import read_any_books
 
 RESTORE: Final = (
@@ -260,7 +261,7 @@ def _check_link_keys(chain: Chain) -> Iterator[DoctorFinding]:
 
 
 def _watch_names(carrier: Carrier) -> set[str]:
-    config = load_agent_config({}, {}, carrier.agent_config if carrier.agent_config.exists() else None)
+    config = load_agent_config({}, {}, carrier.agent_config if carrier.agent_config.exists() else None, translate_keys)
     return set(cdr_source_settings(config))
 
 

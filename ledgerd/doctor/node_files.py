@@ -36,6 +36,7 @@ from ledgerd.node.backup.installation import kind_of
 from ledgerd.node.backup.volume_snapshot import find_original
 from ledgerd.node.core.node_keys import read_transparency_log_key
 from ledgerd.node.service.node import CHAIN_ROW
+from ledgerd.upgrades.config_keys import translate_keys
 
 Check = Callable[[Path], object]
 """Reads a file as its program does. Raises LedgerError."""
@@ -197,7 +198,8 @@ class StandaloneFiles:
         # Settings that cannot be read have lines of their own.
         with suppress(LedgerError):
             configs.append(load_config(carrier.settings.node, {}))
-            configs.append(load_agent_config({}, {}, carrier.agent_config if carrier.agent_config.exists() else None))
+            agent_file = carrier.agent_config if carrier.agent_config.exists() else None
+            configs.append(load_agent_config({}, {}, agent_file, translate_keys))
             configs += [load_config(chain.read_settings().node, {}) for chain in carrier.chains()]
         for paths in map(_paths_in, configs):
             self._locate(paths, carrier.settings_file)
@@ -215,11 +217,11 @@ class StandaloneFiles:
             is_packaged = source.parts[-3:] == _PACKAGED_AGENT_CONFIG.parts[-3:] and (
                 self.is_snapshot or source == _PACKAGED_AGENT_CONFIG
             )
-            config = load_agent_config(_PACKAGED_AGENT_OPTIONS if is_packaged else {}, {}, path)
+            config = load_agent_config(_PACKAGED_AGENT_OPTIONS if is_packaged else {}, {}, path, translate_keys)
             self._locate(_paths_in(config), path)
             directory = self._copy_of(config.spool, source)
         elif path.name == "node.toml" or "data" in table:
-            config = load_config({}, {}, path)
+            config = load_config({}, {}, path, translate_keys)
             self._locate(_paths_in(config), path)
             directory = self._copy_of(config.data, source)
         else:

@@ -22,6 +22,8 @@ from ledgerd.base.runtime.spool_files import lock_spool
 from ledgerd.carrier.installation.contacts import save_contacts
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.directory_format import FORMAT_VERSION, read_format, write_format
+from ledgerd.intake.config.renamed_options import RENAMED_AGENT_OPTIONS
+from ledgerd.upgrades.config_keys import rewrite_keys
 from ledgerd.upgrades.from_1_2.earlier_decks import convert_rates
 from ledgerd.upgrades.from_1_3.json_books import convert_books
 from ledgerd.upgrades.from_1_4.deck_questions import convert_questions
@@ -46,6 +48,7 @@ class Step(NamedTuple):
 def _list_steps(carrier: Carrier) -> Iterator[Step]:
     # First, because it frees space.
     yield Step("unused files", 1, partial(_delete_leftovers, carrier))
+    yield Step("agent.toml", 1, partial(_rename_options, carrier), is_repeated=True)
     yield Step("books", 1, partial(convert_books, carrier.path), is_repeated=True, is_vital=True)
     for chain in carrier.stored_chains():
         yield Step(f"rates of {chain.name}", 1, partial(convert_rates, chain), is_repeated=True, is_vital=True)
@@ -79,6 +82,11 @@ def _attempt(step: Step) -> bool:
         get_log("service").warning("conversion failed", what=step.what, error=error.sentence())
         return False
     return True
+
+
+def _rename_options(carrier: Carrier) -> None:
+    if carrier.agent_config.exists():
+        rewrite_keys(carrier.agent_config, RENAMED_AGENT_OPTIONS)
 
 
 def _delete_leftovers(carrier: Carrier) -> None:

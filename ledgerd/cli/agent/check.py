@@ -28,6 +28,7 @@ from ledgerd.cli.agent.cdr_trial import (
     convert_file,
 )
 from ledgerd.cli.agent.cdr_trial_report import TrialReport, result_to_json
+from ledgerd.cli.common.former_keys import translate_keys
 from ledgerd.cli.common.output import print_line, read_file
 from ledgerd.cli.common.reading_progress import reading_progress
 from ledgerd.intake.agent.discovery.platform_guess import guess_platforms
@@ -68,7 +69,7 @@ def check(
     The exit status is 0 if there are calls and all of them can be recorded. Unless the output is a terminal or --json
     is given, numbers and names are masked: digits become 0 and letters become x.
     """
-    options = load_agent_config({}, os.environ, config)
+    options = load_agent_config({}, os.environ, config, translate_keys)
     trial = trial_settings(options)
     trial = replace(trial, is_masked=trial.is_masked and not as_json)
 

@@ -22,6 +22,7 @@ from ledgerd.cli.common.ca_file import set_trusted_ca
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.config_options import ConfigFile, add_config_options
 from ledgerd.cli.common.extensions import read_export
+from ledgerd.cli.common.former_keys import rewrite_keys, translate_keys
 from ledgerd.cli.common.option_spelling import options_as_given
 from ledgerd.cli.common.options import warn_unused_options
 from ledgerd.cli.common.output import escape_unprintable, print_line
@@ -45,16 +46,18 @@ def run(config: ConfigFile = None, *, flags: dict[str, Any]) -> None:
 
     Options can also be set as environment variables, e.g. LEDGER_AGENT_LOG_LEVEL for --log-level.
     """
-    options = load_agent_config(flags, os.environ, config)
+    options = load_agent_config(flags, os.environ, config, rewrite_keys)
     # Before the imports: aiohttp reads the trusted certificates when it is imported.
     set_trusted_ca(str(options.ca_file or ""))
     from ledgerd.base.runtime.logs import set_up_logs
     from ledgerd.node.programs.ledger_agent import run_agent
 
     set_up_logs(options.log_level, options.log_format)
-    origins = option_origins(AgentConfig, flags, os.environ, config)
+    origins = option_origins(AgentConfig, flags, os.environ, config, translate_keys)
     with options_as_given(lambda: origins):
-        raise typer.Exit(run_agent(options, lambda: load_agent_config(flags, os.environ, config), read_export))
+        raise typer.Exit(
+            run_agent(options, lambda: load_agent_config(flags, os.environ, config, translate_keys), read_export)
+        )
 
 
 def feed(
@@ -101,7 +104,7 @@ def feed(
         config = carrier.agent_config if carrier.agent_config.exists() else None
     if not url:
         warn_unused_options("a token can only be used with --url", {"--token-file": token_file})
-    options = load_agent_config({"spool": spool}, os.environ, config)
+    options = load_agent_config({"spool": spool}, os.environ, config, translate_keys)
     by_name = Adapters(options.sources if node is None else node.config.sources).by_name
     if source not in by_name:
         raise ConfigError("unknown platform", where="NAME", expected=", ".join(sorted(by_name)), actual=source)

@@ -15,6 +15,7 @@ import typer
 from ledger.errors import ConfigError
 from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.base.runtime.keyfile import read_secret
+from ledgerd.cli.common.former_keys import translate_keys
 from ledgerd.intake.cdr.numbers import check_region, normalize_party
 from ledgerd.intake.config.options import AgentConfig, load_agent_config
 from ledgerd.intake.vault.vault import Vault
@@ -72,7 +73,7 @@ class AgentOptions:
 
     def load(self) -> AgentConfig:
         """Return the agent's configuration from its file and --region, else the defaults. Raises ConfigError."""
-        return load_agent_config({"region": self.region or None}, {}, self.config)
+        return load_agent_config({"region": self.region or None}, {}, self.config, translate_keys)
 
 
 def read_party(text: str, region: str) -> str:

@@ -21,6 +21,7 @@ from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.base.runtime.process.user_name import user_name
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.day_names import billing_today, resolve_days
+from ledgerd.cli.common.former_keys import translate_keys
 from ledgerd.cli.common.options import expand_option_classes, refuse_unused_options
 
 if TYPE_CHECKING:
@@ -83,8 +84,8 @@ class ChainOptions:
         from ledgerd.intake.cdr.partner_references import PartnerReferences, parse_partners
         from ledgerd.intake.config.options import load_agent_config, load_config
 
-        node = load_config({}, {}, path)
-        agents = [load_agent_config({}, {}, file) for file in self.agent_config or ()]
+        node = load_config({}, {}, path, translate_keys)
+        agents = [load_agent_config({}, {}, file, translate_keys) for file in self.agent_config or ()]
         key = next(filter(None, [self.submit_key, node.submit_key, *(one.submit_key for one in agents)]), None)
         secrets = [self.member_secret, node.member_secret, *(one.member_secret for one in agents)]
         secret = next(filter(None, secrets), None)

@@ -1,9 +1,10 @@
-"""The keys of configuration files before release 1.0.0, each with its present name. Such files are stored data."""
+"""The former names of options, each with its present one. They are refused, unless ``upgrades`` converts their file."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Final
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any, Final
 
 from ledger.errors import ConfigError
 
@@ -24,6 +25,16 @@ RENAMED_NODE_OPTIONS: Final = {
     "card_keys": "certificate_keys",
 }
 RENAMED_AGENT_OPTIONS: Final = {"kafka_topic": "from", "to": "nodes", "join_keep_s": "incomplete_call_timeout_s"}
+
+ConvertKeys = Callable[[Path, Mapping[str, str]], dict[str, Any]]
+"""Returns the options in a file that has some of the given former names, by their present ones."""
+
+
+def refuse_renamed_keys(file: Path, renamed: Mapping[str, str]) -> dict[str, Any]:
+    """Raise ConfigError for the former names in a file."""
+    names = ", ".join(f"{former} to {present}" for former, present in renamed.items())
+    hint = f"Rename {names}. Its node or agent does so at its start, if it can write the file"
+    raise ConfigError("this file has options under former names", where=str(file), hint=hint)
 
 
 def refuse_renamed_variables(renamed: Mapping[str, str], prefix: str, environment: Mapping[str, str]) -> None:

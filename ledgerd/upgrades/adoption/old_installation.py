@@ -28,6 +28,7 @@ from ledgerd.node.backup.files_to_copy import ADOPTED_FILE, read_spool_path
 from ledgerd.node.backup.installation import kind_of
 from ledgerd.node.programs.agent_sources import cdr_source_settings
 from ledgerd.node.programs.ledgerd import read_genesis
+from ledgerd.upgrades.config_keys import translate_keys
 
 SETTLE_PREFIX: Final = "LEDGER_SETTLE_"
 PACKAGE_NODE: Final = Path("/etc/ledgerd/node.toml")
@@ -81,7 +82,7 @@ def read_installation(
     environment: Mapping[str, str],
 ) -> OldInstallation:
     """Read the configuration as the services do, with the defaults of the package's units. Raises ConfigError."""
-    node = load_config({}, environment, node_file)
+    node = load_config({}, environment, node_file, translate_keys)
     if node.dev:
         raise ConfigError("a development node cannot be adopted", where=f"{node_file}: dev")
     if node_file.absolute() == PACKAGE_NODE:
@@ -118,7 +119,7 @@ def read_installation(
         raise ConfigError("already moved", where=str(node.data), hint=f"See {node.data / ADOPTED_FILE}")
     return OldInstallation(
         node=node,
-        node_options=given_node_options(environment, node_file),
+        node_options=given_node_options(environment, node_file, translate_keys),
         agent=agent,
         spool=spool,
         agent_vault=vault,
@@ -138,7 +139,9 @@ def _read_agent(node: NodeConfig, file: Path | None, environment: Mapping[str, s
         raise ConfigError(
             "only one agent can be adopted, and the node has a spool or sources of its own", where="--agent-config"
         )
-    agent = load_agent_config({}, {**(_AGENT_UNIT if file.absolute() == PACKAGE_AGENT else {}), **environment}, file)
+    agent = load_agent_config(
+        {}, {**(_AGENT_UNIT if file.absolute() == PACKAGE_AGENT else {}), **environment}, file, translate_keys
+    )
     for name, value in shared.items():
         if value and getattr(agent, name) and value != getattr(agent, name):
             hint = "ledgerd serve has one value for both, so make them equal"

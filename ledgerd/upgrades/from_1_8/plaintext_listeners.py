@@ -16,13 +16,17 @@ from ledgerd.carrier.service.chain_settings import check_carrier_listeners
 from ledgerd.intake.config.options import load_agent_config, load_config
 from ledgerd.intake.config.plaintext import PlaintextListener, check_agent_listeners, check_node_listeners
 from ledgerd.setup.carrier_location import DEFAULT_NODE_HOME, NODE_CONFIG_FILE, PACKAGED_HOME
+from ledgerd.upgrades.config_keys import translate_keys
 
 
 def find_refusals(node_config: Path, agent_config: Path, carrier_home: Path) -> Iterator[str]:
     """Yield a warning for each unit."""
     checks: dict[str, tuple[Path, Callable[[Path], None]]] = {
-        "ledgerd": (node_config, lambda file: check_node_listeners(load_config({}, {}, file))),
-        "ledger-agent": (agent_config, lambda file: check_agent_listeners(load_agent_config({}, {}, file))),
+        "ledgerd": (node_config, lambda file: check_node_listeners(load_config({}, {}, file, translate_keys))),
+        "ledger-agent": (
+            agent_config,
+            lambda file: check_agent_listeners(load_agent_config({}, {}, file, translate_keys)),
+        ),
         "ledgerd-serve": (carrier_home, lambda home: check_carrier_listeners(Carrier.open(home))),
     }
     for unit, (path, check) in checks.items():

@@ -1,4 +1,4 @@
-"""Former names of options are read in stored files, and refused in the environment."""
+"""Former names of options are refused with their present ones."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from ledgerd.intake.config.renamed_options import RENAMED_AGENT_OPTIONS, RENAMED
 KEY = "0" * 40
 
 
-@pytest.mark.parametrize("name", ["certificate_keys", "card_keys"])
-def test_old_and_new_names_work_in_files(tmp_path: Path, name: str) -> None:
+def test_a_former_key_is_refused_with_its_present_name(tmp_path: Path) -> None:
     file = tmp_path / "node.toml"
-    file.write_text(f'{name} = ["{KEY}"]\n')
-    assert load_config({}, {}, file).certificate_keys == (KEY,)
+    file.write_text(f'card_keys = ["{KEY}"]\n')
+    with pytest.raises(Exception, match="Rename card_keys to certificate_keys"):
+        load_config({}, {}, file)
 
 
 def test_a_former_variable_is_refused_with_its_present_name() -> None:
