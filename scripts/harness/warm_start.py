@@ -51,6 +51,7 @@ IMPORTED_LATE = (
     *("ledgerd.carrier.settlement.disputes.disputes", "ledgerd.cli.common.output", "duckdb", "encodings.idna"),
     *(
         "ledgerd.carrier.app.main",
+        "ledgerd.upgrades.service_conversions",
         "ledgerd.carrier.installation.invitations.storage",
         "phonenumbers",
         "rich._emoji_codes",

@@ -9,6 +9,7 @@ from ledgerd.base.tables.guesses import Alternative, Guess
 from ledgerd.carrier.backoffice.partners.partner_profiles import PartnerProfile
 from ledgerd.carrier.installation.directory import Carrier, CarrierSettings
 from ledgerd.file_checks.verdict.choices import Choices
+from ledgerd.upgrades.steps import convert_directory
 
 
 @pytest.fixture
@@ -54,5 +55,6 @@ def test_undeclared_terms_that_release_1_4_stored_stop_no_closing(carrier) -> No
     )
     carrier.profiles_path.mkdir(parents=True)
     (carrier.profiles_path / "beta.toml").write_text("".join(tables))
+    convert_directory(carrier)
     questions = PartnerProfile(carrier, "beta").read().decks["outgoing"].questions
     assert {question.subject: question.stops_closing for question in questions} == expected
