@@ -180,7 +180,7 @@ class Account:
         return next((each.rate_steps for each in reversed(self.steps[:step]) if each.rate_steps), 0)
 
     def has_schedule(self, step: int = NOW) -> bool:
-        """Return False while the rates were still in the journal, as in release 1.2.0."""
+        """Return False while the rates were still in the journal."""
         return any(each.rate_steps or each.has_empty_schedule for each in self.steps[:step])
 
 

@@ -139,7 +139,7 @@ def _load_batch(work: Workspace, batch: Mapping[int, StoredStatement], folder: P
             texts = ", ".join(f"{name} VARCHAR" for name in columns)
             work.db.execute(f"CREATE TABLE file_{kind} (id INTEGER, key UBIGINT, {texts})")
             if (folder / kind).exists():
-                # Release 1.2.0 did not write the last column of the calls.
+                # The calls of a statement without ``statement.json`` lack the last column.
                 work.db.execute(f"""INSERT INTO file_{kind}
                     SELECT split_part(parse_filename(filename), '.', 1), hash({_RECORD_IDS[kind]}), {", ".join(columns)}
                     FROM read_csv({sql_text(folder / kind / "*")}, header = true, auto_detect = false, filename = true,

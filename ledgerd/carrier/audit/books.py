@@ -40,7 +40,7 @@ class LogEntry(NamedTuple):
     """An entry of the log."""
 
     line: int
-    """0 if it is in the books of an earlier release."""
+    """0 if it is in ``books.json``."""
     kind: str
     time_ms: int
     actor: str
@@ -139,7 +139,7 @@ class _EarlierPayment(msgspec.Struct, frozen=True):
 
 
 class _EarlierBooks(msgspec.Struct, frozen=True):
-    """The books of release 1.2.0, which have ``payments``, or of 1.3, which have ``log``."""
+    """The contents of ``books.json``, which has either ``payments`` or ``log``."""
 
     moved_to: str = ""
     periods: list[Any] = []
@@ -173,7 +173,7 @@ class Books:
         self._note_earlier(findings)
 
     def _note_earlier(self, findings: Findings) -> None:
-        """Report the entries from the books of an earlier release, which had no hashes."""
+        """Report the entries from ``books.json``, which has no hashes."""
         texts = {0: f"Entries in {EARLIER_BOOKS_FILE}, which no checkpoint covers"}
         for entry in self.of_kind("conversion"):
             copied = f"copied from {EARLIER_BOOKS_FILE} at {format_time(entry.time_ms)} UTC"
@@ -203,7 +203,7 @@ class Books:
         )
 
     def _add_earlier(self, data: bytes) -> None:
-        """Add the books of an earlier release, which the service has yet to copy to the log."""
+        """Add the entries of ``books.json``, which the service has yet to copy to the log."""
         try:
             books = msgspec.json.decode(data, type=_EarlierBooks)
         except ValueError:

@@ -184,7 +184,7 @@ def check_books(checkpoints: Checkpoints, books: Books, files: CarrierFiles, fin
         reason = "the carrier's chain is not anchored" if files.own_chain else "no chain anchors them"
         findings.skip(f"That the books, the rates and the manifests are unchanged: {reason}")
         findings.skip("The payments, notes and fees in those books", *_sum_postings(books, after_line=0))
-        # Until a chain anchors them, an earlier release may add lines, which have no seal.
+        # Until a chain anchors them, lines may lack a seal.
         if files.kind != "export":
             sealed = [index for index, line in enumerate(books.lines) if _SEAL.match(line)]
             _check_seals(books, sealed, files, findings)

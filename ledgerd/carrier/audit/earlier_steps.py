@@ -1,4 +1,4 @@
-"""Reads the steps that releases 1.2.0 and 1.3 wrote, which have the messages that two carriers would exchange.
+"""Reads the steps that are stored as the messages that two carriers would exchange.
 
 Source: docs/spec/protocol.md, "Letters".
 """
@@ -73,7 +73,7 @@ class _Message(Array, frozen=True):
 def convert_steps(steps: Sequence[Step]) -> list[Step]:
     """Return steps with the fields that they have now. Raises ValueError, LookupError.
 
-    These releases made a statement in one step and closed its period in a later one. It is given to the first.
+    One step has the statement, and a later one closes its period. It is given to the first.
     """
     closed = {step.closed[3] for step in steps if step.closed}
     converted = [_convert(number, step, closed) if step.messages else step for number, step in enumerate(steps, 1)]

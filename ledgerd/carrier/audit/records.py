@@ -55,7 +55,7 @@ class RecordLoader:
 
     Attributes:
         accounts: those that have calls on this chain, by partner.
-        single: on a chain of release 1.2.0, its only account. Its records have no account tags.
+        single: on a chain for one partner, its only account. Its records have no account tags.
         is_former: that account has moved to the carrier's chain since.
         read_ms: the start times of the records to load.
         by_caller: the partners whose prices depend on the caller.

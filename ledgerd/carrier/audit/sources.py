@@ -122,7 +122,7 @@ class ChainFiles:
 
     @cached_property
     def single_partner(self) -> str:
-        """The partner for which release 1.2.0 created this chain; empty for any other chain."""
+        """The partner whose account alone is on this chain; empty for any other chain."""
         return read_own_partner(self.settlement)
 
     def open_blocks(self) -> ChainSource:

@@ -51,7 +51,7 @@ class StatementFile(msgspec.Struct, frozen=True):
 
 
 class StoredStatement(NamedTuple):
-    """A closing with its ``statement.json``, which is None if release 1.2.0 closed the period."""
+    """A closing with its ``statement.json``, which is None if the closing has no such file."""
 
     account: Account
     closed: ClosedPeriod

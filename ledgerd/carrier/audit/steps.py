@@ -210,7 +210,7 @@ class Closing(msgspec.Struct, frozen=True):
     fees_and_notes: list[Any] = []
     """The entries in its total, as the books have them."""
     bills: list[Bill] | None = None
-    """None if release 1.8 or earlier closed it."""
+    """None if the closing stored none."""
 
     @property
     def days(self) -> Days:
@@ -264,5 +264,5 @@ class Step(msgspec.Struct, frozen=True):
     actor: str = ""
     previous: str = ""
     messages: list[bytes] = []
-    """With ``closed``, what releases 1.2.0 and 1.3 wrote instead of terms, corrections and closings."""
+    """With ``closed``, what a step in the form of messages has instead of terms, corrections and closings."""
     closed: tuple[str, int, int, bytes] | None = None

@@ -84,7 +84,7 @@ def next_books_range(log: BooksLog, anchor: AnchorEntry) -> LogRange:
     is_continued = _has_range(contents, anchored)
     seals = log.check_seals(contents, anchored.last if is_continued else 0)
     for line, is_valid in seals.items():
-        # Only what earlier releases wrote has no seal, and the first checkpoint has covered all of that.
+        # Only lines that the first checkpoint covers may lack a seal.
         is_earlier = (
             not anchor.latest.number or line < first.last or (line == first.last and _has_range(contents, first))
         )

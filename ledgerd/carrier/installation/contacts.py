@@ -51,7 +51,7 @@ class ContactDigest(msgspec.Struct, frozen=True):
 
 
 class StoredContact(Contact, frozen=True):
-    """A company's details in the file. Those of release 1.4 have no digest."""
+    """A company's details in the file. They have no digest until the books have one."""
 
     entered: ContactDigest = ContactDigest()
 

@@ -213,7 +213,7 @@ class Chain:
 
     @property
     def has_single_account(self) -> bool:
-        """Whether it was created for one partner without ledgerd, as release 1.2.0 did."""
+        """Whether it has the account of one partner without ledgerd, and no other."""
         return os.access(self.settlement / JOURNAL_DIRECTORY, os.F_OK)
 
     @property

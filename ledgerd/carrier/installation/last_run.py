@@ -34,7 +34,7 @@ CLOCK_ADVICE: Final = "Correct the clock. If it is right, run ledgerctl confirm-
 
 def read_last_run_ms(carrier: Carrier) -> int | None:
     """Return when the service last ran; None if it never has."""
-    # Release 1.2.0 left no such file, but wrote to the data directory of each chain.
+    # Without that file, the data directories of the chains show it.
     files = [carrier.last_run] if carrier.last_run.exists() else carrier.chains_path.glob("*/data/*/*")
     times_ms = []
     for file in files:

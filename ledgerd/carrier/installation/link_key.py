@@ -60,7 +60,7 @@ class LinkKey:
     """The service's side: presents the pinned key to machines that ask for it."""
 
     def __init__(self, carrier: Carrier) -> None:
-        """Copy the key for machines that an earlier release invited, or delete it if none is left."""
+        """Copy the key for machines that were invited without one, or delete it if none is left."""
         self._path = carrier.link_key
         self._file: ReloadableFile[ssl.SSLContext] | None = None
         # The service must also start on a full disk. Its machines need the copy only after a renewal.

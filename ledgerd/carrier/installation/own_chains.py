@@ -1,6 +1,6 @@
 """Finds the accounts of partners that do not run ledgerd.
 
-They are on the carrier's chain, whose only member is the carrier. Release 1.2.0 had such a chain for each account.
+They are on the carrier's chain, whose only member is the carrier. A former chain has a single account.
 
 Source: docs/operate/carrier-chain.md, "What is stored".
 """

@@ -197,7 +197,7 @@ class CarrierService:
             return self.chains.get(name), ""
         if partner != name and partner in own.partners:
             return own, partner
-        # Release 1.2.0 shortened long names.
+        # The name of a former chain may be shortened.
         return next(((own, moved) for moved, move in own.moves.items() if move.chain == name), (None, ""))
 
     def record_windows(self) -> dict[str, int]:

@@ -23,7 +23,7 @@ class ChainCalls(NamedTuple):
 
     name: str
     agent: Sequence[CallCount]
-    """The duplicates that a private chain has found, and the sums of earlier releases."""
+    """The duplicates that a private chain has found, and the sums in a vault's counts."""
     settled: Sequence[OwnCalls]
     pending_since_ms: int | None
     """Calls that were delivered from then on may not have reached settlement; None if all have."""

@@ -1,4 +1,4 @@
-"""Retires the chains that release 1.2.0 had for each partner without ledgerd, and opens one when it is read.
+"""Retires the chains that have a single partner without ledgerd, and opens one when it is read.
 
 Source: docs/operate/release-notes.md, "One chain for all partners without ledgerd".
 """
@@ -105,7 +105,7 @@ class FormerChains:
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
-        """Begin to move accounts, if the directory has any from release 1.2.0."""
+        """Begin to move accounts, if any has a chain of its own."""
         chains = self._host.carrier.chains()
         if self._unfinished or any(chain.has_single_account for chain in chains):
             self._task = asyncio.create_task(self._run(), name="former chains")

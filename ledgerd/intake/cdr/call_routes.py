@@ -75,7 +75,7 @@ class CallRoute(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """If the called number is ported, where the recorded CDR has its LRN; see ``ledgerd.intake.cdr.ported_numbers``."""
     leg: Leg | None = None
     """The leg that the trunks at both ends show, unless the CDR names one. It is part of the record's key, so a call
-    keeps it once it has been delivered. None: the carrier's default, as in release 1.3."""
+    keeps it once it has been delivered. None: the carrier's default."""
     mos_gain_milli: int | None = None
     """By how much the MOS x 1000 of this side exceeds the record's; None if only that of the whole call is known. It is
     set on delivery."""

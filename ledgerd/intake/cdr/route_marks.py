@@ -45,7 +45,7 @@ def make_mark(direction: str, product: str, lrn_at: int | None) -> bytes:
 
 @lru_cache(maxsize=4_096)
 def read_mark(announced_key: int | None) -> RouteMark | None:
-    """Return the mark in the first 63 bits of those bytes; None if an earlier release made the record."""
+    """Return the mark in the first 63 bits of those bytes; None if the record has no mark."""
     data = ((announced_key or 0) << 1).to_bytes(_ROUTE_BYTES + _LRN_BYTES + len(_ENDING))
     if not data.endswith(_ENDING):
         return None

@@ -168,7 +168,7 @@ NO_LIST: Final = SensitiveCallDetector()
 
 
 def _encode_reduced(reduced: _ReducedDocument) -> bytes:
-    """Encode a document as earlier releases did, without unset newer fields: its hash identifies a resent CDR."""
+    """Encode a document without its unset optional fields: its hash identifies a resent CDR."""
     document = msgspec.to_builtins(reduced)
     if not reduced.extent:
         del document["extent"]

@@ -90,7 +90,7 @@ INSERT INTO hold_target SELECT DISTINCT t.hold, 'pinned', r.record_key
 
 
 def delete_old_key_indexes(directory: Path) -> None:
-    """Delete the ``.places`` files of earlier releases, whose hashes of subjects erasures would not reach any more.
+    """Delete any ``.places`` files, whose hashes of subjects erasures would not reach any more.
 
     Raises StoreError.
     """

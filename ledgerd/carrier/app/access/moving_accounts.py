@@ -1,4 +1,4 @@
-"""Gives the routes of an account from release 1.2.0 their true answers, while and after it moves.
+"""Gives the routes of an account with a chain of its own their true answers, while and after it moves.
 
 Source: docs/operate/release-notes.md, "One chain for all partners without ledgerd".
 """

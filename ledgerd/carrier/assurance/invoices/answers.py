@@ -49,7 +49,7 @@ def save_choices(profile: PartnerProfile, choices: Choices, account_zone: str) -
 
 
 def question_earlier_decks(profile: PartnerProfile, uploads: Sequence[Upload]) -> None:
-    """Open the question of the increment for decks that release 1.2.0 stored, which have no file name."""
+    """Open the question of the increment for decks that are stored without a file name."""
     for upload in uploads:
         _, direction, product = upload.tariff
         choices = profile.deck_choices(direction, product)

@@ -236,7 +236,7 @@ def _delivered_calls(flow: CallFlow) -> dict[tuple[int, str], _Delivered]:
             found[count.day, count.partner].limits[count.outcome] += _size_of(count)
         elif count.outcome == call_counts.DELIVERED:
             found[count.day, count.partner].entered += _size_of(count)
-            # Release 1.1.0 did not note the chain of a held call that it had delivered, which may since have closed.
+            # A held call may be stored as delivered without its chain, which may since have closed.
             destination = None if count.partner in flow.closed_partners else flow.table.destinations.get(count.partner)
             if (chain := chains.get(count.chain or (destination.chain if destination else ""))) is None:
                 found[count.day, count.partner].limits["closed"] += _size_of(count)

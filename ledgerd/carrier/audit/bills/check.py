@@ -1,6 +1,6 @@
 """Recomputes the bill of each closing from the books as they were then.
 
-Statements that release 1.8 or earlier closed followed other rules. Only the balance that they hand on is used.
+Closings without bills follow other rules. Only the balance that they hand on is used.
 
 Source: docs/settle/own-statements.md, "The bill".
 """

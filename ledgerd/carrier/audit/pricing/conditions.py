@@ -48,7 +48,7 @@ class Conditions(NamedTuple):
     zone: str
     holidays: tuple[str, ...]
     codes: tuple[str, ...] = ()
-    """Of the callers inside the region. Releases up to 1.3 stored only the region's name."""
+    """Of the callers inside the region. A stored condition may have only the region's name."""
     peak: PeakHours = PeakHours()
 
     @property

@@ -82,7 +82,7 @@ class AgreedStatement(NamedTuple):
     """The last block whose records it covers."""
     agreed_height: int
     closing: Closing | None
-    """None if it has no lines, as in release 1.0.0."""
+    """None if it has no lines."""
     is_overridden: bool
     """Whether this carrier has accepted an obstacle in order to sign it."""
 

@@ -194,7 +194,7 @@ def _terms_of(deck: StagedDeck, choices: Choices, account: RatedAccount, tariff:
 
 
 def can_stay_open(question: Guess) -> bool:
-    """Return whether a deck can be stored without the answer, because it is read literally, as in release 1.2.0.
+    """Return whether a deck can be stored without the answer, because it is read literally.
 
     Unless that reading is the default, the question then stops the closing of the deck's calls.
     """

@@ -48,7 +48,7 @@ class Billing(NamedTuple):
 def key_of(movement: Movement) -> str:
     """Return the ``BillRow.key`` of a movement."""
     if movement.type == "invoice_offset":
-        # Earlier releases printed offsets before these had an ID.
+        # A printed account may have offsets without an ID.
         return f"offset-{format_periods(movement.periods)}"
     if movement.type.startswith(("revenue", "cost")):
         return movement.reference

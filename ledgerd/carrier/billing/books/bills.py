@@ -25,7 +25,7 @@ class BillRow(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class PrintedAccount(msgspec.Struct, frozen=True):
-    """The account of a statement that release 1.8 or earlier closed. It ended with the period's last day."""
+    """The account of a statement that was closed without a bill. It ends with the period's last day."""
 
     rows: tuple[BillRow, ...]
     """As on the PDF, from the balance brought forward to the new one."""
@@ -57,7 +57,7 @@ class Bill(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     awaiting_ids: tuple[str, ...] = ()
     """The fees and notes that it leaves for later statements."""
     printed: PrintedAccount | None = None
-    """Set if an earlier release closed it. Such a statement has no ``earlier_unpaid`` and ``on_account``."""
+    """Set if it was closed without a bill. Such a statement has no ``earlier_unpaid`` and ``on_account``."""
 
     @property
     def calls(self) -> int:

@@ -51,7 +51,7 @@ class BilledPeriod(msgspec.Struct, frozen=True):
     actor: str = ""
     """Who signed or closed it for us; empty if that was not recorded."""
     earlier_costs: tuple[EarlierCost, ...] = ()
-    """They are part of ``cost``. Release 1.3 did not store them."""
+    """They are part of ``cost``. A stored period may lack them."""
     entry_ids: tuple[str, ...] = ()
     """The fees and notes that its statement adds to the amount to pay."""
     other_months: tuple[MonthCharges, ...] = ()

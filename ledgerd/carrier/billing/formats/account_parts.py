@@ -1,6 +1,6 @@
 """The parts that every account has: its billing terms, the lines of its statements, and its corrections.
 
-An own account stores them in its journal, and two carriers send them to each other. Release 1.0.0 ignores them.
+An own account stores them in its journal, and two carriers send them to each other.
 
 Source: docs/spec/protocol.md, "Accounts".
 """
@@ -74,7 +74,7 @@ class BillingTerms(Wire, frozen=True, tag=2):
 
     @property
     def start_zone(self) -> str:
-        """The time zone in which the agreement's first day begins. Release 1.1.0 offered days in UTC."""
+        """The time zone in which the agreement's first day begins: UTC, unless the salt has the mark."""
         return self.zone if self.salt.startswith(LOCAL_START) else "UTC"
 
 
@@ -88,7 +88,7 @@ class CorrectionKind(IntEnum):
     REASSIGN = 3
     """They are calls with the addressee, although they do not name it."""
     REDIRECT = 4
-    """They went in another direction than the sender's trunks showed. Release 1.1.0 ignores this kind."""
+    """They went in another direction than the sender's trunks showed."""
 
 
 class CorrectedRecord(Wire, frozen=True):
@@ -120,7 +120,7 @@ class Correction(Wire, frozen=True, tag=3):
 
 
 class TimeShift(Wire, frozen=True, tag=9):
-    """Corrects the times of the sender's records up to the block of this message. Release 1.1.0 ignores it."""
+    """Corrects the times of the sender's records up to the block of this message."""
 
     from_ms: TimeMs
     """With ``until_ms``, which is excluded, the times at which the calls were recorded to begin."""
@@ -136,7 +136,7 @@ class IsoStatementDetails(StatementDetails, frozen=True, tag=12):
 
 
 def statement_salt(secret: bytes, details: StatementDetails | None) -> bytes:
-    """Return the salt of a statement with these details; None: of a statement by release 1.0.0."""
+    """Return the salt of a statement with these details; None: of a legacy statement."""
     return hmac_sha256(secret, b"statement" + (b"" if details is None else encode(details)))
 
 

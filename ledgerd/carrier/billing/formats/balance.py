@@ -1,6 +1,6 @@
-"""Reads the lines and the balance of a statement, and makes statements that release 1.0.0 reads with the same balance.
+"""Reads the lines and the balance of a statement, and makes statements whose charges and credits give the same balance.
 
-A statement of release 1.0.0 has no details: its lines are its two charges and its credits.
+A legacy statement has no details: its lines are its two charges and its credits.
 
 Source: docs/spec/protocol.md, "Accounts".
 """
@@ -61,7 +61,7 @@ def statement_places(details: StatementDetails | None) -> PlacesOf:
 
 
 def _shown_entries(statement: Statement, details: StatementDetails | None) -> list[Entry]:
-    """Return the lines from which the payments follow. Release 1.0.0 rounds each of them by itself."""
+    """Return the lines from which the payments follow. A legacy statement rounds each of them by itself."""
     entries = statement_entries(statement, details)
     if details is not None:
         return entries

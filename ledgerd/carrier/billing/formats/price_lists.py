@@ -1,4 +1,4 @@
-"""Price lists in the form in which agreements contain them, as did the journals of release 1.2.0.
+"""Price lists in the form in which agreements contain them, as do journals without a schedule.
 
 They contain no telephone numbers: a prefix has at most ten digits.
 

@@ -1,6 +1,6 @@
-"""Reads the steps that releases 1.2.0 and 1.3 wrote to the journal of an own account.
+"""Reads the steps that the journal of an own account has in the form of messages.
 
-They stored the messages that two carriers would have exchanged: terms as an offer without key and signature, and a
+They are the messages that two carriers would have exchanged: terms as an offer without key and signature, and a
 closing as a statement followed by its digest. The log of the books has the hashes of these files, so they are converted
 whenever they are read, and never rewritten. Terms and corrections keep their IDs.
 
@@ -109,7 +109,7 @@ class EarlierTerms(NamedTuple):
 
     version: TermsVersion
     decks: list[PriceListDigest | None]
-    """In release 1.2.0, the deck by which each party charges, in the order of their names."""
+    """In an account without a schedule, the deck by which each party charges, in the order of their names."""
     actor: str
     time_ms: int
 
@@ -190,7 +190,7 @@ def find_closing(digest: bytes, steps: Iterable[tuple[int, Sequence[bytes]]]) ->
 
 
 def read_deck(messages: Sequence[bytes], digest: bytes) -> tuple[list[PriceRow], PriceConditions | None]:
-    """Return the rows and conditions of a deck in a step of release 1.2.0."""
+    """Return the rows and conditions of a deck that a step contains."""
     parts = dict[int, _DeckPart | _ConditionalDeckPart]()
     for message in map(_decode, messages):
         part = msgpack.decode(message.prices, type=_DeckPart | None) or msgpack.decode(

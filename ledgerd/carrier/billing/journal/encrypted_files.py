@@ -2,7 +2,6 @@
 
 A file is a nonce, followed by AES-256-GCM with the file's name as associated data. Its only tag is at the end, so a
 reader makes two passes: the first authenticates the file, and the second yields pieces that equal those of the first.
-A tag for each piece would save a pass, but earlier releases could not read such a file.
 """
 
 from __future__ import annotations

@@ -32,7 +32,7 @@ class LoggedStep(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def home_of_account(folder: Path) -> Path | None:
-    """Return the carrier's directory; None while the account is being prepared, or is on a chain of release 1.2.0."""
+    """Return the carrier's directory; None while the account is being prepared, or is on a chain of its own."""
     folder = folder.absolute()
     return folder.parents[4] if folder.match(f"chains/*/settlement/{ACCOUNTS_DIRECTORY}/*") else None
 

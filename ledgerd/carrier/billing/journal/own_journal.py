@@ -77,7 +77,6 @@ from ledgerd.rating.schedule.store import ScheduleStore
 
 _UPLOAD: Final = "upload-"
 TOTALS: Final = "prices-totals"
-"""It begins like the file of prices, so that release 1.6 also puts it into an export for an auditor."""
 _CLOSED_FILES: Final = "statement", "calls", "rates", "records", "prices", TOTALS
 _CALL_FILES: Final = re.compile(r"erased-calls-[0-9a-f]{16}|moved-calls-[0-9]+")
 
@@ -138,9 +137,9 @@ class JournalEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     rates_sha256: str = ""
     """With ``rate_steps``, the hash of these steps."""
     digests: dict[str, str] | None = None
-    """The SHA-256 of each upload and file that no earlier step names; None in the steps of earlier releases."""
+    """The SHA-256 of each upload and file that no earlier step names; None in a step without digests."""
     messages: list[bytes] = []
-    """With ``closed``, what releases 1.2.0 and 1.3 wrote instead of terms, corrections and closings."""
+    """With ``closed``, what a step in the form of messages has instead of terms, corrections and closings."""
     closed: StatementDigest | None = None
 
     @property
@@ -230,7 +229,7 @@ class OwnJournal:
             except StoreDamaged:
                 if entry.rate_steps:
                     raise
-                # The rates of an earlier release are named once they have been restored.
+                # Rates without digests are named once they have been restored.
                 digests = None
             linked = msgspec.structs.replace(
                 entry,
@@ -244,7 +243,7 @@ class OwnJournal:
             self.enter_in_log()
 
     def name_earlier_data(self) -> None:
-        """Add a step with the digests of what an earlier release has stored, if there is none. Raises LedgerError."""
+        """Add a step with the digests of what is stored without them, if there is none. Raises LedgerError."""
         if self.entries() and not self._has_digests:
             # Raises for a damaged schedule, so that no step is added in vain.
             self.rates.hash_uploads(())
@@ -394,7 +393,7 @@ class OwnJournal:
         return entries, hashes
 
     def _convert_earlier(self, entry: JournalEntry, before: list[JournalEntry]) -> JournalEntry:
-        """Return a step of release 1.2.0 or 1.3 with the fields that steps have now. Raises StoreDamaged."""
+        """Return a step in the form of messages with the fields that steps have now. Raises StoreDamaged."""
         number = len(before) + 1
         if entry.closed is None:
             messages = earlier_journals.without_decks(entry.messages)
@@ -449,7 +448,7 @@ class OwnJournal:
 
     @property
     def has_schedule(self) -> bool:
-        """False for an account of release 1.2.0 that is not migrated yet."""
+        """False while the rates are only in the steps, as decks."""
         return any(each.rate_steps or each.has_empty_schedule for each in self.entries())
 
     @property
@@ -493,5 +492,5 @@ class OwnJournal:
                     (self.path / name).unlink()
 
     def read_entry(self, number: int) -> JournalEntry:
-        """Return a step as it is stored, with any rate decks that release 1.2.0 put in it. Raises StoreError."""
+        """Return a step as it is stored, with any rate decks in it. Raises StoreError."""
         return msgspec.msgpack.decode(self.read_file(f"{number:08}"), type=JournalEntry)

@@ -98,17 +98,17 @@ class Closing(msgspec.Struct, frozen=True):
     overrides: list[str]
     """What the actor accepted in order to close the period, such as calls without a price."""
     books_position: int | None = None
-    """How many records the books had. None in the closings of earlier releases."""
+    """How many records the books had; None if the closing did not store this."""
     fees_and_notes: list[Entry] = []
     """Those in its amount to pay. Books that have lost them get them back from here."""
     addresses: dict[str, str] = {}
     """By short name, each company's name, address and bank details, if they had been entered."""
     quality: list[str] | None = None
-    """The PDF's sentences on quality and emissions. None in the closings of earlier releases."""
+    """The PDF's sentences on quality and emissions; None if the closing did not store them."""
     takes_credit_in_turn: bool = False
-    """Set from release 1.8 on, whose statements took credit after earlier ones, and not by due date."""
+    """Whether the statement took credit after earlier ones, and not by due date."""
     bills: list[Bill] | None = None
-    """One for each currency. None in the closings of earlier releases, whose bills are in a later step."""
+    """One for each currency. None if the closing stored none; they are then in a later step."""
 
     @property
     def days(self) -> Days:

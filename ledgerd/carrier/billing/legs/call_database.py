@@ -183,7 +183,7 @@ class DatabaseReader(ABC):
 
     @property
     def is_current_format(self) -> bool:
-        """Return False for the database of a release before 1.2.0 that this release's service has not opened yet."""
+        """Return False for a database whose format cannot be read until the service has upgraded it."""
         if not self._is_current_format:
             formats = self.fetch_rows("SELECT format FROM book.about")
             self._is_current_format = any(ACCOUNTS_SINCE_FORMAT <= number <= FORMAT_VERSION for (number,) in formats)
@@ -380,7 +380,7 @@ class LocalReader(DatabaseReader):
             try:
                 db.execute(f"USE copied; BEGIN; {tables} {leg_views} {VIEWS}; COMMIT")
             except duckdb.BinderException:
-                # The tables are those of an earlier release, and fit only its own views.
+                # The tables have an earlier format, and fit only the views of that.
                 db.execute(f"ROLLBACK; {tables}")
                 _create_views(db, [definition for (definition,) in self.fetch_rows(_VIEW_DEFINITIONS_SQL)])
             db.execute("CHECKPOINT")
@@ -585,7 +585,7 @@ class CallDatabase(LocalReader):
 
     def use_legs(self) -> None:
         """Keep the calls in the table ``leg``, and move earlier ones there, all or none. Raises StoreError."""
-        # Own accounts need no index of duplicates, but earlier releases kept one for them too.
+        # Own accounts need no index of duplicates, but their folder may still have one.
         if self._keys_path:
             for suffix in ("", "-wal", "-shm"):
                 with suppress(OSError):

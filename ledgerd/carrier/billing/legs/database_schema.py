@@ -130,7 +130,7 @@ INSERT INTO leg BY NAME
 DROP TABLE settled;
 DROP TABLE seen;
 """
-"""Converts the own accounts in a database that has them in the tables of a private chain, as release 1.3 wrote it."""
+"""Converts the own accounts in a database that has them in the tables of a private chain."""
 SPLIT_PLACES: Final = f"""
 ALTER TABLE leg RENAME TO earlier_leg;
 {TABLE}
@@ -141,7 +141,7 @@ DROP TABLE earlier_leg;
 EARLIER_FACTS: Final = """SELECT table_name FROM duckdb_columns()
     SEMI JOIN duckdb_tables() USING (database_name, table_name)
     WHERE database_name = 'book' AND column_name = 'facts' AND NOT contains(data_type, 'server_mj')"""
-"""Lists the tables whose facts lack the fields that were added after release 1.3."""
+"""Lists the tables whose facts lack some fields."""
 WIDEN_FACTS: Final = f"ALTER TABLE {{table}} ALTER facts TYPE {FACTS_TYPE};"
 DROPPED_DAYS: Final = "CREATE TABLE IF NOT EXISTS book.dropped_day (partner VARCHAR, day BIGINT, counts BLOB)"
 PORTED_COLUMNS: Final = {

@@ -37,7 +37,7 @@ class LegFacts(msgspec.Struct, gc=False, omit_defaults=True):
     energy_mj: int = 0
     co2_ug: int = 0
     energy_method: str = ""
-    """Such as ``power_marginal,core,GB,ember-2026,phone``. Legs of release 1.3 lack the device, and ``server_mj``."""
+    """Such as ``power_marginal,core,GB,ember-2026,phone``. A stored leg may lack the device, and ``server_mj``."""
     post_dial_ms: int | None = None
     is_failover: bool = False
     """The attempt failed, and another route was tried."""

@@ -33,7 +33,7 @@ class RepeatedLegs:
         if self._opened_ms is None:
             ((last_start_ms,),) = self._tables.db.execute("SELECT max(start_ms) FROM book.leg").fetchall()
             self._opened_ms = now_ms()
-            # Records of an earlier release may still be on their way to the chain.
+            # Records from before the start may still be on their way to the chain.
             self._last_start_ms = max(last_start_ms, self._opened_ms) if last_start_ms else 0
         is_catching_up = self._tables.read_position().time_ms < self._opened_ms
         starts_ms = [leg.start_ms for leg in legs if is_catching_up or _is_beyond_router(leg)]

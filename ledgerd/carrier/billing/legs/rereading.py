@@ -109,7 +109,7 @@ def with_added_agents(
 def with_routes_fixed(tables: DatabaseReader, terms: Sequence[PartnerTerms]) -> list[PartnerTerms]:
     """Return the terms with a change that has all calls read once, so that the agents store their routes.
 
-    Release 1.1.0 had the direction of a call only in this database.
+    The direction of a call may be stored only in this database.
     """
     change = TermsChange(ROUTES_KEY, 0, None, tables.read_position().height, is_rate=False)
     return _with_changes(terms, {agreement.partner: change for agreement in terms})
@@ -277,7 +277,7 @@ def _remove_calls(tables: CallDatabase, window: _Window) -> None:
 def _restart(tables: CallDatabase, heights: Sequence[int], height_since: Callable[[int], int], shift_ms: int) -> int:
     """Begin with the first block that may have a removed record, or one of ``heights``, and return its height.
 
-    An agreement's own block is included, because the database of release 1.0.0 has none of the events since then.
+    An agreement's own block is included, because an upgraded database may have none of the events since then.
     """
     tables.db.execute("""DELETE FROM book.unmatched
         WHERE EXISTS (FROM book.reread WHERE day BETWEEN first_day AND last_day)""")

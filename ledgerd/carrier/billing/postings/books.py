@@ -42,7 +42,7 @@ class Basis(NamedTuple):
     sender: Side
     """This carrier's record counts for calls that differ."""
     is_legacy: bool = False
-    """As in release 1.0.0, the sender's record also counts for calls that match. Otherwise the charging side's does."""
+    """Legacy: the sender's record also counts for calls that match. Otherwise the charging side's does."""
     is_one_sided: bool = False
     """The sender's record counts for every call. No statement is made this way: it is what one is compared with."""
 
@@ -157,7 +157,7 @@ class Books:
     def in_force(self) -> list[BilledStatement]:
         """Return the agreed statements that close a period, in the order in which they were agreed.
 
-        Release 1.0.0 could agree a period twice, or a day and its month. The longer one, and then the later one,
+        Legacy statements may cover a period twice, or a day and its month. The longer one, and then the later one,
         supersedes the other.
         """
         kept: list[BilledStatement] = []

@@ -29,7 +29,7 @@ Terms:
 - A period is *closed* once its statement is agreed. It is also *final* if its calls cannot be valued again, for
   example because their keys were deleted. What was billed for them then stands.
 - A ``Ruling`` is the state of a dispute: open, *settled* with an amount, or *lapsed* because the claim was given up.
-- A *legacy* statement has the form of release 1.0.0, without adjustments or notes.
+- A *legacy* statement has no details, and so no adjustments or notes.
 
 Amounts are integers, in 10^-4 of the currency. Start reading at ``_Poster.draft``. The methods from ``_with_doubts`` on
 change no line: they compute the figures that tell a carrier how far it can trust the draft.
@@ -244,7 +244,7 @@ class _Poster:
         entries.sort(key=lambda entry: (entry.days != self._days, entry.days, entry.causes, entry.charged_by))
         entries += self._notes.values()
         if self._basis.is_legacy:
-            # A statement of release 1.0.0 has neither adjustments nor notes.
+            # A legacy statement has neither adjustments nor notes.
             entries = [entry for entry in entries if entry.days == self._days and entry.causes != Cause.NOTE]
 
         # Lines that do not fit into one message remain unbilled, so the next statement has them.
@@ -414,7 +414,7 @@ class _Poster:
                 continue
 
             amounts = [self._disputes[dispute_id, _Key(days, side, currency)] for side in SIDES]
-            # A credit by release 1.0.0 names its receiver, not the direction of the calls. It may therefore leave
+            # A legacy credit names its receiver, not the direction of the calls. It may therefore leave
             # equal amounts in both directions, which need no lines.
             amounts_cancel_out = amounts[0] == amounts[1]
             if amounts_cancel_out and days != self._days:

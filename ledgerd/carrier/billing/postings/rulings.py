@@ -62,7 +62,7 @@ def decide_calls(books: Books) -> Iterator[DecidedCall]:
 def lump_sum(ruling: Ruling, sender: Side, posted: int) -> int:
     """Return what a settled dispute gives the opener besides the cost of the calls that it names.
 
-    That is the result of a claim about no calls. A claim by release 1.0.0 may also have more calls than it names:
+    That is the result of a claim about no calls. A legacy claim may also have more calls than it names:
     these are on the statement of ``sender`` by its own records.
 
     posted: the shares of the calls that the dispute decides. If it names others, which an earlier dispute has decided,

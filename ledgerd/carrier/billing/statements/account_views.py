@@ -214,7 +214,7 @@ def review_period(account: AccountState, days: Days, *, ours: bool = False, in_o
 
 
 def _with_stored_bill(review: StatementReview, history: StatementHistory) -> StatementReview:
-    # Only a closing of an earlier release can still need the books. Its documents report their damage.
+    # Only a closing without a bill can still need the books. Its documents report their damage.
     with suppress(StoreError):
         return with_closed_bill(review, history.journal)
     return review

@@ -68,7 +68,7 @@ class BilledPrices:
             if not any(overlaps(entry.days, days) for entry in entries):
                 continue
             if not has_record_tree(journal, digest):
-                # Earlier releases stored no new prices for these periods, and the old ones no longer apply.
+                # No new prices are stored for these periods, and the old ones no longer apply.
                 repriced = set(map(format_period, repriced_periods(entries)))
                 billed = {place: (period, call) for place, (period, call) in billed.items() if period not in repriced}
             self._load(journal, digest)

@@ -123,8 +123,8 @@ def closed_digests(journal: OwnJournal) -> list[str]:
 
 
 def read_closed_statement(journal: OwnJournal, digest: str) -> bytes | None:
-    """Return a statement's ``statement.json``; None if release 1.2.0 closed it. Raises StoreError."""
-    # The loss of one file must not pass for a statement of that release.
+    """Return a statement's ``statement.json``; None if it has none. Raises StoreError."""
+    # The loss of one file must not pass for a statement that never had it.
     is_stored = any((journal.path / f"{kind}-{digest}").exists() for kind in ("statement", "rates"))
     return journal.read_file(f"statement-{digest}") if is_stored else None
 
@@ -142,7 +142,7 @@ def read_closed_records(journal: OwnJournal, digest: str) -> Iterator[StatedReco
 
 
 def has_record_tree(journal: OwnJournal, digest: str) -> bool:
-    """Return False for a statement that an earlier release closed, whose proof has receipts. Raises StoreError."""
+    """Return False for a statement whose proof has receipts. Raises StoreError."""
     closed = read_closed_statement(journal, digest)
     return closed is not None and msgspec.json.decode(closed, type=files.ClosedStatement).has_record_tree
 
@@ -168,7 +168,7 @@ def read_repriced_calls(journal: OwnJournal, digest: str) -> Iterator[tuple[str,
 
 
 def read_closed_rates(journal: OwnJournal, digest: str) -> dict[str, files.Row]:
-    """Return the rates of a statement by ID; none if release 1.2.0 closed it. Raises StoreError."""
+    """Return the rates of a statement by ID; none if its closing stored none. Raises StoreError."""
     if read_closed_statement(journal, digest) is None:
         return {}
     return {row["id"]: row for row in files.read_rows(open_closed_table(journal, "rates", digest))}
@@ -179,7 +179,7 @@ def read_closed_totals(journal: OwnJournal, digest: str, period: str) -> Stateme
     name = f"{TOTALS}-{digest}"
     if (journal.path / name).exists():
         return msgspec.json.decode(gzip.decompress(journal.read_file(name)), type=StatementTotals)
-    # Releases up to 1.6 stored none.
+    # The closing stored none.
     rates = read_closed_rates(journal, digest)
     return make_totals(sum_rows(files.read_rows(open_closed_table(journal, "calls", digest)), rates), rates, period)
 

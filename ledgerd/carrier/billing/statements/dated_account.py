@@ -34,10 +34,10 @@ class ClosedAt(NamedTuple):
     """As ``Closing.books_position``."""
     entry_ids: frozenset[str]
     deducts_credit: bool = False
-    """Whether release 1.8 or earlier signed it. Its PDF asked for the signed amount less the money on account."""
+    """Whether its PDF asks for the signed amount less the money on account."""
 
     def knows(self, index: int, record: Record) -> bool:
-        """Return whether a record of the log was entered before. Earlier releases noted only the closing's time."""
+        """Return whether a record of the log was entered before. Without a position, the closing's time decides."""
         is_older = record.time_ms <= self.time_ms
         if self.position is None:
             return is_older

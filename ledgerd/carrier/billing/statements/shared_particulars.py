@@ -41,7 +41,7 @@ class _Moment(msgspec.Struct, frozen=True):
     books_position: int | None
     """The number of records in the books; None if there were none to read."""
     is_asked_in_full: bool = False
-    """False if release 1.8 or earlier stored it."""
+    """False if the PDF deducts the money on account."""
 
 
 class Particulars(_Moment, frozen=True, kw_only=True):
@@ -84,14 +84,14 @@ def store_particulars(folder: Path, account: AccountState, sent: SentStatement) 
 
 
 def read_particulars(folder: Path, digest: str) -> Particulars | None:
-    """Return None if we have not signed the statement, or did so with an earlier release. Raises StoreError."""
+    """Return None if we have not signed the statement, or stored nothing when we did. Raises StoreError."""
     return _read(_path_of(folder, digest), Particulars)
 
 
 def read_closed_destinations(log: AccountLog, review: StatementReview) -> list[DestinationCharge] | None:
     """Return the destinations in the PDF of a closed or agreed statement. Raises StoreError.
 
-    Returns None for any other statement, and for one on a chain that we signed with an earlier release.
+    Returns None for any other statement, and for one on a chain that we signed without storing these.
     """
     charges = read_closed_charges(log.journal_of(review.partner), review)
     if charges is None and review.state == "agreed" and (kept := read_particulars(log.folder, review.digest)):

@@ -52,7 +52,7 @@ class AccountStamp(msgspec.Struct, frozen=True):
     """From the root over the groups to the stamped hash."""
     response: bytes
     routes: list[GroupRoutes] = []
-    """For each group; empty in the stamps of earlier releases."""
+    """For each group; a stored stamp may have none."""
 
 
 def read_new_groups(tables: DatabaseReader, partner: str, after_ms: int) -> Iterator[tuple[bytes, GroupRoutes]]:

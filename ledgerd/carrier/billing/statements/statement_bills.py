@@ -34,7 +34,7 @@ ENTRY: Final = "entry"
 
 
 def has_books(journal: OwnJournal) -> bool:
-    """Return False while an account is being prepared, or is on a chain of release 1.2.0."""
+    """Return False while an account is being prepared, or is on a chain of its own."""
     return home_of_account(journal.path.parent) is not None
 
 

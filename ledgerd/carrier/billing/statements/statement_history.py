@@ -49,7 +49,7 @@ class SentStatement(NamedTuple):
     digest: bytes
     statement: Statement
     details: StatementDetails | None
-    """None if release 1.0.0 made it."""
+    """None for a legacy statement."""
     height: int = 0
     """With ``time_ms``, the block of its message or step."""
     time_ms: int = 0

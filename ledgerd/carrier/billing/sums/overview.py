@@ -230,7 +230,7 @@ def count_ignored_records(tables: DatabaseReader, days: Days) -> dict[str, int]:
     """Return the number of our own records in a period that name no partner, by reason."""
     made = "SELECT 1 FROM duckdb_tables() WHERE database_name = 'book' AND table_name = 'unmatched'"
     if not tables.fetch_rows(made, []):
-        # The database is of an earlier release, and this release's service has not opened it yet.
+        # The database has an earlier format, and the service has not upgraded it yet.
         return {}
     query = "SELECT why, sum(records) FROM book.unmatched WHERE day BETWEEN ? AND ? GROUP BY why ORDER BY why"
     return {why: int(count) for why, count in tables.fetch_rows(query, list(days))}

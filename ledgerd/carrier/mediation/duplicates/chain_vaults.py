@@ -121,7 +121,7 @@ class ChainVaults:
         return not self._beginning.chains or setup_ms >= self._beginning.time_ms
 
     def chains_before_beginning(self, call: SourceCall) -> frozenset[str]:
-        """Return the chains that may have got a call from release 1.2.0. Raises StoreError."""
+        """Return the chains that may have a call which the router never saw. Raises StoreError."""
         chains = self._beginning.chains
         day = call.setup_ms // DAY_MS
         if not chains or call.setup_ms >= self._beginning.time_ms:

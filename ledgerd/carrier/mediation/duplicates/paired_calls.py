@@ -78,7 +78,7 @@ class _Row(msgspec.Struct, array_like=True, gc=False):
 class _Side(NamedTuple):
     partner: str
     direction: str
-    """Empty if release 1.3 has stored it."""
+    """Empty if the stored row lacks it."""
 
 
 class PairedDay(NamedTuple):

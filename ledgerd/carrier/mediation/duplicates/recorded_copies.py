@@ -1,4 +1,4 @@
-"""The recorded calls that release 1.4 listed as possible duplicates, until a person has dismissed them.
+"""The recorded calls that are listed as possible duplicates, until a person has dismissed them.
 
 Source: docs/operate/release-notes.md, "From 1.4.0".
 """

@@ -177,9 +177,9 @@ class RepeatFinder:
             self.vaults.search(chain, self._table, calls)
 
     def _wait_for_earlier_releases(self) -> None:
-        """Hold the calls that release 1.2.0 may have recorded from another source, until its records have been read.
+        """Hold the calls that a former chain may have from another source, until its records have been read.
 
-        That release stored no fingerprints, and a vault is searched by record key, which misses a copy from another
+        Its calls have no fingerprints, and a vault is searched by record key, which misses a copy from another
         source. The fingerprints are computed only when such a call arrives: most carriers never import so far back.
         """
         vaults = self._earlier.vaults

@@ -33,7 +33,7 @@ from ledgerd.carrier.mediation.routed_calls.fingerprint import (
 from ledgerd.carrier.mediation.routed_calls.table import Delivery
 from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING
 
-# From the lowest bit, the column ``identity`` has that hash, release 1.3's flag for an export, and these three.
+# From the lowest bit, the column ``identity`` has that hash, a flag for an export, and these three.
 RING_SHIFT: Final = IDENTITY_BITS + 1
 CALLER_SHIFT: Final = RING_SHIFT + RING_BITS
 CALLED_SHIFT: Final = CALLER_SHIFT + CALLER_BITS
@@ -72,7 +72,7 @@ class End(NamedTuple):
 
 
 class Passage(NamedTuple):
-    """A delivery, with the end of each of its routes. Release 1.3 stored none."""
+    """A delivery, with the end of each of its routes, unless it was stored bare."""
 
     delivery: Delivery
     ends: tuple[End, ...] = ()
@@ -182,7 +182,7 @@ def encode_passage(passage: Passage) -> str:
 
 @lru_cache(maxsize=4_096)
 def decode_passage(text: str) -> Passage:
-    """Reverse ``encode_passage``, or read the bare delivery that release 1.3 stored."""
+    """Reverse ``encode_passage``, or read a bare delivery."""
     if text.startswith("[["):
         return msgspec.json.decode(text, type=Passage)
     return Passage(msgspec.json.decode(text, type=Delivery))

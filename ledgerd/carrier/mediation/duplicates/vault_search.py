@@ -1,4 +1,4 @@
-"""Finds calls in the vaults of chains: those of release 1.2.0, which the router never saw, and those of closed chains.
+"""Finds calls in the vaults of chains: those which the router never saw, and those of closed chains.
 
 Source: docs/operate/duplicates.md.
 """

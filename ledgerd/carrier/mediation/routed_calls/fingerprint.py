@@ -17,13 +17,13 @@ UNANSWERED: Final = -1
 PLATFORM: Final = 0
 """The source of the CDRs that platforms send."""
 UNNAMED_EXPORT: Final = 1
-"""The source of an export's rows that do not name their file, such as those of release 1.3."""
+"""The source of an export's rows that do not name their file."""
 PRESETS: Final = range(2, 1 << 24)
 """The sources of the files in a built-in format, one for each format. Any higher number is one export's."""
 UNDONE: Final = -1
 """The source of the rows of an import that was undone."""
 UNKNOWN_SOURCE: Final = -2
-"""The source of the CDRs for which release 1.3 stored none: mostly unanswered ones."""
+"""The source of the CDRs that are stored without one: mostly unanswered ones."""
 PLATFORM_TAGS: Final = range(1, 1 << 9)
 """Tell the kinds of platform apart. Their writers are the numbers below UNKNOWN_SOURCE."""
 
@@ -77,9 +77,9 @@ class Fingerprint(msgspec.Struct, frozen=True, array_like=True, gc=False):
     is_ported: bool = False
     """It has an LRN that is not the called number."""
     platform: int = 0
-    """One of PLATFORM_TAGS; 0 for a row of a file, and for a CDR that release 1.3 stored."""
+    """One of PLATFORM_TAGS; 0 for a row of a file, and for a CDR that is stored without one."""
     more_identity: int = 0
-    """A further byte of the hash in ``identity``; 0 if the call was not answered, or an earlier release stored it."""
+    """A further byte of the hash in ``identity``; 0 if the call was not answered, or its row lacks the byte."""
     last_identity: int = 0
     """Two more bytes of that hash, or 0 likewise. They are stored only once platforms have sent a copy."""
     lrn: int = 0

@@ -156,7 +156,7 @@ class RoutedCall:
     counted_as: str = ""
     """The state under which it is counted so far; empty for a new call."""
     setup_ms: int = 0
-    """0 until it is routed, also if release 1.1.0 has held it."""
+    """0 until it is routed, and if its stored row lacks it."""
     seconds: int = 0
     """Its duration; 0 if it was not answered."""
     routes: tuple[CallRoute, ...] = ()
@@ -355,7 +355,7 @@ class HeldCalls:
         partners = (call.sent | call.waits_for) - {self._carrier}
         if counted_partners is None:
             yield call_counts.RECEIVED, "", "", 1
-            # Release 1.1.0 may have delivered it.
+            # It may have been delivered without a note of this.
             for partner in call.sent.difference([self._carrier], *(each.partners for each in call.delivered)):
                 yield call_counts.DELIVERED, partner, "", 1
 

@@ -12,7 +12,7 @@ from ledgerd.intake.vault.vault import Vault
 
 
 def create_tables(vault: Vault) -> None:
-    """Create the tables that a router's vault lacks, and upgrade those of earlier releases, in one commit.
+    """Create the tables that a router's vault lacks, and add what the others lack, in one commit.
 
     The router calls this, and so do the stores that an erasure opens without it.
     """
@@ -44,7 +44,7 @@ def _upgrade(db: sqlite3.Connection, table: Table) -> None:
 
 
 def _drop_statistics(db: sqlite3.Connection, present: set[str]) -> None:
-    """Drop the tables of release 1.4's review, but keep which sources it had compared."""
+    """Drop the unused tables of statistics, but keep which sources they had compared."""
     compared = db.execute("SELECT writer, other FROM source_overlap").fetchall()
     if "separate_sources" in present:
         compared += db.execute("SELECT layout, other FROM separate_sources").fetchall()

@@ -208,7 +208,7 @@ TABLES: Final = (
         expiry="key < :key",
         copy=Copy.WHOLE,
     ),
-    # Only release 1.4 added rows.
+    # No rows are added any more.
     Table(
         "recorded_copy",
         """(
@@ -513,4 +513,4 @@ DROPPED_TABLES: Final = (
     "cut_call", "layout_partner", "longest_call", "look_back", "parallel_calls", "separate_sources", "source_overlap",
     "span_calls", "stale_span", "twin_count", "twin_slot", "uncut_source", "unreviewed",
 )  # fmt: skip
-"""Those of release 1.4 that are no longer used."""
+"""Those that a vault may still have, and that are not used."""

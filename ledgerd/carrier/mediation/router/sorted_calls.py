@@ -209,6 +209,6 @@ def _stays_as_stored(held: RoutedCall, route: Route) -> bool:
     """Return whether a held call's row need not be written again."""
     if not route.is_open or route.deliveries or route.waits_for != held.waits_for or route.routes != held.routes:
         return False
-    # Release 1.1.0 stored no setup time. The value of an answered call's open side changes with the rates.
+    # A stored call may lack its setup time. The value of an answered call's open side changes with the rates.
     may_have_open_side = bool(held.seconds and route.routes)
     return bool(held.setup_ms) and not may_have_open_side

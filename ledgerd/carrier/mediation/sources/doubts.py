@@ -32,7 +32,7 @@ _END_DOUBT_WITHOUT_ACCOUNTS: Final = """DELETE FROM source_doubt WHERE (file, so
 class DifferingAccount(ChargeFigures, frozen=True, kw_only=True):
     """The figures of one account in one file, with what is needed to compare them again.
 
-    Releases up to 1.5 stored only the figures, and ignore the other fields.
+    A stored one may have only the figures.
     """
 
     from_ms: int = 0
@@ -71,7 +71,7 @@ class DoubtLog:
         accounts: Sequence[DifferingAccount] = (),
     ) -> None:
         """Add a file's doubts, except those that were accepted for its source. accounts: those whose charges differ."""
-        # Release 1.4 may have left a doubt about failovers in the position of a followed export.
+        # The position of a followed export may have a doubt about failovers, which is ignored.
         rows = [
             (file, source, d.subject, d.from_ms, d.until_ms, d.calls, d.seconds)
             for d in doubts

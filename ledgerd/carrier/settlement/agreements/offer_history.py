@@ -68,7 +68,7 @@ def _read_own_terms(account: OwnAccount, _revision: int) -> OfferHistory:
 
 
 def _as_messages(entry: JournalEntry) -> Iterator[MessageContents]:
-    """Yield the messages that would offer the terms of a step. Releases 1.2.0 and 1.3 stored them in this form."""
+    """Yield the messages that would offer the terms of a step. A journal may have them in this form."""
     if entry.terms and entry.messages:
         yield from (decode(message, MessageContents) for message in entry.messages)
         return

@@ -255,7 +255,7 @@ def _parse_deck(path: Path, currency: str, holidays: tuple[str, ...], zone: str)
 
 
 def _billing_terms(proposed: ProposedTerms, currencies: list[str], rounding: CallRounding) -> BillingTerms | None:
-    """Return the billing terms; None if the user stated none, so that release 1.0.0 can accept the offer."""
+    """Return the billing terms; None if the user stated none, so that the offer has version 1."""
     stated = (
         proposed.cycle,
         proposed.billing_timezone,

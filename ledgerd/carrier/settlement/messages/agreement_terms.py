@@ -30,8 +30,8 @@ class Terms(Wire, frozen=True):
     """The terms of an agreement. The chain has only their digest."""
 
     version: Literal[1, 2, 3]
-    """2: the agreement also has ``BillingTerms``. Release 1.0.0 cannot read such an offer, and so cannot accept it.
-    3: it also has ``ProductDecks``, and the same holds for releases up to 1.2.0."""
+    """2: the agreement also has ``BillingTerms``.
+    3: it also has ``ProductDecks``."""
     salt: Bytes32
     """Random; from version 2 the digest of the billing terms."""
     currency: Annotated[str, Meta(pattern=r"^[A-Z]{3}\Z", max_length=3, description="a currency such as EUR")]

@@ -61,7 +61,7 @@ class Correspondence:
         statements: statements by digest.
         others: all other messages by id, the earliest first: about disputes, calls of statements, or deleted keys.
         conditions: conditions of the price lists that have some, by digest of the list.
-        details: the lines of statements, by digest of the statement; release 1.0.0 sends none.
+        details: the lines of statements, by digest of the statement; a legacy one has none.
         statement_messages: the first message with each statement, by digest.
         schedule: in the view of an own account, its rates.
     """

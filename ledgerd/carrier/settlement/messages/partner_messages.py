@@ -1,7 +1,5 @@
 """The messages of a running account that only a partner reads: notes, shifts, products, and who signed what.
 
-Release 1.0.0 cannot read these messages and ignores them.
-
 Source: docs/spec/protocol.md, "Accounts".
 """
 
@@ -113,7 +111,7 @@ class ProductDecks(Wire, frozen=True, tag=11):
 
 
 class IsoSupport(Wire, frozen=True, tag=13):
-    """Says that the sender can read ``IsoStatementDetails``. Release 1.2.0 ignores both."""
+    """Says that the sender can read ``IsoStatementDetails``."""
 
 
 AccountMessage = (

@@ -77,7 +77,7 @@ def _statements_to_compare(account: AccountState) -> Iterator[BilledStatement]:
         is_wanted = (
             statement.digest in listed if _is_outdated(account, statement) else statement.basis.sender == partner
         )
-        # Release 1.0.0 dates calls by its own clock, so its statement may have other calls.
+        # A legacy statement dates calls by its sender's clock, so it may have other calls.
         if is_wanted and not statement.basis.is_legacy:
             yield statement
 

@@ -104,7 +104,7 @@ def select_records(account: AccountState, books: Books, first_day: int) -> Selec
     selection = Selection()
     # In every time zone, midnight falls on a quarter of an hour, so one look-up serves all calls of a quarter.
     day_by_quarter = dict[int, int]()
-    # The database of a chain that release 1.2.0 closed has no such column.
+    # The database of a closed chain is not upgraded, and may lack this column.
     has_products = any(name == "product" for name, *_ in account.tables.fetch_rows("DESCRIBE book.call_row"))
     query = f"""SELECT record_ours, outcome, billed_ms // {QUARTER_HOUR_MS}, start_ms // {QUARTER_HOUR_MS},
             seconds_theirs, direction, coalesce(trunk, ''), {"product" if has_products else "NULL"}

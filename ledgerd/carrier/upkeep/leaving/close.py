@@ -111,7 +111,7 @@ def _write_archive(file: IO[bytes], chain: ClosedChain, accounts: Sequence[Share
         statements += [ArchivedStatement(mail.statements[digest], mail.details.get(digest)) for digest in digests]
         amounts = [*open_calls(account.books, ALL_DAYS), *open_adjustments(account.books)]
         open_accounts.append(OpenAccount(account.partner, amounts))
-    # A chain of two has its amounts in the declaration, where earlier releases read them.
+    # A chain of two has its amounts in the declaration.
     amounts = open_accounts.pop().amounts if len(chain.partners) == 1 else []
     write_closing_archive(
         file,

@@ -3,7 +3,7 @@
 The file has one line for each answered leg. When the CDR of its call is written, a line with the leg's trace is added.
 Lines are not synced to disk, because after a power failure the calls have probably ended unseen anyway.
 
-Each line is JSON, encrypted with the member secret, in base64. Release 1.0.0 wrote plain JSON, which is still read.
+Each line is JSON, encrypted with the member secret, in base64. A line of plain JSON is read too.
 """
 
 from __future__ import annotations
@@ -175,7 +175,7 @@ def _uris_in(entry: Entry) -> Iterable[str]:
 
 
 def _convert(line: ReleasedCall | bytes, keys_by_branch: dict[bytes, int]) -> list[Entry]:
-    """Return the entries for a line of release 1.0.0: a call, or the Via branches of a call that has ended."""
+    """Return the entries for a line of plain JSON: a call, or the Via branches of a call that has ended."""
     if isinstance(line, bytes):
         return [Trace(keys_by_branch[branch], 0) for branch in line.split()[:1] if branch in keys_by_branch]
     keys_by_branch[line.branch] = leg_key(line.call_id, line.from_tag)

@@ -18,7 +18,7 @@ DoubtSubject = Literal[
     "short_numbers", "ringing", "charges", "zero_durations", "talk_time", "outcomes", "failovers", "both_legs",
     "uncertain_durations",
 ]  # fmt: skip
-"""`failovers` is no longer reported, but release 1.4 stored it in the position of a followed export."""
+"""`failovers` is no longer reported, but the position of a followed export may have it."""
 NoteSubject = Literal["talk_time", "uncompared", "waiting_charges"]
 """The durations were assumed to leave out ringing; some of the switch's own charges cannot be compared, or not yet."""
 

@@ -49,7 +49,7 @@ class _Position(msgspec.Struct, frozen=True):
     summary: FileSummary = msgspec.field(default_factory=FileSummary)
     """Of the file as it was then, without its charges and its rows before ``since``."""
     modified_ns: int = 0
-    """When the file had last been changed; 0 if an earlier release saved this."""
+    """When the file had last been changed; 0 if the saved position lacks this."""
     is_finished: bool = False
     """The file was rotated or removed after these rows were stored."""
 

@@ -61,7 +61,7 @@ class _Progress(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     begin_check: int = 0
     """CRC-32 of the first ``begin_bytes`` of the file, which never change."""
     file: str = ""
-    """The path of the followed file; empty if an earlier release saved this."""
+    """The path of the followed file; empty if the saved position lacks it."""
 
 
 class _NextRows(NamedTuple):
@@ -300,7 +300,7 @@ class FileFollower:
         return state
 
     def _begin_history(self, saved: OpenFile | None) -> None:
-        """Begin the history for a position that has none, such as an earlier release's. saved: the position's file."""
+        """Begin the history for a position that has none. saved: the position's file."""
         if saved is not None and saved.path == self._settings.file:
             self._pass_rotations()
         else:

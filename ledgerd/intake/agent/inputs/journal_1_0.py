@@ -1,4 +1,4 @@
-"""Converts the calls in a journal of release 1.0.0 into legs."""
+"""Converts the calls in a journal of plain JSON into legs."""
 
 from __future__ import annotations
 

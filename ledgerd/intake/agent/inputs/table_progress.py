@@ -25,7 +25,7 @@ from typing import Final, NamedTuple
 from ledgerd.intake.agent.inputs.position_file import log_damaged_position
 
 SEEN_MAX_1_0: Final = 2_000_000
-"""The most rows whose checksums release 1.0 stored."""
+"""The most rows whose checksums a position without a count has."""
 CHECKSUM_BYTES: Final = 12
 MARK_INTERVAL_S: Final = 10
 """The interval at which positions are stored. After an hour, only one for each hour is kept."""
@@ -119,7 +119,7 @@ class TableProgress:
         self._apply_position(kept)
         self.is_new = "first" not in kept
         if "counted_from" not in kept:
-            # Release 1.0 did not count rows. Its rows are only recognised if all their checksums were kept.
+            # The position has no count of rows. They are only recognised if all their checksums were kept.
             ((newest,),) = self._db.execute("SELECT MAX(number) FROM seen")
             kept["counted_from"] = self.key if (newest or 0) > SEEN_MAX_1_0 else ""
             self._set_position(counted_from=kept["counted_from"])
@@ -245,7 +245,7 @@ class TableProgress:
         """
         db = self._db
         with self._transaction():
-            # Earlier releases did not store the segments of rows.
+            # The segments of rows may not be stored.
             db.execute("UPDATE seen SET segment = ? WHERE segment IS NULL", (_rank_of(newest),))
             changed_s = dict(db.execute("SELECT segment, at_s FROM tally"))
             old = sorted((segment for segment in changed_s if _rank_of(segment) < _rank_of(before)), key=_rank_of)

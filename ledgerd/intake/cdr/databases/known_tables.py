@@ -35,7 +35,7 @@ class KnownTable:
     """A column that only an earlier version of the table has. Tables with it are not recognized, because their
     durations have other units."""
     unchecked: tuple[str, ...] = ()
-    """Columns that release 1.0 did not read. They are left out of a row's checksum, so that an upgraded agent still
+    """Columns that stored checksums do not cover. They are left out of a row's checksum, so that the agent
     recognises the rows that it has read."""
     also_read: tuple[str, ...] = ()
     """Columns that the preset no longer uses, but that are part of the checksum."""

@@ -201,7 +201,7 @@ def _parse_figures(observer: Observer, text: str, talk_ms: int) -> Heard:
     figures = Values(parse_pairs(text), [])
     heard = Heard(observer, *(figures.optional_number(name, U32_MAX) or 0 for name in Heard._fields[1:]))
     if (loss_ppm := figures.optional_number("loss_ppm", PPM)) is not None:
-        # The format of release 1.1.0, whose CDRs may still be in a spool.
+        # CDRs in a spool may have this form.
         expected = figures.optional_number("packets", U32_MAX) or talk_ms // PACKET_MS
         return heard._replace(expected=expected, lost=divide_half_up(expected * loss_ppm, PPM))
     return heard._replace(lost=min(heard.lost, heard.expected))

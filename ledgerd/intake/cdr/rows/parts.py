@@ -277,7 +277,7 @@ def _may_hide_equal_parts(records: Sequence[SourceCall], reading: PartsReading) 
 
 
 def _identity_rank(record: SourceCall) -> tuple[int, bool, int, int]:
-    """Return a key that is lowest for the part that release 1.3 recorded, whose identity the call therefore takes."""
+    """Return a key that is lowest for the part whose identity the call takes, because it may be recorded alone."""
     part = part_of(record)
     first_identity = row_identity(
         setup_ms=record.setup_ms, end_ms=record.end_ms, called=record.callee, caller=record.caller, occurrence=1

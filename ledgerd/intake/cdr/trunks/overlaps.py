@@ -39,7 +39,7 @@ class TrunkOutline(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     leads: dict[str, str] = {}
     """By field, what precedes the first wildcard of its pattern."""
     conditions: str = ""
-    """A keyed hash of them. Empty if an earlier release stored the outline, which then lacks the next two fields."""
+    """A keyed hash of them. Empty if the stored outline lacks it, and with it the next two fields."""
     direction: str = ""
     product: str = ""
 

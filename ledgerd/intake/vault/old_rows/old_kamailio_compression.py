@@ -1,4 +1,4 @@
-"""Reads private parts of Kamailio CDRs as release 0.1.0 compressed them.
+"""Reads private parts of Kamailio CDRs as a vault's old rows have them compressed.
 
 The format::
 

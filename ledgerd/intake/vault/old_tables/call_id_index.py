@@ -2,7 +2,7 @@
 
 For each record, the index has a *mark*: four bytes of the Call-ID's keyed hash. The marks are not sorted, so a search
 reads all of them: 40 MB for ten million records. Very rarely, two Call-IDs have the same mark, so the calling code must
-compare the Call-ID itself. Records of older releases have no marks.
+compare the Call-ID itself. A stored record may have no mark.
 
 Source: docs/operate/privacy.md, "The vault".
 """

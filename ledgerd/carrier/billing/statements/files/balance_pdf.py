@@ -55,7 +55,7 @@ class PdfDetails(NamedTuple):
 
     booked: BookedStatement
     number: str
-    """Empty for a draft, a statement that is not agreed yet, and an own account's period that release 1.2.0 closed."""
+    """Empty for a draft, a statement that is not agreed yet, and an own account's period without ``statement.json``."""
     charges: Sequence[Charge]
     quality: Sequence[str]
 

@@ -225,7 +225,7 @@ def _line_rows(booked: BookedStatement) -> Iterable[Sequence[Any]]:
 
 
 def _amount_to_pay_rows(review: StatementReview, total: Payment) -> Iterable[Sequence[Any]]:
-    """Yield the rows from a total to a lower amount to pay. The workbooks of earlier releases' closings had none."""
+    """Yield the rows from a total to a lower amount to pay. A closing without a bill has none."""
     for bill in review.bill:
         if bill.currency == total.currency and bill.on_account is not None and bill.amount_to_pay != bill.total:
             due = Decimal(bill.payment.amount)

@@ -40,7 +40,7 @@ class SignedRow(NamedTuple):
 
 
 def read_number(journal: OwnJournal | None, partner: str, statement: StatementReview | AccountPeriod) -> str:
-    """Return a statement's number; empty until it is agreed, and if release 1.2.0 closed it. Raises StoreError."""
+    """Return a statement's number; empty until it is agreed, and without ``statement.json``. Raises StoreError."""
     if statement.state != "agreed":
         return ""
     if journal is None:

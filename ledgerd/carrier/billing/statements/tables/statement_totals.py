@@ -28,7 +28,7 @@ class ChargeKey(NamedTuple):
     product: str
     destination: str
     rate: str
-    """For a minute; empty if the calls have none, or release 1.2.0 closed the period."""
+    """For a minute; empty if the calls have none, or the closing stored no rates."""
 
 
 @dataclass(slots=True)
@@ -39,7 +39,7 @@ class ChargeSums:
     seconds: int = 0
     units: int = 0
     added_seconds: int = 0
-    """The billed seconds less the actual ones. Release 1.4 did not store this."""
+    """The billed seconds less the actual ones. Stored totals may lack this."""
 
     def add(self, calls: int, seconds: int, units: int, added_seconds: int = 0) -> None:
         """Add some calls. units: their price in 10^-4 of the currency."""
@@ -98,7 +98,7 @@ def sum_rows(rows: Iterable[files.Row], rates: Mapping[str, files.Row]) -> dict[
 
     sums = defaultdict[RowGroup, ChargeSums](ChargeSums)
     for row in rows:
-        # Release 1.2.0 did not store the rates.
+        # The closing stored no rates.
         rate_ids = row.get("rate_ids", "")
         is_call = row["kind"] != files.ADJUSTMENT
         group = RowGroup(row["period"], row["charged_by"], row["currency"], row["destination"], rate_ids, is_call)

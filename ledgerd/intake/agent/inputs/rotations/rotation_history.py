@@ -1,7 +1,7 @@
 """Remembers which rotations of a followed file have been read, and finds the next one.
 
 Rotations are recognised by their beginnings. Names shift, inodes are reused, and compression may change a file's time.
-The history has its own file, because earlier releases reject a position with further fields.
+The history has its own file, beside the position.
 
 Source: docs/operate/sources.md, "Rotation".
 """

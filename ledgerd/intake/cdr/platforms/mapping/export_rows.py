@@ -170,7 +170,7 @@ def make_export_call(reading: RowReading, details: RowDetails, address: str, raw
         part_durations=details.part_durations,
         is_repeat=details.is_repeat,
     )
-    # The row has an identity of its own already, under which release 1.3 may have recorded it.
+    # The row has an identity of its own already, under which it may have been recorded.
     return to_supplier_side(call) if details.is_attempt and not answer_ms else call
 
 

@@ -212,7 +212,7 @@ def find_misread_calls(facts: Facts) -> Iterator[Finding]:
             continue
         own = [each for each in accounts if subject == "charges" and each.source == source and each.file in doubts]
         yield from _about_accounts(facts, source, own, doubts)
-        # Release 1.4 did not store which accounts differ.
+        # A stored doubt may not say which accounts differ.
         by_file = {file: doubt for file, doubt in doubts.items() if all(each.file != file for each in own)}
         text = _DOUBT_TEXTS[subject].format(source=_name_files(facts, source, by_file))
         text += " A confirmation also applies to later files."
@@ -246,7 +246,7 @@ def _about_accounts(
         )
         for stored, difference in zip(own, value_differences([[each.account] for each in own]), strict=True):
             account = stored.account
-            # Release 1.5 stored the span and the size only for the whole file.
+            # The span and the size may be stored only for the whole file.
             doubt = doubts[stored.file]
             size = Size(account.differing_calls, account.differing_seconds)
             yield Finding(

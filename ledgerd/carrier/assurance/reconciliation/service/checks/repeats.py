@@ -61,7 +61,7 @@ def _decision_name(paired: PairedDay) -> bytes:
 
 
 def find_listed_copies(facts: Facts) -> Iterator[Finding]:
-    """Find the recorded calls that release 1.4 listed as possible duplicates."""
+    """Find the recorded calls that are listed as possible duplicates."""
     for copy in facts.router.store.earlier.delivered.copies.read():
         yield Finding("recorded_twice", copy.partner, copy.setup_ms, copy.setup_ms + 1, Size(1, copy.seconds))
 
