@@ -136,7 +136,7 @@ def founded(
 
 def ledgerctl(node: LocalNode, *arguments: str) -> str:
     where = ["--node", node.place.url, "--token", node.place.token]
-    done = run_program("ledgerd.cli.ledgerctl", "upgrade", *arguments, *where)
+    done = run_program("ledgerd.cli.ledgerctl", *arguments, *where)
     assert done.returncode == 0, done.stderr
     return done.stdout
 
@@ -168,12 +168,18 @@ def test_upgrade_and_protocol_switch_lose_no_record(
         wait_until("all sign", lambda: all(map(is_in_step, nodes)))
         upgraded_height = get(nodes[0], "/v1/head")["head"]["height"]
         said = ledgerctl(
-            nodes[0], "propose", "--governance-key", str(nodes[0].place.home / "govern.pem"), "--after-days", "0"
+            nodes[0],
+            "upgrade",
+            "propose",
+            "--governance-key",
+            str(nodes[0].place.home / "govern.pem"),
+            "--after-days",
+            "0",
         )
         decision = said.split("approves decision ")[1].split()[0]
         wait_until("told", lambda: bool((get(nodes[1], "/v1/decisions") or {}).get("decisions")))
         ledgerctl(nodes[1], "approve", decision[:12], "--governance-key", str(nodes[1].place.home / "govern.pem"))
-        assert "waiting for consents" in ledgerctl(nodes[3], "status")
+        assert "waiting for consents" in ledgerctl(nodes[3], "upgrade", "status")
         ledgerctl(nodes[2], "approve", decision, "--governance-key", str(nodes[2].place.home / "govern.pem"))
         wait_until("switched everywhere", lambda: {version_of(node) for node in nodes} == {VERSION_SHARED}, 120)
         time.sleep(3)
