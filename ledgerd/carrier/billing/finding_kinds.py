@@ -59,6 +59,8 @@ class Kind(NamedTuple):
     traits: Trait = Trait.NONE
     otherwise: str = ""
     """What an override does, if an account may have these calls wrongly; empty if it lacks them."""
+    override_label: str = ""
+    """What a person accepts with an override, if that is more specific than wrong or missing calls."""
     worth_label: str = ""
     """Introduces an exact value of the calls, if that is not simply what they are worth."""
     confirmation: str = "no calls are missing"
@@ -276,6 +278,7 @@ KINDS: Final[Mapping[ItemKind, Kind]] = {
         fix=Fix("rates?partner={partner}", "Answer"),
         traits=Trait.IN_ACCOUNT | Trait.SEEN_BY_INVOICE_CHECK,
         otherwise="with the dialled numbers",
+        override_label="Rate ported calls by the dialled number for now",
         worth_label="In doubt: up to",
     ),
     "moving": Kind(

@@ -438,12 +438,7 @@ function doubtsPanel({
 const ACCEPTANCES = {
   difference: (value, currency) => `Accept differences of up to ${money(value, currency)}`,
   unpriced: (value) => `Continue without ${f.plural(Number(value), "unpriced call")}`,
-  missing: (value, _, kind) =>
-    kind === "rate_by"
-      ? "Rate ported calls by the dialled number for now"
-      : kind === "lost_numbers"
-        ? "Bill these calls at the stored price"
-        : `Continue without ${f.plural(Number(value), "call")} that may be missing`,
+  missing: (value) => `Continue without ${f.plural(Number(value), "call")} that may be missing`,
   unexplained: (value, currency) => `Accept an unexplained difference of up to ${money(value, currency)}`,
 };
 
@@ -476,6 +471,7 @@ function lostNumbers({ document: problem }) {
       accept: "missing",
       value,
       kind: "lost_numbers",
+      override_label: "Bill these calls at the stored price",
       text: `The period was not closed: ${problem.summary}`,
       hint,
     }
@@ -517,7 +513,7 @@ function approvalForm(review, own, onSigned) {
   const acceptances = new Set(
     obstacles
       .filter(({ accept }) => accept)
-      .map(({ accept, value, kind }) => ACCEPTANCES[accept](value, currency, kind)),
+      .map(({ accept, value, override_label: label }) => label || ACCEPTANCES[accept](value, currency)),
   );
   return signingForm(
     title,

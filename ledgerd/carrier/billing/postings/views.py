@@ -146,6 +146,8 @@ class Obstacle(msgspec.Struct, frozen=True):
     """The command that removes the obstacle, if there is one."""
     percent_done: int | None = None
     """For ``waiting``, as in the reconciliation's item."""
+    override_label: str = ""
+    """For ``missing``, what an override accepts; empty if the statement just lacks the calls."""
     fix: Fix | None = None
     """For ``missing``, as in the reconciliation's item."""
 

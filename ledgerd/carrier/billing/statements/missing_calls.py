@@ -6,10 +6,13 @@ Source: docs/settle/balances.md, "What stops a signature".
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from typing import Final
 
 from ledgerd.carrier.billing.finding_kinds import KINDS, Trait, has_trait
 from ledgerd.carrier.billing.postings.views import Obstacle
 from ledgerd.carrier.installation.reconciliation import OpenItem, describe_worth
+
+_MAY_BE_WRONG: Final = "Continue although some calls may be billed wrongly"
 
 
 def find_missing_calls(items: Sequence[OpenItem]) -> Iterator[Obstacle]:
@@ -23,16 +26,17 @@ def find_missing_calls(items: Sequence[OpenItem]) -> Iterator[Obstacle]:
         elif has_trait(item.kind, Trait.ARRIVES_BY_ITSELF):
             yield Obstacle("waiting", f"{item.text}, {worth}", item.remedy)
         else:
-            otherwise = KINDS[item.kind].otherwise
-            verb = "be wrong by" if otherwise else "lack"
+            row = KINDS[item.kind]
+            verb = "be wrong by" if row.otherwise else "lack"
             text = f"this statement may {verb} {item.text}, {worth}"
             yield Obstacle(
                 code="missing",
                 text=text,
-                hint=f"{item.remedy}, or continue {otherwise or 'without them'}",
+                hint=f"{item.remedy}, or continue {row.otherwise or 'without them'}",
                 accept="missing",
                 value=str(total),
                 kind=item.kind,
                 command=item.command,
+                override_label=row.override_label or (_MAY_BE_WRONG if row.otherwise else ""),
                 fix=item.fix,
             )

@@ -78,3 +78,16 @@ def test_a_name_in_a_checks_own_text_stays_as_it_is():
 def test_an_obstacle_links_to_the_page_that_resolves_its_item(case, page, is_on_chain):
     (obstacle,) = find_missing_calls([item_of("no_agreement", case)])
     assert (obstacle.fix.page, obstacle.fix.is_on_chain) == (page, is_on_chain)
+
+
+@pytest.mark.parametrize(
+    ("kind", "label"),
+    [
+        ("unassigned", ""),
+        ("recorded_twice", "Continue although some calls may be billed wrongly"),
+        ("rate_by", "Rate ported calls by the dialled number for now"),
+    ],
+)
+def test_an_override_does_not_claim_to_leave_out_calls_that_it_bills(kind, label):
+    (obstacle,) = find_missing_calls([item_of(kind, advice=Advice("{size}", "Decide"))])
+    assert obstacle.override_label == label
