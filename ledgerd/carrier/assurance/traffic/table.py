@@ -1,7 +1,7 @@
 """The database of sums. It is derived from the legs, and is replaced if it cannot be read.
 
 ..._sums     see ``sums``
-past_...     see ``alarms.history_sums``; a day is either here or in ``recent_call``
+past_...     see ``detectors.history_sums``; a day is either here or in ``recent_call``
 recent_call  the attempts of the periods that are hours, and whether the sums have them; see ``additions``
 stamp        for each chain and period, the legs that were summed; see ``stamps``
 used_factor  the exchange rates by which the calls in ``loss_sums`` were chosen

@@ -159,11 +159,11 @@ def _find_asked(account: AccountFacts, partner_books: CarrierBooks, journal: Own
     """Return what the drafts of the ended periods ask for, by period and currency."""
     with_calls = account.list_periods("running", "due")
     without_calls = _find_periods_without_calls(account, partner_books, with_calls)
-    signed = _sum_signed_amounts(account, sorted([*account.list_periods("due"), *without_calls]), with_calls)
+    owed = _sum_due_amounts(account, sorted([*account.list_periods("due"), *without_calls]), with_calls)
     biller = Biller(partner_books, account.partner, read_bills(journal), with_calls)
     return {
         (format_period(days), bill.currency): bill.amount_to_pay
-        for days, bills in _bill_in_order(biller, account.partner, signed, account.earlier_costs)
+        for days, bills in _bill_in_order(biller, account.partner, owed, account.earlier_costs)
         for bill in bills
         if bill.fees or bill.total
     }
@@ -184,11 +184,12 @@ def _add_differences(items: Sequence[OpenAmount], asked: Mapping[tuple[str, str]
     return sorted(adjusted, key=lambda item: parse_period_days(item.period) if item.period else UNBILLED)
 
 
-def _sum_signed_amounts(
+def _sum_due_amounts(
     account: AccountFacts, periods: Sequence[Days], with_calls: Sequence[Days]
 ) -> dict[Days, Counter[str]]:
     """Return the calls and adjustments of the ended periods, in each currency. The earliest bills the adjustments."""
     amounts = {days: Counter(dict.fromkeys(account.currencies, 0)) for days in periods}
+    # The account lists adjustments as additions to its first period with calls, but an earlier one takes them over.
     starts_without_calls = bool(periods) and periods[0] < min(with_calls, default=UNBILLED)
     for item in account.open:
         if item.state == "due":
