@@ -228,13 +228,15 @@ def test_peer_that_sends_forged_data_is_identified(network: Network) -> None:
     liar.wait_ready()
 
 
-def test_doctor_compares_the_nodes_and_agents_that_it_is_given(network: Network) -> None:
+def test_doctor_compares_the_nodes_and_agents_that_it_is_given(network: Network, tmp_path) -> None:
     operator, nodes, _ = network
     (block,) = (one for one in blocks_of("docs/operate/separate-services.md") if one.section == "Separate services")
     command = block.commands.replace("https://10.0.0.1:8080", nodes[0].url).replace(
         "https://10.0.0.2:8080", nodes[1].url
     )
-    assert re.search(r"\d+ bad, .* ok", operator.type(command))
+    (token := tmp_path / "token").touch(0o600)
+    token.write_text(nodes[0].place.token)
+    assert re.search(r"\d+ bad, .* ok", operator.type(command.replace("file token", f"file {token}")))
 
 
 def post_cdr(agent: WarmAgent, cdr: dict[str, str]) -> None:
