@@ -235,7 +235,7 @@ def beside_a_node(*more: str) -> Iterator[Served]:
             "config": config,
             "listen": "127.0.0.1:0",
             "spool": Path(directory) / "spool",
-            "to": api,
+            "nodes": api,
             "genesis": home / "genesis.json",
             "submit-key": home / "submit.pem",
             "member-secret": home / "secret",

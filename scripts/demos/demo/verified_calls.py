@@ -156,7 +156,7 @@ class SipCarrier(Carrier):
         """Tell whether the settlement service has matched all calls with the partner, without a difference."""
         today = (datetime.now(UTC).date() - date(1970, 1, 1)).days
         answer = request_database(self.home / "settle", DatabaseRequest(partner=partner, days=(today - 1, today)))
-        return [(line.ours.calls, line.theirs.calls) for line in answer.statement_lines()] == [(DIRECT, DIRECT)]
+        return [(line.ours.calls, line.theirs.calls) for line in answer.lines] == [(DIRECT, DIRECT)]
 
     def announcement_of(self, call_id: str) -> str:
         """Return the id by which a call was announced, as the agent has it from the proxy's CDR."""

@@ -46,11 +46,14 @@ OPTIONAL = {
             "*/trunks.history *",
         ),
         *("*/agent/cursor *", "*/agent/id *", "*/agent/watch*", "* alpha/books.head *", "*/agent/FORMAT remove"),
+        # The node's CDR was posted directly, so its one segment is empty.
+        *("*/data/spool/cursor *", "*/data/spool/id *", "*/data/spool/*1.seg remove"),
         "*/carrier.format remove",
     ],
     "catches up from the chain or the vault": ["*/calls.duckdb age", "*/beta/settlement age", "*/beta/agent age"],
     "need not exist, and nothing else records that it did": [
-        *("*/govern.pem remove", "*/platform.token remove", "*/profiles*", "*/agent/dead*", "*/alpha-own/agent empty")
+        *("*/govern.pem remove", "*/platform.token remove", "*/profiles*", "*/agent/dead*", "*/alpha-own/agent empty"),
+        "*/data/spool/dead*",
     ],
     "may lack any call, since agents sign them too": ["backup of a node node/data/vault* age"],
     "is searched as it is, and no other copy is in use": ["erase */vault* age"],

@@ -50,7 +50,7 @@ def test_sessions_become_final_records(tmp_path: Path) -> None:
         home = node.home
         agent = start_speaking(
             *("ledgerd.cli.agent.agent", "run", "--config", tmp_path / "agent.toml", "--listen", "127.0.0.1:0"),
-            *("--spool", tmp_path / "spool", "--to", node.url, "--genesis", home / "genesis.json"),
+            *("--spool", tmp_path / "spool", "--nodes", node.url, "--genesis", home / "genesis.json"),
             *("--submit-key", home / "submit.pem", "--member-secret", home / "secret"),
             *("--token-file", home / "token", "--ingest-tokens", home / "tokens.json", "--log-level", "error"),
         )
