@@ -344,7 +344,7 @@ class Bench:
         arguments = {
             "listen": "127.0.0.1:0",
             "spool": self._directory / name,
-            "to": ledger,
+            "nodes": ledger,
             "genesis": files.genesis,
             "submit-key": files.submit_key,
             "member-secret": files.member_secret,
