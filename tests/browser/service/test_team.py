@@ -18,7 +18,7 @@ async def test_access_is_given_and_revoked(tmp_path, monkeypatch, page, faults):
         await page.get_by_label("Name", exact=True).fill("<b> & clerk")
         await page.get_by_role("button", name="Create token").click()
         token = await page.get_by_role("status").locator("code").inner_text()
-        assert alpha.request("GET", "/v1/session", token=token)["roles"] == ["settle-read"]
+        assert alpha.request("GET", "/v1/session", token=token)["roles"] == ["read", "settle-read"]
         assert "lt_" not in await page.evaluate("JSON.stringify([document.cookie, sessionStorage, localStorage])")
 
         tab = await page.context.new_page()
