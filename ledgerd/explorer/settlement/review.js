@@ -146,7 +146,9 @@ function reviewView(review, disputes, session, onSigned) {
           signatureList(
             review.signatures,
             (review.payments.map(neutralText).join(" and ") || "nothing to pay") +
-              (review.total.length ? " for the calls alone" : ""),
+              (review.total.length || review.bill.some((bill) => bill.amount_to_pay !== bill.total)
+                ? " for calls, before fees and credit"
+                : ""),
           ),
           h("p", { class: "note" }, "Digest ", fullId(review.digest)),
           state === "sent" && session.maySign

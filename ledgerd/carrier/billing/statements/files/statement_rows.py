@@ -89,6 +89,8 @@ def comparison_texts(review: StatementReview) -> list[str]:
 def statement_signatures(review: StatementReview) -> list[SignedRow]:
     """Return who sent and who approved a statement."""
     amount = describe_payments(review.payments)
+    if any(bill.on_account is not None and bill.payment not in review.payments for bill in review.bill):
+        amount += " for calls, before fees and credit"
     return [
         SignedRow(each.time_ms, each.member, each.actor, _STEPS.get(each.step, each.step), amount, each.overrides)
         for each in review.signatures

@@ -268,6 +268,8 @@ def test_the_payments_page_follows_the_statements_through_a_late_fee_and_credit_
     assert f"Total {second:.2f}" in pdf
     assert f"beta pays alpha {second - credit:.2f} EUR Payment is due by" in " ".join(pdf)
     assert {f"Less credit on the account -{credit}.00", f"Amount to pay {second - credit:.2f}"} <= set(pdf)
+    (signature,) = alpha.sheets("beta", NEXT_DAY)["Signatures"]
+    assert f"beta pays alpha {second - 100:.2f} EUR for calls, before fees and credit" in signature
     review = alpha.request("GET", f"/chains/beta-own/v1/settlement/statements/beta/{NEXT_DAY}")
     assert sum(Decimal(line["amount"]) for line in review["lines"] + review["entry_lines"]) == second
 
