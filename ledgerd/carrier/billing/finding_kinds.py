@@ -106,12 +106,17 @@ KINDS: Final[Mapping[ItemKind, Kind]] = {
             )
         },
         fix=Fix("trunks", "Assign", unknown_sides=(INCOMING, OUTGOING)),
-        traits=Trait.HELD | Trait.EXPIRES,
+        traits=Trait.HELD | Trait.EXPIRES | Trait.EXPECTED,
     ),
     "waiting": Kind(
         "Waiting",
         {
             "": Advice("{size}{with_partner} not yet in the account", "Retry in a few minutes", "ledgerctl doctor"),
+            "unknown_partner": Advice(
+                "{size}{with_partner}, which is not a partner yet",
+                "Add the partner, or assign its trunks to another",
+                "ledgerctl partner add {partner} --prices FILE",
+            ),
             "waiting_or_duplicate": Advice(
                 "{size}{with_partner} not yet in the account",
                 "Retry in a few minutes",

@@ -128,3 +128,22 @@ def test_closing_for_all_partners_reports_a_period_that_has_only_held_calls(alph
     until_equal(lambda: problems(call_noon().date(), "gamma") + problems(call_noon().date() - timedelta(1)), [])
     alpha.declare("in", partner="beta", direction="incoming", address=[BETA], number_format="international")
     until_equal(lambda: problems(call_noon().date()), [])
+
+
+def test_closing_reports_a_period_whose_calls_belong_to_no_account(alpha, tmp_path):
+    def problems(last_day):
+        report = alpha.request("POST", "/v1/books/closing", {"last_day": str(last_day), "is_preview": True})
+        return sorted(each["text"].split(". ")[0] for each in report["problems"])
+
+    first_day = call_noon().date() - timedelta(60)
+    calls = tmp_path / "calls.csv"
+    calls.write_text(
+        f"Answer Time,Called,Billsec,Orig IP,Term IP\n{first_day} 10:00:00,+{DANISH},600,{UNKNOWN},{OWN_ADDRESS}\n"
+    )
+    alpha.command("sources", "import", calls, "--timezone", "UTC")
+    unassigned = "1 call (10.0 minutes) on unassigned trunks"
+    assert problems(first_day) == [unassigned]
+    calls.write_text(f"Answer Time,Called,Billsec\n{first_day} 12:00:00,+{FRENCH},300\n")
+    alpha.command("sources", "import", calls, "--timezone", "UTC", "--supplier", "omega")
+    assert problems(first_day) == [unassigned, "1 call (5.0 minutes) with omega, which is not a partner yet"]
+    assert problems(first_day - timedelta(2)) == []

@@ -375,11 +375,16 @@ async def _close_all(service: CarrierService, asked: ClosingRequest, actor: str,
             for item in expected
             if item.partner in runner.partners and item.partner not in blocked_partners and run.includes(item.partner)
         )
-    if not any(cause.kind == "waiting" for cause in causes.list_causes(_periods_in(report))):
-        unrouted = (item for item in expected if not item.partner)
-        report.problems.extend(MoneyProblem(service.carrier.name, f"{item.text}. {item.remedy}") for item in unrouted)
     # A period that is only tried for late items is not listed if it is empty.
-    return replace(report, causes=causes.list_causes(_periods_in(report)))
+    listed = causes.list_causes(_periods_in(report))
+    kinds = {cause.kind for cause in listed}
+    partners = {name for runner in service.chains.values() for name in (*runner.partners, *runner.listings)}
+    report.problems.extend(
+        MoneyProblem(service.carrier.name, f"{item.text}. {item.remedy}")
+        for item in expected
+        if (item.partner not in partners and run.includes(item.partner) if item.partner else item.kind not in kinds)
+    )
+    return replace(report, causes=listed)
 
 
 def _periods_in(report: ClosingReport) -> set[AffectedPeriod]:

@@ -43,6 +43,7 @@ from ledgerd.rating.periods import format_day
 ROUTING_WAIT_S: Final = 10.0
 """How long a closing waits for the router to read the CDRs that have been acknowledged."""
 DAYS_MAX: Final = 62
+_OF_ANY_PARTNER: Final = frozenset({"waiting", "unassigned"})
 _Time = Annotated[int, msgspec.Meta(ge=0, le=TIME_MS_MAX)]
 
 
@@ -82,7 +83,7 @@ async def reconcile(service: CarrierService, scope: Scope = Scope()) -> Reconcil
 async def find_expected_calls(service: CarrierService, partner: str, until_ms: int) -> list[OpenItem]:
     """Return the calls before a time that should still reach an account, however old they are. Raises LedgerError.
 
-    Those without a partner have not been routed yet, and may be anyone's.
+    Those without a partner have not been routed yet, or are on unassigned trunks, and may be anyone's.
     """
     await service.apply_trunks()
     facts = Facts(service, partner)
@@ -98,15 +99,21 @@ async def find_expected_calls(service: CarrierService, partner: str, until_ms: i
     counts = await service.read_router(lambda router: read_call_counts(router.vault, *older_days))
     changed_days = (count.day for count in counts if count.changed_ms > facts.now_ms - HOLD_MS)
     facts.days = min(changed_days, default=facts.days[0]), facts.days[1]
+    partners = {name for runner in facts.runners for name in (*runner.partners, *runner.listings)}
     findings = [
-        finding
+        finding._replace(wording="unknown_partner")
+        if finding.kind == "waiting" and finding.partner not in {"", *partners}
+        else finding
         for finding in await find_within_scope(facts)
-        if has_trait(finding.kind, Trait.EXPECTED) and (finding.partner or finding.kind == "waiting")
+        if finding.from_ms < until_ms and _is_expected(finding)
     ]
-    findings = [finding for finding in findings if finding.from_ms < until_ms]
-    if all(finding.partner for finding in findings):
+    if all(finding.partner for finding in findings if finding.kind == "waiting"):
         findings += unrouted
     return describe_findings(service, await read_priced(facts, findings), findings)
+
+
+def _is_expected(finding: Finding) -> bool:
+    return has_trait(finding.kind, Trait.EXPECTED) and bool(finding.partner or finding.kind in _OF_ANY_PARTNER)
 
 
 def describe_findings(
