@@ -37,6 +37,7 @@ SERVICE_TABLE = _read_table("The service")
 
 def fill(path):
     """Return a path with a value for each parameter."""
+    path = path.replace("/explorer/{file}", "/explorer/app.js")
     return re.sub(r"{(\w+)}", lambda name: _VALUES.get(name[1], "ab" * 32), path)
 
 

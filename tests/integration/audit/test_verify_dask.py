@@ -58,15 +58,11 @@ def test_dask_option_reports_its_threads_and_conflicting_options(
     export = tmp_path / "chain.export"
     export.write_bytes(parts.to_export())
 
-    def said(*options: object, is_released_form: bool = False) -> str:
-        line = command(export, genesis_file, "--dask", dask.address, *options)
-        if is_released_form:
-            line.remove("chain")
-        return run_program(*line).stderr
+    def said(*options: object) -> str:
+        return run_program(*command(export, genesis_file, "--dask", dask.address, *options)).stderr
 
     assert "2 threads on a Dask cluster" in said()
     assert "--jobs" in said("--jobs", 2)
-    assert "--dask" in said("--reference", is_released_form=True)
 
 
 def test_missing_scheduler_or_workers_gives_a_clear_error(parts: Parts, genesis_file: Path, tmp_path: Path) -> None:

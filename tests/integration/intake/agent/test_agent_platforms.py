@@ -148,7 +148,8 @@ CASES = {
     ),
     "asterisk cdr_custom": Case(
         (Post("asterisk", "text/csv; charset=utf-8", (FIXTURES / "asterisk" / "cdr_custom.csv").read_bytes()),),
-        [(200, 6284, 65118, 4300)],
+        # The far end reports loss, so only the score for what was received counts: 87.1 / 20.
+        [(200, 6284, 65118, 4355)],
         {"asterisk": {"columns": CUSTOM_COLUMNS}},
     ),
     "asterisk JSON": Case(

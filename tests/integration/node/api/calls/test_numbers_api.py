@@ -91,17 +91,17 @@ async def test_numbers_commands_grant_delegate_and_release_ranges(api: Api, say:
         "points", "lon-1", "gw.b.example", "--zone", "GB", by="carrier-b"
     )
     assert "hang up" in await say("warn", "+44 207", "one_ring", by=MEMBER)
-    said = await say("who", "+44 20 7183 8750")
+    said = await say("lookup", "+44 20 7183 8750")
     assert (
         "carrier-b serves this number as part of the range +4420 (GB), granted by carrier-a "
         "carrier-b announces every call" in said
     )
     assert "sip:gw.b.example lon-1 GB hundreds" in said
     assert "carrier-a these numbers ring once and hang up" in said
-    assert "carrier-a serves this number" in await say("who", "+44 161 496 0000")
-    assert await say("who", "+33 1 99 00 12 34") == "No member serves this number"
+    assert "carrier-a serves this number" in await say("lookup", "+44 161 496 0000")
+    assert await say("lookup", "+33 1 99 00 12 34") == "No member serves this number"
     assert "return to the enclosing range" in await say("release", "+4420", by=MEMBER)
-    assert "carrier-a serves this number" in await say("who", "+44 20 7183 8750")
+    assert "carrier-a serves this number" in await say("lookup", "+44 20 7183 8750")
     assert "withdrew its one-ring warning" in await say("warn", "+44207", "one-ring", "--withdraw", by=MEMBER)
     assert "no longer accepts calls at lon-1" in await say("points", "lon-1", "--remove", by="carrier-b")
     listed = json.loads(await say("list", "--json"))

@@ -135,7 +135,7 @@ async def test_invalid_grouping_is_refused(api):
 
 async def test_empty_chain_gives_zero_totals_and_a_header_only_csv():
     node = ApiNode()
-    async with TestClient(TestServer(make_app(node, ApiParts(now_ms=node.clock))), auto_decompress=False) as client:
+    async with TestClient(TestServer(make_app(node, ApiParts(now_ms=node.clock)))) as client:
         api = Api(client, node)
         assert (await figures(api, "by=hour"))["total"]["records"] == 0
         assert (await download(api, "calls.csv")) == ",".join(EXPORTED_COLUMNS) + "\n"

@@ -65,7 +65,7 @@ class Api:
 async def api():
     node = ApiNode()
     app = make_app(node, ApiParts(now_ms=node.clock))
-    async with TestClient(TestServer(app), auto_decompress=False) as client:
+    async with TestClient(TestServer(app)) as client:
         api = Api(client, node)
         for part in (RECORDS[:100], RECORDS[100:200], [*RECORDS[200:290], *RECORDS[:10]]):
             await api.take(part)
@@ -217,7 +217,7 @@ async def test_invalid_query_gets_a_readable_error(api):
 
 async def test_a_chain_without_records_has_an_empty_page():
     node = ApiNode()
-    async with TestClient(TestServer(make_app(node, ApiParts(now_ms=node.clock))), auto_decompress=False) as client:
+    async with TestClient(TestServer(make_app(node, ApiParts(now_ms=node.clock)))) as client:
         assert await Api(client, node).ask() == {
             "records": [],
             "next_page": None,
