@@ -79,7 +79,9 @@ def dialog_lines(script: ProxyScript, platform: str) -> list[str]:
     """Return the parameters that a proxy needs in order to store its dialogs; none if it does."""
     if not _find_dialog_problem(script.module_parameters(), platform):
         return []
-    store = f'modparam("dialog", "db_url", "{SQLITE_SCHEME}{STATE_DIRECTORY / platform}/dialogs.db")'
+    # Kamailio drops the path's first slash, and would look for the file under its working directory.
+    root = "/" if platform == "kamailio" else ""
+    store = f'modparam("dialog", "db_url", "{SQLITE_SCHEME}{root}{STATE_DIRECTORY / platform}/dialogs.db")'
     return [
         *([] if uses_own_database(script) else [store]),
         'modparam("dialog", "db_mode", 2)',
