@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import socket
 import ssl
@@ -17,8 +18,10 @@ RUNNING_HINT: Final = "Check that the node is running and that this is its API a
 
 NOT_TRUSTED: Final = "the server's certificate is not trusted"
 
+_CLOSED: Final = "the connection was closed"
+
 BROKEN_CONNECTION_ERRORS: Final = {
-    "the connection was closed": {"RemoteDisconnected", "ServerDisconnectedError", "ClientOSError"},
+    _CLOSED: {"RemoteDisconnected", "ServerDisconnectedError", "ClientOSError"},
     "the response was incomplete": {"IncompleteRead", "ClientPayloadError"},
     "the server does not speak HTTP": {"BadStatusLine", "BadHttpMessage", "ClientResponseError"},
 }
@@ -38,7 +41,10 @@ def no_answer_error(error: BaseException, url: str, timeout_s: float) -> NoAnswe
     if any(isinstance(cause, TimeoutError) and not cause.errno for cause in causes):
         what = f"no response from the node: timed out after {timeout_s:g} s"
         return NoAnswer(what, where=url, hint="Check the node's load and the network, or increase timeout_s")
-    return NoAnswer(f"no response from the node: {_describe_causes(causes)}", where=url, hint=RUNNING_HINT)
+    reason = _describe_causes(causes)
+    may_need_tls = url.startswith("http://") and reason in {_CLOSED, os.strerror(errno.ECONNRESET)}
+    hint = f"{RUNNING_HINT}. If it has a certificate, use https://" if may_need_tls else RUNNING_HINT
+    return NoAnswer(f"no response from the node: {reason}", where=url, hint=hint)
 
 
 def _causes(error: BaseException) -> Iterator[BaseException]:

@@ -35,6 +35,7 @@ from ledgerd.audit.chain.raw_blocks import (
     start_reading_block,
 )
 from ledgerd.client.blocking_http import BlockingHttp
+from ledgerd.client.connection_errors import RUNNING_HINT
 from ledgerd.client.errors import NodeError
 from ledgerd.client.node_requests import Request
 
@@ -342,6 +343,8 @@ class NodeSource(ExportSource):
                 hint = "The blocks that the node has can also be audited in its data directory, once it is stopped"
             elif error.status == http.HTTPStatus.NOT_FOUND:
                 hint = "Use the node's API address, not its peer address"
+            elif error.status in {http.HTTPStatus.UNAUTHORIZED, http.HTTPStatus.FORBIDDEN}:
+                hint = "Add --token-file with a token from the node's operator: ledgerctl token new NAME --role read"
             text = f"{error.status} {error.problem.get('detail', error.what)}"
             is_passing = error.status in _PASSING_STATUSES and error.code not in _LASTING_CODES
             kind = _NodeAway if is_passing else StoreError
@@ -378,7 +381,8 @@ def yield_unless_slow(
 
 def _unreachable(url: str, error: Exception) -> StoreError:
     reason = error.what if isinstance(error, NodeError) else str(error) or type(error).__name__
-    return _NodeAway("cannot connect to the node", where=url, actual=reason)
+    hint = error.hint if isinstance(error, NodeError) and error.hint.startswith(RUNNING_HINT) else ""
+    return _NodeAway("cannot connect to the node", where=url, actual=reason, hint=hint)
 
 
 def file_from_pieces(pieces: Iterator[bytes]) -> BinaryIO:

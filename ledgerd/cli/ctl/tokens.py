@@ -176,7 +176,9 @@ def _tokens_file(file: Path | None, home: Path | None) -> Path:
     if (node := open_node_directory(home)) is not None and node.config.tokens is not None:
         return node.home / node.config.tokens
     if not is_in_use(home):
-        raise typer.BadParameter("this option is required unless you use a carrier's directory", param_hint="'--file'")
+        raise typer.BadParameter(
+            "this option is required unless --home names a carrier or a node", param_hint="'--file'"
+        )
     from ledgerd.carrier.installation.directory import Carrier
 
     return Carrier.open(home).tokens

@@ -142,7 +142,7 @@ def compare(sources: Sequence[LightSource], genesis: Genesis, age_limit: AgeLimi
             return NOT_OK, _describe_false_answer(source.name, error), report | _error_to_json(error)
         except ApiFault as error:
             node["what"] = error.what
-            silent.append(f"{source.name}: {error.what}")
+            silent.append(f"{source.name}: {error.what}" + (f". {error.hint}" if error.hint else ""))
             continue
         point = follower.client.point
         node |= {"height": point.height, "head_id": point.block_id.hex(), "set_id": follower.client.trusted.set_id}

@@ -96,6 +96,12 @@ def test_no_response_error_gives_the_reason_and_the_fix(error: Exception, words:
     assert words in str(no_answer_error(error, URL, 3))
 
 
+@pytest.mark.parametrize("error", [http.client.RemoteDisconnected("x"), ConnectionResetError(104, "x")])
+def test_plain_connection_that_is_closed_suggests_https(error: Exception) -> None:
+    assert "use https://" in str(no_answer_error(error, "http://a:1", 3))
+    assert "use https://" not in str(no_answer_error(error, "https://a:1", 3))
+
+
 def test_empty_or_missing_ca_file_is_refused(tmp_path) -> None:  # type: ignore[no-untyped-def]
     (tmp_path / "empty.pem").write_text("")
     for name, words in (("empty.pem", "contains no certificate"), ("none.pem", "cannot read the file: No such file")):
