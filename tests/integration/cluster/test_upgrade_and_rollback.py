@@ -41,12 +41,19 @@ def hand_in(node: Machine, call_id: str) -> None:
         assert answer.status == 201
 
 
-def type_section(section: str, node: Machine) -> None:
-    """Type the commands of a section of the manual, except for systemctl and apt, on the machine of a node."""
+def type_section(section: str, node: Machine, program: Path) -> None:
+    """Type a section's commands, except for systemctl and apt, on a node's machine that has the earlier program."""
     (block,) = (one for one in blocks_of("docs/operate/node.md") if one.section == section)
+    places = {
+        "/var/lib/ledgerd": node.place.data,
+        "/etc/ledgerd": node.place.home,
+        "/mnt/backup/node": node.place.home,
+        "ledgerctl": f"{program}/.venv/bin/python {program}/.venv/bin/ledgerctl",
+    }
     for line in logical_lines(block.commands):
         if not re.match(r"systemctl|apt ", line):
-            subprocess.run(line.replace("/var/lib/ledgerd", str(node.place.data)), shell=True, check=True)
+            typed = re.sub("|".join(places), lambda found: str(places[found[0]]), line)
+            subprocess.run(typed, shell=True, check=True, cwd=program)
 
 
 def check_backup(data: Path) -> None:
@@ -64,18 +71,27 @@ def files_in(folder: Path) -> dict[str, bytes]:
 def upgrade_stopped(node: Machine) -> None:
     if node.name == MEMBERS[0]:
         check_backup(node.place.data)
-    type_section("Upgrade a node or agent", node)
     node.release = None
 
 
-def change_release(node: Machine, earlier: Release) -> None:
+def backlog_of(node: Machine) -> int:
+    request = urllib.request.Request(f"{node.url}/v1/status", headers={"Authorization": f"Bearer {node.place.token}"})
+    with urllib.request.urlopen(request) as answer:
+        return int(json.load(answer)["agent"]["backlog"])
+
+
+def change_release(node: Machine, earlier: Release, program: Path) -> None:
     """Upgrade a node, or set it back to the earlier release; return when the next one may follow."""
+    if node.release is not None:
+        type_section("Upgrade a node or agent", node, program)
+    else:
+        wait_until("the spool is empty", lambda: backlog_of(node) == 0)
     node.terminate()
     assert node.wait_stopped() == 0
     if node.release is not None:
         upgrade_stopped(node)
     else:
-        type_section("Roll back a node or agent", node)
+        type_section("Roll back a node or agent", node, program)
         node.release = earlier
     node.start()
     node.wait_ready()
@@ -145,7 +161,7 @@ def test_upgrade_and_rollback_under_load_lose_no_record(program: Path, earlier: 
                 hand_in(node, f"{when}@{node.name}")
             if when != "after":
                 for node in nodes:
-                    change_release(node, earlier)
+                    change_release(node, earlier, program)
         for sender in senders:
             sender.stop()
         promised = {tx_id: keys for sender in senders for tx_id, keys in sender.promised.items()}
