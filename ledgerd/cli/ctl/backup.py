@@ -279,7 +279,7 @@ def _plan_backup(
     if destination != "-" and found.name_of(Path(destination).parent) is not None:
         hint = "Write it to another disk or machine"
         raise ConfigError("the backup file is inside a directory that is being backed up", where=destination, hint=hint)
-    parts = ", ".join(format_count(count, name) for name, count in counts.items())
+    parts = ", ".join(format_count(count, name) for name, count in counts.items() if count) or "no chain"
     contents = [f"standby {home}" for home in standbys]
     if found.roots:
         contents.append(f"{' '.join(map(str, found.roots))} ({parts})")

@@ -107,7 +107,7 @@ def test_multiple_call_files_and_a_deck_amendment_are_combined(tmp_path: Path) -
     (tmp_path / "amendment.csv").write_text("prefix,day,evening,weekend,valid from\n44,0.30,0.20,0.10,2026-12-11\n")
     files = [
         part
-        for option, names in (("ours", ("first", "second")), ("theirs", ("theirs",)), ("deck", ("deck", "amendment")))
+        for option, names in (("ours", ("first", "second")), ("theirs", ("theirs",)), ("prices", ("deck", "amendment")))
         for name in names
         for part in (f"--{option}", tmp_path / f"{name}.csv")
     ]

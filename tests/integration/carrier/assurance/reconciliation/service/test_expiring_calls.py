@@ -35,7 +35,8 @@ def test_metrics_and_doctor_count_from_the_end_of_each_waiting_call(tmp_path):
         assert service.until(days_left) == {
             "ledger_agent_window": 1.5,
             "ledgerd_service_window": 6,
-            "ledgerd_service_unassigned": 10,
+            # It is still held then, but the only chain no longer accepts it.
+            "ledgerd_service_unassigned": 11,
         }
         findings = examine_service(alpha, timeout_s=WAIT_S)
         assert {each.about: each.level for each in findings if "too old to record" in each.what} == {

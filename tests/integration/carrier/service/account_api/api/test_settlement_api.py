@@ -71,7 +71,8 @@ async def test_an_analyst_sees_a_day_and_each_of_its_calls(tmp_path: Path, folde
 
 async def test_the_session_names_the_token_and_the_member(tmp_path: Path, folder: Path) -> None:
     async with serving(tmp_path, tokens=TOKENS, settlement=page_requester(folder)) as api:
-        session = {"name": "analyst", "roles": ["settle", "settle-read"], "member_id": "alfa", "own_records": ""}
+        session = {"name": "analyst", "roles": ["read", "settle", "settle-read"], "member_id": "alfa"}
+        session["own_records"] = ""
         session["steps"] = ["approve", "dispute", "offer", "propose"]
         assert await ask(api, "/v1/settlement/session") == (200, session)
         for path in ("accounts", "unpriced", "transit", "statements?digest=abcd"):
@@ -186,16 +187,8 @@ async def test_missing_input_gets_a_readable_error(tmp_path: Path) -> None:
             assert str(tmp_path) not in str(found)
 
 
-@pytest.mark.parametrize(
-    ("answer", "said"),
-    [
-        (b'{"time_ms":0,"differences":[]}', "earlier release"),
-        (b"what?", "is not responding"),
-        (b"", "is not responding"),
-    ],
-    ids=["an earlier release", "something else", "a crash"],
-)
-async def test_outdated_or_invalid_service_response_is_503(tmp_path: Path, answer: bytes, said: str) -> None:
+@pytest.mark.parametrize("answer", [b"what?", b""], ids=["something else", "a crash"])
+async def test_invalid_service_response_is_503(tmp_path: Path, answer: bytes) -> None:
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(tmp_path / SOCKET_NAME))
         listener.listen(1)
@@ -209,4 +202,4 @@ async def test_outdated_or_invalid_service_response_is_503(tmp_path: Path, answe
         threading.Thread(target=serve, daemon=True).start()
         async with serving(tmp_path, tokens=TOKENS, settlement=page_requester(tmp_path)) as api:
             status, found = await ask(api, DAY)
-            assert (status, said in str(found["detail"])) == (503, True), found
+            assert (status, "is not responding" in str(found["detail"])) == (503, True), found
