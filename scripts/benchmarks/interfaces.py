@@ -12,6 +12,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 from functools import partial
+from http import HTTPStatus
 from itertools import islice
 from pathlib import Path
 from typing import Any, Final
@@ -34,6 +35,8 @@ BLOCKS: Final = {"small": 2, "large": sized(2_000, 3)}
 REPEATS: Final = scaled(5, 1)
 REPEAT_S_MAX: Final = 1.0
 """What takes longer is timed once."""
+BUSY_S_MAX: Final = 120.0
+RETRY_S: Final = 0.2
 ROWS: Final = scaled(20_000, 100)
 NOT_TIMED: Final = (
     "/v1/events",
@@ -135,8 +138,12 @@ def _routes(client: ledgerd.Client, call: ledgerd.FoundRecord) -> Iterator[Row]:
 
 
 def _download(client: ledgerd.Client, path: str) -> None:
-    """Raises RuntimeError for an error's response."""
+    """Wait while the node is still counting, as a user must. Raises RuntimeError for an error's response."""
+    until_s = time.monotonic() + BUSY_S_MAX
     status, body = client.get_response(path, bytes_max=1 << 32)
+    while status == HTTPStatus.SERVICE_UNAVAILABLE and time.monotonic() < until_s:
+        time.sleep(RETRY_S)
+        status, body = client.get_response(path, bytes_max=1 << 32)
     if status >= 400:
         raise RuntimeError(f"{path}: {status} {json.loads(body)}")
 

@@ -201,7 +201,9 @@ def conditions_list(page: Path) -> str:
     by_origin = defaultdict[str, list[str]](list)
     by_caveat = defaultdict[str, list[str]](list)
     for module, run in runs.items():
-        by_origin[f"Version {run['version']} on {run['date']}, with {run['machine']}"].append(f"`{module}`")
+        # Between two releases, only the commit says which code was measured.
+        program = f"Commit {run['commit']}" if run["commit"] else f"Version {run['version']}"
+        by_origin[f"{program} on {run['date']}, with {run['machine']}"].append(f"`{module}`")
         if run["size"] == "smoke":
             by_caveat["**Not meaningful**, because measured with `--smoke`"].append(f"`{module}`")
         elif run["size"] != 1:
