@@ -16,7 +16,7 @@ from tests.manual import commands_of, read_page
 
 ROOT = Path(__file__).parents[1]
 PAGES = (
-    "operations",
+    "service",
     "install",
     "join",
     "members",
@@ -24,7 +24,6 @@ PAGES = (
     "keys",
     "network",
     "configuration",
-    "upkeep",
     "runbook",
     "messages",
 )
