@@ -23,6 +23,8 @@ TESSERA_BATCH: Final = 2_048
 IMMUDB_BATCH: Final = 1_000
 WRITERS: Final = 16
 SINGLE_WRITERS: Final = 512
+IMMUDB_WRITERS_MAX: Final = 1_000
+"""immudb refuses a write while so many transactions are active."""
 """As many records as our node has under way. They share the syncs to disk."""
 
 
@@ -68,6 +70,7 @@ def measure_immudb(batches: list[list[bytes]], width: int) -> Measured:
     """Hand the records to a server over its own protocol."""
     server, feeder = built("github.com/codenotary/immudb", "cmd/immudb", IMMUDB), built_feeder("immudb")
     port = free_ports(1)[0]
+    single_writers = min(width * SINGLE_WRITERS, IMMUDB_WRITERS_MAX)
     options = {
         "address": "127.0.0.1",
         "port": port,
@@ -84,12 +87,12 @@ def measure_immudb(batches: list[list[bytes]], width: int) -> Measured:
             before_s = cpu_s(process.pid)
             many = _feed(feeder, records, LOAD_S, IMMUDB_BATCH, width * WRITERS, port)
             used_s = cpu_s(process.pid) - before_s
-            single = _feed(feeder, records, LOAD_S, 1, width * SINGLE_WRITERS, port)
+            single = _feed(feeder, records, LOAD_S, 1, single_writers, port)
     return Measured(
         key="immudb",
         system=f"immudb {IMMUDB[1:]}",
         promise="on disk, provable; nothing checked",
-        setting=f"{IMMUDB_BATCH:,} in a transaction, {width * WRITERS} writers; singly, {width * SINGLE_WRITERS}",
+        setting=f"{IMMUDB_BATCH:,} in a transaction, {width * WRITERS} writers; singly, {single_writers}",
         records_per_s=many.records_per_s,
         cpu_us=used_s / many.records * 1e6,
         single_records_per_s=single.records_per_s,
