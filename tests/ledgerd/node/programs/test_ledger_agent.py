@@ -41,7 +41,7 @@ DOCUMENT = (DOCS / "connect/agent.md").read_text()
 
 def test_a_flag_beats_the_environment_that_beats_the_file(tmp_path: Path) -> None:
     file = tmp_path / "agent.toml"
-    file.write_text('listen = "127.0.0.1:1"\nspool = "/s"\nto = ["http://a:8080"]\nreserve_mib = 3\n')
+    file.write_text('listen = "127.0.0.1:1"\nspool = "/s"\nnodes = ["http://a:8080"]\nreserve_mib = 3\n')
     environment = {"LEDGER_AGENT_LISTEN": "127.0.0.1:2", "LEDGER_AGENT_NODES": "http://b, https://c:1/x/"}
     found = load_agent_config({"listen": "127.0.0.1:3", "spool": None}, environment, file)
     expected = AgentConfig(
