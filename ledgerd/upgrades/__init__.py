@@ -1,5 +1,6 @@
 """Converts stored data to its present form, so that the packages below need not know any other.
 
-``steps`` has the chain for a carrier's directory. Readers of forms that are never converted stay beside their stores,
-as do the conversions that a node, an agent or a settlement database applies when it is opened.
+``steps`` has the chain for a carrier's directory, and ``service_conversions`` hands it to the service, with what is
+converted as a store opens. Nodes and agents convert their own stores. Readers of forms that are never converted, or
+that erasures and audits must find in unchanged backups, stay beside their stores.
 """

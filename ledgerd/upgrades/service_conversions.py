@@ -12,17 +12,20 @@ from ledgerd.carrier.installation.directory import Chain
 from ledgerd.intake.agent.call_counts import REJECTED, CallCount, read_counts_since
 from ledgerd.intake.agent.spool.spool import has_spool
 from ledgerd.intake.vault.vault import Vault
-from ledgerd.upgrades import steps
+from ledgerd.upgrades import settlement_database, steps
 from ledgerd.upgrades.from_1_2 import account_move
 from ledgerd.upgrades.from_1_3.earlier_erasures import store_erased_digits
 from ledgerd.upgrades.from_1_3.former_counts import add_to_dead_letters
 from ledgerd.upgrades.from_1_3.former_spool import FormerSpool
+from ledgerd.upgrades.from_1_4 import router_tables
 
 
 class ServiceConversions:
     """Implements the service's ``Conversions``."""
 
     convert_directory = staticmethod(steps.convert_directory)
+    convert_router_tables = staticmethod(router_tables.convert_tables)
+    convert_database = staticmethod(settlement_database.convert_database)
     adopt_retention = staticmethod(account_move.adopt_retention)
     move_account = staticmethod(account_move.move_account)
     finish_move = staticmethod(account_move.finish_move)

@@ -507,7 +507,9 @@ class ChainRunner:
             settings = settlement_settings(self.chain, self.make_client(), outbox=self._host.outbox)
             if isinstance(settings.settlement, OwnAccountLog):
                 settings.settlement.final_records.local_vault = LocalVault(agent.vault, find_in_vault)
-            serve_settlement(replace(settings, local_agent=find_in_vault, new_legs=self._new_legs), control)
+            convert = self._host.conversions.convert_database
+            settings = replace(settings, local_agent=find_in_vault, new_legs=self._new_legs, convert_database=convert)
+            serve_settlement(settings, control)
 
         try:
             async with self._database_lock:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import sqlite3
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.statements.account_log import AccountLog
@@ -13,12 +14,21 @@ from ledgerd.carrier.mediation.router.own_chain_agent import LeftoverSpool
 from ledgerd.intake.agent.call_counts import CallCount
 from ledgerd.intake.vault.vault import Vault
 
+if TYPE_CHECKING:
+    from duckdb import DuckDBPyConnection
+
 
 class Conversions(Protocol):
     """The conversions of a carrier's data. Each does nothing if it finds none, and can be repeated after a kill."""
 
     def convert_directory(self, carrier: Carrier) -> None:
         """Run before anything else reads the directory. Raises StoreError."""
+
+    def convert_router_tables(self, db: sqlite3.Connection) -> None:
+        """Run in an open transaction of the router's vault, before its tables are used."""
+
+    def convert_database(self, db: DuckDBPyConnection, file_format: int) -> None:
+        """Run on a settlement database of an earlier format, as it is opened. Raises duckdb.Error."""
 
     def before_agent(self, chain: Chain, vault: Vault, moved: Iterable[CallCount]) -> None:
         """Run once a chain's vault is open. moved: the counts of its former chains. Raises StoreError."""

@@ -13,6 +13,7 @@ from ledgerd.carrier.billing.accounts.alerts import Webhook
 from ledgerd.carrier.billing.accounts.follower import AccountFollower, FollowerSettings
 from ledgerd.carrier.billing.accounts.leg_follower import LegFollower
 from ledgerd.carrier.billing.legs.agent_queries import FindDestinations
+from ledgerd.carrier.billing.legs.call_database import ConvertDatabase
 from ledgerd.carrier.billing.legs.new_legs import NewLegs
 from ledgerd.carrier.billing.statements.files.timestamping import TimestampAuthority
 from ledgerd.carrier.billing.statements.own_account_log import OwnAccountLog
@@ -61,12 +62,18 @@ class SettleSettings:
     """The age at which billed calls of partners without ledgerd are dropped; 0: never."""
     timestamps: TimestampAuthority | None = field(default=None, kw_only=True)
     """Used only for an account that is based on our records alone."""
+    convert_database: ConvertDatabase | None = field(default=None, kw_only=True)
 
 
 def open_follower(settings: SettleSettings) -> AccountFollower:
     """Return the follower for the kind of accounts that a chain has. Raises ConfigError, StoreError, ApiFault."""
     common = FollowerSettings(
-        settings.folder, settings.agents, settings.wait_ms, is_paced=settings.is_paced, local_agent=settings.local_agent
+        settings.folder,
+        settings.agents,
+        settings.wait_ms,
+        is_paced=settings.is_paced,
+        local_agent=settings.local_agent,
+        convert_database=settings.convert_database,
     )
     if isinstance(settings.settlement, OwnAccountLog):
         return LegFollower(settings.settlement, common, new_legs=settings.new_legs, keep_days=settings.keep_days)

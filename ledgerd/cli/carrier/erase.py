@@ -14,7 +14,7 @@ from typing import Annotated
 import msgspec
 import typer
 
-from ledger.errors import ConfigError, StoreLocked
+from ledger.errors import ConfigError, LedgerError, StoreLocked
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.base.runtime.keys.passphrases import KEYS
@@ -86,12 +86,16 @@ def erase(
 
 
 def _erase_from_carrier(carrier: Carrier, request: ErasureRequest) -> ErasureReport:
+    from ledgerd.upgrades.from_1_4.router_tables import convert_stopped_router
     from ledgerd.upgrades.steps import convert_directory
 
     # A service has converted the directory whose lock it holds.
     with keep_owner(carrier.path), suppress(StoreLocked):
         if not request.dry_run:
             convert_directory(carrier)
+            # The erasure reports a vault that it cannot open.
+            with suppress(LedgerError):
+                convert_stopped_router(carrier)
     erasure = CarrierErasure.begin(carrier, read_platform(carrier), request, partial(keep_prices, carrier, None))
     with keep_owner(carrier.path):
         if _is_served(carrier):

@@ -136,6 +136,7 @@ def close(
     from ledgerd.carrier.upkeep.leaving.close import close_chain
     from ledgerd.intake.config.options import NO_ENDPOINT
     from ledgerd.node.backup.files_to_copy import CLOSED_FILE
+    from ledgerd.upgrades.settlement_database import convert_database
 
     files = at.find_files(is_closed=False)
     is_open = not (files.node.data / CLOSED_FILE).exists()
@@ -147,7 +148,7 @@ def close(
         typer.confirm(f"Close the chain in {files.node.data}? This cannot be undone.", abort=True, err=True)
     set_up_logs("error", "text")
     with keep_owner(files.node.data):
-        result = close_chain(files, out)
+        result = close_chain(files, out, convert_database)
     typer.echo(f"Closed the chain with {', '.join(result.first_open_days)}. Wrote and verified {out}.")
     steps = _next_steps(result, can_invite=files.node.endpoint != NO_ENDPOINT)
     for line in (*result.report.lines(), *(f"Warning: {text}" for text in result.left_behind), *steps):
@@ -227,6 +228,7 @@ def carry_over(
     from ledgerd.cli.settle.agreement import SettlementOptions
     from ledgerd.node.backup.files_to_copy import CLOSED_FILE
     from ledgerd.rating.periods import parse_period_days
+    from ledgerd.upgrades.settlement_database import convert_database
 
     files = at.find_files(is_closed=True)
     carrier = Carrier.open(at.home)
@@ -243,7 +245,7 @@ def carry_over(
             chain.submit_key, chain.member_secret, folder=chain.settlement, node=[chain.api_url], token=token
         ).open_shared(partner)
         with (
-            open_final_accounts(closed, [partner]) as (account,),
+            open_final_accounts(closed, [partner], convert_database) as (account,),
             ledgerd.Client(chain.api_url, token, retry_s=RETRY_S) as intake,
         ):
             transfer = AccountTransfer(closed, account, successor, intake, user_name(), longest)

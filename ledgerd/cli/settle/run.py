@@ -112,6 +112,7 @@ def run(
     from ledgerd.intake.config.renamed_options import refuse_renamed_variables
     from ledgerd.rating.money import format_amount, parse_amount
     from ledgerd.remote import Client
+    from ledgerd.upgrades.settlement_database import convert_database
 
     set_up_logs(log_level, log_format)
     refuse_renamed_variables({"let_go": "tolerance"}, "LEDGER_SETTLE_", os.environ)
@@ -139,6 +140,7 @@ def run(
             balances=balances or None,
             tolerance=given,
             govern_key=agreement_key,
+            convert_database=convert_database,
         )
         raise typer.Exit(run_settle(settings))
 

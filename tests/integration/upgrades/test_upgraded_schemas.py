@@ -28,9 +28,12 @@ find_class("Outbox")(vault)
 find_class("PendingDocuments")(vault)
 vault.close()
 find_class("TableProgress")(directory / "switch.cdr.sqlite", "cdr").close()
+convert = []
+if pathlib.Path("ledgerd/upgrades/settlement_database.py").exists():
+    convert.append(importlib.import_module("ledgerd.upgrades.settlement_database").convert_database)
 for chain in ("shared", "own"):
     (directory / chain).mkdir(exist_ok=True)
-    calls = find_class("CallDatabase")(directory / chain / "calls.duckdb", bytes(32), "alpha", 0)
+    calls = find_class("CallDatabase")(directory / chain / "calls.duckdb", bytes(32), "alpha", 0, *convert)
     if chain == "own" and hasattr(calls, "use_legs"):
         calls.use_legs()
     calls.close()

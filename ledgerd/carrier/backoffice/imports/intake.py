@@ -57,6 +57,7 @@ async def running_intake(
         final_time_ms=partial(latest_final_time_ms, accounts),
         price_calls=partial(quote_calls, accounts),
         vaults={chain.name: vault_of(chain) for chain in carrier.stored_chains()},
+        convert_tables=accounts.conversions.convert_router_tables,
     )
     router = Router(settings, table)
     router.intake.row_filter = RereadRowFilter(router)

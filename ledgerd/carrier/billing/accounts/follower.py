@@ -33,7 +33,7 @@ from ledgerd.carrier.billing.accounts.metrics import ServiceStatus
 from ledgerd.carrier.billing.accounts.restored_calls import RestoredCalls
 from ledgerd.carrier.billing.books.facts import AccountFacts, OpenOffer, UnbilledCharge
 from ledgerd.carrier.billing.legs.agent_queries import AgentQueries, FindDestinations
-from ledgerd.carrier.billing.legs.call_database import FILE_NAME, CallDatabase, ReadPosition
+from ledgerd.carrier.billing.legs.call_database import FILE_NAME, CallDatabase, ConvertDatabase, ReadPosition
 from ledgerd.carrier.billing.legs.damaged_database import reading_errors
 from ledgerd.carrier.billing.legs.new_legs import BlockLegs
 from ledgerd.carrier.billing.legs.partner_records import RecordsToMatchReader, RecordToMatch
@@ -74,6 +74,7 @@ class FollowerSettings:
     """Under steady traffic, read blocks in groups, unless a reader waits for them."""
     local_agent: FindDestinations | None = field(default=None, kw_only=True)
     """Reads the vault of the only agent without a request."""
+    convert_database: ConvertDatabase | None = field(default=None, kw_only=True)
 
 
 class AccountFollower(ABC):
@@ -546,7 +547,9 @@ def _open_tables(settings: FollowerSettings, chain_id: bytes, member_id: str) ->
     deadline_s = time.monotonic() + OPEN_S
     while True:
         try:
-            return CallDatabase(settings.folder / FILE_NAME, chain_id, member_id, settings.wait_ms)
+            return CallDatabase(
+                settings.folder / FILE_NAME, chain_id, member_id, settings.wait_ms, settings.convert_database
+            )
         except StoreLocked:
             if time.monotonic() > deadline_s:
                 raise

@@ -7,7 +7,7 @@ The classes, from the most general:
 
 - ``DatabaseReader`` has the queries and their cache, for any kind of connection.
 - ``LocalReader`` reads a file that this process has open, and can copy it.
-- ``CallDatabase`` is the one writer. It creates and upgrades the file, and keeps track of which days have changed.
+- ``CallDatabase`` is the one writer. It creates the file, and keeps track of which days have changed.
 
 DuckDB lets no other process read a file that is open for writing. Commands therefore query a running service through a
 socket, and analysts get a copy (``copy_to``). Reopening the file for each step was rejected, because an analyst who
@@ -65,17 +65,12 @@ from ledgerd.carrier.billing.legs.damaged_database import (
 from ledgerd.carrier.billing.legs.database_schema import (
     ACCOUNTS_SINCE_FORMAT,
     COMPRESSION,
-    DROPPED_DAYS,
     EARLIER_FACTS,
     FORMAT_VERSION,
-    PORTED_CALLS,
     PUBLIC_COLUMNS,
     SCHEMA,
-    SPLIT_PLACES,
     TO_LEGS,
-    UPGRADES,
     VIEWS,
-    WIDEN_FACTS,
     compress_references,
     our_legs_sql,
 )
@@ -86,6 +81,8 @@ if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
 T = TypeVar("T")
+ConvertDatabase = Callable[["DuckDBPyConnection", int], None]
+"""Brings the database ``book`` from a format to the present one."""
 MEMORY_MIB: Final = 384
 """The memory limit of each DuckDB instance."""
 IDLE_MEMORY_MIB: Final = 8
@@ -463,8 +460,12 @@ class CallDatabase(LocalReader):
             *dropped*, that is, deleted with only their sums kept.
     """
 
-    def __init__(self, path: Path | None, chain_id: bytes, member_id: str, wait_ms: int) -> None:
+    def __init__(
+        self, path: Path | None, chain_id: bytes, member_id: str, wait_ms: int, convert: ConvertDatabase | None = None
+    ) -> None:
         """Open or create the file. If ``path`` is None, the database is in memory.
+
+        convert: without it, a file of an earlier format is refused.
 
         Raises StoreLocked if it is open elsewhere, ConfigError if it belongs to another chain or member, StoreError.
         """
@@ -509,8 +510,7 @@ class CallDatabase(LocalReader):
                 self._deleted.unlink()
             options = "" if path is None or path.exists() else f"(BLOCK_SIZE {BLOCK_BYTES})"
             self.db.execute(f"ATTACH {quote_sql(where)} AS book {options}")
-            self._create_or_check_tables(where, chain_id.hex(), member_id)
-            self.db.execute(f"{DROPPED_DAYS}; {PORTED_CALLS}")
+            self._create_or_check_tables(where, chain_id.hex(), member_id, convert)
             self.db.execute("UPDATE book.about SET wait_ms = ?", [wait_ms])
         except duckdb.IOException as error:
             self.db.close()
@@ -529,21 +529,23 @@ class CallDatabase(LocalReader):
             self.db.close()
             raise
 
-    def _create_or_check_tables(self, where: str, chain_id: str, member_id: str) -> None:
-        """Create the tables, or check that they are of this chain and member and update their format."""
+    def _create_or_check_tables(
+        self, where: str, chain_id: str, member_id: str, convert: ConvertDatabase | None
+    ) -> None:
+        """Create the tables, or check that they are of this chain and member, and have them converted."""
         has_tables = self.db.execute("SELECT 1 FROM duckdb_tables() WHERE database_name = 'book'").fetchall()
         if not has_tables:
-            # A new file is created in format 2, and then upgraded like any other.
-            self.db.execute(f"USE book; BEGIN; {self._for_this_file(SCHEMA)}")
-            self.db.execute("INSERT INTO about VALUES (2, ?, ?, 0, 0, 0, 0)", [chain_id, member_id])
+            self.db.execute(f"USE book; BEGIN; {compress_references(self.db, SCHEMA)} {VIEWS}")
+            self.db.execute(
+                "INSERT INTO about VALUES (?, ?, ?, 0, 0, 0, 0, NULL, NULL)", [FORMAT_VERSION, chain_id, member_id]
+            )
             self.db.execute("COMMIT; USE memory")
 
         ((file_format, chain, member),) = self.db.execute("SELECT format, chain_id, member FROM book.about").fetchall()
         is_ours = chain == chain_id and member == member_id
-        if is_ours and file_format < FORMAT_VERSION:
-            self._upgrade_format(file_format)
-            file_format = FORMAT_VERSION
-        if not is_ours or file_format != FORMAT_VERSION:
+        if is_ours and file_format < FORMAT_VERSION and convert is not None:
+            convert(self.db, file_format)
+        elif not is_ours or file_format != FORMAT_VERSION:
             raise ConfigError(
                 "the database belongs to another chain, member or release",
                 where=where,
@@ -551,37 +553,6 @@ class CallDatabase(LocalReader):
                 actual=f"{member} on chain {chain[:16]}, format {file_format}",
                 hint="Move the file elsewhere; the service then rebuilds it from the chain",
             )
-
-        self._upgrade_columns()
-
-    def _upgrade_format(self, file_format: int) -> None:
-        """Apply all upgrades from a file's format to the present one, and store the new number in the same commit."""
-        changes = "".join(UPGRADES[file_format - 1 :])
-        if file_format <= 2:
-            # These formats kept matched records for some time. They are deleted before the transaction, because DuckDB
-            # cannot alter a table that it has just changed.
-            self.db.execute("DELETE FROM book.record WHERE NOT is_open")
-            changes += "ALTER TABLE record DROP COLUMN is_open"
-        self.db.execute(f"USE book; BEGIN; {self._for_this_file(changes)}")
-        self.db.execute(f"UPDATE about SET format = {FORMAT_VERSION}; {VIEWS} COMMIT; USE memory")
-
-    def _upgrade_columns(self) -> None:
-        """Make the changes that have no format number. The columns show which are needed; each is one transaction."""
-        # The table ``leg`` has the record's place in one column.
-        if ("place",) in self.db.execute(_LEG_COLUMNS_SQL).fetchall():
-            self.db.execute(f"USE book; BEGIN; {SPLIT_PLACES} {leg_table.VIEWS} {VIEWS} COMMIT; USE memory")
-
-        # The table ``leg`` exists, but lacks the column ``shift_ms``.
-        leg_columns = self.db.execute(_LEG_COLUMNS_SQL).fetchall()
-        if leg_columns and ("shift_ms",) not in leg_columns:
-            self.db.execute(f"USE book; BEGIN; {leg_table.ADD_SHIFT} {leg_table.VIEWS} {VIEWS} COMMIT; USE memory")
-
-        # The column ``facts`` of some tables lacks the newer fields.
-        tables = [table for (table,) in self.db.execute(EARLIER_FACTS).fetchall()]
-        if tables:
-            changes = "".join(WIDEN_FACTS.format(table=table) for table in tables)
-            views = leg_table.VIEWS + VIEWS if "leg" in tables else VIEWS
-            self.db.execute(f"USE book; BEGIN; {changes} {views} COMMIT; USE memory")
 
     def use_legs(self) -> None:
         """Keep the calls in the table ``leg``, and move earlier ones there, all or none. Raises StoreError."""
@@ -598,13 +569,6 @@ class CallDatabase(LocalReader):
                 self.db.execute(f"USE book; {leg_table.TABLE} {TO_LEGS} {leg_table.VIEWS} {VIEWS}")
         finally:
             self.db.execute("USE memory")
-
-    def _for_this_file(self, statements: str) -> str:
-        """Add compression to new tables, unless the file has DuckDB's first storage version, which lacks it."""
-        query = "SELECT tags['storage_version'] FROM duckdb_databases() WHERE database_name = 'book'"
-        ((version,),) = self.db.execute(query).fetchall()
-        is_supported = version is not None and not version.startswith(("v0.", "v1.0.", "v1.1."))
-        return compress_references(statements) if is_supported else statements
 
     @property
     def duplicates(self) -> DuplicateFinder:

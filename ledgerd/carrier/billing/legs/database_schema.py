@@ -1,4 +1,4 @@
-"""The tables and views of the settlement database, and how earlier formats are upgraded.
+"""The tables and views of the settlement database.
 
 docs/operate/settlement-service.md, "The tables", documents the views ``call``, ``difference`` and ``left_out``. The
 other tables are internal:
@@ -29,12 +29,15 @@ A record that waits longer than ``about.wait_ms`` is a difference, until the par
 from __future__ import annotations
 
 import re
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from ledgerd.carrier.billing.legs.leg_facts import FACTS_TYPE
-from ledgerd.carrier.billing.legs.leg_table import SPLIT_PLACE, TABLE
+from ledgerd.carrier.billing.legs.leg_table import SPLIT_PLACE
 
-FORMAT_VERSION: Final = 7
+if TYPE_CHECKING:
+    from duckdb import DuckDBPyConnection
+
+FORMAT_VERSION: Final = 8
 ACCOUNTS_SINCE_FORMAT: Final = 4
 """From this format on, accounts can be read without an upgrade, as those of a closed chain are."""
 RECORD_COLUMNS: Final = {
@@ -47,77 +50,45 @@ RECORD_COLUMNS: Final = {
 }  # fmt: skip
 """Columns of the table ``record``; ``direction`` to ``trunk`` are only set for our own records."""
 
+PORTED_COLUMNS: Final = {
+    "partner": "VARCHAR", "place": "VARCHAR", "start_ms": "BIGINT", "direction": "VARCHAR", "product": "VARCHAR",
+    "seconds": "BIGINT", "currency": "VARCHAR", "dialled": "VARCHAR", "lrn": "VARCHAR", "units_in_doubt": "BIGINT",
+}  # fmt: skip
+
 COMPRESSION: Final = " USING COMPRESSION ZSTD"
 _PRICE: Final = "DECIMAL(18, 4)"
+LATER_TABLES: Final = f"""
+CREATE TABLE IF NOT EXISTS dropped_day (partner VARCHAR, day BIGINT, counts BLOB);
+CREATE TABLE IF NOT EXISTS ported ({", ".join(map(" ".join, PORTED_COLUMNS.items()))});
+"""
+"""The tables that a file of format 7 may lack."""
 SCHEMA: Final = f"""
 CREATE TABLE about (format INTEGER, chain_id VARCHAR, member VARCHAR, height BIGINT, time_ms BIGINT, wait_ms BIGINT,
-    last_id BIGINT);
-CREATE TABLE record ({", ".join(f"{name} {kind}" for name, kind in RECORD_COLUMNS.items())},
-    is_open BOOLEAN, price {_PRICE}, destination VARCHAR, currency VARCHAR);
+    last_id BIGINT, synced_height BIGINT, reread_height BIGINT);
+CREATE TABLE record ({", ".join(map(" ".join, RECORD_COLUMNS.items()))},
+    price {_PRICE}, destination VARCHAR, currency VARCHAR, record_key VARCHAR, link_number BIGINT, standing VARCHAR,
+    product VARCHAR, facts {FACTS_TYPE}, call_id BIGINT);
 CREATE TABLE settled (partner VARCHAR, outcome VARCHAR, why VARCHAR, direction VARCHAR, start_ms BIGINT, prefix VARCHAR,
     destination VARCHAR, talk_ms_ours BIGINT, talk_ms_theirs BIGINT, price_ours {_PRICE}, price_theirs {_PRICE},
-    currency VARCHAR, record_ours VARCHAR, record_theirs VARCHAR, agreement BIGINT, found_ms BIGINT, trunk VARCHAR);
-"""
-SINCE_FORMAT_1: Final = """
-ALTER TABLE record ADD COLUMN IF NOT EXISTS announced_key BIGINT;
-ALTER TABLE record ADD COLUMN trunk VARCHAR;
-ALTER TABLE settled ADD COLUMN trunk VARCHAR;
-"""
-SINCE_FORMAT_2: Final = (
-    "".join(f"ALTER TABLE record ADD COLUMN IF NOT EXISTS {name} {kind};" for name, kind in RECORD_COLUMNS.items())
-    + """
-CREATE TABLE IF NOT EXISTS unmatched (day BIGINT, why VARCHAR, records BIGINT, PRIMARY KEY (day, why));
-CREATE TABLE IF NOT EXISTS quality (day BIGINT, partner VARCHAR, trunk VARCHAR, destination VARCHAR, scale VARCHAR,
-    calls BIGINT, mos_milli BIGINT, poor BIGINT);
-ALTER TABLE unmatched ADD COLUMN seconds BIGINT;
-ALTER TABLE settled ADD COLUMN shift_ms BIGINT;
-ALTER TABLE settled ADD COLUMN height_ours BIGINT;
-ALTER TABLE settled ADD COLUMN height_theirs BIGINT;
-ALTER TABLE settled ADD COLUMN is_corrected BOOLEAN;
-ALTER TABLE settled ADD COLUMN transit_key BIGINT;
-ALTER TABLE about ADD COLUMN synced_height BIGINT;
-ALTER TABLE about ADD COLUMN reread_height BIGINT;
+    currency VARCHAR, record_ours VARCHAR, record_theirs VARCHAR, agreement BIGINT, found_ms BIGINT, trunk VARCHAR,
+    shift_ms BIGINT, height_ours BIGINT, height_theirs BIGINT, is_corrected BOOLEAN, transit_key BIGINT,
+    product VARCHAR, id BIGINT, facts {FACTS_TYPE}, call_id BIGINT);
 CREATE TABLE seen (partner VARCHAR, is_ours BOOLEAN, place VARCHAR, call_key BIGINT, number_key BIGINT,
-    start_ms BIGINT, answer_ms BIGINT, talk_ms BIGINT, origin BIGINT, is_duplicate BOOLEAN);
+    start_ms BIGINT, answer_ms BIGINT, talk_ms BIGINT, origin BIGINT, is_duplicate BOOLEAN, shift_ms BIGINT);
 CREATE TABLE event (partner VARCHAR, height BIGINT, position BIGINT, sender VARCHAR, kind BIGINT, payload BLOB,
     PRIMARY KEY (height, position));
 CREATE TABLE calendar (partner VARCHAR, agreement BIGINT, first_day BIGINT, zone VARCHAR);
 CREATE TABLE applied (partner VARCHAR, key VARCHAR);
 CREATE TABLE reread (partner VARCHAR, from_ms BIGINT, until_ms BIGINT, first_day BIGINT, last_day BIGINT);
 CREATE TABLE known_number (partner VARCHAR, place VARCHAR, start_ms BIGINT, prefix VARCHAR, direction VARCHAR,
-    trunk VARCHAR);
-CREATE TABLE closed_day (partner VARCHAR, day BIGINT, sums BLOB);
-CREATE TABLE closed_record (partner VARCHAR, record VARCHAR);
-"""
-)
-"""The table ``applied`` begins empty, so the service reads all calls again whose keys it still has."""
-SINCE_FORMAT_3: Final = """
-ALTER TABLE record ADD COLUMN record_key VARCHAR;
-ALTER TABLE record ADD COLUMN link_number BIGINT;
-ALTER TABLE record ADD COLUMN standing VARCHAR;
-ALTER TABLE seen ADD COLUMN shift_ms BIGINT;
-ALTER TABLE known_number ADD COLUMN transit_key BIGINT;
-DROP TABLE closed_day;
+    trunk VARCHAR, transit_key BIGINT, product VARCHAR);
+CREATE TABLE unmatched (day BIGINT, why VARCHAR, records BIGINT, seconds BIGINT, PRIMARY KEY (day, why));
+CREATE TABLE quality (day BIGINT, partner VARCHAR, trunk VARCHAR, destination VARCHAR, scale VARCHAR,
+    calls BIGINT, mos_milli BIGINT, poor BIGINT);
 CREATE TABLE closed_day (partner VARCHAR, day BIGINT, sums BLOB, fingerprints BLOB);
+CREATE TABLE closed_record (partner VARCHAR, record VARCHAR);
 CREATE TABLE day_tree (partner VARCHAR, day BIGINT, secret BLOB, fingerprint BIGINT, tree BLOB);
-"""
-SINCE_FORMAT_4: Final = """
-ALTER TABLE record ADD COLUMN product VARCHAR;
-ALTER TABLE settled ADD COLUMN product VARCHAR;
-ALTER TABLE known_number ADD COLUMN product VARCHAR;
-"""
-SINCE_FORMAT_5: Final = f"""
-ALTER TABLE record ADD COLUMN facts {FACTS_TYPE};
-ALTER TABLE settled ADD COLUMN id BIGINT;
-ALTER TABLE settled ADD COLUMN facts {FACTS_TYPE};
-DELETE FROM applied WHERE key = 'routes';
-"""
-"""Without that key the service reads all calls again, which gives them their facts."""
-SINCE_FORMAT_6: Final = """
-ALTER TABLE record ADD COLUMN call_id BIGINT;
-ALTER TABLE settled ADD COLUMN call_id BIGINT;
-"""
-UPGRADES: Final = SINCE_FORMAT_1, SINCE_FORMAT_2, SINCE_FORMAT_3, SINCE_FORMAT_4, SINCE_FORMAT_5, SINCE_FORMAT_6
+{LATER_TABLES}"""
 TO_LEGS: Final = f"""
 INSERT INTO leg BY NAME
     SELECT id, call_id, partner, agreement, outcome, {SPLIT_PLACE}, call_key, number_key, transit_key,
@@ -131,24 +102,10 @@ DROP TABLE settled;
 DROP TABLE seen;
 """
 """Converts the own accounts in a database that has them in the tables of a private chain."""
-SPLIT_PLACES: Final = f"""
-ALTER TABLE leg RENAME TO earlier_leg;
-{TABLE}
-INSERT INTO leg BY NAME SELECT * EXCLUDE (place), {SPLIT_PLACE} FROM earlier_leg;
-DROP TABLE earlier_leg;
-"""
-"""Converts the first form of the table ``leg``, which had each record's place in one column."""
 EARLIER_FACTS: Final = """SELECT table_name FROM duckdb_columns()
     SEMI JOIN duckdb_tables() USING (database_name, table_name)
     WHERE database_name = 'book' AND column_name = 'facts' AND NOT contains(data_type, 'server_mj')"""
 """Lists the tables whose facts lack some fields."""
-WIDEN_FACTS: Final = f"ALTER TABLE {{table}} ALTER facts TYPE {FACTS_TYPE};"
-DROPPED_DAYS: Final = "CREATE TABLE IF NOT EXISTS book.dropped_day (partner VARCHAR, day BIGINT, counts BLOB)"
-PORTED_COLUMNS: Final = {
-    "partner": "VARCHAR", "place": "VARCHAR", "start_ms": "BIGINT", "direction": "VARCHAR", "product": "VARCHAR",
-    "seconds": "BIGINT", "currency": "VARCHAR", "dialled": "VARCHAR", "lrn": "VARCHAR", "units_in_doubt": "BIGINT",
-}  # fmt: skip
-PORTED_CALLS: Final = f"CREATE TABLE IF NOT EXISTS book.ported ({', '.join(map(' '.join, PORTED_COLUMNS.items()))})"
 PUBLIC_COLUMNS: Final = """partner, outcome, why, direction, start, prefix, destination, seconds_ours, seconds_theirs,
     price_ours, price_theirs, worth, currency, record_ours, record_theirs, agreement, found, trunk"""
 """The columns of ``call_row`` that the view ``call`` has."""
@@ -202,9 +159,14 @@ def our_legs_sql(form: int) -> str:
         UNION ALL SELECT {common}, place, talk_ms, price FROM book.record WHERE is_ours AND {is_waiting}))"""
 
 
-def compress_references(statements: str) -> str:
-    """Return statements in which ``settled`` and ``seen`` compress their record references with Zstandard.
+def compress_references(db: DuckDBPyConnection, statements: str) -> str:
+    """Return statements in which ``settled`` and ``seen`` compress their record references, if ``book`` can.
 
     Hundreds of references begin with the same transaction id. With DuckDB's own choice, they are half of the file.
+    Its first storage version lacks Zstandard.
     """
+    query = "SELECT tags['storage_version'] FROM duckdb_databases() WHERE database_name = 'book'"
+    ((version,),) = db.execute(query).fetchall()
+    if version is None or version.startswith(("v0.", "v1.0.", "v1.1.")):
+        return statements
     return re.sub(r"record_(ours|theirs) VARCHAR|place VARCHAR(?=, call_key)", rf"\g<0>{COMPRESSION}", statements)

@@ -50,8 +50,6 @@ CREATE OR REPLACE VIEW seen AS
         outcome = 'duplicate' AS is_duplicate, leg.shift_ms
     FROM leg;
 """
-ADD_SHIFT: Final = "ALTER TABLE leg ADD COLUMN shift_ms BIGINT;"
-"""For a table from before time shifts."""
 _INTEGERS: Final = (
     "call_id", "agreement", "call_key", "number_key", "transit_key", "height", "start_ms", "answer_ms",
     "talk_ms", "corrected_talk_ms", "shift_ms", "origin", "units",

@@ -1,18 +1,22 @@
-"""Creates, upgrades and prunes the tables that ``table_list`` declares. Functions block, and raise StoreError."""
+"""Creates and prunes the tables that ``table_list`` declares. Functions block, and raise StoreError."""
 
 from __future__ import annotations
 
 import sqlite3
+from contextlib import closing
+from functools import cache
+from pathlib import Path
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.carrier.mediation.routed_calls.fingerprint import NUMBER_SLOT_BITS, first_key_at, layout_of
+from ledgerd.carrier.installation.directory_format import not_converted
+from ledgerd.carrier.mediation.routed_calls.fingerprint import NUMBER_SLOT_BITS, first_key_at
 from ledgerd.carrier.mediation.routed_calls.table import KEEP_MS
-from ledgerd.carrier.mediation.routed_calls.table_list import DROPPED_TABLES, TABLES, Table
+from ledgerd.carrier.mediation.routed_calls.table_list import TABLES
 from ledgerd.intake.vault.vault import Vault
 
 
 def create_tables(vault: Vault) -> None:
-    """Create the tables that a router's vault lacks, and add what the others lack, in one commit.
+    """Create the tables that a router's vault lacks, in one commit. Tables that lack columns are refused.
 
     The router calls this, and so do the stores that an erasure opens without it.
     """
@@ -22,40 +26,35 @@ def create_tables(vault: Vault) -> None:
 
 def create_tables_in(db: sqlite3.Connection) -> None:
     """Do the same in the open transaction of ``db``."""
+    create_missing_tables(db)
+    for table in TABLES:
+        if not read_columns(db, table.name) >= _declared_columns()[table.name]:
+            (file,) = db.execute("SELECT file FROM pragma_database_list WHERE name = 'main'").fetchone()
+            raise not_converted("the router's tables", Path(file))
+        for name, definition in table.indexes.items():
+            db.execute(f"CREATE INDEX IF NOT EXISTS {name} ON {table.name} {definition}")
+
+
+def create_missing_tables(db: sqlite3.Connection) -> set[str]:
+    """Create them without their indexes; return the names of all that was there before."""
     present = {name for (name,) in db.execute("SELECT name FROM sqlite_master")}
     for table in TABLES:
         if table.name not in present:
             db.execute(f"CREATE TABLE {table.name} {table.definition}")
             db.execute(table.when_created)
-    for table in TABLES:
-        _upgrade(db, table)
-    if "source_overlap" in present:
-        _drop_statistics(db, present)
+    return present
 
 
-def _upgrade(db: sqlite3.Connection, table: Table) -> None:
-    columns = {name for (name,) in db.execute("SELECT name FROM pragma_table_info(?)", (table.name,))}
-    for column, statements in table.upgrades.items():
-        if column not in columns:
-            for statement in statements:
-                db.execute(statement)
-    for name, definition in table.indexes.items():
-        db.execute(f"CREATE INDEX IF NOT EXISTS {name} ON {table.name} {definition}")
+def read_columns(db: sqlite3.Connection, table: str) -> set[str]:
+    """Return the names of a table's columns."""
+    return {name for (name,) in db.execute("SELECT name FROM pragma_table_info(?)", (table,))}
 
 
-def _drop_statistics(db: sqlite3.Connection, present: set[str]) -> None:
-    """Drop the unused tables of statistics, but keep which sources they had compared."""
-    compared = db.execute("SELECT writer, other FROM source_overlap").fetchall()
-    if "separate_sources" in present:
-        compared += db.execute("SELECT layout, other FROM separate_sources").fetchall()
-    pairs = [sorted(map(layout_of, pair), reverse=True) for pair in compared]
-    db.executemany("INSERT OR IGNORE INTO compared_sources VALUES (?, ?)", pairs)
-    for name in DROPPED_TABLES:
-        db.execute(f"DROP TABLE IF EXISTS {name}")
-        db.execute("DELETE FROM table_version WHERE name = ?", (name,))
-    for name in ("erased_talk", "erased_duration"):
-        db.execute(f"DROP INDEX IF EXISTS {name}")
-    db.execute("DELETE FROM source_doubt WHERE subject = 'failovers'")
+@cache
+def _declared_columns() -> dict[str, set[str]]:
+    with closing(sqlite3.connect(":memory:")) as db:
+        create_missing_tables(db)
+        return {table.name: read_columns(db, table.name) for table in TABLES}
 
 
 def delete_old_rows(vault: Vault, now_ms: int, *, is_new_day: bool) -> None:

@@ -5,12 +5,9 @@ The names and columns are a stored format. ``router_tables`` carries out what is
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from enum import Enum, auto
 from typing import Final, NamedTuple
-
-from ledgerd.carrier.mediation.routed_calls.table import HOLD_MS
-from ledgerd.intake.cdr.trunks.past_use import ANY_NUMBER
 
 
 class Copy(Enum):
@@ -27,8 +24,6 @@ class Table(NamedTuple):
     name: str
     definition: str
     indexes: Mapping[str, str] = {}
-    upgrades: Mapping[str, Sequence[str]] = {}
-    """By a column that may be missing, the statements that add it."""
     when_created: str = ""
     """A statement that is run once."""
     expiry: str = ""
@@ -42,13 +37,8 @@ class Table(NamedTuple):
     copy: Copy | None = None
 
 
-_EXAMINE_HELD_CALLS: Final = "DELETE FROM routing WHERE name = 'assignments'"
-"""Examining the held calls again fills in new columns."""
 _DELETE_SIDES_WITH_CALL: Final = """CREATE TRIGGER held_call_deleted AFTER DELETE ON held_call
     BEGIN DELETE FROM open_side WHERE call = old.number; END"""
-_ADD_TRUNKS_DELETED_EARLIER: Final = f"""INSERT INTO former_trunk SELECT x'', x'', {ANY_NUMBER}, last_ms FROM (
-    SELECT min(first_ms) AS first_ms, max(last_ms) - {HOLD_MS} AS last_ms FROM seen_trunk
-) WHERE first_ms < last_ms"""  # noqa: S608 - constants
 TABLES: Final = (
     # --- What became of each call ---
     Table("routing", "(name TEXT PRIMARY KEY, value NOT NULL) WITHOUT ROWID"),
@@ -63,20 +53,15 @@ TABLES: Final = (
             state TEXT NOT NULL,
             sent TEXT NOT NULL,             -- partners, separated by spaces
             waits_for TEXT NOT NULL,
-            body BLOB NOT NULL              -- encrypted documents
+            body BLOB NOT NULL,             -- encrypted documents
+            setup_ms INTEGER NOT NULL DEFAULT 0,
+            seconds INTEGER NOT NULL DEFAULT 0,
+            routes TEXT NOT NULL DEFAULT ''
         )""",
         indexes={
             "held_call_waiting": "(number, waits_for, end_ms) WHERE waits_for != ''",
             "held_call_unassigned": "(end_ms) WHERE state = 'unassigned'",
             "held_call_undelivered": "(setup_ms, waits_for, seconds, state) WHERE state IN ('waiting', 'unassigned')",
-        },
-        upgrades={
-            "routes": (
-                "ALTER TABLE held_call ADD COLUMN setup_ms INTEGER NOT NULL DEFAULT 0",
-                "ALTER TABLE held_call ADD COLUMN seconds INTEGER NOT NULL DEFAULT 0",
-                "ALTER TABLE held_call ADD COLUMN routes TEXT NOT NULL DEFAULT ''",
-                _EXAMINE_HELD_CALLS,
-            )
         },
         erased_by="HeldCalls.erase",
     ),
@@ -90,14 +75,9 @@ TABLES: Final = (
             partner TEXT NOT NULL,
             units INTEGER NOT NULL,
             currency TEXT NOT NULL,
+            is_one_sided INTEGER NOT NULL DEFAULT 0,
             PRIMARY KEY (call, problem, partner)
         ) WITHOUT ROWID""",
-        upgrades={
-            "is_one_sided": (
-                "ALTER TABLE open_side ADD COLUMN is_one_sided INTEGER NOT NULL DEFAULT 0",
-                _EXAMINE_HELD_CALLS,
-            )
-        },
         when_created=_DELETE_SIDES_WITH_CALL,
     ),
     Table(
@@ -137,10 +117,10 @@ TABLES: Final = (
             key INTEGER, offset_ms INTEGER, talk_ms INTEGER, identity INTEGER, outcome INTEGER, content INTEGER,
             trunks INTEGER,
             first INTEGER, second INTEGER,  -- the numbers of its deliveries in one step; 0 for none
+            origin BLOB,
             PRIMARY KEY (key, content, first, second)
         ) WITHOUT ROWID""",
         indexes={"long_call": "(key & 2147483647) WHERE talk_ms > 180000"},  # CALL_ID_MASK, LONG_CALL_MS
-        upgrades={"origin": ("ALTER TABLE delivered_call ADD COLUMN origin BLOB",)},
         expiry="key < :key",
     ),
     Table("delivery", "(number INTEGER PRIMARY KEY, encoded TEXT NOT NULL UNIQUE)"),
@@ -156,7 +136,6 @@ TABLES: Final = (
     Table(
         "source_slot",
         "(slot INTEGER, source INTEGER, PRIMARY KEY (slot, source)) WITHOUT ROWID",
-        upgrades={"source": ("ALTER TABLE source_slot RENAME COLUMN is_export TO source",)},
         expiry="slot < :slot",
         undo_by="source",
     ),
@@ -172,7 +151,6 @@ TABLES: Final = (
     Table(
         "uncounted_slot",
         "(slot INTEGER PRIMARY KEY)",
-        when_created="INSERT OR IGNORE INTO uncounted_slot SELECT slot FROM source_slot",
         expiry="slot < :slot",
     ),
     Table(
@@ -276,7 +254,7 @@ TABLES: Final = (
         "switch_hour",
         """(
             source TEXT, hour INTEGER, file INTEGER,
-            switch TEXT,    -- its sender, if known. Release 1.4 stored "NAME via SENDER"
+            switch TEXT,    -- its sender, if known
             rows INTEGER, calls INTEGER, seconds INTEGER,
             slots INTEGER,  -- unused
             PRIMARY KEY (source, hour, file, switch)
@@ -365,9 +343,8 @@ TABLES: Final = (
     Table(
         "imported_row",
         """(
-            cells INTEGER, reading INTEGER, import_day INTEGER, PRIMARY KEY (cells, reading)
+            cells INTEGER, reading INTEGER, import_day INTEGER, file INTEGER, PRIMARY KEY (cells, reading)
         ) WITHOUT ROWID""",
-        upgrades={"file": ("ALTER TABLE imported_row ADD COLUMN file INTEGER",)},
         daily_expiry="import_day < :day",
         undo_by="file",
     ),
@@ -404,14 +381,10 @@ TABLES: Final = (
             trunk BLOB NOT NULL,        -- encrypted
             calls INTEGER NOT NULL,
             first_ms INTEGER NOT NULL,
-            last_ms INTEGER NOT NULL
+            last_ms INTEGER NOT NULL,
+            repeats INTEGER NOT NULL DEFAULT 0,
+            last_call_ms INTEGER NOT NULL DEFAULT 0
         ) WITHOUT ROWID""",
-        upgrades={
-            "last_call_ms": (
-                "ALTER TABLE seen_trunk ADD COLUMN repeats INTEGER NOT NULL DEFAULT 0",
-                "ALTER TABLE seen_trunk ADD COLUMN last_call_ms INTEGER NOT NULL DEFAULT 0",
-            )
-        },
         erased_by="SeenTrunks.delete",
     ),
     # SeenTrunks.prune deletes unused ones.
@@ -436,7 +409,6 @@ TABLES: Final = (
             calls INTEGER NOT NULL,
             last_ms INTEGER NOT NULL
         ) WITHOUT ROWID""",
-        when_created=_ADD_TRUNKS_DELETED_EARLIER,
     ),
     Table(
         "open_move",
@@ -473,10 +445,9 @@ TABLES: Final = (
         "unpaired_leg",
         """(
             end_ms INTEGER, direction TEXT, setup_ms INTEGER, seconds INTEGER, partner TEXT,
-            called INTEGER, caller INTEGER
+            called INTEGER, caller INTEGER, bridge INTEGER NOT NULL DEFAULT 0
         )""",
         indexes={"unpaired_leg_end": "(end_ms)"},
-        upgrades={"bridge": ("ALTER TABLE unpaired_leg ADD COLUMN bridge INTEGER NOT NULL DEFAULT 0",)},
         expiry="end_ms < :ms",
         copy=Copy.IN_PARTS,
     ),
@@ -509,8 +480,3 @@ TABLES: Final = (
     ),
     Table("table_version", "(name TEXT PRIMARY KEY, version INTEGER) WITHOUT ROWID"),
 )
-DROPPED_TABLES: Final = (
-    "cut_call", "layout_partner", "longest_call", "look_back", "parallel_calls", "separate_sources", "source_overlap",
-    "span_calls", "stale_span", "twin_count", "twin_slot", "uncut_source", "unreviewed",
-)  # fmt: skip
-"""Those that a vault may still have, and that are not used."""

@@ -127,6 +127,8 @@ class RouterSettings:
     price_calls: PriceCalls = without_rates
     vaults: Mapping[str, ChainVault] = field(default_factory=dict)
     """The vaults of all chains by name, as they are when the router starts."""
+    convert_tables: Callable[[sqlite3.Connection], None] = lambda _db: None
+    """Brings the vault's tables to their present form, in an open transaction."""
 
 
 class _StepEnd(NamedTuple):
@@ -212,6 +214,8 @@ class Router(SpoolService):
         self.set_routes(table, {})
 
     def _open_store(self, table: RoutingTable) -> None:
+        with self.vault.transaction() as db:
+            self._settings.convert_tables(db)
         self.store = RouterStore(
             self.vault,
             self.directory,
@@ -237,6 +241,7 @@ class Router(SpoolService):
     def _note_gap(self, db: sqlite3.Connection) -> None:
         """Note that the vault may lack calls that were delivered, so that they are read from the chains' vaults."""
         # The base class calls this while it opens a new vault.
+        self._settings.convert_tables(db)
         create_tables_in(db)
         chains = [name for name, vault in self._settings.vaults.items() if vault.exists]
         mark_forgotten(db, chains, self._settings.now_ms())

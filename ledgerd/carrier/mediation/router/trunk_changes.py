@@ -31,8 +31,7 @@ from ledgerd.intake.cdr.trunks.past_use import TrunkUse, find_most_use, is_unuse
 from ledgerd.intake.cdr.trunks.specificity import most_specific
 from ledgerd.intake.vault.vault import Vault
 
-_ROW: Final = "trunk changes"
-"""Earlier versions kept the state under this name in the table ``routing``."""
+_ASSOCIATED_DATA: Final = b"trunk changes"
 _HASH_BYTES: Final = 8
 
 
@@ -224,10 +223,9 @@ def _find_unused(
 def _read_state(vault: Vault) -> TrunkState | None:
     with vault.read_connection() as db:
         row = db.execute("SELECT state FROM trunk_change").fetchone()
-        row = row or db.execute("SELECT value FROM routing WHERE name = ?", (_ROW,)).fetchone()
     try:
         return (
-            msgspec.json.decode(vault.decrypt_with_member_secret(row[0], _ROW.encode()), type=TrunkState)
+            msgspec.json.decode(vault.decrypt_with_member_secret(row[0], _ASSOCIATED_DATA), type=TrunkState)
             if row
             else None
         )
@@ -236,10 +234,9 @@ def _read_state(vault: Vault) -> TrunkState | None:
 
 
 def _write_state(router: Router, state: TrunkState) -> None:
-    encrypted = router.vault.encrypt_with_member_secret(msgspec.json.encode(state), _ROW.encode())
+    encrypted = router.vault.encrypt_with_member_secret(msgspec.json.encode(state), _ASSOCIATED_DATA)
     with router.vault.transaction() as db:
         db.execute("INSERT OR REPLACE INTO trunk_change (rowid, state) VALUES (1, ?)", (encrypted,))
-        db.execute("DELETE FROM routing WHERE name = ?", (_ROW,))
         if not state.changes:
             db.execute("DELETE FROM compared_slot")
     router.store.copies.save()

@@ -182,7 +182,7 @@ class SourceCounts:
         query = "SELECT switch FROM switch_hour WHERE source = ? ORDER BY switch NOT LIKE '%the watch %', hour LIMIT 1"
         with self._vault.read_connection() as db:
             row = db.execute(query, (source,)).fetchone()
-        return str(row[0]).rpartition(" via ")[2] if row else ""
+        return str(row[0]) if row else ""
 
     def read_rows(self, file: int | None = None) -> list[FileRows]:
         """Return the sums of one file, or all."""

@@ -20,6 +20,7 @@ from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.carrier.billing.accounts.account_money import billed_periods
 from ledgerd.carrier.billing.books.facts import FINAL_PERIODS_FILE
+from ledgerd.carrier.billing.legs.call_database import ConvertDatabase
 from ledgerd.carrier.settlement.statements.shared_state import SharedAccountState
 from ledgerd.carrier.upkeep.leaving.archive_file import ArchivedStatement, Closing, OpenAccount, write_closing_archive
 from ledgerd.carrier.upkeep.leaving.closed_chain import ChainFiles, ClosedChain, open_closed_chain
@@ -41,7 +42,7 @@ class ClosingResult(NamedTuple):
     """On a chain of more than two, a second archive without amounts."""
 
 
-def close_chain(files: ChainFiles, path: Path) -> ClosingResult:
+def close_chain(files: ChainFiles, path: Path, convert: ConvertDatabase) -> ClosingResult:
     """Mark a chain as closed, and write its archive to a new file. Raises LedgerError.
 
     The mark comes first, so that nothing is signed after what the archive has. If no archive results, a chain that was
@@ -60,7 +61,7 @@ def close_chain(files: ChainFiles, path: Path) -> ClosingResult:
         replace_file(mark, b"This chain was closed with ledgerctl close.\n")
         with (
             open_closed_chain(files) as chain,
-            open_final_accounts(chain, chain.partners) as accounts,
+            open_final_accounts(chain, chain.partners, convert) as accounts,
             draft.open("r+b") as file,
         ):
             _write_archive(file, chain, accounts)

@@ -16,7 +16,7 @@ from ledgerd.audit.chain.raw_blocks import RawBlock, read_raw_block
 from ledgerd.carrier.billing.accounts.block_steps import STEP_RECORDS
 from ledgerd.carrier.billing.accounts.follower import FollowerSettings
 from ledgerd.carrier.billing.legs.agent_queries import AgentQueries
-from ledgerd.carrier.billing.legs.call_database import CallDatabase
+from ledgerd.carrier.billing.legs.call_database import CallDatabase, ConvertDatabase
 from ledgerd.carrier.billing.legs.partner_records import RecordsToMatchReader, RecordToMatch
 from ledgerd.carrier.billing.postings.books import Basis, Books, CallGroup
 from ledgerd.carrier.billing.postings.entries import Cause, Entry
@@ -36,9 +36,12 @@ NO_WAIT_MS: Final = 0
 
 
 @contextmanager
-def open_final_accounts(chain: ClosedChain, partners: Sequence[str]) -> Iterator[list[SharedAccountState]]:
+def open_final_accounts(
+    chain: ClosedChain, partners: Sequence[str], convert: ConvertDatabase
+) -> Iterator[list[SharedAccountState]]:
     """Yield accounts in which our unfinal records count as if they were in one more block. Raises LedgerError."""
-    follower = MatchingFollower(chain.settlement, FollowerSettings(chain.folder, chain.agents, NO_WAIT_MS))
+    settings = FollowerSettings(chain.folder, chain.agents, NO_WAIT_MS, convert_database=convert)
+    follower = MatchingFollower(chain.settlement, settings)
     with closing(follower.tables) as tables:
         follower.catch_up()
         _add_unfinal_records(chain, tables)

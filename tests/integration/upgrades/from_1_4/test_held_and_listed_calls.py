@@ -7,7 +7,8 @@ from contextlib import closing, contextmanager
 
 from harness.earlier_releases import RELEASES, python_of
 
-from ledgerd.carrier.mediation.routed_calls.table_list import DROPPED_TABLES, TABLES
+from ledgerd.carrier.mediation.routed_calls.table_list import TABLES
+from ledgerd.upgrades.from_1_4.router_tables import DROPPED_TABLES
 from tests.integration.legs.kit import ADDRESSES, CENTS_A_MINUTE, REAL_DAY, PresentCarrier, amounts_of, deck, make_calls
 from tests.integration.service.whole_way_kit import until
 from tests.unpacking import install_release

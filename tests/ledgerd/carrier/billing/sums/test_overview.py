@@ -9,7 +9,7 @@ import pytest
 
 from ledger.errors import ConfigError
 from ledgerd.carrier.billing.legs.call_database import CallDatabase
-from ledgerd.carrier.billing.legs.database_schema import FORMAT_VERSION, SCHEMA
+from ledgerd.carrier.billing.legs.database_schema import FORMAT_VERSION
 from ledgerd.carrier.billing.sums.billing_totals import balances_by_currency, read_destination_lines
 from ledgerd.carrier.billing.sums.overview import (
     ORDERS,
@@ -22,8 +22,10 @@ from ledgerd.carrier.billing.sums.overview import (
     read_top_differences,
 )
 from ledgerd.rating.periods import period_of
+from ledgerd.upgrades.settlement_database import convert_database
 from tests.ledgerd.carrier.settlement.live_days import WAIT_MS, Carrier, follow
 from tests.ledgerd.rating.days import DAY_MS, MIDNIGHT_MS, make_day
+from tests.ledgerd.upgrades.database_of_format_2 import SCHEMA
 
 TODAY = MIDNIGHT_MS // DAY_MS
 DAYS = (TODAY - 1, TODAY + 1)
@@ -132,8 +134,10 @@ def test_database_in_the_first_format_is_upgraded_without_data_loss(tmp_path: Pa
             ALTER TABLE record DROP COLUMN trunk; ALTER TABLE record DROP COLUMN origin;
             ALTER TABLE settled DROP COLUMN trunk; CREATE VIEW call AS SELECT * FROM settled;
             INSERT INTO settled (partner, outcome, start_ms) VALUES ('bravo', 'matched', 1)""")
+    with pytest.raises(ConfigError, match="release"):
+        CallDatabase(path, bytes(32), "alfa", WAIT_MS)
     for _ in range(2):
-        again = CallDatabase(path, bytes(32), "alfa", WAIT_MS)
+        again = CallDatabase(path, bytes(32), "alfa", WAIT_MS, convert_database)
         assert again.db.execute("SELECT partner, trunk FROM book.call").fetchall() == [("bravo", None)]
         again.close()
     with duckdb.connect(str(path), read_only=True) as file:

@@ -24,6 +24,7 @@ from ledgerd.intake.agent.spool.frames import detach_slip
 from ledgerd.intake.cdr.platforms.base import FoundDocument
 from ledgerd.intake.cdr.sensitive_calls import parse_sensitive
 from ledgerd.intake.cdr.trunks.assigned import Trunk, table_of
+from ledgerd.upgrades.from_1_4.router_tables import convert_tables
 from tests.service_kit import kamailio_cdr
 from tests.waiting import until
 
@@ -45,7 +46,9 @@ class Installation:
 
     def __init__(self, folder, **settings):
         self.ahead_ms = 0
-        self.settings = RouterSettings(folder, bytes(range(32)), now_ms=lambda: now_ms() + self.ahead_ms, **settings)
+        self.settings = RouterSettings(
+            folder, bytes(range(32)), now_ms=lambda: now_ms() + self.ahead_ms, convert_tables=convert_tables, **settings
+        )
         self.tables, self.destinations, self.keeps_other_calls = {}, {}, False
         self.spools, self.failing = defaultdict(list), set()
 

@@ -27,6 +27,7 @@ from ledgerd.carrier.upkeep.leaving.unfinal_records import indexed_records
 from ledgerd.client.submission import SubmitResult
 from ledgerd.intake.vault.private_parts import PrivateView
 from ledgerd.remote.governance import TransactionProgress
+from ledgerd.upgrades.settlement_database import convert_database
 from tests.ledgerd.carrier.settlement import carriers_kit
 from tests.ledgerd.carrier.settlement.carriers_kit import FIRST_DAY, Carriers, Cdr, at, deck
 
@@ -106,7 +107,9 @@ def story(tmp_path, monkeypatch):
 
         def transfer(halted, successor):
             halted.carrier.tables.close()
-            (account,) = stack.enter_context(final_account.open_final_accounts(halted, halted.partners))
+            (account,) = stack.enter_context(
+                final_account.open_final_accounts(halted, halted.partners, convert_database)
+            )
             return AccountTransfer(halted, account, successor.client, Intake(successor), "tester")
 
         yield SimpleNamespace(found=found, transfer=transfer)

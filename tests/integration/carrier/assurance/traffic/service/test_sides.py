@@ -78,7 +78,7 @@ def test_each_partner_has_the_quality_of_its_own_side_also_after_a_rebuild_and_a
     with closing(duckdb.connect(alpha.carrier.own_chain.settlement / FILE_NAME)) as db:
         for table in ("leg", "record"):
             db.execute(f"ALTER TABLE {table} ALTER facts TYPE STRUCT({earlier})")
-        db.execute(LEG_VIEWS + VIEWS)
+        db.execute(f"{LEG_VIEWS} {VIEWS} UPDATE about SET format = 7")
     alpha.carrier.traffic.unlink()
     alpha.start()
     alpha.post_cdrs([relayed_cdr(noon_s + 300, from_customer=10) | between("beta", "gamma")])

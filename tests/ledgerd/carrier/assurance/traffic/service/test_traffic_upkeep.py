@@ -11,14 +11,15 @@ import pytest
 from ledgerd.carrier.assurance.detectors.history import Period
 from ledgerd.carrier.assurance.traffic.leg_reader import Span
 from ledgerd.carrier.assurance.traffic.service import traffic_upkeep
-from ledgerd.carrier.billing.legs import database_schema as schema
 from ledgerd.carrier.billing.legs.call_database import FILE_NAME
+from ledgerd.upgrades.settlement_database import SINCE_FORMAT_2, SINCE_FORMAT_3
+from tests.ledgerd.upgrades.database_of_format_2 import SCHEMA
 
 
 def chain_of_release_1_2(folder, direction, price):
     folder.mkdir()
     with duckdb.connect(folder / FILE_NAME) as db:
-        db.execute(schema.SCHEMA + schema.SINCE_FORMAT_2 + schema.SINCE_FORMAT_3)
+        db.execute(SCHEMA + SINCE_FORMAT_2 + SINCE_FORMAT_3)
         db.execute("INSERT INTO about (format, last_id) VALUES (4, 1)")
         db.execute(
             """INSERT INTO settled BY NAME SELECT ? AS partner, ? AS direction, ? AS price_ours, 'matched' AS outcome,
