@@ -4,7 +4,7 @@ Each setup minute is in one of three forms:
 
 - a set in memory, while blocks keep adding to it;
 - pages on disk (``ledger.state.record_pages``), once a busy minute has left memory; the latest keep a filter there;
-- only the rows that its blocks wrote, if it has few keys or was written by an earlier release or a snapshot.
+- only the rows that its blocks wrote, if it has few keys or has no pages, as after a snapshot.
 
 Python hashes byte strings with a secret of the process, so nobody can choose record keys that collide.
 

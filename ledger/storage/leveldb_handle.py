@@ -33,7 +33,7 @@ WRITE_BUFFER_BYTES: Final = 8 << 20
 """LevelDB sorts this much in memory before it writes a table; a crash replays at most about twice as much."""
 
 TABLE_BYTES: Final = 32 << 20
-"""Size of the tables that compactions write; smaller ones of earlier releases stay valid. LevelDB lists all its files
+"""Size of the tables that compactions write; existing smaller ones stay valid. LevelDB lists all its files
 after each compaction while reads wait, which takes 0.4 s for a year of tables of its default size, 2 MB."""
 
 FILES_OPEN: Final = 510

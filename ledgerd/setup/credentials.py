@@ -46,7 +46,7 @@ def token_files(
     for name, (file, roles) in wanted.items():
         text, entry = new_token(name, roles)
         files[file] = text.encode() + b"\n"
-        # The mark would only keep earlier releases from starting: a service ignores it, and a node's operator reads.
+        # These need no mark: a service ignores it, and a node's operator reads.
         entries.append(msgspec.structs.replace(entry, has_exact_roles=False))
     return {tokens_file: msgspec.json.format(msgspec.json.encode(entries), indent=2) + b"\n", **files}
 

@@ -183,7 +183,7 @@ def new_secret() -> bytes:
 def new_token(name: str, roles: list[str], ends_ms: int = 0, chains: Iterable[str] = ()) -> tuple[str, Token]:
     """Return a new random token, and its entry for the tokens file."""
     text = "lt_" + secrets.token_urlsafe(32)
-    # Earlier releases refuse a file with this mark, so it is set only where they would let the token read too much.
+    # A stored token without this mark can read, whatever its roles.
     lacks_reading = "read" not in with_included_roles(roles)
     digest = sha256(text.encode()).hexdigest()
     return text, Token(name, digest, roles, ends_ms, chains=list(chains), has_exact_roles=lacks_reading)

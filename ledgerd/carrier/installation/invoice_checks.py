@@ -65,7 +65,7 @@ class CheckSummary(msgspec.Struct, frozen=True, kw_only=True):
     is_booked: bool = False
     """Whether its invoice has been entered in the books since. Then only what is held back is in doubt."""
     period: str = ""
-    """The name of its days, e.g. ``2027-01``. Empty for a check by an earlier release."""
+    """The name of its days, e.g. ``2027-01``. Empty if it was not stored."""
     net_total: str = ""
     """An invoice's calls and other charges, without tax and earlier balances. Empty if it is unknown."""
     disputed_charges: str = ""

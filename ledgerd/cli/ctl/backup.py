@@ -185,7 +185,7 @@ def _noting_copies(own_directories: list[Path], targets: list[Path]) -> Iterator
     elsewhere = [*targets, Path(os.environ.get("TMPDIR") or tempfile.gettempdir())]
     for directory in elsewhere:
         remove_abandoned(directory, SHARED_PREFIX)
-        # Release 1.6 restored into folders of these names, without a lock.
+        # Folders of these names have no lock, and may hold a restored copy with personal data.
         for restored in directory.glob("*.part.????????/0.restored"):
             shutil.rmtree(restored.parent, ignore_errors=True)
     for directory in own_directories:
@@ -337,7 +337,7 @@ def _write_and_verify(
         raise ConfigError("already exists", where=str(path), hint="Choose another name, or use --force")
     if not path.parent.is_dir():
         raise ConfigError("no such directory", where=str(path.parent), hint="Create it first")
-    # The draft of a killed backup of release 1.6.
+    # A killed backup may have left a draft of this name.
     path.with_name(f"{path.name}.part").unlink(missing_ok=True)
     with scratch_stem(path.parent, SHARED_PREFIX) as stem:
         draft = stem.with_suffix(".part")

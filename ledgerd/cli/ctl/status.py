@@ -85,7 +85,7 @@ def _summary(facts: dict[str, Any]) -> dict[str, str]:
 
 
 def _verdict(facts: dict[str, Any]) -> str:
-    """Summarise a node's status in one line. Earlier releases lack some of its fields."""
+    """Summarise a node's status in one line."""
     sync = facts.get("sync", {}).get("state", "unknown")
     signing = facts.get("signing", {}).get("state", "clear")
     checks = {

@@ -19,7 +19,7 @@ from ledgerd.file_checks.verdict.layouts import CellReference, Layout, RecordTyp
 UNREAD_COLUMN: Final = "Unread record"
 """Has the beginning of a line that fits no record type."""
 ZONE_COLUMN: Final = "Minutes west of UTC"
-"""Is not stored with a row, so that rows stay the same as those that earlier releases imported."""
+"""Is not stored with a row, so that a row that is imported again stays the same."""
 MINUTES_WEST_MAX: Final = 14 * 60
 UNREAD_CHARACTERS: Final = 400
 UNFIT_SHARE_MAX: Final = 0.1

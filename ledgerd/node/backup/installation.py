@@ -27,7 +27,7 @@ from ledgerd.node.backup.files_to_copy import CLOSED_FILE, SPOOL_PATH_FILE, read
 SETTLEMENT_DATABASE: Final = "calls.duckdb"
 TRAFFIC_DATABASE: Final = "traffic-sums.duckdb"
 TRAFFIC_FILES: Final = "traffic*.duckdb*"
-"""These, and the ``traffic.duckdb`` of release 1.3, are derived from the settlement databases and never copied."""
+"""Files of these names are derived from the settlement databases and never copied."""
 STANDBY_LINK_FILE: Final = "standby.json"
 BOOKS_LOG_FILE: Final = "books.log"
 BOOKS_HEAD_FILE: Final = "books.head"

@@ -93,7 +93,7 @@ class PriceListConditions(NamedTuple):
     holidays: tuple[str, ...]
     """Days with weekend prices, as 2026-12-25."""
     codes: tuple[str, ...] = ()
-    """First digits of telephone numbers in the region. Decks that releases up to 1.3 stored have none."""
+    """First digits of telephone numbers in the region. A stored deck may have none."""
     peak: PeakHours = USUAL_PEAK_HOURS
 
     def inside_codes(self) -> tuple[str, ...]:

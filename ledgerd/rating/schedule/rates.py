@@ -89,7 +89,7 @@ class Upload(msgspec.Struct, frozen=True, kw_only=True):
     last_change_ms: int = 0
     """When its last dated row takes effect."""
     first_change_ms: int = 0
-    """When its first row takes effect; 0 if a release up to 1.8 stored it."""
+    """When its first row takes effect; 0 if that was not stored."""
     file: str = ""
     actor: str = ""
     time_ms: int = 0

@@ -24,7 +24,7 @@ _LEGS: Final = f"""SELECT partner, is_incoming, product, key, dialled, lrn, orig
         coalesce(recorded_answer_ms, recorded_start_ms) + start_ms - recorded_start_ms, seconds_of(talk_ms),
         coalesce(prefix, ''), units, destination
     FROM call WHERE {_IS_PRICED} ORDER BY partner, is_incoming, product, dialled"""
-# After an erasure by an earlier release or by retention, a call keeps the price at which it was billed.
+# After an erasure that kept no digits, as by retention, a call keeps the price at which it was billed.
 _WITHOUT_NUMBER: Final = f"""FROM call WHERE {_IS_PRICED} AND units IS NOT NULL AND (dialled = '' OR lrn = '')"""
 _IS_AS_BILLED: Final = "(seconds_of(talk_ms), is_incoming) = (billed.seconds, billed.is_incoming)"
 # The service cannot read a day again without its link keys, so later uploads have not changed its prices.

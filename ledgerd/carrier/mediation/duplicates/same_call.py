@@ -163,7 +163,7 @@ def needs_generation(new: Fingerprint, earlier: Fingerprint, sides: Sides, *, is
         # A platform's second CDR may correct the first.
         return not _is_from_one_platform(new, earlier, sides)
     if is_own_account:
-        # Legs that are rebuilt from the chain are compared as earlier releases did, and must not lose to that.
+        # Legs that are rebuilt from the chain are compared by this rule, so a new leg must be too.
         return _begin_answered_together(new, earlier)
     return _are_answered_together(new, earlier) and not _is_from_one_platform(new, earlier, sides)
 

@@ -43,7 +43,7 @@ _ATTEMPT_FLAG: Final = 4
 _MINUTES_FLAG: Final = 8
 _PORTED_FLAG: Final = 16
 _KNOWN_SOURCE_FLAG: Final = 32
-"""Not set by release 1.3."""
+"""Without it, only the row of an answered call shows its kind of source."""
 _PLATFORM_SHIFT: Final = 6
 """Above the flags is the number of the platform in this vault. That of the first one needs no further byte."""
 PLATFORM_NUMBER_SHIFT: Final = KEY_SLOT_BITS + _PLATFORM_SHIFT
@@ -136,7 +136,7 @@ def pack_sighting(sighting: Sighting, platforms: Sequence[int], *, has_long_iden
 
 
 def unpack_sighting(columns: Columns, platforms: Sequence[int]) -> Sighting:
-    """Reverse ``pack_sighting``. A row of release 1.3 has numbers and a kind of source only if it was answered."""
+    """Reverse ``pack_sighting``. A row without _KNOWN_SOURCE_FLAG has numbers only if it was answered."""
     key, offset, talk_ms, identity, outcome, content, trunks, origin = columns
     flags, offset_ms = divmod(offset, 1 << KEY_SLOT_BITS)
     parties = identity if identity >> CALLED_SHIFT > 0 else 0

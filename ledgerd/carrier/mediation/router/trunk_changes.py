@@ -92,7 +92,7 @@ class TrunkChange(msgspec.Struct, frozen=True, kw_only=True):
     """With ``takeovers``, for the calls that cannot be compared one by one."""
     gained: frozenset[str] | None = None
     """Those of ``trunks`` that are new or edited. The others can gain only the calls of ``lost``. None if that does not
-    hold, because an own trunk was lost too, or if an earlier release noted the change."""
+    hold, because an own trunk was lost too, or if the stored change lacks it."""
 
     def __hash__(self) -> int:
         """Hash only its time, because outlines have no hash."""

@@ -96,7 +96,7 @@ class MessageContents(Wire, frozen=True):
     said: StepComment | None = None
     award: SignedAward | None = None
     forgotten: ReferenceKeyDeletionNotice | None = None
-    """Left out of the encoding if this field and ``conditional`` are null: earlier releases know only seven fields."""
+    """Left out of the encoding if this field and ``conditional`` are null, so that it has seven fields."""
     conditional: ConditionalPrices | None = None
     """Left out of the encoding if it and all later fields are null, and so are these."""
     account: AccountMessage | None = None
@@ -129,7 +129,7 @@ def derive_message_key(own: PrivateKey, other: bytes, chain_id: bytes, pair: tup
 def encode_contents(contents: MessageContents) -> bytes:
     """Encode the content of a message.
 
-    Earlier releases do not know the newest fields. These are therefore left out if they are null.
+    The last fields are left out if they are null, because partners expect that form.
     """
     text = encode(contents)
     count = _FIELD_COUNT

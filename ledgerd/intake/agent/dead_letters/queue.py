@@ -386,7 +386,7 @@ class DeadLetterQueue:
         with self._locked():
             self.refresh()
             with disk_errors(self._path), replacing_file(self._path) as file:
-                # A compaction up to 1.8 that was interrupted left this copy, which may have erased numbers.
+                # An interrupted compaction may have left a copy of this name, with erased numbers.
                 self._path.with_suffix(".new").unlink(missing_ok=True)
                 file.writelines(msgspec.json.encode(sum_event(count)) + b"\n" for count in self._closed.values())
                 for place in self._places.values():

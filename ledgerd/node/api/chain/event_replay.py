@@ -32,7 +32,7 @@ class ResumedEvents:
     def __init__(self, node: Backend, last_event_id: str) -> None:
         """Subscribe. Raises NotFound if the node lacks the missed blocks, and Overloaded.
 
-        last_event_id: ignored unless it is an ID of this chain. Earlier releases sent a counter.
+        last_event_id: ignored unless it is an ID of this chain.
         """
         self._node = node
         self._prefix = f"final-{node.chain_id.hex()[:CHAIN_DIGITS]}-"

@@ -81,7 +81,7 @@ def had_agreement_at_join(store: Store, key_ids: Collection[bytes]) -> bool:
 
 
 def has_dropped_history(store: Store, genesis: Genesis, data: Path, archive: ArchiveStorage | None) -> bool:
-    """Return whether a repair by release 1.6 or earlier has cut off blocks that the node had. Raises StoreError.
+    """Return whether a repair has cut off blocks that the node had, without noting that. Raises StoreError.
 
     Such a repair looks like a join by a snapshot, but the node has segments or archive files from before the snapshot.
     """

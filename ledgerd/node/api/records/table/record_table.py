@@ -40,7 +40,7 @@ QUERY_LIMIT_S: Final = 20.0
 FREE_BYTES_MIN: Final = 4 * RESERVE_BYTES
 """Free disk space below which the table does not grow, because the ledger needs the space."""
 LEGACY_DATABASE: Final = "records.duckdb"
-"""The table of releases up to 1.0.0. It is deleted once this table has all records."""
+"""A table in a single file. It is deleted once this table has all records."""
 
 
 class _OpenTable(NamedTuple):
