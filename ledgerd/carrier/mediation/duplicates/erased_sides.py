@@ -1,6 +1,6 @@
 """Remembers the recorded sides whose CDRs are gone, so that their fingerprints cannot be computed again.
 
-This is for those that ``ErasedCdrs`` lacks: on a private chain, erased by retention, or erased before that table existed.
+This is for those that ``ErasedCdrs`` lacks: on a private chain, or erased by retention or before it existed.
 
 Only the partner and the times of such a side are known, and these are public in its record. That does not prove that a
 CDR describes it, so a person decides. A CDR that begins with such sides is held as a possible duplicate.
