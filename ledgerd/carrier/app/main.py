@@ -212,7 +212,8 @@ async def _open_service(
     api = parse_address(settings.api, where=f"{file}: api")
     hosts = load_config(node_options(settings.node, file), {}).allowed_hosts
     settlement_options(carrier)
-    service = CarrierService(carrier, running_intake, conversions)
+    open_intake = partial(running_intake, convert_tables=conversions.convert_router_tables)
+    service = CarrierService(carrier, open_intake, conversions)
     peers = web.Application()
     peers.router.add_routes(
         [web.get(PATH, PeerPort(service.transport_of, service.is_closed).handle), *invitation_routes(carrier)]

@@ -5,8 +5,9 @@ Source: docs/operate/service.md, "Connect your platform".
 
 from __future__ import annotations
 
+import sqlite3
 import ssl
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 
@@ -41,6 +42,7 @@ async def running_intake(
     *,
     accounts: ChainHost,
     tls: ssl.SSLContext | None,
+    convert_tables: Callable[[sqlite3.Connection], None],
 ) -> AsyncIterator[RunningIntake]:
     """Accept and route CDRs while the context is open. Raises ConfigError or StoreError."""
     adapters = Adapters(config.sources)
@@ -57,7 +59,7 @@ async def running_intake(
         final_time_ms=partial(latest_final_time_ms, accounts),
         price_calls=partial(quote_calls, accounts),
         vaults={chain.name: vault_of(chain) for chain in carrier.stored_chains()},
-        convert_tables=accounts.conversions.convert_router_tables,
+        convert_tables=convert_tables,
     )
     router = Router(settings, table)
     router.intake.row_filter = RereadRowFilter(router)
