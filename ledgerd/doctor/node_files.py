@@ -31,7 +31,7 @@ from ledgerd.doctor.backup_contents import (
     note_last_block,
     open_for_reading,
 )
-from ledgerd.intake.config.options import AgentConfig, NodeConfig, load_agent_config, load_config, read_toml
+from ledgerd.intake.config.options import SPOOL_NAME, AgentConfig, NodeConfig, load_agent_config, load_config, read_toml
 from ledgerd.node.backup.installation import kind_of
 from ledgerd.node.backup.volume_snapshot import find_original
 from ledgerd.node.core.node_keys import read_transparency_log_key
@@ -248,6 +248,10 @@ class StandaloneFiles:
             return
         if isinstance(config, NodeConfig):
             self.checks[directory / "db"] = partial(check_blocks, directory, self.coverage, is_required=False)
+            spool = self._copy_of(config.agent_spool, source) if config.agent_spool else directory / SPOOL_NAME
+            # A node may have run without one.
+            if vault is not None and spool is not None and (spool / "cursor").exists():
+                self.checks[spool] = partial(check_spool, spool, vault, files.get("member_secret"))
         elif vault is not None:
             self.checks[directory] = partial(check_spool, directory, vault, files.get("member_secret"))
 

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 import tomlkit
 
+from ledgerd.base.runtime.spool_files import SpoolPosition, write_cursor
 from ledgerd.intake.config.option_values import parse_path
 from ledgerd.intake.config.options import NodeConfig, load_config
 from ledgerd.node.programs.ledgerd import running_node
@@ -181,6 +182,13 @@ def test_carrier_is_restored_without_the_dispensable_files(carrier, intact, tmp_
             assert "alpha pays beta 0.02 EUR" in alpha.command("account", "beta")
         finally:
             alpha.stop()
+
+
+def test_a_node_whose_vault_lacks_what_its_spool_has_passed_on_fails(node, intact, tmp_path):
+    intact(node)
+    write_cursor(node / "data" / "spool", SpoolPosition(segment=1, offset=0, sequence=5))
+    result = ctl("backup", node, tmp_path / "backup")
+    assert (result.is_ok, "data/spool" in result.output) == (False, True), result.output
 
 
 def test_key_outside_the_backup_is_named(node, intact, tmp_path):
