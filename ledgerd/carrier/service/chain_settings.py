@@ -197,7 +197,7 @@ def agent_settings(
     """Return the settings of a chain's agent, which delivers to ``api`` at the path of ``url``. Raises ConfigError."""
     genesis = chain.read_genesis()
     keys = ChainKeys.read(chain.path)
-    times = read_join_timeouts(platform.sources, platform.incomplete_call_timeout_s)
+    times = read_join_timeouts(platform.sources, platform.incomplete_call_timeout_s, platform.watch)
 
     def energy_on(terms: RuleInputs) -> EnergyProfile | None:
         return parse_energy_profile(platform.energy, carbon_basis=terms.carbon_basis, rules=terms.rules)

@@ -72,8 +72,6 @@ FILE_PATTERNS: Final = {
     "pcap": "*.*cap*",
 }
 """Patterns for the names of the files that platforms write."""
-CMR_WAIT_S: Final = 180
-"""How long to wait for CUCM's quality reports, which are in separate files, written a minute or two later."""
 
 
 class CallSample(NamedTuple):
@@ -263,8 +261,6 @@ def _sample_folder(
                 results.append(RefusedCdr(0, EncodingError(error.sentence(), where=file.name), ""))
     if files and not watch:
         raise UnknownPlatform("unrecognised file format", where=str(folder), hint="See docs/connect/mapping.md")
-    if "cucm-cmr" in watch:
-        sources["cucm-cdr"] = {"join_wait_s": CMR_WAIT_S, **sources.get("cucm-cdr", {})}
     return CallSample(replace(call_source, watch=watch or call_source.watch, sources=sources), results)
 
 

@@ -115,3 +115,16 @@ def test_documented_kamailio_post_is_accepted_by_the_adapter():
 def test_linked_pages_exist(name):
     assert f"({name})" in DOCUMENT or name == "kamailio.md"
     assert read_page(name)
+
+
+@pytest.mark.parametrize(
+    ("sources", "watches", "wait_s"),
+    [
+        ({}, {"cdr": {"source": "cucm-cdr"}}, 0),
+        ({}, {"quality": {"source": "cucm-cmr"}}, 180),
+        ({"cucm-cmr": {}}, {}, 180),
+        ({"cucm-cmr": {}, "cucm-cdr": {"join_wait_s": 20}}, {}, 20),
+    ],
+)
+def test_calls_of_cucm_wait_if_its_reports_are_configured(sources, watches, wait_s):
+    assert read_join_timeouts(sources, watches=watches).report_wait_ms("cucm-cdr") == wait_s * 1000

@@ -113,6 +113,8 @@ TIME_TOLERANCE_MS: Final = 1000
 
 CDR_NAME: Final = "cucm-cdr"
 CMR_NAME: Final = "cucm-cmr"
+CMR_WAIT_S: Final = 180
+"""How long to wait for CUCM's quality reports, which are in separate files, written a minute or two later."""
 _CALL_ID: Final = ("globalCallID_callManagerId", "globalCallID_callId")
 
 
