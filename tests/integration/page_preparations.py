@@ -231,6 +231,12 @@ def with_first_level(desk: Desk) -> None:
     """Approve the proposed level as the other member, and wait for it."""
     set_level(desk, is_wanted=False)
     in_this_month(desk)
+    # The desk has its own token and keys, instead of those of the development cluster.
+    desk.terminal.places |= {
+        "export LEDGERCTL_TOKEN=$(cat d1/dev/token)": "",
+        "scripts/devnet/alpha-govern.pem": "govern.pem",
+        " --submit-key scripts/devnet/alpha-submit.pem": "",
+    }
     listing = "ledgerctl level list"
     waiting = f"until {listing} | grep good-calls; do sleep 0.2; done"
     desk.terminal.places[listing] = f"ledgerctl {approval_by_beta(desk)}\n{waiting}"
