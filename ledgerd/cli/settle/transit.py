@@ -13,12 +13,14 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from ledger.errors import ConfigError
 from ledgerd.base.runtime.clock import now_utc
 from ledgerd.cli.common.day_names import resolve_days
 from ledgerd.cli.common.options import Json
 from ledgerd.cli.settle.balance import open_tables
 from ledgerd.cli.settle.run import Folder
 from ledgerd.rating.periods import parse_period_days
+from ledgerd.setup.carrier_location import is_initialised
 
 if TYPE_CHECKING:
     from ledgerd.carrier.billing.legs.transit_margin import TransitRoute
@@ -42,6 +44,9 @@ def transit(
     from ledgerd.carrier.billing.legs.transit_margin import read_transit_routes
     from ledgerd.cli.common.output import print_json
 
+    # Its partners may be on several chains, of which this would read only one.
+    if is_initialised(folder.resolve().parent.parent.parent):
+        raise ConfigError("this is a carrier's directory", where=str(folder), hint="Use ledgerctl traffic")
     period = resolve_days(period) or f"{now_utc():%Y-%m}"
     days = parse_period_days(period)
     with open_tables(folder) as tables:
