@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import json
 import subprocess
 import sys
@@ -37,7 +38,6 @@ from ledgerd.intake.agent.inputs.file_feed import AgentConnection
 from ledgerd.rating.periods import format_day
 from ledgerd.remote import Client
 from ledgerd.remote.governance import TransactionSubmitter, wait_for_last_votes
-from ledgerd.upgrades.service_conversions import ServiceConversions
 
 PARTNERS = scaled(20, 1)
 CALLS = scaled(40_000, 20)
@@ -87,6 +87,15 @@ def serving(carrier: Carrier, program: Sequence[str] = (sys.executable, "-m", "l
             end(process)
 
 
+def _conversions() -> list[Any]:
+    """Return the service's conversions; none for the releases of ``--against`` that are not given any."""
+    if "conversions" not in inspect.signature(running_service).parameters:
+        return []
+    from ledgerd.upgrades.service_conversions import ServiceConversions
+
+    return [ServiceConversions()]
+
+
 @contextmanager
 def serving_here(carriers: Sequence[Carrier]) -> Iterator[None]:
     """Run the services of several carriers in a thread."""
@@ -98,7 +107,7 @@ def serving_here(carriers: Sequence[Carrier]) -> Iterator[None]:
         stop = asyncio.Event()
 
         async def serve_one(carrier: Carrier) -> None:
-            async with running_service(carrier, ServiceConversions()) as service:
+            async with running_service(carrier, *_conversions()) as service:
                 await service.run(stop)
 
         running = asyncio.gather(*map(serve_one, carriers))
