@@ -26,7 +26,7 @@ import msgspec
 
 from ledger.cdr import OCTETS_MAX, Observer, QualityMethod
 from ledger.commitment import PRIVATE_TEXT_MAX
-from ledger.errors import ConfigError, FieldError
+from ledger.errors import ConfigError, FieldError, LedgerError
 from ledgerd.intake.cdr.platforms.added_fields import (
     CALLER_POST_DIAL_FIELD,
     POST_DIAL_FIELD,
@@ -189,7 +189,7 @@ class _Checker:
     def _use_fields(self, extra_fields: tuple[Field, ...]) -> None:
         self._extra_fields = extra_fields
         if _IS_NATIVE:
-            native = PostChecker((*FIELDS, Field(ATTEMPT_FIELD), *extra_fields))
+            native = PostChecker((*FIELDS, Field(ATTEMPT_FIELD), Field(LAST_SEEN_FIELD), *extra_fields))
             self.is_ordinary = native.is_ordinary
             self.split_array = native.split_array
 
@@ -218,9 +218,17 @@ class KamailioAdapter(Adapter):
     def split_ordinary(self, body: bytes) -> list[bytes] | None:
         """Return the documents of an array of ordinary CDRs, None for any other post."""
         documents = _CHECKER.split_array(body)
-        if not documents or len(documents) > DOCUMENTS_PER_BODY_MAX or any(map(_may_have_question, documents)):
+        if not documents or len(documents) > DOCUMENTS_PER_BODY_MAX:
             return None
-        return documents
+        # Only the suspects are parsed, or one of them would send a thousand others the slow way.
+        return documents if all(map(self._is_certain, filter(_may_have_question, documents))) else None
+
+    def _is_certain(self, document: bytes) -> bool:
+        try:
+            call = self.parse(document)
+        except LedgerError:
+            return False
+        return isinstance(call, SourceCall) and not call.question
 
     def may_have_question(self, document: bytes) -> bool:
         """Return whether a CDR may be of a call that a timer ended, or may not be from ledger.cfg."""

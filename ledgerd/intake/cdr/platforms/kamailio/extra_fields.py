@@ -14,8 +14,8 @@ from ledgerd.intake.cdr.platforms.kamailio.tolerant import BY_PARAMETER, is_like
 from ledgerd.intake.cdr.platforms.outgoing_attempts import ATTEMPT_FIELD, LOST_FIELD
 from ledgerd.intake.cdr.platforms.questions import LAST_SEEN_FIELD, QUESTIONS
 
-EXTRA_FIELDS_MAX: Final = 144 - len(FIELDS) - 1
-"""FIELDS_MAX in ``flat_json.h`` is 144. The check on arrival needs one for ATTEMPT_FIELD."""
+EXTRA_FIELDS_MAX: Final = 144 - len(FIELDS) - 2
+"""FIELDS_MAX in ``flat_json.h`` is 144. The check on arrival needs two for ATTEMPT_FIELD and LAST_SEEN_FIELD."""
 
 _NAME: Final = re.compile(r"[A-Za-z0-9_.-]{1,64}", re.ASCII)
 _RESERVED: Final = frozenset(

@@ -123,6 +123,13 @@ def test_ordinary_posts_are_accepted_by_python_too(documents: list[bytes], monke
     assert all(map(adapter.validate_or_parse, ordinary))
 
 
+@pytest.mark.parametrize(("last_seen", "is_ordinary"), [("1799130000", True), ("1799120000", False), ("x", False)])
+def test_a_call_without_bye_is_ordinary_in_an_array_only_if_its_end_is_certain(last_seen, is_ordinary):
+    times = {"setup_time": "1799119000", "start_time": "1799119005", "end_time": "1799130001", "last_seen": last_seen}
+    document = json.dumps({"call_id": "1@a", "from_tag": "1", "sip_code": "200", "bye_from": "", **times}).encode()
+    assert KamailioAdapter().split_ordinary(b"[%b]" % document) == ([document] if is_ordinary else None)
+
+
 def test_an_array_of_ordinary_cdrs_is_split_as_by_the_json_decoder(documents: list[bytes]) -> None:
     adapter, (first, second) = KamailioAdapter(), documents[:2]
     for form in (b"[%b,%b]", b" [\n%b ,\r\n\t%b\n]\n"):
