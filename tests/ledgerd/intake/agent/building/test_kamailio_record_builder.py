@@ -126,7 +126,8 @@ def test_ordinary_posts_are_accepted_by_python_too(documents: list[bytes], monke
 @pytest.mark.parametrize(("last_seen", "is_ordinary"), [("1799130000", True), ("1799120000", False), ("x", False)])
 def test_a_call_without_bye_is_ordinary_in_an_array_only_if_its_end_is_certain(last_seen, is_ordinary):
     times = {"setup_time": "1799119000", "start_time": "1799119005", "end_time": "1799130001", "last_seen": last_seen}
-    document = json.dumps({"call_id": "1@a", "from_tag": "1", "sip_code": "200", "bye_from": "", **times}).encode()
+    call = {"call_id": "1@a", "from_tag": "1", "from": "sip:+4420@a", "to": "sip:+4930@b", "sip_code": "200"}
+    document = json.dumps(call | times | {"bye_from": ""}).encode()
     assert KamailioAdapter().split_ordinary(b"[%b]" % document) == ([document] if is_ordinary else None)
 
 
