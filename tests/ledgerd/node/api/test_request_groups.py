@@ -125,3 +125,22 @@ async def test_closing_cancels_a_waiting_group():
     with pytest.raises(asyncio.CancelledError):
         await request
     assert process.calls == []
+
+
+@pytest.mark.parametrize("interval_s", [0.02, 0.06])
+async def test_evenly_spaced_requests_share_groups_if_they_are_dense(monkeypatch, interval_s):
+    loop = asyncio.get_running_loop()
+    now_s = loop.time()
+    monkeypatch.setattr(loop, "time", lambda: now_s)
+    process = Doubler()
+    groups = RequestGroups(process)
+    requests = []
+    for item in range(500):
+        requests.append(asyncio.create_task(groups.submit([item])))
+        for _ in range(10):
+            await asyncio.sleep(0)
+        now_s += interval_s
+    now_s += WAIT_S_MAX
+    assert await asyncio.gather(*requests) == [[2 * item] for item in range(500)]
+    later_sizes = [len(items) for items in process.calls if items[0] > 200][:-1]
+    assert min(later_sizes) >= 9 if interval_s < PAUSE_S else max(later_sizes) == 1
