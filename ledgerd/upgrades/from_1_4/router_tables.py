@@ -11,8 +11,6 @@ from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.mediation.routed_calls.fingerprint import layout_of
 from ledgerd.carrier.mediation.routed_calls.router_tables import create_missing_tables, read_columns
-from ledgerd.carrier.mediation.routed_calls.table import HOLD_MS
-from ledgerd.intake.cdr.trunks.past_use import ANY_NUMBER
 from ledgerd.intake.vault.vault import Vault
 
 
@@ -37,14 +35,6 @@ NEW_COLUMNS: Final = (
     NewColumn("seen_trunk", "last_call_ms"),
     NewColumn("unpaired_leg", "bridge"),
 )
-FIRST_ROWS: Final = {
-    "uncounted_slot": "INSERT OR IGNORE INTO uncounted_slot SELECT slot FROM source_slot",
-    # Trunks that fell out of use were deleted without a trace.
-    "former_trunk": f"""INSERT INTO former_trunk SELECT x'', x'', {ANY_NUMBER}, last_ms FROM (
-        SELECT min(first_ms) AS first_ms, max(last_ms) - {HOLD_MS} AS last_ms FROM seen_trunk
-    ) WHERE first_ms < last_ms""",
-}
-"""What fills a table that was missing."""
 DROPPED_TABLES: Final = (
     "cut_call", "layout_partner", "longest_call", "look_back", "parallel_calls", "separate_sources", "source_overlap",
     "span_calls", "stale_span", "twin_count", "twin_slot", "uncut_source", "unreviewed",
@@ -60,8 +50,6 @@ def convert_tables(db: sqlite3.Connection) -> None:
     if "open_side" not in present or any(column.table in {"held_call", "open_side"} for column in missing):
         # Without this row, the router examines its held calls again, which fills in what they lack.
         db.execute("DELETE FROM routing WHERE name = 'assignments'")
-    for table in FIRST_ROWS.keys() - present:
-        db.execute(FIRST_ROWS[table])
     if "source_overlap" in present:
         _drop_statistics(db, present)
     _move_trunk_changes(db)

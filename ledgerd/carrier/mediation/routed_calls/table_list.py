@@ -9,6 +9,9 @@ from collections.abc import Mapping
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
+from ledgerd.carrier.mediation.routed_calls.table import HOLD_MS
+from ledgerd.intake.cdr.trunks.past_use import ANY_NUMBER
+
 
 class Copy(Enum):
     """How a table is copied to files outside the vault, because the chains could not give it back."""
@@ -39,6 +42,10 @@ class Table(NamedTuple):
 
 _DELETE_SIDES_WITH_CALL: Final = """CREATE TRIGGER held_call_deleted AFTER DELETE ON held_call
     BEGIN DELETE FROM open_side WHERE call = old.number; END"""
+_ADD_UNKNOWN_TRUNKS: Final = f"""INSERT INTO former_trunk SELECT x'', x'', {ANY_NUMBER}, last_ms FROM (
+    SELECT min(first_ms) AS first_ms, max(last_ms) - {HOLD_MS} AS last_ms FROM seen_trunk
+) WHERE first_ms < last_ms"""  # noqa: S608 - constants
+"""While the table ``former_trunk`` was missing, any trunk may have been deleted."""
 TABLES: Final = (
     # --- What became of each call ---
     Table("routing", "(name TEXT PRIMARY KEY, value NOT NULL) WITHOUT ROWID"),
@@ -151,6 +158,7 @@ TABLES: Final = (
     Table(
         "uncounted_slot",
         "(slot INTEGER PRIMARY KEY)",
+        when_created="INSERT OR IGNORE INTO uncounted_slot SELECT slot FROM source_slot",
         expiry="slot < :slot",
     ),
     Table(
@@ -409,6 +417,7 @@ TABLES: Final = (
             calls INTEGER NOT NULL,
             last_ms INTEGER NOT NULL
         ) WITHOUT ROWID""",
+        when_created=_ADD_UNKNOWN_TRUNKS,
     ),
     Table(
         "open_move",
