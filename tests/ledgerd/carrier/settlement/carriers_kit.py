@@ -51,6 +51,7 @@ from ledgerd.intake.vault.vault import RoutedRecords
 from ledgerd.rating.periods import parse_period_days
 from ledgerd.remote import ApiFault
 from ledgerd.remote.governance import TransactionProgress, TransactionSubmitter
+from ledgerd.upgrades.settlement_database import convert_database
 from tests.ledger.ledger_samples import CHAIN_ID, GENESIS, GENESIS_MS, make_record
 
 NAMES = ("alpha", "beta")
@@ -193,7 +194,8 @@ class Carrier:
         self._start()
 
     def _start(self) -> None:
-        self.service = open_follower(SettleSettings(self.client, self.folder, [self], WAIT_MS))
+        settings = SettleSettings(self.client, self.folder, [self], WAIT_MS, convert_database=convert_database)
+        self.service = open_follower(settings)
         self.tables = self.service.tables
 
     def restart(self, *, is_rebuilt: bool = False) -> None:
