@@ -7,6 +7,7 @@ import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from decimal import Decimal
 
 import pytest
 from harness.earlier_releases import LATEST_RELEASE, RELEASES, python_of
@@ -232,7 +233,9 @@ def wait_for_iso_decimals(party, days):
 
 
 def settle(sender, receiver, *days):
-    return cents_from_alpha(agree_on_balance(sender, receiver, days)["payments"])
+    """Return the hundredths that alpha pays. Dinars have two or three decimals: see ``wait_for_iso_decimals``."""
+    payments = agree_on_balance(sender, receiver, days)["payments"]
+    return sum(100 * Decimal(one["amount"]) * (1 if one["pays"] == "alpha" else -1) for one in payments)
 
 
 @pytest.mark.timeout(600)
