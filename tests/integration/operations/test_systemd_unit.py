@@ -158,5 +158,6 @@ def test_the_package_writes_into_a_services_folder_as_that_service() -> None:
     inside = re.compile(r"(/etc/ledgerd|/var/lib/(?:ledgerd|ledger-settle|private/ledger-agent))/")
     scripts = [(PACKAGING / name).read_text() for name in ("postinst", "prerm", "postrm")]
     lines = [line.strip() for text in scripts for line in text.splitlines() if inside.search(line)]
-    assert sorted({line.split()[0] for line in lines}) == ["first_configuration", "rm"]
+    as_root = [line for line in lines if not line.startswith("runuser -u ledgerd -- ")]
+    assert sorted({line.split()[0] for line in as_root}) == ["first_configuration", "rm"]
     assert re.search(r'first_configuration\(\) .*\n +\[ -e "\$1" \] \|\| runuser -u "\$3" -- install ', scripts[0])
