@@ -1,20 +1,23 @@
-"""What is baseline for calls, kept on a disk for which no call waits."""
+"""The fraud monitor tracks calls and saves their baselines, and no call waits for the disk."""
 
 from __future__ import annotations
 
 import asyncio
-import os
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
+from threading import Event
+from types import SimpleNamespace
 
 import pytest
 
+from ledger.storage.durable_files import replacing_file
 from ledgerd.node.calls.alarms import Alarm
 from ledgerd.node.calls.service import fraud_monitor
 from ledgerd.node.calls.service.fraud_monitor import FILE, FraudMonitor
 
 CALL = bytes(16)
+PATIENCE_S = 10
 
 
 def desk_with_a_call(talk: Callable[[], object] = int) -> FraudMonitor:
@@ -75,17 +78,30 @@ async def test_baseline_survives_a_restart(tmp_path: Path) -> None:
 
 
 async def test_hung_disk_does_not_block_call_tracking(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    disk_hangs, disk_recovers, has_timed_out = Event(), Event(), Event()
+
+    @contextmanager
+    def hanging_file(path: Path) -> Iterator[SimpleNamespace]:
+        def write(part: bytes) -> None:
+            disk_hangs.set()
+            if not disk_recovers.wait(PATIENCE_S):
+                has_timed_out.set()
+                disk_recovers.set()
+            file.write(part)
+
+        with replacing_file(path) as file:
+            yield SimpleNamespace(write=write)
+
     monkeypatch.setattr(fraud_monitor, "SAVE_S", 0)
-    # Whoever opens it waits until somebody reads.
-    hanging = tmp_path / f"{FILE}.new"
-    os.mkfifo(hanging)
+    monkeypatch.setattr(fraud_monitor, "replacing_file", hanging_file)
     desk = desk_with_a_call()
     keeping = asyncio.create_task(desk.keep_saving(tmp_path))
-    await asyncio.sleep(0.05)
+    assert await asyncio.to_thread(disk_hangs.wait, PATIENCE_S)
     desk.on_call_started(CALL, "442071838750", "33142685300", "2@a")
     assert desk.on_call_ended(CALL)
-    monkeypatch.setattr(fraud_monitor, "SAVE_S", 3_600)
-    assert await asyncio.to_thread(hanging.read_bytes)
+    desk.process_events()
+    assert not has_timed_out.is_set(), "the call waited for the disk"
+    disk_recovers.set()
     await stop(keeping)
     assert (tmp_path / FILE).is_file()
 
