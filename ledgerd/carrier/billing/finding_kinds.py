@@ -227,6 +227,11 @@ KINDS: Final[Mapping[ItemKind, Kind]] = {
                 "Send the CDRs since {day} again; no call is recorded twice",
                 "ledgerctl feed PLATFORM < FILE",
             ),
+            "missing_chain": Advice(
+                "{size}{with_partner} delivered to a chain whose directory is missing",
+                "Put that directory back into chains/, or restore your latest backup. See docs/operate/service.md, "
+                "Backup and restore",
+            ),
             "surplus": Advice(
                 "{size}{with_partner} recorded but not received by this service",
                 "This is expected after a restore, or if another machine records calls too. Otherwise, check "

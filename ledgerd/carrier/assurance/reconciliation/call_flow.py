@@ -61,6 +61,8 @@ class CallFlow(NamedTuple):
     open_sides: Sequence[OpenSideGroup] = ()
     closed_letters: Sequence[CallCount] = ()
     """Those of the chains, read together with ``dead``."""
+    stored_chains: Collection[str] = ()
+    """The names of all chains that the service has, open or closed, even if they are not counted in ``chains``."""
 
     @property
     def counts_of_chains(self) -> list[CallCount]:
@@ -93,6 +95,7 @@ class _Delivered(_Tally):
     limits: defaultdict[str, Size] = field(default_factory=lambda: defaultdict(Size))
     pending_since_ms: int | None = None
     may_be_in_backlog: bool = False
+    is_chain_missing: bool = False
 
 
 def balance_calls(flow: CallFlow) -> tuple[list[ReconciledDay], list[Finding]]:
@@ -128,7 +131,8 @@ def balance_calls(flow: CallFlow) -> tuple[list[ReconciledDay], list[Finding]]:
             days[day].entered -= delivered.left
         elif delivered.left.calls:
             remainders[day] += delivered.left
-            missing.append(Finding("remainder", partner, day * DAY_MS, (day + 1) * DAY_MS, delivered.left))
+            lost = Finding("remainder", partner, day * DAY_MS, (day + 1) * DAY_MS, delivered.left)
+            missing.append(lost._replace(wording="missing_chain") if delivered.is_chain_missing else lost)
         for name, size in delivered.outcomes.items():
             days[day].outcomes[name] += size
     counted = [day for day in sorted(days, reverse=True) if flow.days[0] <= day <= flow.days[1]]
@@ -238,15 +242,23 @@ def _delivered_calls(flow: CallFlow) -> dict[tuple[int, str], _Delivered]:
             found[count.day, count.partner].entered += _size_of(count)
             # A held call may be stored as delivered without its chain, which may since have closed.
             destination = None if count.partner in flow.closed_partners else flow.table.destinations.get(count.partner)
-            if (chain := chains.get(count.chain or (destination.chain if destination else ""))) is None:
-                found[count.day, count.partner].limits["closed"] += _size_of(count)
-            else:
+            if (chain := chains.get(count.chain or (destination.chain if destination else ""))) is not None:
                 note_pending(count, chain)
+            elif _is_chain_missing(count, flow):
+                found[count.day, count.partner].is_chain_missing = True
+            else:
+                found[count.day, count.partner].limits["closed"] += _size_of(count)
     for count in flow.closed_letters:
         if count.outcome == call_counts.RETRIED:
             note_pending(count, chains[count.chain])
     _add_outcomes_on_chains(flow, found)
     return found
+
+
+def _is_chain_missing(count: CallCount, flow: CallFlow) -> bool:
+    """Return whether calls were delivered to a chain whose directory is gone, and that has no successor."""
+    has_other_chain = count.partner in flow.closed_partners or count.partner in flow.table.destinations
+    return bool(count.chain) and count.chain not in flow.stored_chains and not has_other_chain
 
 
 def _add_outcomes_on_chains(flow: CallFlow, found: defaultdict[tuple[int, str], _Delivered]) -> None:

@@ -54,6 +54,7 @@ async def read_balance(
         chains=chains,
         changing=changing,
         closed_partners={partner for chain in service.closed.values() for partner in chain.partners},
+        stored_chains={*service.chains, *service.closed},
         record_window_ms=max(service.record_windows().values(), default=HOLD_MS),
     )
     return Balance(flow, *balance_calls(flow), moves)

@@ -36,6 +36,24 @@ def test_delivered_calls_are_lost_unless_they_may_be_on_a_closed_chain(chain, cl
     assert [(calls.kind, calls.size) for calls in missing] == [("remainder", Size(2, 90))] * is_lost
 
 
+@pytest.mark.parametrize(
+    ("changes", "is_missing"),
+    [
+        ({}, True),
+        ({"stored_chains": {"delta"}, "closed_partners": {"delta"}}, True),
+        ({"stored_chains": {"beta"}, "closed_partners": {"beta"}}, False),
+        ({"table": RoutingTable("alpha", {}, {"beta": Destination("beta-2", ALWAYS)})}, False),
+    ],
+    ids=["deleted", "beside another closed chain", "closed", "replaced by a successor"],
+)
+def test_a_chain_whose_directory_is_gone_does_not_count_as_closed(changes, is_missing):
+    router = [CallCount(DAY, RECEIVED, "", "", 2, 90, 0), CallCount(DAY, DELIVERED, "beta", "beta", 2, 90, 0)]
+    flow = CallFlow(RoutingTable("alpha", {}), router, (), (), (), (), (DAY, DAY), 0, (DAY + 2) * DAY_MS)
+    (day,), missing = balance_calls(flow._replace(**changes))
+    assert day.outcomes == ({} if is_missing else {"closed_chain": Size(2, 90)})
+    assert [(calls.wording, calls.size) for calls in missing] == [("missing_chain", Size(2, 90))] * is_missing
+
+
 def test_an_unreadable_dead_letter_may_belong_only_to_the_record_window_before_its_arrival():
     letter = DeadCall("", DAY * DAY_MS, Size(1), has_time=False)
     flow = CallFlow(RoutingTable("alpha", {}), (), (), (), [letter], (), (DAY, DAY), 0, DAY * DAY_MS, (), 10 * DAY_MS)
