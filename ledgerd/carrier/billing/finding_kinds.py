@@ -229,8 +229,8 @@ KINDS: Final[Mapping[ItemKind, Kind]] = {
             ),
             "missing_chain": Advice(
                 "{size}{with_partner} delivered to a chain whose directory is missing",
-                "Put that directory back into chains/, or restore your latest backup. See docs/operate/service.md, "
-                "Backup and restore",
+                "Put that directory back into chains/, or restore your latest backup. "
+                "See docs/operate/service.md, Backup and restore",
             ),
             "surplus": Advice(
                 "{size}{with_partner} recorded but not received by this service",
