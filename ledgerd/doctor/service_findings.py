@@ -18,6 +18,7 @@ from ledger.errors import LedgerError
 from ledger.storage.segments import FROM_PEERS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.count_format import format_count
+from ledgerd.carrier.audit.coverage import find_partners_without_chain
 from ledgerd.carrier.installation.directory import Carrier, Chain
 from ledgerd.carrier.installation.last_run import CLOCK_ADVICE
 from ledgerd.carrier.installation.service_status import ChainStatus, ServiceStatus, WaitingStatus
@@ -43,8 +44,12 @@ from ledgerd.remote import ApiFault, Client
 from ledgerd.setup.carrier_location import start_command
 
 CONCURRENT_CHAINS_MAX: Final = 8
+_NO_CHAIN_ADVICE: Final = (
+    "Invite {0} (ledgerctl invite {0}), or assign its trunks to the right partner. If its directory in chains/ was "
+    "lost, restore that from a backup instead"
+)
 _WAITING_ADVICE: Final = {
-    "no chain": "Invite {0} (ledgerctl invite {0}), or assign its trunks to the right partner",
+    "no chain": _NO_CHAIN_ADVICE,
     "not running": "The calls will be delivered as soon as the chain is running again",
     "number format": "Run ledgerctl trunks propose, and set the number format of {0}'s trunk",
     "no agreement": "Propose or accept an agreement with {0} whose first day covers these calls",
@@ -95,6 +100,7 @@ def _examine_running(carrier: Carrier, token: str, *, timeout_s: float, chain_na
     return sort_findings(
         [
             *findings_of_routes(status),
+            *_check_partners_have_chains(carrier, status),
             *findings_of_jobs("service", status.failed_jobs),
             *findings_of_workers(status.workers),
             *examine_reconciliation(client, status),
@@ -157,6 +163,14 @@ def findings_of_routes(status: ServiceStatus) -> Iterator[DoctorFinding]:
         yield warn("routing", "calls", what, todo)
     counts = ", ".join(f"{count:,} {state}" for state, count in status.calls.items() if count and state != "ambiguous")
     yield good("routing", "calls", counts or "no calls have arrived yet")
+
+
+def _check_partners_have_chains(carrier: Carrier, status: ServiceStatus) -> Iterator[DoctorFinding]:
+    for partner in find_partners_without_chain(carrier.path, carrier.name):
+        # Waiting calls have a finding with the same advice.
+        if partner not in status.waiting:
+            what = "this partner has trunks, but no chain or account"
+            yield warn("routing", partner, what, _NO_CHAIN_ADVICE.format(partner))
 
 
 def _check_waiting(partner: str, waiting: WaitingStatus) -> DoctorFinding:

@@ -11,6 +11,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+import msgspec
+
 from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.base.runtime.clock import format_time, now_ms
@@ -22,6 +24,17 @@ from ledgerd.carrier.audit.units import ALL_DAYS
 FindExcessAge = Callable[[int, str], str]
 """Returns a sentence if a block of this time and description is too old; else an empty string."""
 _TRUNKS_FILE: Final = "trunks.toml"
+
+
+class _DeclaredTrunk(msgspec.Struct):
+    partner: str
+
+
+class _TrunksFile(msgspec.Struct):
+    """The two ways in which ``trunks.toml`` names a partner."""
+
+    partners: dict[str, object] = {}
+    trunks: dict[str, _DeclaredTrunk] = {}
 
 
 def check_coverage(context: AuditContext, find_excess_age: FindExcessAge) -> None:
@@ -88,5 +101,5 @@ def find_partners_without_chain(home: Path, carrier: str) -> Iterator[str]:
                 return
             known |= {chain.name, chain.single_partner, *chain.account_folders}
             known |= {member.member_id for member in chain.genesis.members}
-        partners = tomllib.loads((home / _TRUNKS_FILE).read_text(encoding="utf-8-sig")).get("partners")
-        yield from sorted(partners.keys() - known) if isinstance(partners, dict) else ()
+        trunks = msgspec.convert(tomllib.loads((home / _TRUNKS_FILE).read_text(encoding="utf-8-sig")), _TrunksFile)
+        yield from sorted({*trunks.partners, *(trunk.partner for trunk in trunks.trunks.values())} - known)

@@ -229,8 +229,10 @@ KINDS: Final[Mapping[ItemKind, Kind]] = {
             ),
             "missing_chain": Advice(
                 "{size}{with_partner} delivered to a chain whose directory is missing",
-                "Put that directory back into chains/, or restore your latest backup. "
+                "Put that directory back into chains/, or restore your latest backup. If you moved it to separate "
+                "services, replace the partner's trunks with your own that are billed elsewhere. "
                 "See docs/operate/service.md, Backup and restore",
+                needs_operator=True,
             ),
             "surplus": Advice(
                 "{size}{with_partner} recorded but not received by this service",
@@ -576,7 +578,7 @@ def make_item(
 ) -> OpenItem:
     """Return an open item. advice: with only ``{size}``, and ``{with_partner}`` after it, left to fill in."""
     row = KINDS[kind]
-    fix = _UPLOAD_RATES if needs_rates else row.fix
+    fix = _UPLOAD_RATES if needs_rates else None if advice.needs_operator else row.fix
     with_partner = f" with {partner}" if partner else ""
     is_exact = worth is not None and not worth.is_estimate
     return OpenItem(

@@ -29,11 +29,14 @@ class Advice(NamedTuple):
     command: str = ""
     qualifier: str = ""
     """Precedes a text that begins with a size that is not exact."""
+    needs_operator: bool = False
+    """Whether the page that resolves other findings of its kind is of no use."""
 
     def with_values(self, **values: object) -> Advice:
         """Fill in the values of a wording from ``KINDS``, except for the size and the partner after it."""
         kept = {"size": "{size}", "with_partner": "{with_partner}"}
-        return Advice(*(part.format(**values, **kept) for part in self))
+        text, remedy, command = (part.format(**values, **kept) for part in (self.text, self.remedy, self.command))
+        return self._replace(text=text, remedy=remedy, command=command)
 
 
 class Question(NamedTuple):

@@ -4,6 +4,7 @@ import json
 import shutil
 import time
 from datetime import timedelta
+from unittest.mock import patch
 
 import pytest
 
@@ -13,7 +14,7 @@ from ledgerd.carrier.backoffice.payments import anchoring
 from ledgerd.carrier.upkeep.standby.follower import try_update
 from ledgerd.doctor.standby_findings import examine_standby
 from ledgerd.node.backup import whole_backup
-from tests.integration.verdicts.kit import ERASED, OWN, PERSON, age, remove, run, succeed, world
+from tests.integration.verdicts.kit import ADDRESSES, ERASED, OWN, PERSON, age, remove, run, succeed, world
 
 __all__ = ["world"]
 pytestmark = pytest.mark.xdist_group("verdicts")
@@ -42,6 +43,39 @@ def test_backup_of_a_service_that_has_lost_a_part_keeps_the_earlier_one(world, l
         world.alpha.stop()
     assert (outcome.status, (world.root / BACKUP).read_bytes() == earlier) == (1, True), outcome
     assert (world.root / f"{BACKUP}.unverified").exists()
+
+
+def ask_doctor(world):
+    world.alpha.start()
+    try:
+        time.sleep(15)
+        return run("ledgerctl", "doctor", "--home", "alpha").out
+    finally:
+        world.alpha.stop()
+
+
+@pytest.mark.parametrize("table", ["[partners.beta]", '[trunks.b]\npartner = "beta"'], ids=["assigned", "declared"])
+def test_a_lost_chain_is_named_however_its_partners_trunk_was_entered(world, table):
+    world.alpha.carrier.trunks.write_text(f'{table}\naddress = ["{ADDRESSES["beta"]}"]')
+    shutil.rmtree("alpha/chains/beta")
+    assert "the chain with beta" in succeed("ledger-verify", "carrier", "alpha").splitlines()[0].lower()
+    earlier = (world.root / BACKUP).read_bytes()
+    assert run("ledgerctl", "backup", "alpha", BACKUP, "--force").status == 1
+    assert (world.root / BACKUP).read_bytes() == earlier
+
+
+def test_doctor_reports_a_lost_chain_even_without_recent_calls(world):
+    shutil.rmtree("alpha/chains/beta")
+    with patch("ledgerd.doctor.service_findings.examine_reconciliation", return_value=[]):
+        assert "has trunks, but no chain or account" in ask_doctor(world)
+
+
+def test_doctor_accepts_a_chain_that_was_moved_out_as_the_manual_says(world):
+    shutil.move("alpha/chains/beta", "separate")
+    assert "directory is missing" in ask_doctor(world)
+    for words in (f"remove beta {ADDRESSES['beta']}", f"add alpha b --address {ADDRESSES['beta']} --billed-elsewhere"):
+        succeed("ledgerctl", "trunks", *words.split(), "--home", "alpha")
+    assert "beta" not in ask_doctor(world)
 
 
 def test_snapshot_without_the_own_chains_index_fails(world):

@@ -62,7 +62,7 @@ class CallFlow(NamedTuple):
     closed_letters: Sequence[CallCount] = ()
     """Those of the chains, read together with ``dead``."""
     stored_chains: Collection[str] = ()
-    """The names of all chains that the service has, open or closed, even if they are not counted in ``chains``."""
+    """The names of the open and closed chains, even if ``chains`` does not count them. Former ones are left out."""
 
     @property
     def counts_of_chains(self) -> list[CallCount]:
@@ -256,9 +256,11 @@ def _delivered_calls(flow: CallFlow) -> dict[tuple[int, str], _Delivered]:
 
 
 def _is_chain_missing(count: CallCount, flow: CallFlow) -> bool:
-    """Return whether calls were delivered to a chain whose directory is gone, and that has no successor."""
+    """Return whether calls were delivered to a chain whose directory is gone, although their partner needs it."""
     has_other_chain = count.partner in flow.closed_partners or count.partner in flow.table.destinations
-    return bool(count.chain) and count.chain not in flow.stored_chains and not has_other_chain
+    is_gone = bool(count.chain) and count.chain not in flow.stored_chains
+    # A partner whose chain was moved to separate services no longer has trunks here.
+    return is_gone and not has_other_chain and count.partner in flow.table.owners
 
 
 def _add_outcomes_on_chains(flow: CallFlow, found: defaultdict[tuple[int, str], _Delivered]) -> None:

@@ -11,6 +11,7 @@ from ledgerd.carrier.service.chain_calls import ChainCalls
 from ledgerd.intake.agent.call_counts import DELIVERED, RECEIVED, CallCount
 
 DAY = 20_800
+TRUNKS = {"beta": {"address": ["192.0.2.20"]}}
 
 
 @pytest.mark.parametrize(
@@ -42,13 +43,14 @@ def test_delivered_calls_are_lost_unless_they_may_be_on_a_closed_chain(chain, cl
         ({}, True),
         ({"stored_chains": {"delta"}, "closed_partners": {"delta"}}, True),
         ({"stored_chains": {"beta"}, "closed_partners": {"beta"}}, False),
-        ({"table": RoutingTable("alpha", {}, {"beta": Destination("beta-2", ALWAYS)})}, False),
+        ({"table": RoutingTable("alpha", TRUNKS, {"beta": Destination("beta-2", ALWAYS)})}, False),
+        ({"table": RoutingTable("alpha", {})}, False),
     ],
-    ids=["deleted", "beside another closed chain", "closed", "replaced by a successor"],
+    ids=["deleted", "beside another closed chain", "closed", "replaced by a successor", "moved out with its trunks"],
 )
 def test_a_chain_whose_directory_is_gone_does_not_count_as_closed(changes, is_missing):
     router = [CallCount(DAY, RECEIVED, "", "", 2, 90, 0), CallCount(DAY, DELIVERED, "beta", "beta", 2, 90, 0)]
-    flow = CallFlow(RoutingTable("alpha", {}), router, (), (), (), (), (DAY, DAY), 0, (DAY + 2) * DAY_MS)
+    flow = CallFlow(RoutingTable("alpha", TRUNKS), router, (), (), (), (), (DAY, DAY), 0, (DAY + 2) * DAY_MS)
     (day,), missing = balance_calls(flow._replace(**changes))
     assert day.outcomes == ({} if is_missing else {"closed_chain": Size(2, 90)})
     assert [(calls.wording, calls.size) for calls in missing] == [("missing_chain", Size(2, 90))] * is_missing

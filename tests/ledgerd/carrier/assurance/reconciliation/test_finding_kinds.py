@@ -80,6 +80,11 @@ def test_an_obstacle_links_to_the_page_that_resolves_its_item(case, page, is_on_
     assert (obstacle.fix.page, obstacle.fix.is_on_chain) == (page, is_on_chain)
 
 
+def test_a_remainder_links_to_the_import_unless_its_chain_is_missing():
+    assert item_of("remainder").fix.page == "import"
+    assert item_of("remainder", "missing_chain").fix is None
+
+
 @pytest.mark.parametrize(
     ("kind", "label"),
     [
