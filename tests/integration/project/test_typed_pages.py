@@ -19,7 +19,7 @@ from tests.integration.documented_commands import (
     logical_lines,
     pages,
 )
-from tests.integration.page_preparations import PREPARE
+from tests.integration.page_preparations import PREPARE, set_level
 from tests.integration.typed_commands import Terminal
 from tests.integration.typing_desk import Desk
 
@@ -206,14 +206,17 @@ def desk(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Desk]:
     [pytest.param(*one, marks=[pytest.mark.system("jq")] if one in NEED_JQ else []) for one in sections()],
 )
 def test_documented_commands_print_the_documented_output(desk: Desk, page: str, section: str) -> None:
+    blocks = [block for block in blocks_of(page) if block.section == section]
     with desk.section() as terminal:
+        if any("ledgerctl doctor" in block.commands for block in blocks):
+            # The desk's calls breach a level that another section may have adopted, and the doctor would warn of that.
+            set_level(desk, is_wanted=False)
         if (page, section) in PREPARE:
             PREPARE[page, section](desk)
-        for block in blocks_of(page):
-            if block.section == section:
-                printed = type_block(terminal, block, desk.pasted)
-                missing = [line for line in block.answer.splitlines() if not is_in(line, printed)]
-                assert missing == [] or (page, section) in OTHER_ANSWERS, printed
+        for block in blocks:
+            printed = type_block(terminal, block, desk.pasted)
+            missing = [line for line in block.answer.splitlines() if not is_in(line, printed)]
+            assert missing == [] or (page, section) in OTHER_ANSWERS, printed
 
 
 def type_block(terminal: Terminal, block: Block, pasted: str) -> str:
