@@ -156,7 +156,9 @@ class DecisionStore:
             for one in decisions:
                 check_decision(one.decision)
                 self._check_open(one.decision)
-            before = {decision_id_of(self._engine.chain_id, known.decision) for known in self.open_decisions()}
+            self._remove_closed()
+            # Only a decision that nobody approves any more may make room.
+            before = {decision_id for decision_id, known in self.known.items() if known.consenting_members(self.state)}
             is_new = self.add(decisions)
             try:
                 self._check_all_added(before, decisions)
@@ -221,7 +223,7 @@ class DecisionStore:
                 continue
             self._check_signature(consent, decision_id)
             known.consents[consent.key_id] = consent.signature
-        if known.consents or decision_id in self.known:
+        if known.consents or known.withdrawals:
             self.known[decision_id] = known
 
     def _member_of_new_signature(self, signed: KeySignature, stored: dict[bytes, bytes]) -> str | None:
@@ -243,9 +245,7 @@ class DecisionStore:
         state = self.state
         kept: dict[bytes, OpenDecision] = {}
         wanted_by: dict[str, int] = {}
-        for decision_id, known in sorted(
-            self.known.items(), key=lambda item: (-self._supporting_weight(item[1]), item[0])
-        ):
+        for decision_id, known in sorted(self.known.items(), key=lambda item: self._rank(*item)):
             members = known.consenting_members(state)
             # Withdrawn decisions stay: otherwise peers that were offline would bring the old consents back.
             is_flood = bool(members) and all(wanted_by.get(name, 0) >= MEMBER_DECISIONS_MAX for name in members)
@@ -256,9 +256,12 @@ class DecisionStore:
                 wanted_by[name] = wanted_by.get(name, 0) + 1
         self.known = kept
 
-    def _supporting_weight(self, decision: OpenDecision) -> int:
-        members = self.state.members
-        return sum(members[name].weight for name in decision.consenting_members(self.state) if name in members)
+    def _rank(self, decision_id: bytes, decision: OpenDecision) -> tuple[bool, int, bytes]:
+        """Return a sort key that puts the decisions with the most support first."""
+        names = decision.consenting_members(self.state)
+        weight = sum(self.state.members[name].weight for name in names if name in self.state.members)
+        # Withdrawn decisions tie, so the stable sort keeps the latest first: peers may not know of its withdrawal yet.
+        return not names, -weight, decision_id if names else b""
 
     def _is_open(self, decision: Decision) -> bool:
         try:

@@ -207,6 +207,22 @@ async def test_excess_decision_is_refused_and_evicts_no_other() -> None:
     assert await keep(place, wanted(some[-1], 1))
 
 
+@pytest.mark.parametrize("restarts", [False, True])
+async def test_withdrawn_decisions_make_room_for_new_ones_and_the_latest_stay_withdrawn(restarts) -> None:
+    place = Place()
+    assert await keep(place, wanted(FIRST, 1))
+    some = [replace(FIRST, last_epoch=5 + number) for number in range(3 * DECISIONS_MAX)]
+    for count, decision in enumerate(some, 1):
+        assert await keep(place, wanted(decision, 0))
+        assert await keep(place, wanted(decision, withdrawn=(0,)))
+        if restarts:
+            place.book = DecisionStore(place.engine, place.store)
+        latest = some[:count][::-1][: DECISIONS_MAX - 1]
+        assert [one.decision for one in place.book.as_messages()] == [FIRST, *latest]
+        # A peer that was offline still has the consents.
+        assert not place.book.add([wanted(each, 0) for each in latest])
+
+
 async def test_decision_refused_on_a_full_disk_can_be_submitted_again() -> None:
     place = Place()
     place.book.add([wanted(FIRST, 0)])
