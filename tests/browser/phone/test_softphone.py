@@ -188,6 +188,8 @@ async def test_browser_call_to_a_softphone_obeys_the_user(
             if outcome == "Declined by you":
                 await expect(ben.locator("[data-call] [data-state]")).to_have_text("ringing or answered · announced")
                 await ben.get_by_role("button", name="Decline").click()
+                # If the call goes on, this page says why.
+                await expect(ben.locator("[data-calls]")).to_have_text("")
             await expect(caller.get_by_label("Last call")).to_contain_text("declined the call")
     await expect(ben.locator(".history > li").first).to_contain_text(f"{number} · {outcome}")
     await expect(ben.locator("[data-call]")).to_have_count(0)
