@@ -203,6 +203,8 @@ async def test_concurrent_requests_share_their_commits_and_keep_their_own_result
     # The group starts with its last request, however slow the machine is.
     monkeypatch.setattr("ledgerd.node.api.request_groups.start_time_s", lambda first_s, _: first_s + 3600)
     monkeypatch.setattr("ledgerd.node.api.request_groups.ENOUGH_ITEMS", 6)
+    # A first request that arrives ahead of the others would otherwise start alone, and leave them one short.
+    monkeypatch.setattr("ledgerd.node.api.request_groups.RequestGroups._is_probe", lambda *_: True)
     numbers = [1, 2, 3, 4, 5, 5]
     responses = await asyncio.gather(*(api.post("/v1/records", document(number)) for number in numbers))
     assert api.node.submissions == 1
