@@ -97,7 +97,7 @@ export function zoneSelect(name, { value, blank, ...attributes } = {}) {
 /**
  * Return an input for a day (2027-01-15), a month (2027-01) or a minute (2027-01-15T08:30). Its label names the time zone.
  * @param {string | null} name
- * @param {{unit?: keyof DATE_UNITS, [attribute: string]: unknown}} options
+ * @param {{unit?: keyof typeof DATE_UNITS, [attribute: string]: unknown}} options
  * @returns {HTMLInputElement}
  */
 export const dateInput = (name, { unit = "day", ...attributes } = {}) =>

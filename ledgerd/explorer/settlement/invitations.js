@@ -148,7 +148,7 @@ function stepView(
 /** Let the partner send offers. If that fails, e.g. because the governance key is offline, the Agreements page asks for it. */
 async function finish(content, { chain, partner }, signal) {
   const path = `chains/${chain}/v1/settlement`;
-  let agreements = null;
+  let agreements;
   for (let attempt = 0; !agreements && attempt < START_ATTEMPTS; attempt += 1) {
     agreements = await fetchJson(`${path}/agreements`).catch(pause);
   }

@@ -41,7 +41,7 @@ import { gapList } from "./statements.js";
 
 export const showReview = settlementPage("Statements", async (page, { partner, period, query, session }, signal) => {
   let isDraft = query.draft === "true";
-  let shown = null;
+  let shown;
   const request = () =>
     requestSettlement(
       `/statements/${partner}/${period}${queryString(isDraft ? { draft: "true" } : { in_order: "true" })}`,
