@@ -1,6 +1,6 @@
 module ledgerd/feeders/cometbft
 
-go 1.24.0
+go 1.27
 
 require github.com/cometbft/cometbft v0.38.17
 

@@ -1,6 +1,6 @@
 module ledgerd/feeders/immudb
 
-go 1.24.0
+go 1.27
 
 require github.com/codenotary/immudb v1.10.0
 

@@ -1,6 +1,6 @@
 module ledgerd/feeders/tessera
 
-go 1.24.0
+go 1.27
 
 require (
 	github.com/transparency-dev/tessera v1.0.4
