@@ -1,11 +1,11 @@
 # Runs a carrier's service by default, or a node. See docs/start/install.md, "In a container".
 
-# Debian 13 has Python 3.13. For the 3.11 of Debian 12, LevelDB has no arm64 wheel.
-ARG BASE=docker.io/library/debian:trixie-slim
+# Debian 13 with the Python of .python-version.
+ARG BASE=docker.io/library/python:3.14-slim-trixie
 
 FROM ${BASE} AS build
 RUN apt-get update \
-    && apt-get install --yes --no-install-recommends ca-certificates gcc libc6-dev libssl-dev python3-dev python3-venv
+    && apt-get install --yes --no-install-recommends ca-certificates gcc libc6-dev libssl-dev
 COPY requirements.lock /source/
 RUN python3 -m venv /opt/ledgerd \
     && /opt/ledgerd/bin/pip install --no-cache-dir --require-hashes --only-binary :all: -r /source/requirements.lock
@@ -16,7 +16,7 @@ RUN /opt/ledgerd/bin/pip install --no-cache-dir --no-deps --no-build-isolation /
 FROM ${BASE}
 # Any user ID may write to the volume, because platforms choose their own. What ledgerd creates there is private.
 RUN apt-get update \
-    && apt-get install --yes --no-install-recommends ca-certificates fonts-dejavu-core libstdc++6 passwd python3 tzdata \
+    && apt-get install --yes --no-install-recommends ca-certificates fonts-dejavu-core libstdc++6 passwd tzdata \
     && rm -r /var/lib/apt/lists/* \
     && groupadd --gid 10001 ledgerd \
     && useradd --uid 10001 --gid 10001 --no-create-home --home-dir /var/lib/ledgerd ledgerd \

@@ -154,7 +154,7 @@ class KnownChain:
         """
         try:
             return self.check_transaction(raw)
-        except (InvalidTransaction, EncodingError):
+        except InvalidTransaction, EncodingError:
             return self._check_with_any_key(raw, None)
 
     def _check_with_any_key(self, raw: bytes, state: State | None) -> CheckedTransaction:

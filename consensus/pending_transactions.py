@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from itertools import islice
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 from consensus.engine_output import EngineOutput, TransactionDropped
 from consensus.transaction_pool import TransactionPool, signer_of
@@ -45,7 +45,7 @@ REVIEWED_RECORDS_MAX = 100_000
 """Most transactions and records to review in one slot: about 50 ms. The others are first in the next slot."""
 
 
-SpreadCheck: TypeAlias = Callable[[bytes, int], bool]
+type SpreadCheck = Callable[[bytes, int], bool]
 """Returns whether a transaction, given by its id and size, has reached enough producers to be sealed."""
 
 
@@ -191,7 +191,7 @@ class PendingTransactions:
             return None
         try:
             checked = self._checks.check_transaction(raw, state)
-        except (UnusableTransaction, InvalidTransaction, EncodingError):
+        except UnusableTransaction, InvalidTransaction, EncodingError:
             self._refused.add(tx.tx_id)
             return None
         self.pool.replace(checked)

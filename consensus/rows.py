@@ -5,7 +5,7 @@ Source: docs/spec/protocol.md, "Storage".
 
 from __future__ import annotations
 
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 from msgspec import Meta
 
@@ -20,8 +20,6 @@ from ledger.state.governance_payloads import Evidence
 from ledger.state.state import State
 from ledger.state_entries import Producers
 from ledger.storage.store import KeySpace, Store, StoreView, height_key, space_range
-
-T = TypeVar("T")
 
 FINAL_POINT = KeySpace.META.value + b"final"
 BEST_CERTIFICATE = KeySpace.META.value + b"certificate"
@@ -306,7 +304,7 @@ def vote_guard_key(key_id: bytes) -> bytes:
     return KeySpace.VOTE.value + key_id
 
 
-def decode_row(data: bytes, kind: type[T], what: str) -> T:
+def decode_row[T](data: bytes, kind: type[T], what: str) -> T:
     """Decode the value of a row. Raises StoreDamaged, which names ``what`` the row contains."""
     try:
         return decode(data, kind)

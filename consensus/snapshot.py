@@ -55,7 +55,7 @@ HEADERS_FACTOR: Final = 8
 """If the received headers are not enough, this many times as many are requested next."""
 
 Row = tuple[bytes, bytes]
-Receiving = Generator[tuple[Section, bytes], Row | None, None]
+Receiving = Generator[tuple[Section, bytes], Row | None]
 """A generator that receives the rows of one section by ``send``, and then None. Before each row, it yields the section
 and the lowest key of the rows that it still needs.
 """

@@ -1,18 +1,17 @@
 # The native half of ledger.rules.record_checks_in_c, which says what each is.
-from typing import TypeAlias
 
 FIELDS: tuple[str, ...]
 
 class Plan: ...  # a capsule
 class Job: ...  # another
 
-Minute: TypeAlias = tuple[int, frozenset[bytes], frozenset[bytes], frozenset[bytes]]
-Sums: TypeAlias = tuple[int, int, int, int, int, int]
-Mos: TypeAlias = tuple[int, int, int, int, int]
+type Minute = tuple[int, frozenset[bytes], frozenset[bytes], frozenset[bytes]]
+type Sums = tuple[int, int, int, int, int, int]
+type Mos = tuple[int, int, int, int, int]
 # Sums, MOS by method and kind, keys by minute, whether two are alike, first and last end, urgency.
-Summary: TypeAlias = tuple[Sums, list[Mos], tuple[Minute, ...], bool, int, int, bool]
+type Summary = tuple[Sums, list[Mos], tuple[Minute, ...], bool, int, int, bool]
 # Encoded envelope, signature, tx id, how many items, and what they come to.
-Looked: TypeAlias = tuple[bytes, bytes, bytes, int, Summary]
+type Looked = tuple[bytes, bytes, bytes, int, Summary]
 
 def new_plan(
     constants: dict[str, list[int]], tables: dict[str, list[int]], zones: list[tuple[str, str, int]], /

@@ -1,8 +1,7 @@
 # The native half of ledger.models.streaming_mos, which says what each is.
-from typing import TypeAlias
 
 # Codec, kbit/s, width, height, frames a second x 1000, and for how many ms it was seen.
-Shown: TypeAlias = tuple[int, int, int, int, int, int]
+type Shown = tuple[int, int, int, int, int, int]
 
 def rate(
     video: list[Shown],

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from collections.abc import Set as AbstractSet
 from hashlib import sha256
-from typing import Final, TypeVar
+from typing import Final
 
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
@@ -23,7 +23,6 @@ except ImportError:
 else:
     IS_NATIVE = True
 
-F = TypeVar("F")
 NONCE_BYTES: Final = 12
 """Length of a nonce of AES-GCM."""
 
@@ -62,7 +61,7 @@ def decrypt_in_python(keys: list[bytes], values: list[bytes], bounds: list[bytes
     def decrypt(cipher: AESGCM, value: bytes, bound: bytes) -> bytes | None:
         try:
             return cipher.decrypt(value[:NONCE_BYTES], value[NONCE_BYTES:], bound)
-        except (InvalidTag, ValueError):
+        except InvalidTag, ValueError:
             return None
 
     return [decrypt(AESGCM(key), value, bound) for key, value, bound in zip(keys, values, bounds, strict=True)]
@@ -80,7 +79,7 @@ def mark_cells_in_python(cells: bytearray, masks: bytes, keys: Iterable[bytes]) 
         cells[number % size] |= masks[number >> 56]
 
 
-def native_or(name: str, in_python: F) -> F:
+def native_or[F](name: str, in_python: F) -> F:
     """Return a function of the C module, or its equivalent if the module is missing or built from an older source."""
     return getattr(_native, name, in_python) if IS_NATIVE else in_python
 

@@ -12,13 +12,11 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 from functools import cache
-from typing import Annotated, Any, TypeVar, cast, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, cast, get_args, get_origin, get_type_hints
 
 import msgspec
 
 from ledger.errors import EncodingError, FieldError, NonCanonicalEncoding
-
-T = TypeVar("T")
 
 INT_MAX = 2**63 - 1
 """Largest integer of the protocol: what signed 64-bit languages hold."""
@@ -62,7 +60,7 @@ def _decoder(kind: Any) -> msgspec.msgpack.Decoder[Any]:
     return msgspec.msgpack.Decoder(kind)
 
 
-def decode(data: bytes | memoryview, kind: type[T]) -> T:
+def decode[T](data: bytes | memoryview, kind: type[T]) -> T:
     """Decode ``data``, which must be the canonical encoding of a value of type ``kind``.
 
     Raises FieldError naming the field for a wrong type or bound, EncodingError for bytes that are no MessagePack,
@@ -78,7 +76,7 @@ def decode(data: bytes | memoryview, kind: type[T]) -> T:
     return value
 
 
-def decode_noncanonical(data: bytes | memoryview, kind: type[T]) -> T:
+def decode_noncanonical[T](data: bytes | memoryview, kind: type[T]) -> T:
     """Decode ``data`` without checking that it is the canonical encoding.
 
     Only for callers that check this themselves: they encode the value again and compare the bytes.
@@ -92,7 +90,7 @@ def decode_noncanonical(data: bytes | memoryview, kind: type[T]) -> T:
     return value
 
 
-def decode_each(items: Sequence[bytes], kind: type[T], *, where: str = "") -> list[T]:
+def decode_each[T](items: Sequence[bytes], kind: type[T], *, where: str = "") -> list[T]:
     """Decode many canonical byte strings in one batch.
 
     Raises as ``decode`` does; errors name the wrong field as ``WHERE[INDEX].FIELD``.
@@ -100,7 +98,7 @@ def decode_each(items: Sequence[bytes], kind: type[T], *, where: str = "") -> li
     read = _decoder(cast("Any", kind)).decode
     try:
         values = [read(item) for item in items]
-    except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError, OverflowError):
+    except msgspec.MsgspecError, RecursionError, UnicodeDecodeError, OverflowError:
         _raise_first_error(items, kind, where)
     # Each item was one whole value, and values delimit themselves: if the whole is canonical, so is each.
     if encode(values) != _array_header(len(values)) + b"".join(items):
@@ -122,7 +120,7 @@ def _raise_first_error(items: Sequence[bytes], kind: type[Any], where: str) -> N
     raise AssertionError("the batch could not be decoded, although each of its items is valid")
 
 
-def decode_item(item: bytes, kind: type[T], where: str) -> T:
+def decode_item[T](item: bytes, kind: type[T], where: str) -> T:
     """Decode a byte string. Raises the same errors as ``decode``, but they name the wrong field as ``WHERE.FIELD``."""
     try:
         return decode(item, kind)

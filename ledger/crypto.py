@@ -104,7 +104,7 @@ def is_valid_signature(public_key: bytes, digest: bytes, signature: bytes) -> bo
         return False
     try:
         _load_public_key(public_key).verify(encode_dss_signature(r, s), digest, _PREHASHED)
-    except (InvalidSignature, ValueError):
+    except InvalidSignature, ValueError:
         return False
     return True
 
@@ -154,7 +154,7 @@ class PrivateKey:
         """Read an unencrypted PKCS #8 or SEC1 PEM key on P-256. Raises ConfigError naming ``where``."""
         try:
             key = serialization.load_pem_private_key(data, password=None)
-        except (ValueError, TypeError, UnsupportedAlgorithm):
+        except ValueError, TypeError, UnsupportedAlgorithm:
             key = None
         if not isinstance(key, ec.EllipticCurvePrivateKey) or not isinstance(key.curve, ec.SECP256R1):
             raise ConfigError(

@@ -99,7 +99,8 @@ class LedgerError(Exception):
     def from_error(cls, error: LedgerError, **changes: Any) -> Self:
         """Return an error of this class with the attributes of another, except for ``changes``."""
         attributes = {name: getattr(error, name) for name in ("what", "expected", "actual")}
-        copy = cls(**attributes | {"where": error.setting or error.where, "hint": error.hint_text} | changes)
+        attributes |= {"where": error.setting or error.where, "hint": error.hint_text}
+        copy = cls(**attributes | changes)
         copy.reason = error.reason
         return copy
 

@@ -11,14 +11,12 @@ import json
 from enum import IntEnum
 from functools import cache
 from types import UnionType
-from typing import Annotated, Any, Final, TypeVar, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Final, Union, get_args, get_origin, get_type_hints
 
 import msgspec
 
 from ledger.codec import field_error
 from ledger.errors import EncodingError, FieldError
-
-T = TypeVar("T")
 
 NAME_CHARS_SHOWN: Final = 100
 """Characters shown of the name of an unknown field."""
@@ -71,7 +69,7 @@ def to_readable(value: Any) -> Any:
     return value
 
 
-def from_readable(value: Any, kind: type[T]) -> T:
+def from_readable[T](value: Any, kind: type[T]) -> T:
     """Return the protocol value of type ``kind`` that is written in the JSON value ``value``.
 
     Raises FieldError naming the path of the first field that is missing, unknown, of the wrong type or out of bounds.
@@ -162,7 +160,7 @@ def _build_struct(value: Any, kind: type[msgspec.Struct], path: str) -> _StructF
 def _build_bytes(value: Any, path: str) -> bytes:
     try:
         data = bytes.fromhex(value)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         data = None
     if data is None or data.hex() != value:
         raise FieldError("invalid hex string", where=path, expected="lower-case hex", actual=_describe_value(value))

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 from ledger.crypto import is_valid_signature
 
@@ -30,7 +30,7 @@ SIGNATURES_PER_REVIEW: Final = 131_072
 TABLE_USES_MIN: Final = 100
 
 
-SignatureToVerify: TypeAlias = tuple[bytes, bytes, bytes]
+type SignatureToVerify = tuple[bytes, bytes, bytes]
 """A public key, a digest, and the signature that is claimed to be by this key over this digest."""
 
 

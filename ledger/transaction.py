@@ -89,7 +89,7 @@ def read_envelope(raw: bytes) -> Envelope | None:
     """
     try:
         return _OPENING.decode(raw)[0]
-    except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError):
+    except msgspec.MsgspecError, RecursionError, UnicodeDecodeError:
         return None
 
 

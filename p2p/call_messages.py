@@ -7,7 +7,7 @@ Source: docs/spec/protocol.md, "Calls".
 
 from __future__ import annotations
 
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 from msgspec import Meta
 
@@ -116,4 +116,4 @@ class GetNotices(Wire, frozen=True):
     members: Annotated[list[MemberNoticeGroups], Meta(min_length=1, max_length=MEMBERS_MAX)]
 
 
-CallFrame: TypeAlias = Cards | Reaches | Sealed | Notices | NoticeDigests | GetNotices
+CallFrame = Cards | Reaches | Sealed | Notices | NoticeDigests | GetNotices

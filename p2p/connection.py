@@ -15,7 +15,7 @@ from collections import Counter, deque
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
-from typing import Final, TypeAlias, cast
+from typing import Final, cast
 
 import aiohttp
 from aiohttp import ClientWebSocketResponse, WSMsgType, web
@@ -29,8 +29,8 @@ from p2p.send_queue import PieceAssembler, SendQueue, socket_room
 from p2p.tcp import TcpFigures, TcpSocket
 from p2p.tunnel import Tunnel
 
-WebSocket: TypeAlias = ClientWebSocketResponse | web.WebSocketResponse
-Channel: TypeAlias = WebSocket | Tunnel
+WebSocket = ClientWebSocketResponse | web.WebSocketResponse
+Channel = WebSocket | Tunnel
 
 LOSS_PACKETS_MIN: Final = 200
 """Fewer packets than this do not show how many are lost."""
@@ -393,10 +393,10 @@ async def close(ws: Channel, reason: CloseReason) -> None:
         async with asyncio.timeout(limits.CLOSE_TIMEOUT_MS / 1000):
             if reason.code is not None and not ws.closed:
                 await ws.send_bytes(encode_message(close_message(reason.code, reason.text)))
-    except (TimeoutError, OSError, aiohttp.ClientError):
+    except TimeoutError, OSError, aiohttp.ClientError:
         pass
     try:
         async with asyncio.timeout(2 * limits.CLOSE_TIMEOUT_MS / 1000):
             await ws.close()
-    except (TimeoutError, OSError, aiohttp.ClientError):
+    except TimeoutError, OSError, aiohttp.ClientError:
         pass

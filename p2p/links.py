@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from p2p import limits
 from p2p.peer_scores import PeerId
@@ -58,7 +58,7 @@ class LinkReport:
     congestion_control: str = ""
 
 
-LinkOf: TypeAlias = Callable[[PeerId], LinkState]
+type LinkOf = Callable[[PeerId], LinkState]
 """Returns the present state of the connection to a peer."""
 
 

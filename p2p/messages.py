@@ -9,7 +9,7 @@ Source: docs/spec/protocol.md, "Peering".
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import Annotated, Any, TypeAlias, get_args
+from typing import Annotated, Any, get_args
 
 from msgspec import Meta
 
@@ -364,7 +364,7 @@ class Relayed(Wire, frozen=True):
     data: TunnelData
 
 
-Message: TypeAlias = (
+Message = (
     Hello
     | Proof
     | Close
@@ -400,7 +400,7 @@ Message: TypeAlias = (
 )
 """Every type of message. A block is sent as ``ledger.block.Block``, without a type of its own."""
 
-Request: TypeAlias = GetTransactions | GetBlock | GetHeaders | GetBodies | GetSnapshot | GetPart
+Request = GetTransactions | GetBlock | GetHeaders | GetBodies | GetSnapshot | GetPart
 """Requests whose answers are much larger than the request."""
 
 TYPE_BYTES: dict[type[Any], int] = {

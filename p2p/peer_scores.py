@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final
 
 from ledger.util.caches import drop_oldest
 from p2p import limits
 
-PeerId: TypeAlias = bytes
+PeerId = bytes
 """The id of a peer's node key (20 bytes), which also identifies its connection: two nodes keep only one."""
 
 _WASTED_US_PER_MS: Final = 10 * limits.WASTED_PERCENT

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final
 
 from consensus.snapshot import SnapshotReceiver
 from consensus.snapshot_reader import Part
@@ -30,7 +30,7 @@ from p2p.messages import (
 )
 from p2p.peer_scores import PeerId
 
-StartReceiver: TypeAlias = Callable[[Snapshot], SnapshotReceiver]
+type StartReceiver = Callable[[Snapshot], SnapshotReceiver]
 """Returns the receiver that verifies and stores the rows. Raises InvalidProof."""
 
 NO_PEER: Final = "no peer is connected"

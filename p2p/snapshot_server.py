@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TypeAlias
 
 from consensus.snapshot_reader import FinalBlock, has_block_id_roots, read_final_block, read_part, why_no_snapshot
 from ledger.block import block_id_of
@@ -21,7 +20,7 @@ from p2p import limits
 from p2p.messages import GetPart, GetSnapshot, Message, NoSnapshot, Row, Snapshot, SnapshotPart, SnapshotRefusal
 from p2p.peer_scores import PeerId
 
-SnapshotRequest: TypeAlias = GetSnapshot | GetPart
+SnapshotRequest = GetSnapshot | GetPart
 
 GONE = NoSnapshot(SnapshotRefusal.GONE, "this snapshot has expired")
 BUSY = NoSnapshot(SnapshotRefusal.LATER, "this node is serving the maximum number of snapshots")

@@ -37,7 +37,6 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from hashlib import sha256
 from itertools import count
-from typing import TypeVar
 
 import aiohttp
 from aiohttp import web
@@ -94,9 +93,6 @@ LEARNED_FAILURES_MAX = 5
 """An address learned from peers is dropped after this many failures in a row, unless it is a candidate's."""
 
 
-ServerSocket = TypeVar("ServerSocket", bound=web.WebSocketResponse)
-
-
 @dataclass(frozen=True, slots=True)
 class TransportConfig:
     """Network settings of a node.
@@ -116,7 +112,7 @@ class TransportConfig:
     refusal: str = ""
 
 
-def server_socket(kind: type[ServerSocket]) -> ServerSocket:
+def server_socket[ServerSocket: web.WebSocketResponse](kind: type[ServerSocket]) -> ServerSocket:
     """Return a WebSocket of class ``kind`` with the settings for accepting a peer."""
     return kind(
         max_msg_size=limits.FRAME_BYTES_MAX,

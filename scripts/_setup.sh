@@ -7,11 +7,12 @@
 #   show_help "$@"     # prints the comment at the script's beginning, where that is asked for
 #
 # Sets ROOT (the project's folder) and PYTHON (.venv's interpreter). Leaves with status 2 and a sentence
-# when it cannot. LEDGERD_PYTHON names an interpreter to use instead of the newest one on PATH.
+# when it cannot. LEDGERD_PYTHON names an interpreter to use instead of the one on PATH.
 # shellcheck shell=bash
 
 ROOT=$(dirname "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")")
 PYTHON=$ROOT/.venv/bin/python
+PYTHON_VERSION=$(<"$ROOT/.python-version")
 _MARK=$ROOT/.venv/.installed # line 1: what it was built from; line 2: pyproject; line 3: runtime or dev
 _LONG_S=5                    # a step that takes longer says every so many seconds what it is at
 
@@ -50,7 +51,7 @@ _base() {
     {
         echo "$ROOT" "${LEDGERD_PYTHON:-}"
         "$PYTHON" -c 'import sys; print(sys.version, sys.base_prefix)' 2>&1
-        cat "$ROOT/requirements.lock" "$ROOT/requirements-dev.lock"
+        cat "$ROOT/.python-version" "$ROOT/requirements.lock" "$ROOT/requirements-dev.lock"
     } | sha256sum
 }
 
@@ -64,7 +65,7 @@ _say() {
 }
 
 _build() {
-    local kind=$1 started=$SECONDS candidate base='' project='' old=''
+    local kind=$1 started=$SECONDS base='' project='' old=''
     _LOG=$(mktemp) || exit 2
     _CHILD=
     trap 'rm -f "$_LOG"' EXIT
@@ -85,17 +86,10 @@ _build() {
         [ "$old" = dev ] && kind=dev
         _install "$kind" || _failed
     else
-        _find_interpreters
-        for candidate in "${_FOUND[@]}"; do
-            _say "Setting up .venv with $(_version "$candidate"); the first time takes about a minute ..."
-            rm -rf "$ROOT/.venv"
-            _step "creating .venv" "$candidate" -m venv "$ROOT/.venv" || _failed
-            _install "$kind" && break
-            # No wheel for this interpreter on this machine: an older one may have them all.
-            _lacks_wheel || _failed
-            _say "$(_version "$candidate") cannot be used here: $(_lacks_wheel)"
-            [ "$candidate" = "${_FOUND[-1]}" ] && _no_interpreter_left
-        done
+        _find_interpreter
+        _say "Setting up .venv with $(_version "$_FOUND"); the first time takes about a minute ..."
+        rm -rf "$ROOT/.venv"
+        _step "creating .venv" "$_FOUND" -m venv "$ROOT/.venv" && _install "$kind" || _failed
     fi
     # Written whole or not at all: a half-written mark would never match.
     printf '%s\n%s\n%s\n' "$(_base)" "$(_project)" "$kind" >"$_MARK.new" && mv "$_MARK.new" "$_MARK"
@@ -150,86 +144,46 @@ _failed() {
 }
 _NETWORK_TROUBLE='NewConnectionError|ConnectionError|ConnectTimeout|ReadTimeout|ProxyError|SSLError|name resolution'
 
-# check_wheels UV: fail unless requirements.lock installs without a compiler on each supported Python and architecture.
+# check_wheels UV: fail unless requirements.lock installs without a compiler on each supported architecture.
 check_wheels() {
-    local target
-    for target in x86_64:3.{11,12,13,14} aarch64:3.{12,13,14}; do
+    local machine
+    for machine in x86_64 aarch64; do
         "$1" pip install --quiet --dry-run --python "$(dirname "$1")/python" --target "$(dirname "$1")/unused" \
-            --python-platform "${target%:*}-manylinux_2_28" --python-version "${target#*:}" \
+            --python-platform "$machine-manylinux_2_28" --python-version "$PYTHON_VERSION" \
             --require-hashes --only-binary :all: -r "$ROOT/requirements.lock" ||
-            { _say "requirements.lock cannot be installed with Python ${target#*:} on ${target%:*}" && return 1; }
+            { _say "requirements.lock cannot be installed on $machine" && return 1; }
     done
-}
-
-# Print which package has no wheel, fail if that was not the trouble.
-_lacks_wheel() {
-    ! grep -qE "$_NETWORK_TROUBLE" "$_LOG" &&
-        grep -m 1 -oE 'No matching distribution found for [^ ]+|[^ ]+ is not a supported wheel on this platform' "$_LOG"
 }
 
 _version() {
     "$1" -c 'import platform, sys; print("Python", platform.python_version(), "for", platform.machine())'
 }
 
-# Fill _FOUND with the interpreters that can be used, newest first; explain and leave when there is none.
-_find_interpreters() {
-    local names=(python3.14 python3.13 python3.12 python3.11 python3 python) paths path verdict seen=' ' notes=''
+# Set _FOUND to an interpreter of the version in .python-version; explain and leave when there is none.
+_find_interpreter() {
+    local names=("python$PYTHON_VERSION" python3 python) name verdict notes=''
     [ -z "${LEDGERD_PYTHON:-}" ] || names=("$LEDGERD_PYTHON")
-    _FOUND=()
-    mapfile -t paths < <(_paths_of "${names[@]}")
-    for path in "${paths[@]}"; do
-        verdict=$("$path" -I -c "$_PROBE" 2>/dev/null) || continue
-        case $verdict in
-            'ok '*)
-                [[ $seen = *" $verdict "* ]] || _FOUND+=("$path")
-                seen+="$verdict "
-                ;;
-            *) notes+="  $path: $verdict"$'\n' ;;
-        esac
+    for name in "${names[@]}"; do
+        _FOUND=$(command -v "$name") && verdict=$("$_FOUND" -I -c "$_PROBE" "$PYTHON_VERSION" 2>/dev/null) || continue
+        [ "$verdict" != ok ] || return 0
+        notes+="  $_FOUND: $verdict"$'\n'
     done
-    if ((${#_FOUND[@]} == 0)); then
-        _say "No usable Python 3.11 to 3.14 found${LEDGERD_PYTHON:+ at LEDGERD_PYTHON=$LEDGERD_PYTHON}. $(_how_to_install)"
-        [ -z "$notes" ] || printf '%s' "$notes" >&2
-        exit 2
-    fi
+    _say "No usable Python $PYTHON_VERSION found${LEDGERD_PYTHON:+ at LEDGERD_PYTHON=$LEDGERD_PYTHON}." \
+        "Install it with its venv module: see docs/start/install.md."
+    printf '%s' "$notes" >&2
+    exit 2
 }
 
-# _paths_of NAME...: print the interpreters with these names. The distribution's own build comes first if it is on PATH and
-# has the headers for the C modules: it is optimised, and runs 20 to 30 % faster than a default pyenv build.
-_paths_of() {
-    local name
-    for name in "$@"; do
-        if [ -z "${LEDGERD_PYTHON:-}" ] && [[ :$PATH: = *:/usr/bin:* ]] && [ -e "/usr/include/$name/Python.h" ]; then
-            command -v "/usr/bin/$name" || true
-        fi
-        command -v "$name" || true
-    done
-}
-
-# Prints "ok" and the real interpreter (so that two names for one are tried once), or what is wrong.
+# Prints "ok" if the interpreter has the version in its argument, or what is wrong.
 _PROBE='
-import os, sys
+import sys
 version = "%d.%d" % sys.version_info[:2]
-if sys.implementation.name != "cpython" or not (3, 11) <= sys.version_info[:2] <= (3, 14):
+if sys.implementation.name != "cpython" or version != sys.argv[1]:
     print("is", sys.implementation.name, version)
 else:
     try:
         import ensurepip, venv
-        print("ok", os.path.realpath(sys.executable).replace(" ", "_"))
+        print("ok")
     except ImportError as error:
         print(f"Python {version} lacks {error.name}: apt install python{version}-venv")
 '
-
-_how_to_install() {
-    if command -v apt-get >/dev/null; then
-        echo "Install one: apt install python3 python3-venv"
-    else
-        echo "Install one with its venv and pip modules."
-    fi
-}
-
-_no_interpreter_left() {
-    _say "Some packages have no wheels for the installed Python versions. Install Python 3.12 or later."
-    rm -rf "$ROOT/.venv"
-    exit 2
-}

@@ -15,7 +15,7 @@ def tracked_files() -> list[Path]:
     command = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
     try:
         listed = subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         hidden = {".venv", "build", "dist", "node_modules"}
         found = [path for path in ROOT.rglob("*") if not hidden & set(path.relative_to(ROOT).parts)]
     else:

@@ -221,10 +221,3 @@ def test_changelog_keeps_its_form() -> None:
     wrong = [title for title in versions[1:] if not re.fullmatch(r"\[\d+\.\d+\.\d+\] - \d{4}-\d\d-\d\d", title)]
     assert wrong == []
     assert set(re.findall(r"^### (.+)$", text, flags=re.MULTILINE)) <= set(CHANGE_KINDS)
-
-
-@pytest.mark.xdist_group("cluster")
-def test_xdist_group_appears_in_the_node_id_under_loadgroup(request: pytest.FixtureRequest) -> None:
-    """Clusters under load do not run side by side: where tests are spread, their group is in the id."""
-    is_spread = getattr(request.config.option, "loadgroup", False)
-    assert request.node.nodeid.endswith("@cluster") == is_spread

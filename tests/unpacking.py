@@ -1,4 +1,4 @@
-"""Unpacks test archives and earlier releases."""
+"""Unpacks earlier releases."""
 
 from __future__ import annotations
 
@@ -7,9 +7,7 @@ from pathlib import Path
 
 import pytest
 from harness import earlier_releases
-from harness.earlier_releases import UnknownCommitError, unpack
-
-__all__ = ["install_release", "unpack", "unpack_commit"]
+from harness.earlier_releases import UnknownCommitError
 
 BYTECODE = earlier_releases.ROOT / "build" / "release-bytecode"
 

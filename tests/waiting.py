@@ -7,12 +7,11 @@ import inspect
 import time
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from aiohttp import web
 from harness.virtual_clock import current_clock
 
-T = TypeVar("T")
 Description = str | Callable[[], object]
 """Says what is awaited. A function is called only on a timeout, so it can report the last state or a log."""
 
@@ -23,7 +22,7 @@ VIRTUAL_PAUSE_MAX_S: Final = 3.0
 """On virtual time, a pause is free, and only the checks cost CPU time."""
 
 
-def wait_until(what: Description, is_so: Callable[[], T], seconds: float = WAIT_S, *, pause_max_s: float = 0.1) -> T:
+def wait_until[T](what: Description, is_so: Callable[[], T], seconds: float = WAIT_S, *, pause_max_s: float = 0.1) -> T:
     """Return the first true result of ``is_so``, which is called at growing intervals."""
     deadline, pause_s = time.monotonic() + seconds, 0.03
     while not (result := is_so()):
@@ -68,7 +67,7 @@ def wait_out_month_end() -> None:
 async def end_serving(runner: web.BaseRunner[Any]) -> None:
     """Serve no longer, however often others still come.
 
-    If a port is closed while somebody is let in there, Python 3.11 forgets his connection, and leaves it open.
+    If a port is closed while somebody is let in there, asyncio may forget that connection, and leave it open.
     """
     for site in runner.sites:
         for listening in site._server.sockets:  # type: ignore[attr-defined]

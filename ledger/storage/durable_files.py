@@ -8,7 +8,7 @@ import os
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import BinaryIO, Final, TypeVar
+from typing import BinaryIO, Final
 
 import msgspec
 
@@ -18,7 +18,6 @@ from ledger.storage.file_access import find_denial
 FULL: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 """Errors of the operating system for a disk without space."""
 DISK_FULL_HINT: Final = "Nothing was written. Free some disk space and retry"
-T = TypeVar("T")
 
 
 def replace_file(path: Path, data: bytes | Iterable[bytes], *, mode: int = 0o600) -> None:
@@ -66,12 +65,12 @@ def read_if_present(path: Path) -> bytes | None:
     return None
 
 
-def read_json_file(path: Path, kind: type[T], damaged: StoreError) -> T | None:
+def read_json_file[T](path: Path, kind: type[T], damaged: StoreError) -> T | None:
     """Return the value in a file; None if it does not exist. Raises ``damaged`` if it is no ``kind``, or StoreError."""
     data = read_if_present(path)
     try:
         return None if data is None else msgspec.json.decode(data, type=kind)
-    except (msgspec.DecodeError, ValueError):
+    except msgspec.DecodeError, ValueError:
         raise damaged from None
 
 

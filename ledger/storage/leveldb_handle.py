@@ -7,17 +7,13 @@ import errno
 import os
 import re
 import struct
-import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager
 from itertools import islice
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-if sys.version_info >= (3, 12):
-    import plyvel_next as plyvel
-else:
-    import plyvel
+import plyvel_next as plyvel
 
 from ledger.errors import StoreDamaged, StoreError, StoreFull
 from ledger.storage.data_directory import write_format

@@ -15,6 +15,7 @@ import os
 import struct
 import zlib
 from collections.abc import Iterator, Mapping, Sequence
+from compression import zstd
 from functools import partial
 from operator import itemgetter
 from pathlib import Path
@@ -23,7 +24,6 @@ from typing import Final, NamedTuple
 from ledger.errors import StoreDamaged, StoreError
 from ledger.storage.durable_files import disk_errors, store_error_of, sync_directory, write_all
 from ledger.storage.store import BodyReader
-from ledger.util.zstandard import zstd
 
 SEGMENT_BYTES: Final = 64 << 20
 """Size at which the next segment is begun; a larger batch still goes into one file."""

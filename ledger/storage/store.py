@@ -14,12 +14,9 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from ledger.errors import ArchiveUnavailable, StoreDamaged, StoreError
-
-K = TypeVar("K")
-T = TypeVar("T")
 
 FORMAT_VERSION: Final = 3
 """Version of everything written to a data directory: keys, rows, segment files."""
@@ -240,7 +237,7 @@ class Store(ABC):
         """Close the store; a second time does nothing. Any other use afterwards raises StoreError."""
 
 
-def read_if_available(read: Callable[[K], T], key: K) -> T | None:
+def read_if_available[K, T](read: Callable[[K], T], key: K) -> T | None:
     """Return the result of ``read`` for ``key``, None if the data is damaged or in an unavailable archive.
 
     Use this only to answer requests for data: the client can ask another node, and damage must not stop this node. For
@@ -248,7 +245,7 @@ def read_if_available(read: Callable[[K], T], key: K) -> T | None:
     """
     try:
         return read(key)
-    except (StoreDamaged, ArchiveUnavailable):
+    except StoreDamaged, ArchiveUnavailable:
         return None
 
 

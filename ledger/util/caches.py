@@ -3,13 +3,9 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from typing import TypeVar
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 
-def drop_oldest(cache: OrderedDict[K, V], keep: int) -> None:
+def drop_oldest[K, V](cache: OrderedDict[K, V], keep: int) -> None:
     """Remove entries from the front of a cache until at most ``keep`` remain.
 
     For a least-recently-used cache, call ``move_to_end`` on each hit. A plain ``dict`` is not suitable: to find its

@@ -10,7 +10,7 @@ import os
 import time
 from collections.abc import AsyncIterator, Iterable, Sequence
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, Self, Unpack
 
 from ledgerd.client.answers import RecordAnswer
 from ledgerd.client.asyncio_http import AsyncioHttp
@@ -28,8 +28,6 @@ from ledgerd.client.submission import TIMEOUT_S, split_batches, submit_batch, wa
 if TYPE_CHECKING:
     from ledgerd.client.genesis import Source
     from ledgerd.client.receipt import Receipt
-
-T = TypeVar("T")
 
 
 class AsyncClient(BaseClient):
@@ -363,7 +361,7 @@ class AsyncClient(BaseClient):
         """Return whether at least one node responds."""
         return await self._run(self._is_ready())
 
-    async def _run(self, steps: Steps[T]) -> T:
+    async def _run[T](self, steps: Steps[T]) -> T:
         """Run an operation: send the requests that ``steps`` yields, and return its result."""
         try:
             step = next(steps)

@@ -110,7 +110,7 @@ class BlockingHttp:
             except TimeoutError as error:
                 idle.close()
                 raise add_certificate(no_answer_error(error, url, timeout_s)) from None
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 # The node closed it, or was restarted: a new connection may work.
                 idle.close()
         connection = self._new_connection(url, timeout_s)

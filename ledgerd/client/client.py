@@ -9,7 +9,7 @@ import os
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, Self, Unpack
 
 from ledgerd.client.answers import RecordAnswer
 from ledgerd.client.base_client import RETRY_S, BaseClient
@@ -27,8 +27,6 @@ from ledgerd.client.submission import TIMEOUT_S, split_batches, submit_batch, wa
 if TYPE_CHECKING:
     from ledgerd.client.genesis import Source
     from ledgerd.client.receipt import Receipt
-
-T = TypeVar("T")
 
 
 class Client(BaseClient):
@@ -374,7 +372,7 @@ class Client(BaseClient):
         """Return the answer to one request. Raises NoAnswer."""
         return self._http.ask(url, request)
 
-    def _run(self, steps: Steps[T]) -> T:
+    def _run[T](self, steps: Steps[T]) -> T:
         """Run an operation: send the requests that ``steps`` yields, and return its result."""
         try:
             step = next(steps)

@@ -131,7 +131,7 @@ def fetch_certificate(url: str) -> x509.Certificate | None:
             context.wrap_socket(plain, server_hostname=parts.hostname) as wrapped,
         ):
             return x509.load_der_x509_certificate(wrapped.getpeercert(binary_form=True) or b"")
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 
@@ -153,6 +153,6 @@ def names_of(certificate: x509.Certificate) -> list[str]:
 
     try:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except (x509.ExtensionNotFound, ValueError):
+    except x509.ExtensionNotFound, ValueError:
         return []
     return [*names.get_values_for_type(x509.DNSName), *map(str, names.get_values_for_type(x509.IPAddress))]

@@ -51,7 +51,7 @@ def is_signature_valid(public_key: bytes, digest: bytes, signature: bytes) -> bo
         return False
     try:
         _load_key(public_key).verify(encode_dss_signature(r, s), digest, ec.ECDSA(Prehashed(hashes.SHA256())))
-    except (InvalidSignature, ValueError):
+    except InvalidSignature, ValueError:
         return False
     return True
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import difflib
 from collections.abc import Mapping
 from datetime import UTC, date, datetime, time
-from typing import Any, Final, Generic, Literal, TypedDict, TypeVar, overload
+from typing import Any, Final, Literal, TypedDict, overload
 from urllib.parse import urlencode
 
 import msgspec
@@ -17,8 +17,6 @@ from ledgerd.client.errors import WrongArgument
 from ledgerd.client.node_requests import Answer, Request, Steps, parse_success, problem_of
 from ledgerd.client.nodes import Nodes, log
 from ledgerd.client.record_encoding import time_ms
-
-T = TypeVar("T")
 
 PAGE_RECORDS: Final = 1_000
 """Maximum number of records in an answer."""
@@ -66,7 +64,7 @@ class Filters(TypedDict, total=False):
     """Sort order; defaults to "newest". "worst" sorts by lowest MOS first and omits calls without a MOS."""
 
 
-class _KeyAttribute(Generic[T]):
+class _KeyAttribute[T]:
     """Makes the value under a dictionary key available as a typed attribute."""
 
     def __set_name__(self, owner: type, name: str) -> None:

@@ -166,7 +166,7 @@ def read_joint_call(raw: str | bytes) -> SignedCall | None:
     """
     try:
         document: Any = json.loads(raw)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     if not isinstance(document, dict) or document.keys() != {FIELD}:
         return None

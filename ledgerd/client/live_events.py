@@ -146,7 +146,7 @@ class EventFollower:
         while True:
             try:
                 block = parse_success(_Block, (yield from self._nodes.ask(Request(path))), path)
-            except (NoAnswer, Busy, NotFound):
+            except NoAnswer, Busy, NotFound:
                 # The client may have changed to a node that does not have this block yet.
                 block = None
             if block is not None and block.is_final:

@@ -11,14 +11,12 @@ from __future__ import annotations
 import json
 from collections.abc import Generator
 from dataclasses import dataclass
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 import msgspec
 
 from ledgerd.client.errors import Busy, NodeError, NotFound, Refused, TokenRefused, WrongArgument
 from ledgerd.client.outcome import TEMPORARY_STATUSES
-
-T = TypeVar("T")
 
 RESPONSE_BYTES_MAX: Final = 256 * 1024 * 1024
 PROBLEM: Final = "urn:ledgerd:problem:"
@@ -109,7 +107,7 @@ class Wait:
     seconds: float
 
 
-Steps: TypeAlias = Generator[AddressedRequest | Wait, Any, T]
+type Steps[T] = Generator[AddressedRequest | Wait, Any, T]
 """An operation, such as submitting records, as a generator that yields requests and pauses.
 
 It is sent the answers to its requests, and returns a T.
@@ -120,7 +118,7 @@ def parse_json_or_none(data: bytes) -> Any:
     """Decode JSON; return None if it is invalid."""
     try:
         return json.loads(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 
@@ -147,17 +145,17 @@ def json_of_success(answer: Answer, path: str) -> Any:
     if answer.status == 200:
         try:
             return json.loads(answer.body)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             pass
     raise response_error(answer.status, answer.body, answer.url + path)
 
 
-def parse_success(kind: type[T], answer: Answer, path: str) -> T:
+def parse_success[T](kind: type[T], answer: Answer, path: str) -> T:
     """Return the JSON of a successful answer, converted to ``kind``. Raises NodeError for any other."""
     if answer.status == 200:
         try:
             return msgspec.json.decode(answer.body, type=kind)
-        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
             pass
     raise response_error(answer.status, answer.body, answer.url + path)
 

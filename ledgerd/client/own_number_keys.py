@@ -55,7 +55,7 @@ class UserKey:
         """Read a PEM file. Raises WrongArgument."""
         try:
             key = serialization.load_pem_private_key(read_source(source, "key"), None)
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             key = None
         if not isinstance(key, ec.EllipticCurvePrivateKey) or not isinstance(key.curve, ec.SECP256R1):
             raise WrongArgument("invalid key", where="key", expected="an unencrypted P-256 private key in PEM format")
@@ -86,7 +86,7 @@ def read_certificate(source: Source, number: bytes, key: UserKey) -> NumberCerti
     where = "certificate"
     try:
         certificate = msgspec.json.decode(read_source(source, where), type=NumberCertificate)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         expected = "the output of ledgerctl numbers certificate"
         raise WrongArgument("invalid number certificate", where=where, expected=expected) from None
     if certificate.public_key != key.public_key.hex():

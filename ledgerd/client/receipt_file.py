@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 from base64 import b64decode, b64encode
 from collections.abc import Sequence
-from typing import Annotated, Any, Final, Literal, NoReturn, TypeVar
+from typing import Annotated, Any, Final, Literal, NoReturn
 
 import msgspec
 
@@ -16,8 +16,6 @@ from ledgerd.client.call_record import CallRecord
 from ledgerd.client.encoding import DEPTH_MAX, HASH_BYTES, encode, hash_of, root_by_path
 from ledgerd.client.errors import InvalidReceipt
 from ledgerd.client.json_structs import FROM_0, HEX, JsonStruct, printable_name
-
-T = TypeVar("T")
 
 RECEIPT_BYTES_MAX: Final = 16 << 20
 """Maximum size of a receipt. It is enough for a thousand changes of the voting set, whose proofs have up to 10 KiB."""
@@ -204,7 +202,7 @@ def with_revealed(receipt: bytes, revealed: Sequence[dict[str, str]]) -> bytes:
     return write_file(fields, revealed)
 
 
-def unpack(text: str, kind: type[T], where: str) -> T:
+def unpack[T](text: str, kind: type[T], where: str) -> T:
     """Decode a struct from base64 of MessagePack. Raises InvalidReceipt."""
     data = unpack_bytes(text, where)
     try:

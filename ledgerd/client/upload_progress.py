@@ -15,9 +15,8 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
-T = TypeVar("T")
 POLL_S: Final = 0.25
 SMALL_BODY_BYTES: Final = 16 * 1024
 """A body of at most this size passes any usable link in time, and needs no watching."""
@@ -68,7 +67,7 @@ class _Reader(io.RawIOBase):
         super().close()
 
 
-def _while_progressing(connection: socket.socket, operation: Callable[[], T]) -> T:
+def _while_progressing[T](connection: socket.socket, operation: Callable[[], T]) -> T:
     """Return the result of a blocking call. Raises TimeoutError once nothing has moved for the socket's timeout."""
     timeout_s = connection.gettimeout()
     if not timeout_s:

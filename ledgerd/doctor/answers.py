@@ -11,7 +11,7 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -35,8 +35,6 @@ from ledgerd.intake.agent.inputs.source_states import SourceState
 from ledgerd.node.core.monitoring.node_status import ArchiveStatus, BackfillStatus, ScrubStatus, SyncState
 from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
 from p2p.links import LinkReport
-
-T = TypeVar("T")
 
 DIGITS_MAX: Final = 20
 """Maximum length of a number. Longer ones are refused, because no field can contain them."""
@@ -380,7 +378,7 @@ def _parse_number(text: str) -> int:
     return int(text)
 
 
-def read_answer(document: Any, kind: type[T]) -> T:
+def read_answer[T](document: Any, kind: type[T]) -> T:
     """Return an answer as ``kind``; further fields are ignored. Raises EncodingError."""
     try:
         return msgspec.convert(document, kind)

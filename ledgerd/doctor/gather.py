@@ -11,7 +11,7 @@ import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 from prometheus_client.parser import text_string_to_metric_families
@@ -54,8 +54,6 @@ from ledgerd.doctor.answers import (
 from ledgerd.doctor.findings import duration_text
 from ledgerd.remote import ApiFault, Client
 from ledgerd.remote.light_source import ApiSource
-
-T = TypeVar("T")
 
 ANSWER_BYTES_MAX: Final = 8 << 20
 """Maximum number of bytes that are read of an answer."""
@@ -109,7 +107,7 @@ def gather(urls: Sequence[str], *, genesis: Genesis | None, timeout_s: float) ->
     )
 
 
-def _run_all(work: Mapping[str, Callable[[], T]], limit_s: float) -> dict[str, T]:
+def _run_all[T](work: Mapping[str, Callable[[], T]], limit_s: float) -> dict[str, T]:
     """Call all functions at the same time; after ``limit_s`` at most, return the results that have arrived."""
     done: queue.SimpleQueue[tuple[str, T]] = queue.SimpleQueue()
 
@@ -220,7 +218,7 @@ def _find_agent(client: Client, fault: ApiFault) -> AgentAnswers | SettlementAns
     _, body = client.get_response("/healthz", bytes_max=HEALTH_BYTES_MAX)
     try:
         health = read_answer(read_json(body), HealthAnswer)
-    except (EncodingError, ValueError):
+    except EncodingError, ValueError:
         return _find_settlement(client.url, body) or nobody
     return _add_metrics(AgentAnswers(client.url, health), client)
 
@@ -240,7 +238,7 @@ def _find_settlement(url: str, body: bytes) -> SettlementAnswers | None:
             return SettlementAnswers(url, version, None)
         names = "free_bytes", "used_bytes", "growth_bytes", "measured_seconds"
         free, used, growth, measured_s = (int(samples[f"ledger_settle_disk_{name}"].value) for name in names)
-    except (ValueError, LookupError, OverflowError):
+    except ValueError, LookupError, OverflowError:
         return None
     return SettlementAnswers(url, version, DiskUsage(free, used, growth, 1000 * measured_s), failed_jobs)
 
@@ -270,7 +268,7 @@ def _complete_node_answers(client: Client, node: NodeAnswers, timeout_s: float) 
     """Return a node's answers, completed with further requests; ``unanswered`` names those that failed."""
     unanswered: dict[str, str] = {}
 
-    def ask(path: str, kind: type[T], name: str = "") -> T | None:
+    def ask[T](path: str, kind: type[T], name: str = "") -> T | None:
         try:
             document = _get(client, path)
             return read_answer(document.get(name) if name else document, kind)

@@ -32,7 +32,7 @@ def parse_period(period: str, where: str | Setting = PERIOD) -> tuple[date, date
     """Return the first and the last day of a month, day, ISO week, half month or range of days. Raises ConfigError."""
     try:
         first, last = _parse_dates(period)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise ConfigError("invalid period", where=where, expected=_EXAMPLES, actual=period) from None
     if not 0 <= (last - first).days < DAYS_MAX:
         raise ConfigError("invalid period", where=where, expected=f"1 to {DAYS_MAX} days", actual=period)
@@ -136,7 +136,7 @@ def is_known_zone(zone: str) -> bool:
     """Return whether this machine's time zone database has a zone."""
     try:
         ZoneInfo(zone)
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         return False
     return True
 

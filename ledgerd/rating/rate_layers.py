@@ -9,7 +9,7 @@ Source: docs/settle/rates.md, "How decks combine".
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Final, Generic, NamedTuple, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol
 
 FOREVER_MS: Final = 2**62
 
@@ -26,10 +26,7 @@ class Dated(Protocol):
         """When the row expires; None or ``FOREVER_MS`` if it does not."""
 
 
-Row = TypeVar("Row", bound=Dated)
-
-
-class Layer(NamedTuple, Generic[Row]):
+class Layer[Row: Dated](NamedTuple):
     """What one deck says about one code: a prefix with a condition."""
 
     start_ms: int
@@ -41,7 +38,7 @@ class Layer(NamedTuple, Generic[Row]):
     """The rates that the deck quotes as the old ones. They apply only where no other rate does."""
 
 
-class Span(NamedTuple, Generic[Row]):
+class Span[Row: Dated](NamedTuple):
     """The time in which a row applies."""
 
     from_ms: int
@@ -49,7 +46,9 @@ class Span(NamedTuple, Generic[Row]):
     row: Row
 
 
-def visible_spans(layers: Iterable[Layer[Row]], from_ms: int = 0, until_ms: int = FOREVER_MS) -> list[Span[Row]]:
+def visible_spans[Row: Dated](
+    layers: Iterable[Layer[Row]], from_ms: int = 0, until_ms: int = FOREVER_MS
+) -> list[Span[Row]]:
     """Return the rows that apply to a code between two instants, the earliest first. layers: the latest first."""
     spans: list[Span[Row]] = []
     prior_spans: list[Span[Row]] = []
@@ -70,7 +69,7 @@ def visible_spans(layers: Iterable[Layer[Row]], from_ms: int = 0, until_ms: int 
     return spans
 
 
-def _spans_within(rows: Sequence[Row], from_ms: int, until_ms: int) -> Iterator[Span[Row]]:
+def _spans_within[Row: Dated](rows: Sequence[Row], from_ms: int, until_ms: int) -> Iterator[Span[Row]]:
     for following, row in enumerate(rows, 1):
         next_row_ms = rows[following].from_ms if following < len(rows) else FOREVER_MS
         expiry_ms = FOREVER_MS if row.until_ms is None else row.until_ms
@@ -80,7 +79,7 @@ def _spans_within(rows: Sequence[Row], from_ms: int, until_ms: int) -> Iterator[
             yield Span(start_ms, end_ms, row)
 
 
-def _uncovered_parts(wanted: Span[Row], covered: Sequence[Span[Row]]) -> Iterator[Span[Row]]:
+def _uncovered_parts[Row: Dated](wanted: Span[Row], covered: Sequence[Span[Row]]) -> Iterator[Span[Row]]:
     gap_starts = [0, *(span.until_ms for span in covered)]
     gap_ends = [*(span.from_ms for span in covered), FOREVER_MS]
     for gap_start_ms, gap_end_ms in zip(gap_starts, gap_ends, strict=True):

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import ledgerd
 from ledger.errors import ConfigError, LedgerError
@@ -23,8 +23,6 @@ from ledgerd.client.outcome import SubmitResult
 from ledgerd.client.record_encoding import RECORDS_PATH
 from ledgerd.client.record_stream import RecordStream
 from ledgerd.client.submission import TIMEOUT_S
-
-T = TypeVar("T")
 
 TOKEN_HINTS: Final = {
     401: (
@@ -93,7 +91,7 @@ class Client(ledgerd.Client):
     def _at(self, url: str) -> Client:
         return Client(url, self._token)
 
-    def _run(self, steps: Steps[T]) -> T:
+    def _run[T](self, steps: Steps[T]) -> T:
         with self._convert_errors():
             return super()._run(steps)
 

@@ -5,7 +5,7 @@ Source: docs/develop/api.md, "Light clients".
 
 from __future__ import annotations
 
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from consensus.voting_set_proof import VotingProof
 from ledger.block import SealedHeader
@@ -14,8 +14,6 @@ from ledger.errors import EncodingError, InvalidProof
 from ledger.readable_json import from_readable, parse_json
 from ledgerd.audit.light.client import LightSource
 from ledgerd.remote.api_client import Client
-
-T = TypeVar("T")
 
 ANSWER_BYTES_MAX: Final = 4 << 20
 """Maximum number of bytes that are read of an answer."""
@@ -64,7 +62,7 @@ class ApiSource(LightSource):
             raise InvalidProof("unexpected response", where=path, expected=f"an object with {name!r}")
         return document[name]
 
-    def _read(self, value: Any, kind: type[T], name: str) -> T:
+    def _read[T](self, value: Any, kind: type[T], name: str) -> T:
         try:
             return from_readable(value, kind)
         except EncodingError as error:

@@ -7,15 +7,13 @@ from collections.abc import Coroutine, Iterator
 from concurrent.futures import CancelledError
 from contextlib import contextmanager, suppress
 from http import HTTPStatus
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 from ledgerd.base.http.local_api import LocalApi
 from ledgerd.client.connection_errors import no_answer_error
 from ledgerd.client.node_requests import Answer, Request, response_error
 from ledgerd.client.submission import TIMEOUT_S
 from ledgerd.remote.api_client import STREAM_SILENCE_S, Client
-
-T = TypeVar("T")
 
 
 class LocalClient(Client):
@@ -53,7 +51,7 @@ class LocalClient(Client):
         """Not available: within the process, subscribe at the node."""
         raise NotImplementedError
 
-    def _in_loop(self, work: Coroutine[Any, Any, T], timeout_s: float) -> T:
+    def _in_loop[T](self, work: Coroutine[Any, Any, T], timeout_s: float) -> T:
         """Return the result of a coroutine. Raises NodeError."""
         try:
             result = asyncio.run_coroutine_threadsafe(work, self._api.loop)

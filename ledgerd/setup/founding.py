@@ -141,7 +141,7 @@ def parse_public_key(text: str, *, where: str) -> bytes:
     try:
         key = bytes.fromhex(text)
         check_public_key(key)
-    except (ValueError, LedgerError):
+    except ValueError, LedgerError:
         raise ConfigError(
             "invalid P-256 public key", where=where, expected="a compressed point, 66 hex digits", actual=text
         ) from None
@@ -160,7 +160,7 @@ def _public_key_from_pem(data: bytes, *, where: str) -> bytes:
         return PrivateKey.from_pem(data, where=where).public_key
     try:
         key = serialization.load_pem_public_key(data)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         key = None
     if not isinstance(key, ec.EllipticCurvePublicKey) or not isinstance(key.curve, ec.SECP256R1):
         raise ConfigError("invalid P-256 public key", where=where, expected="PEM, or 66 hex digits")

@@ -117,7 +117,7 @@ class Proxy:
             async with asyncio.timeout(patience_s):
                 connection = await self._connection()
                 body = await self._answer(connection, request)
-        except (TimeoutError, OSError):
+        except TimeoutError, OSError:
             if connection is not None:
                 self._leave(connection)
             elif path == "announce":
@@ -169,7 +169,7 @@ class Proxy:
             try:
                 async with asyncio.timeout(LATE_S):
                     connection = await self._connection()
-            except (TimeoutError, OSError):
+            except TimeoutError, OSError:
                 await asyncio.sleep(1)
                 continue
             if not self._late:

@@ -15,7 +15,7 @@ from decimal import Decimal
 from http import HTTPStatus
 from pathlib import Path
 from random import Random
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from benchmarks.carrier_directories import make_carriers
 from benchmarks.processes import end, tree_cpu_s, written_bytes
@@ -24,8 +24,6 @@ from ledgerd.carrier.mediation.trunks.trunks_file import write_trunks
 from ledgerd.intake.agent.inputs.file_feed import AgentConnection
 from ledgerd.intake.cdr.trunks.assigned import Trunk
 from ledgerd.remote import ApiFault, Client
-
-T = TypeVar("T")
 
 SEED: Final = 13
 SUBSCRIBERS: Final = 250_000
@@ -90,7 +88,7 @@ def body_of(calls: Sequence[Call]) -> bytes:
     return b"[" + b",".join(call.cdr for call in calls) + b"]"
 
 
-def until(read: Callable[[], T], pause_s: float = POLL_S) -> T:
+def until[T](read: Callable[[], T], pause_s: float = POLL_S) -> T:
     """Return the first true result. A service refuses requests while it starts. Raises RuntimeError."""
     deadline_s, last = time.monotonic() + WAIT_S, object()
     while time.monotonic() < deadline_s:

@@ -8,15 +8,13 @@ import contextlib
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import aiohttp
 import msgspec
 
 from benchmarks.load import FINISH_S, PAUSE_S, REQUESTS
 from benchmarks.processes import cpu_s
-
-T = TypeVar("T")
 
 POLL_S: Final = 0.05
 """How often the validators are asked for their height. Their event stream would send all records back."""
@@ -161,7 +159,7 @@ class Validators:
         return sum(map(cpu_s, self._pids))
 
 
-async def connected(urls: Sequence[str], pids: Sequence[int], use: Callable[[Validators], Awaitable[T]]) -> T:
+async def connected[T](urls: Sequence[str], pids: Sequence[int], use: Callable[[Validators], Awaitable[T]]) -> T:
     """Wait until a network makes blocks, and use it."""
     async with aiohttp.ClientSession() as session:
         validators = Validators(session, urls, pids)

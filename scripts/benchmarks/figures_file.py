@@ -73,7 +73,7 @@ def _describe_commit() -> str:
     """Return the short commit ID, or nothing outside a Git checkout."""
     try:
         done = subprocess.run(["git", "rev-parse", "--short=8", "HEAD"], cwd=ROOT, capture_output=True, check=True)
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return ""
     return done.stdout.decode().strip()
 

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import os
-from typing import Final, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 SMOKE_VARIABLE: Final = "LEDGERD_BENCH_SMOKE"
 """Set in the environment of a smoke run, so that every process of it uses the same sizes."""
 SIZE_VARIABLE: Final = "LEDGERD_BENCH_SIZE"
 
 
-def scaled(full: T, smoke: T) -> T:
+def scaled[T](full: T, smoke: T) -> T:
     """Return the value for this run."""
     return smoke if os.environ.get(SMOKE_VARIABLE) else full
 

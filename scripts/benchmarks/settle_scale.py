@@ -21,7 +21,7 @@ from contextlib import closing
 from hashlib import sha256
 from multiprocessing import get_context
 from pathlib import Path
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from benchmarks.report import Figure
 from benchmarks.scale import scaled, sized
@@ -48,8 +48,6 @@ from ledgerd.carrier.settlement.calls.live_matching import HashedCalledNumber, L
 from ledgerd.commands import GC_OBJECTS
 from ledgerd.intake.cdr.day_keys import key_of_day
 from ledgerd.setup.cluster import make_cluster
-
-T = TypeVar("T")
 
 OURS: Final = "carrier"
 PARTNERS: Final = [f"partner-{number:02}" for number in range(20)]
@@ -264,7 +262,7 @@ def _peak_mb() -> float:
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
 
 
-def _in_new_process(function: Callable[[Path, Genesis], T], directory: Path, genesis: Genesis) -> T:
+def _in_new_process[T](function: Callable[[Path, Genesis], T], directory: Path, genesis: Genesis) -> T:
     """Call a function in a process that collects garbage as ``ledger-settle`` does."""
     with ProcessPoolExecutor(1, get_context("spawn"), gc.set_threshold, (GC_OBJECTS,)) as executor:
         return executor.submit(function, directory, genesis).result()

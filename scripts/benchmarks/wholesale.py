@@ -29,7 +29,9 @@ def run() -> list[Figure]:
             steady_us = service.measure_call_us(seconds, interval_s=1)
         count = CALLS + CALLS_PER_S * STEADY_S
         call_bytes = (service.stored_bytes() - empty_bytes) / count
-        vault_bytes, router_bytes = (growth / count for growth in map(sub, service.vault_bytes(), empty_vaults))
+        vault_bytes, router_bytes = (
+            growth / count for growth in map(sub, service.vault_bytes(), empty_vaults, strict=False)
+        )
         with service.running():
             import_us = service.measure_import_us(CALLS // 2)
     label = f"the reference carrier with {SHAPE.partners} partners"

@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from benchmarks.scale import scaled
-
-T = TypeVar("T")
 
 WIDTHS: Final = scaled((1, 2, 4, 8, 16), (1,))
 """Factors for the records under way, or for the number of senders."""
 RISE_MIN: Final = 1.05
 
 
-def widen(measure: Callable[[int], T], rates_of: Callable[[T], Sequence[float]]) -> dict[int, T]:
+def widen[T](measure: Callable[[int], T], rates_of: Callable[[T], Sequence[float]]) -> dict[int, T]:
     """Return the result at each width, up to the first at which no rate is a twentieth above its best so far."""
     results: dict[int, T] = {}
     for width in WIDTHS:

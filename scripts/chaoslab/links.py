@@ -172,7 +172,7 @@ class Links:
                 elif not self._pulled[way]:
                     async with asyncio.timeout(self._chance.choice(RESET_AFTER_S) if self._resetting[way] else None):
                         await self._relay(way, reader, writer, target)
-            except (asyncio.CancelledError, TimeoutError):
+            except asyncio.CancelledError, TimeoutError:
                 pass  # The link was broken.
             finally:
                 running.discard(task)

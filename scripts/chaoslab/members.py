@@ -115,7 +115,7 @@ def _tried(is_so: Callable[[], bool]) -> bool:
     """Tell whether something is so; it is not while nobody answers."""
     try:
         return is_so()
-    except (LedgerError, TimeoutError, subprocess.TimeoutExpired):
+    except LedgerError, TimeoutError, subprocess.TimeoutExpired:
         return False
 
 

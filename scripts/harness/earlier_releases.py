@@ -43,18 +43,10 @@ def commit_of(release: str) -> str:
     ]
 
 
-def unpack(archive: tarfile.TarFile, folder: Path) -> None:
-    """Unpack an archive of our own; Debian 12's Python has no filters yet, and later ones ask for one."""
-    if hasattr(tarfile, "data_filter"):
-        archive.extractall(folder, filter="data")
-    else:
-        archive.extractall(folder)  # noqa: S202 - from our own history
-
-
 def unpack_commit(commit: str, folder: Path, *parts: str) -> Path:
     """Unpack a commit, or only ``parts`` of it, into a folder, and return that. Raises UnknownCommitError."""
     with tarfile.open(fileobj=io.BytesIO(_git("archive", commit, *parts))) as archive:
-        unpack(archive, folder)
+        archive.extractall(folder, filter="data")
     return folder
 
 

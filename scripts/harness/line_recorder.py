@@ -29,16 +29,8 @@ def open_marks(directory: str) -> dict[str, memoryview]:
 
 
 def start() -> None:
-    """Record the lines of this process, its threads and its forks from now on."""
+    """Record the lines of this process, its threads and its forks from now on. Only a line's first run costs time."""
     marks_by_path = open_marks(os.environ[DIRECTORY_VARIABLE])
-    if sys.version_info >= (3, 12):
-        _monitor(marks_by_path)
-    else:
-        _trace(marks_by_path)
-
-
-def _monitor(marks_by_path: dict[str, memoryview]) -> None:
-    """Record with ``sys.monitoring``: a line costs time only when it is first executed."""
     monitoring = sys.monitoring
     tool = monitoring.COVERAGE_ID
     if monitoring.get_tool(tool):  # A virtual environment reads its .pth files twice.
@@ -59,19 +51,3 @@ def _monitor(marks_by_path: dict[str, memoryview]) -> None:
     monitoring.register_callback(tool, monitoring.events.PY_START, on_call)
     monitoring.register_callback(tool, monitoring.events.LINE, on_line)
     monitoring.set_events(tool, monitoring.events.PY_START)
-
-
-def _trace(marks_by_path: dict[str, memoryview]) -> None:
-    """Record with ``sys.settrace``, which makes Python code several times slower."""
-    import threading
-
-    def on_event(frame, event: str, _argument: object) -> object:
-        marks = marks_by_path.get(frame.f_code.co_filename)
-        if marks is None:
-            return None
-        if event == "line" and frame.f_lineno < len(marks):
-            marks[frame.f_lineno] = 1
-        return on_event
-
-    threading.settrace(on_event)
-    sys.settrace(on_event)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
 import os
 import subprocess
 from collections.abc import Iterator
@@ -12,9 +11,7 @@ from typing import Final
 
 TEST_NETWORK: Final = "198.18.0"
 """The first three bytes of the addresses in namespaces. The range is reserved for tests of networks (RFC 2544)."""
-_CLONE_NEWNET: Final = 0x40000000
 _CURRENT: Final = "/proc/thread-self/ns/net"
-_LIBC: Final = ctypes.CDLL(None, use_errno=True)
 
 
 def create_namespace(stack: ExitStack) -> int:
@@ -23,7 +20,7 @@ def create_namespace(stack: ExitStack) -> int:
     Raises OSError, SubprocessError.
     """
     with _returning():
-        _call("unshare", _CLONE_NEWNET)
+        os.unshare(os.CLONE_NEWNET)
         namespace = os.open(_CURRENT, os.O_RDONLY)
         stack.callback(os.close, namespace)
         run_ip("link set lo up")
@@ -34,7 +31,7 @@ def create_namespace(stack: ExitStack) -> int:
 def entered(namespace: int) -> Iterator[None]:
     """Move this thread into a namespace. The sockets that it opens and the programs that it starts remain there."""
     with _returning():
-        _call("setns", namespace, _CLONE_NEWNET)
+        os.setns(namespace, os.CLONE_NEWNET)
         yield
 
 
@@ -50,17 +47,10 @@ def _returning() -> Iterator[None]:
     origin = os.open(_CURRENT, os.O_RDONLY)
     try:
         # Fail now if there is no way back, as in a user namespace that does not own the current network.
-        _call("setns", origin, _CLONE_NEWNET)
+        os.setns(origin, os.CLONE_NEWNET)
         try:
             yield
         finally:
-            _call("setns", origin, _CLONE_NEWNET)
+            os.setns(origin, os.CLONE_NEWNET)
     finally:
         os.close(origin)
-
-
-def _call(name: str, *arguments: int) -> None:
-    """Call a function of the C library that Python has from 3.12 on. Raises OSError."""
-    if getattr(_LIBC, name)(*arguments):
-        error = ctypes.get_errno()
-        raise OSError(error, os.strerror(error), name)

@@ -286,7 +286,7 @@ def exit_quickly(status: int) -> NoReturn:
     try:
         sys.stdout.flush()
         sys.stderr.flush()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         sys.exit(status)  # Python reports it
     os._exit(status)
 

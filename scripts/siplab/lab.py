@@ -51,7 +51,7 @@ def main(arguments: list[str] | None = None) -> int:
     except LabError as error:
         print(f"sip-lab: {error}", file=sys.stderr)
         return 1
-    except (KeyboardInterrupt, asyncio.CancelledError):
+    except KeyboardInterrupt, asyncio.CancelledError:
         print("sip-lab: interrupted; all processes have been stopped", file=sys.stderr)
         return 130
 

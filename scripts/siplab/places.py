@@ -70,7 +70,7 @@ def places_for(count: int) -> Iterator[Sequence[Place]]:
     with ExitStack() as stack:
         try:
             places = _namespaces(count, stack)
-        except (OSError, subprocess.SubprocessError):
+        except OSError, subprocess.SubprocessError:
             places = own_addresses(count)
         yield places
 

@@ -222,8 +222,10 @@ async def check_the_documents(alpha, beta):
     for wanted in (*cells, f"{amount} EUR", "alpha pays beta", "billing-alpha", "billing-beta", "Accepted dispute"):
         assert wanted in text
     with CalamineWorkbook.from_filelike(BytesIO(await alpha.download("Excel"))) as book:
-        _, *lines, last = book.get_sheet_by_name("Amount to pay").to_python()
-        assert len(book.get_sheet_by_name("Differences").to_python()) == 1 + len(SHORTER_FOR_ALPHA)
+        _, *lines, last = book.get_sheet_by_name("Amount to pay", load_merged_cells=False).to_python()
+        assert len(book.get_sheet_by_name("Differences", load_merged_cells=False).to_python()) == 1 + len(
+            SHORTER_FOR_ALPHA
+        )
     assert [line[3] for line in lines] == cells
     assert sum(Decimal(str(line[7])) for line in lines) == Decimal(str(last[7])) == amount
     for analyst in (alpha, beta):

@@ -148,7 +148,7 @@ NAMES: Final = [
 ]
 
 TARGETS: Final = (
-    *chain.from_iterable(map(targets_of, ADAPTERS, NAMES)),
+    *chain.from_iterable(map(targets_of, ADAPTERS, NAMES, strict=False)),
     Target("topic-message", lambda: [value for value, _ in FORMS.values() if value], check_message),
     Target("radius-request", lambda: [radius_request()], check_radius, (EncodingError,)),
     Target("capture", captures, partial(check_text, make_hep({})), (EncodingError,)),

@@ -11,6 +11,7 @@ import struct
 import tarfile
 import zlib
 from collections.abc import Iterator
+from compression import zstd
 from contextlib import contextmanager
 from functools import cache
 from pathlib import Path
@@ -24,7 +25,6 @@ from ledger.genesis import chain_id_of, genesis_from_json
 from ledger.state_entries import VotingEntry
 from ledger.storage.leveldb_log_repair import cut_unfinished_write
 from ledger.storage.segments import Segments, bodies_at
-from ledger.util.zstandard import zstd
 from ledgerd.audit.archive import archive_file
 from ledgerd.audit.archive.archive_file import ArchivedBlock, ArchiveProof, ArchiveReader, FrameType, Span
 from ledgerd.audit.chain.export import ExportReader, export_block, export_finality, make_preamble

@@ -100,7 +100,7 @@ class Server:
                 return False
         try:
             self.connect().close()
-        except (psycopg.OperationalError, pymysql.OperationalError):
+        except psycopg.OperationalError, pymysql.OperationalError:
             return False
         return True
 

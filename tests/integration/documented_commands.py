@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 ROOT: Final = Path(__file__).parents[2]
 TYPED: Final = (
-    r"ledger[\w-]*|cat|cd|cp|curl|export|install|mkdir|openssl|python3?|sed|tail|test|xargs|\$EDITOR|[A-Z_]+=.*"
+    r"ledger[\w-]*|cat|cd|cp|curl|export|install|mkdir|openssl|python[\d.]*|sed|tail|test|xargs|\$EDITOR|[A-Z_]+=.*"
 )
 """Programs that tests may run, by how a line begins."""
 OTHERS: Final = (

@@ -15,7 +15,7 @@ import threading
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 import pytest
 from harness.local_processes import LocalNode
@@ -29,7 +29,6 @@ from p2p.messages import Message
 from p2p.transport import Transport, TransportConfig
 from tests.waiting import WAIT_S, wait_until
 
-T = TypeVar("T")
 CHUNK_BYTES = 64 * 1024
 CALL_SECONDS = 20
 NOWHERE = "ws://127.0.0.1:9"
@@ -52,11 +51,11 @@ class Loop:
         self._thread.join(CALL_SECONDS)
         self._loop.close()
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine there and return its result."""
         return asyncio.run_coroutine_threadsafe(work, self._loop).result(CALL_SECONDS)
 
-    def call(self, function: Callable[..., T], *arguments: Any) -> T:
+    def call[T](self, function: Callable[..., T], *arguments: Any) -> T:
         """Call a function there and return its result."""
 
         async def work() -> T:

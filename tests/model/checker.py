@@ -11,24 +11,20 @@ import gc
 from collections.abc import Hashable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 STATES_MAX = 2_000_000
 """A model that has more was not made small enough; a state takes about half a kilobyte."""
 
-S = TypeVar("S", bound=Hashable)
-A = TypeVar("A")
-A_co = TypeVar("A_co", covariant=True)
 
-
-class Model(Protocol[S, A_co]):
+class Model[S: Hashable, A](Protocol):
     """What is explored: a graph of states S with actions as edges."""
 
     def initial(self) -> Iterable[S]:
         """Return where it begins."""
         ...
 
-    def successors(self, state: S) -> Iterable[tuple[A_co, S]]:
+    def successors(self, state: S) -> Iterable[tuple[A, S]]:
         """Return every action that may happen in ``state``, with the state after it."""
         ...
 
@@ -50,7 +46,7 @@ class NotASymmetry(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Violation(Generic[S, A]):
+class Violation[S: Hashable, A]:
     """A bad state and a shortest way to it.
 
     Attributes:
@@ -70,7 +66,7 @@ class Violation(Generic[S, A]):
 
 
 @dataclass(frozen=True, slots=True)
-class Exploration(Generic[S, A]):
+class Exploration[S: Hashable, A]:
     """What an exploration found.
 
     Attributes:
@@ -97,7 +93,7 @@ def _without_collector() -> Iterator[None]:
 
 
 @_without_collector()
-def explore(model: Model[S, A], states_max: int = STATES_MAX) -> Exploration[S, A]:
+def explore[S: Hashable, A](model: Model[S, A], states_max: int = STATES_MAX) -> Exploration[S, A]:
     """Visit every state of ``model``, or stop at the first bad one. Raises TooLarge."""
     came_from: dict[S, S | None] = {}
     level: list[S] = []
@@ -131,7 +127,7 @@ def explore(model: Model[S, A], states_max: int = STATES_MAX) -> Exploration[S, 
     return Exploration(len(came_from), transitions, depth, None)
 
 
-def _way_to(model: Model[S, A], state: S, came_from: dict[S, S | None], what: str) -> Violation[S, A]:
+def _way_to[S: Hashable, A](model: Model[S, A], state: S, came_from: dict[S, S | None], what: str) -> Violation[S, A]:
     """Return a way to ``state`` in which every producer keeps its name. Raises NotASymmetry."""
     path = [state]
     while (before := came_from[path[-1]]) is not None:

@@ -17,7 +17,7 @@ from ledgerd.base.runtime.keyfile import SECRET_BYTES
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
     # With several workers, a test's group is appended to its name.
-    seeded = random.Random(item.nodeid.partition("@")[0])
+    seeded = random.Random(item.nodeid)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("ledgerd.carrier.installation.creation.new_secret", partial(seeded.randbytes, SECRET_BYTES))
         return (yield)

@@ -4,7 +4,6 @@ import sys
 from contextlib import contextmanager
 
 EVENTS = frozenset({"socket.__new__", "subprocess.Popen", "os.fork", "time.sleep"})
-"""Python reports sleeps from version 3.13 on."""
 _lists = []
 
 

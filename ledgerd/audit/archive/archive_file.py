@@ -22,9 +22,10 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Iterable, Iterator
+from compression import zstd
 from enum import IntEnum
 from itertools import pairwise
-from typing import Annotated, Final, NamedTuple, Protocol, TypeVar
+from typing import Annotated, Final, NamedTuple, Protocol
 
 from msgspec import Meta
 
@@ -37,12 +38,9 @@ from ledger.state.state_tree import DEPTH_MAX
 from ledger.state_entries import KeyEntry
 from ledger.storage.store import Store
 from ledger.transaction import Transaction
-from ledger.util.zstandard import zstd
 from ledgerd.audit.chain.raw_blocks import read_raw_block
 from ledgerd.audit.frames import HEADER_BYTES, Frame, FrameReader, Readable, make_frame
 from ledgerd.audit.proofs.final_block import FinalBlock, ProofReader
-
-T = TypeVar("T")
 
 MAGIC: Final = b"ledgerd archive\n"
 ARCHIVE_VERSION: Final = 1
@@ -326,7 +324,7 @@ class ArchiveReader(FrameReader):
             raise self.damage_error("unexpected frame type", at=frame.offset, expected=kind.name)
         return frame
 
-    def _unpack(self, frame: Frame, kind: type[T]) -> T:
+    def _unpack[T](self, frame: Frame, kind: type[T]) -> T:
         """Decompress a frame, a section of the file, and return its contents as ``kind``."""
         unpacker = zstd.ZstdDecompressor()
         try:
@@ -337,7 +335,7 @@ class ArchiveReader(FrameReader):
             raise self.damage_error("decompression failed: the data is too large or incomplete", frame.offset)
         return self._decode(Frame(frame.kind, data, frame.offset), kind)
 
-    def _decode(self, frame: Frame, kind: type[T]) -> T:
+    def _decode[T](self, frame: Frame, kind: type[T]) -> T:
         try:
             return decode(frame.payload, kind)
         except EncodingError as error:

@@ -17,14 +17,12 @@ from hashlib import sha256
 from pathlib import Path
 from queue import Empty, SimpleQueue
 from secrets import token_hex
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from ledger.errors import ConfigError, StoreDamaged, StoreError
 from ledger.storage.durable_files import disk_errors, sync_directory
 from ledgerd.audit.archive.archive_file import ArchiveReader, Seekable
 from ledgerd.audit.archive.uploads import PARTIAL_SUFFIX, create_folder, upload
-
-T = TypeVar("T")
 
 READ_BYTES: Final = 1 << 20
 TIMEOUT_S: Final = 60.0
@@ -238,7 +236,7 @@ class _StoreTimeout(Exception):
     """A remote store did not answer within the time limit."""
 
 
-def _with_timeout(timeout_s: float, operation: Callable[[], T]) -> T:
+def _with_timeout[T](timeout_s: float, operation: Callable[[], T]) -> T:
     """Call ``operation`` in a thread, and return its result.
 
     Raises _StoreTimeout after ``timeout_s``; the thread is left running.

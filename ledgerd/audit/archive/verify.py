@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec import to_builtins
@@ -52,8 +52,6 @@ from ledgerd.audit.chain.auditor import decode_part
 from ledgerd.audit.chain.report import format_time
 from ledgerd.audit.proofs.voting_sets import check_final_block, check_set_change, genesis_voting_set
 from ledgerd.audit.unchecked import Unchecked
-
-T = TypeVar("T")
 
 
 @dataclass(slots=True)

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TypeVar
 
 from consensus.block_checks import check_carried_certificate, check_slot
 from consensus.epochs import Schedule, producer_at
@@ -39,8 +38,6 @@ from ledger.transaction import Transaction
 from ledgerd.audit.chain.prechecks import NO_PRECHECKS, BlockPrechecks
 from ledgerd.audit.chain.raw_blocks import RawBlock, RawFinality
 from ledgerd.audit.chain.seen_records import SeenRecords
-
-T = TypeVar("T")
 
 RulesOf = Callable[[State], Rules]
 """Returns the rules for records that apply to the block after the given state of the chain."""
@@ -313,7 +310,7 @@ def _check_equal(name: str, expected: object, actual: object) -> None:
         raise InvalidBlock("the value does not match the chain", where=name, expected=expected, actual=actual)
 
 
-def decode_part(data: bytes, kind: type[T], name: str) -> T:
+def decode_part[T](data: bytes, kind: type[T], name: str) -> T:
     """Decode a part of a block called ``name``. Raises EncodingError with the path of the wrong field."""
     try:
         return decode(data, kind)

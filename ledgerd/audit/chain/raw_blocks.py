@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, NamedTuple, NoReturn, TypeVar
+from typing import Final, NamedTuple, NoReturn
 
 from consensus.held_blocks import read_held_blocks
 from consensus.rows import (
@@ -20,8 +20,6 @@ from ledger.block import BodyItem, Certificate
 from ledger.codec import Bytes32, Count, Wire, decode, decode_noncanonical, encode
 from ledger.errors import EncodingError, LedgerError, StoreDamaged
 from ledger.storage.store import KeySpace, Store, height_key
-
-T = TypeVar("T")
 
 
 class FinalBlockRange(Wire, frozen=True):
@@ -207,7 +205,7 @@ class ReaderThreads:
         self.close()
         self._threads = ThreadPoolExecutor(min(count, READERS_MAX))
 
-    def start_reading(self, readings: Sequence[Callable[[], T]]) -> Callable[[], list[T]]:
+    def start_reading[T](self, readings: Sequence[Callable[[], T]]) -> Callable[[], list[T]]:
         """Call the functions ``readings`` in the threads; return a function that waits for their results.
 
         To save time, that function itself calls those ``readings`` that no thread has begun yet. It returns all results

@@ -116,7 +116,7 @@ class WorkerProcesses(Closable, Pool):
         """Read the next message of a worker, and store the result in its batch."""
         try:
             message = worker.answers.recv_bytes()
-        except (EOFError, OSError):
+        except EOFError, OSError:
             raise _lost_error(worker) from None
         if not worker.is_ready:
             worker.is_ready = message == READY

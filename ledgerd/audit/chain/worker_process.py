@@ -40,7 +40,7 @@ def _read_tasks(tasks: Connection, queue: SimpleQueue[bytes | None]) -> None:
     try:
         while True:
             queue.put(tasks.recv_bytes())
-    except (EOFError, OSError):
+    except EOFError, OSError:
         queue.put(None)
 
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 import itertools
 import threading
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 from consensus.engine import Engine
 from consensus.rows import FINAL_CERTIFICATE, read_block, read_final_point, voting_set_change_key
@@ -27,8 +27,6 @@ from ledger.state_entries import VotingEntry
 from ledger.storage.store import KeySpace, Store, space_range
 from ledgerd.audit.proofs.history_tree import HistoryTree
 
-T = TypeVar("T")
-
 READS_MAX: Final = 20
 """Maximum number of attempts to read a final block with its state while a node may be writing the next one."""
 
@@ -42,7 +40,7 @@ class FinalBlock:
     tree: StateTree
     certificate: Certificate
 
-    def entry(self, kind: type[T], *key: str | bytes) -> T | None:
+    def entry[T](self, kind: type[T], *key: str | bytes) -> T | None:
         """Return the entry of the state under ``key``, None if there is none. Raises StoreDamaged."""
         value = self.tree.get(state_path(*key))
         try:

@@ -68,7 +68,7 @@ def is_signature_valid(public_key: bytes, digest: bytes, signature: bytes) -> bo
         return False
     try:
         return bool(key.verify_digest(signature, digest))
-    except (ecdsa.BadSignatureError, TypeError):
+    except ecdsa.BadSignatureError, TypeError:
         # TypeError: the points add up to infinity, which has no x. The owner of a key can make such signatures.
         return False
 

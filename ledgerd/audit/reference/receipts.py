@@ -200,7 +200,7 @@ def check_revealed_field(document: Any, commitment: bytes) -> Any:
     fields = {name: document[name] for name in ("name", "salt")}
     try:
         fields["value"] = document[kind].encode().hex() if kind == "value" else document[kind]
-    except (AttributeError, UnicodeEncodeError):
+    except AttributeError, UnicodeEncodeError:
         raise Refused("value", "invalid string") from None
     try:
         field = decode(encode(PRIVATE_FIELD.from_json(fields)), PRIVATE_FIELD)

@@ -461,7 +461,7 @@ def decode(data: bytes, kind: FieldType, place: str = "") -> Any:
         value = kind.validate_decoded(msgpack.unpackb(data))
         if encode(value) == data:
             return value
-    except (TypeMismatch, ValueError, TypeError, msgpack.UnpackException):
+    except TypeMismatch, ValueError, TypeError, msgpack.UnpackException:
         pass
     # Something is wrong: read the bytes in their order to find the first error.
     reader = Reader(data)

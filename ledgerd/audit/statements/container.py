@@ -6,7 +6,8 @@ import struct
 from collections import Counter
 from collections.abc import Generator, Iterator
 from hashlib import file_digest
-from typing import Final
+from io import BufferedIOBase
+from typing import Final, cast
 from zipfile import ZipFile
 
 from ledger.errors import InvalidProof
@@ -71,4 +72,4 @@ def read_lines(archive: ZipFile, name: str) -> Generator[str]:
 def hash_file(archive: ZipFile, name: str) -> str:
     """Return the SHA-256 of a file."""
     with archive.open(name) as file:
-        return file_digest(file, "sha256").hexdigest()  # type: ignore[arg-type]
+        return file_digest(cast("BufferedIOBase", file), "sha256").hexdigest()

@@ -76,7 +76,7 @@ def parse_note_key(text: str, *, where: str = "", kinds: Collection[int] = (ED25
         raw = _decode_base64(material, "key")
         key = NoteKey(name, raw[0] if raw else 0, raw[1:])
         is_good = key.kind in kinds and len(key.public_key) == _KEY_BYTES and _is_name(name)
-    except (EncodingError, ValueError):
+    except EncodingError, ValueError:
         is_good = False
     if not is_good or key.key_id.hex() != key_id:
         raise ConfigError(
@@ -105,7 +105,7 @@ class LogKey:
         """Read an unencrypted PKCS #8 PEM key. Raises ConfigError."""
         try:
             key = serialization.load_pem_private_key(data, password=None)
-        except (ValueError, TypeError, UnsupportedAlgorithm):
+        except ValueError, TypeError, UnsupportedAlgorithm:
             key = None
         if not isinstance(key, Ed25519PrivateKey):
             raise ConfigError(
@@ -249,7 +249,7 @@ def _verify_signature(key: NoteKey, line: NoteSignature, text: str) -> VerifiedS
 def _is_valid_ed25519(public_key: bytes, signature: bytes, message: bytes) -> bool:
     try:
         Ed25519PublicKey.from_public_bytes(public_key).verify(signature, message)
-    except (InvalidSignature, ValueError):
+    except InvalidSignature, ValueError:
         return False
     return True
 
@@ -302,7 +302,7 @@ def _decode_base64(text: str, where: str) -> bytes:
     """Decode canonical base64. Raises EncodingError."""
     try:
         data = base64.b64decode(text, validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         data = b""
     if not data or base64.b64encode(data).decode() != text:
         raise EncodingError("invalid base64", where=where)

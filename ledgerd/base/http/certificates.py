@@ -57,7 +57,7 @@ def read_certificate(file: Path, key_file: Path) -> ServerCertificate:
     data = read_private_file(key_file, "certificate's key")
     try:
         key = serialization.load_pem_private_key(data, None)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         raise ConfigError("invalid private key", where=str(key_file), expected="a key in PEM format") from None
     if _public_bytes(key.public_key()) != _public_bytes(first.public_key()):
         raise ConfigError(

@@ -13,7 +13,7 @@ import asyncio
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterable, Sequence
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
-from typing import Any, Final, TypeAlias, cast
+from typing import Any, Final, cast
 
 from aiohttp import web
 from aiohttp.typedefs import Handler
@@ -24,8 +24,8 @@ from ledgerd.base.http.json_responses import HttpConnection
 from ledgerd.base.runtime.clock import steady_ms
 from p2p.rate_limit import RateLimit
 
-Address: TypeAlias = IPv4Address | IPv6Address
-Network: TypeAlias = IPv4Network | IPv6Network
+Address = IPv4Address | IPv6Address
+Network = IPv4Network | IPv6Network
 
 REQUESTS_PER_S: Final = 20
 """Maximum requests of one client in a second: enough for a light client to get 2,560 headers."""

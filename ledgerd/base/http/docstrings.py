@@ -32,7 +32,7 @@ def _field_docstrings(module_name: str) -> dict[str, dict[str, str]]:
     """Return the docstrings of fields by class. Python discards them, so they are read from the source."""
     try:
         module = ast.parse(inspect.getsource(sys.modules[module_name]))
-    except (OSError, TypeError):
+    except OSError, TypeError:
         return {}  # Installed without source: the document is still valid.
     return {
         node.name: {

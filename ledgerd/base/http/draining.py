@@ -25,7 +25,7 @@ def drain_on_shutdown(app: web.Application, timeout_s: float) -> None:
         open_requests.add(ended)
         try:
             return await handler(request)
-        except (LedgerError, web.HTTPException, ConnectionError):
+        except LedgerError, web.HTTPException, ConnectionError:
             raise
         except Exception as error:
             if not is_closed:

@@ -131,7 +131,7 @@ def password_of(credentials: bytes) -> bytes:
     """Return the password in credentials of Basic authentication (RFC 7617), empty if they are invalid."""
     try:
         return base64.b64decode(credentials.strip(), validate=True).partition(b":")[2]
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return b""
 
 

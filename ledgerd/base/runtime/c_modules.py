@@ -26,8 +26,9 @@ def log_missing_modules(part: str) -> None:
     """Log which C modules are missing and how to get them; log nothing if all are there."""
     missing = [name for name in C_MODULES if not _is_usable(name)]
     if missing:
-        packages = dict.fromkeys(" ".join(["gcc python3-dev", *(C_MODULES[name] for name in missing)]).split())
-        install = f"apt install {' '.join(packages)}, then reinstall ledgerd from source"
+        packages = dict.fromkeys(filter(None, (C_MODULES[name] for name in missing)))
+        needed = ", ".join(["GCC 14 or later", "the headers of Python", *packages])
+        install = f"install {needed}, then reinstall ledgerd from source"
         get_log(part).info("C modules missing: records take longer", modules=missing, install=install)
 
 

@@ -151,7 +151,7 @@ def _read_fonts(paths: Iterable[Path]) -> Iterator[tuple[Font, set[int]]]:
                 file.seek(0)
                 fonts = TTCollection(file).fonts if is_collection else [TTFont(file, lazy=True)]
                 tables = [set(font.getBestCmap() or ()) for font in fonts]
-        except (OSError, TTLibError, KeyError, AssertionError):
+        except OSError, TTLibError, KeyError, AssertionError:
             continue
         for number, letters in enumerate(tables):
             yield Font(path, number), letters

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from hashlib import sha256
 from pathlib import Path
-from typing import Annotated, Final, Generic, TypeVar
+from typing import Annotated, Final
 
 import msgspec
 
@@ -58,7 +58,6 @@ def with_included_roles(roles: Iterable[str]) -> frozenset[str]:
     return frozenset(one for role in roles for one in (role, *_INCLUDED.get(role, ())))
 
 
-T = TypeVar("T")
 DEVELOPMENT_MARK = b"DEVELOPMENT ONLY"
 """Text in the first line of each key file of a development network. Such a key is refused without ``--dev``."""
 DEVELOPMENT_NAME = "development"
@@ -168,7 +167,7 @@ def read_secret(path: Path) -> bytes:
     text = read_private_file(path, "member secret", f"Create a secret with: ledgerctl keygen --secret {path}").strip()
     try:
         secret = bytes.fromhex(text.decode("ascii"))
-    except (ValueError, UnicodeDecodeError):
+    except ValueError, UnicodeDecodeError:
         secret = b""
     if len(secret) != SECRET_BYTES:
         raise ConfigError("invalid member secret", where=str(path), expected=f"{SECRET_BYTES} bytes in hex")
@@ -243,7 +242,7 @@ def edit_tokens(path: Path) -> Iterator[list[Token]]:
                 replace_file(path, data)
 
 
-class ReloadableFile(Generic[T]):
+class ReloadableFile[T]:
     """The contents of a small file that may change while the program runs.
 
     Attributes:

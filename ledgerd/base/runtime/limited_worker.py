@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from ledger.errors import InputError, LedgerError, WorkInterrupted
 from ledgerd.base.runtime.process.memory_limit import limit_memory
@@ -28,10 +28,9 @@ _CHECK_INTERVAL_S: Final = 0.02
 _RESERVED_FACTOR: Final = 3
 _OVER_LIMIT_STATUS: Final = 3
 _one_at_a_time: Final = threading.Lock()
-T = TypeVar("T")
 
 
-def read_within_limits(path: Path, read: Callable[[], T]) -> T:
+def read_within_limits[T](path: Path, read: Callable[[], T]) -> T:
     """Return the result of ``read``, which parses the file at ``path``, within the limits on memory and time.
 
     The function and its result must be picklable. Raises LedgerError.
@@ -47,7 +46,7 @@ def read_within_limits(path: Path, read: Callable[[], T]) -> T:
         try:
             worker.send(pickle.dumps((read, folder, MEMORY_BYTES_MAX)))
             result: T | LedgerError = pickle.loads(worker.receive())  # noqa: S301 - from our own child
-        except (EOFError, ConnectionError):
+        except EOFError, ConnectionError:
             # The spreadsheet library aborts if an allocation fails.
             if worker.process.wait() not in {_OVER_LIMIT_STATUS, -signal.SIGABRT}:
                 raise WorkInterrupted("the process that reads the file failed", str(path)) from None
@@ -62,7 +61,7 @@ def read_within_limits(path: Path, read: Callable[[], T]) -> T:
 def _is_small_text(path: Path) -> bool:
     try:
         return path.is_file() and path.stat().st_size <= SMALL_TEXT_BYTES and "\0" not in path.read_text("utf-8")
-    except (OSError, UnicodeDecodeError):
+    except OSError, UnicodeDecodeError:
         return False
 
 

@@ -32,7 +32,7 @@ def program_version() -> str:
 def _released_commit() -> str:
     try:
         return (_PACKAGE / "commit.txt").read_text("ascii").strip()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""
 
 
@@ -40,7 +40,7 @@ def _installed_commit(installed: Distribution) -> str:
     """Return the commit that pip saved (PEP 610), empty if it saved none."""
     try:
         return str(json.loads(installed.read_text("direct_url.json") or "{}")["vcs_info"]["commit_id"])
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return ""
 
 
@@ -52,5 +52,5 @@ def _checked_out_commit() -> str:
     try:
         done = subprocess.run(command, capture_output=True, text=True, timeout=GIT_TIMEOUT_S, check=True)  # noqa: S603
         return done.stdout.strip()
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return ""

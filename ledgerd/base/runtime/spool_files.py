@@ -89,7 +89,7 @@ def read_cursor(directory: Path) -> SpoolPosition | None:
     """
     try:
         cursor = msgspec.json.decode((directory / "cursor").read_bytes(), type=_Cursor)
-    except (FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError):
+    except FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError:
         return None
     position = SpoolPosition(cursor.segment, cursor.offset, cursor.sequence)
     return position if cursor.check == _cursor_checksum(position) and min(position) >= 0 else None

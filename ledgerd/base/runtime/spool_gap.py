@@ -35,7 +35,7 @@ def read_gap(spool: Path) -> SpoolGap | None:
         return msgspec.json.decode((spool / GAP_FILE).read_bytes(), type=SpoolGap)
     except FileNotFoundError:
         return None
-    except (OSError, ValueError, msgspec.DecodeError):
+    except OSError, ValueError, msgspec.DecodeError:
         return SpoolGap(lost_file=str(spool / GAP_FILE))
 
 

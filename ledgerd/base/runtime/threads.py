@@ -5,9 +5,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Awaitable, Callable
-from typing import Protocol, TypeVar
-
-T = TypeVar("T")
+from typing import Protocol
 
 
 class RunBetweenWrites(Protocol):
@@ -20,11 +18,11 @@ class RunBetweenWrites(Protocol):
 class RunInThread(Protocol):
     """A function that runs slow work in a thread."""
 
-    def __call__(self, work: Callable[[], T], /) -> Awaitable[T]:
+    def __call__[T](self, work: Callable[[], T], /) -> Awaitable[T]:
         """Run ``work`` in a thread and return its result."""
 
 
-async def run_in_thread(work: Callable[[], T]) -> T:
+async def run_in_thread[T](work: Callable[[], T]) -> T:
     """Run ``work`` in a thread and return its result.
 
     The program can end before the work is done, because a remote archive, for example, may never answer.

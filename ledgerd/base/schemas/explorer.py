@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, TypeAlias
+from typing import Annotated
 
 from msgspec import Struct
 
@@ -338,7 +338,7 @@ class StatementMatch(Struct, tag_field="kind", tag="statement"):
     is_agreed: bool
 
 
-Match: TypeAlias = BlockMatch | TransactionMatch | RecordMatch | MemberMatch | KeyMatch | StatementMatch
+Match = BlockMatch | TransactionMatch | RecordMatch | MemberMatch | KeyMatch | StatementMatch
 
 
 class Found(Struct):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import Annotated, Any, TypeAlias
+from typing import Annotated, Any
 
 from msgspec import Meta
 
@@ -35,7 +35,7 @@ def matching(pattern: str, example: str = "") -> Meta:
     return Meta(extra_json_schema={"pattern": pattern}, examples=[example] if example else None)
 
 
-JsonObject: TypeAlias = dict[str, Any]
+JsonObject = dict[str, Any]
 Count = Annotated[int, Meta(ge=0)]
 TimeMs = Annotated[int, Meta(ge=0, examples=[1_795_231_128_494])]
 Hex = Annotated[str, matching("^([0-9a-f]{2})*$")]

@@ -192,7 +192,7 @@ def _read_spreadsheet(file: Path, folder: Path) -> list[tuple[str, Path]]:
     try:
         with CalamineWorkbook.from_path(str(file)) as book:
             for number, name in enumerate(book.sheet_names):
-                sheet = book.get_sheet_by_name(name)
+                sheet = book.get_sheet_by_name(name, load_merged_cells=False)
                 # A single row is no table, but beside other sheets it may be a note or a last call.
                 if not sheet.total_height and not (sheet.height and len(book.sheet_names) > 1):
                     continue

@@ -136,7 +136,7 @@ class Account:
                     _decrypt(file, target, self._key, name)
         except FileNotFoundError:
             raise StoreDamaged("the file is missing", where=str(self.path / name)) from None
-        except (InvalidTag, ValueError):
+        except InvalidTag, ValueError:
             raise StoreDamaged("the file was changed or is damaged", where=str(self.path / name)) from None
 
     @cached_property

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from hashlib import sha256
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -25,7 +25,6 @@ from ledgerd.node.backup.installation import BOOKS_HEAD_FILE, BOOKS_LOG_FILE
 EARLIER_BOOKS_FILE: Final = "books.json"
 _RESENT: Final = "Confirmed that the CDRs which the vault had lost were resent"
 _NO_CURRENCY: Final = "XXX"
-T = TypeVar("T")
 
 
 class _StoredEntry(msgspec.Struct, frozen=True):
@@ -52,7 +51,7 @@ class LogEntry(NamedTuple):
         """How a problem names it."""
         return f"{BOOKS_LOG_FILE}, line {self.line}" if self.line else EARLIER_BOOKS_FILE
 
-    def decode(self, kind: type[T]) -> T:
+    def decode[T](self, kind: type[T]) -> T:
         """Return its data. Raises StoreDamaged."""
         try:
             return msgspec.convert(self.data, kind)

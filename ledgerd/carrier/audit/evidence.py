@@ -110,7 +110,7 @@ def _read_item(path: Path) -> _Item:
     for read in readers:
         try:
             return read()
-        except (ValueError, LedgerError):
+        except ValueError, LedgerError:
             continue
     expected = "the JSON report of an audit, a checkpoint, a statement or a time stamp"
     raise ConfigError("unrecognised evidence", where=str(path), expected=expected)

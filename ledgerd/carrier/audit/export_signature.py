@@ -88,7 +88,7 @@ def check_export(
     try:
         stored = msgspec.json.decode((files.root / SIGNATURES_FILE).read_bytes(), type=dict[str, str])
         signatures = {name: bytes.fromhex(signature) for name, signature in stored.items()}
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         signatures = {}
     if not any(
         is_valid_signature(key, digest, signatures.get(chain.name, b""))

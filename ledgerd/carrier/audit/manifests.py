@@ -70,7 +70,7 @@ def check_rows(db: sqlite3.Connection | None, period: Days, findings: Findings) 
         where = f"manifest {number}"
         try:
             manifest = decode(body)
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             findings.fail("rows", where, "the manifest cannot be read")
             last_number = number
             continue

@@ -61,7 +61,7 @@ class References:
             lines = msgspec.json.Decoder(LinkDays).decode_lines(read_links_file(path))
             for link in [] if chain.secret is None else read_reference_secrets(path, chain.secret):
                 self._links[link.member_id].append(link)
-        except (ValueError, ConfigError):
+        except ValueError, ConfigError:
             raise StoreDamaged("the link keys were changed or are damaged", where=str(path)) from None
         self.days = {(line.member_id, line.number): line.day for line in lines}
 

@@ -234,9 +234,9 @@ def read_carrier_name(root: Path) -> str:
     file = root / SETTINGS_FILE
     try:
         return str(tomllib.loads(file.read_text(encoding="utf-8-sig"))["name"])
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         raise ConfigError("expected a carrier's directory, backup or audit export", where=str(root)) from None
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         raise ConfigError("cannot read the carrier's name", where=str(file)) from None
 
 

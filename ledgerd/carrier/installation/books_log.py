@@ -20,7 +20,7 @@ from functools import cached_property, lru_cache
 from hashlib import sha256
 from pathlib import Path
 from threading import RLock
-from typing import Final, Literal, TypeVar
+from typing import Final, Literal
 
 import msgspec
 
@@ -37,7 +37,6 @@ from ledgerd.intake.vault.key_files import derive_key
 from ledgerd.node.backup.installation import BOOKS_HEAD_FILE, BOOKS_LOG_FILE
 
 EntryKind = Literal["record", "period", "conversion", "step", "loss", "activity", "contact"]
-T = TypeVar("T")
 _RESTORE_HINT: Final = f"Restore {BOOKS_LOG_FILE} and {BOOKS_HEAD_FILE} from the same backup"
 RESENT_ACTIVITY: Final = "Confirmed that the CDRs which the vault had lost were resent"
 _SEALED: Final = b'[{"seal":"'
@@ -53,7 +52,7 @@ class LogEntry(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     partner: str = ""
     data: msgspec.Raw
 
-    def decode(self, kind: type[T]) -> T:
+    def decode[T](self, kind: type[T]) -> T:
         """Return the data."""
         return msgspec.json.decode(self.data, type=kind)
 

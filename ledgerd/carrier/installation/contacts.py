@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -29,7 +29,6 @@ from ledgerd.carrier.installation.directory import CONTACTS_FILE, Carrier
 from ledgerd.carrier.installation.mail_server import MAIL_ADDRESS
 from ledgerd.intake.vault.key_files import derive_key
 
-T = TypeVar("T")
 RECIPIENTS_MAX: Final = 10
 CHANGED_HINT: Final = "Check them on the Company details page, and save them again"
 
@@ -150,7 +149,7 @@ def save_contacts(carrier: Carrier, changed: Mapping[str, Contact]) -> None:
         open_books_log(carrier.path).append(write)
 
 
-def read_by_name(path: Path, kind: type[T]) -> dict[str, T]:
+def read_by_name[T](path: Path, kind: type[T]) -> dict[str, T]:
     """Return the values in a JSON file; none if it does not exist. Raises StoreError."""
     data = read_if_present(path)
     try:

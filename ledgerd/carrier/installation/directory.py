@@ -46,7 +46,7 @@ import re
 import shutil
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 import tomlkit
@@ -98,7 +98,6 @@ from ledgerd.setup.carrier_location import (
 from ledgerd.setup.founding import parse_public_key
 from p2p.addresses import LOOPBACK_OF_WILDCARD
 
-S = TypeVar("S", bound=msgspec.Struct)
 CONTACTS_FILE: Final = "contacts.json"
 _FORMATS: Final = {
     "page_url": (r"https?://[^\s/?#]+[^\s?#]*", "a URL such as https://ledger.example.net"),
@@ -226,7 +225,7 @@ class Chain:
             return True
         try:
             return read_own_partner(self.settlement) in account_names(self.carrier.own_chain.settlement)
-        except (StoreError, ValueError):
+        except StoreError, ValueError:
             return False
 
     def as_former(self) -> Chain:
@@ -451,5 +450,5 @@ def find_own_chain(carrier: Carrier, partner: str) -> Chain | None:
     return next((chain for chain in chains if partner and read_own_partner(chain.settlement) == partner), None)
 
 
-def _read_settings(file: Path, kind: type[S]) -> S:
+def _read_settings[S: msgspec.Struct](file: Path, kind: type[S]) -> S:
     return convert_table(read_toml(file), kind, where=str(file))

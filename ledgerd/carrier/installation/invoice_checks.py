@@ -159,7 +159,7 @@ class StoredChecks:
             return None
         try:
             return _cipher(secret).decrypt(data[:_NONCE_BYTES], data[_NONCE_BYTES:], path.name.encode())
-        except (InvalidTag, ValueError):
+        except InvalidTag, ValueError:
             raise StoreDamaged("a file of a check is damaged", where=str(path), hint=_RESTORE_HINT) from None
 
     def resolve(self, check_id: str, actor: str, time_ms: int) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import secrets
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from ledger.errors import StoreDamaged
 from ledger.storage.durable_files import read_json_file
@@ -14,7 +14,6 @@ from ledgerd.carrier.installation.invitations.code import SECRET_BYTES, Code, pi
 from ledgerd.carrier.installation.link_key import certificate_to_pin
 
 CODE_LIFETIME_MS: Final = HOUR_MS
-S = TypeVar("S")
 
 
 def new_code(carrier: Carrier, endpoint: str) -> Code:
@@ -23,6 +22,6 @@ def new_code(carrier: Carrier, endpoint: str) -> Code:
     return Code(endpoint, pin_of(certificate), secrets.token_bytes(SECRET_BYTES))
 
 
-def read_link_file(path: Path, kind: type[S], hint: str) -> S | None:
+def read_link_file[S](path: Path, kind: type[S], hint: str) -> S | None:
     """Return a file's contents, None if it is missing. hint: what to do if it is damaged. Raises StoreError."""
     return read_json_file(path, kind, StoreDamaged("the file is damaged", where=str(path), hint=hint))

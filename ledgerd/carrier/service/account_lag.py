@@ -52,7 +52,7 @@ class _ChainLag:
         follower = self._runner.settlement.follower
         try:
             return follower is not None and follower.wait_until_synced(height, 0)
-        except (LedgerError, duckdb.Error):
+        except LedgerError, duckdb.Error:
             # The database is damaged, or has just been closed.
             return False
 

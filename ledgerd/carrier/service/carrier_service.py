@@ -13,7 +13,7 @@ from contextlib import AsyncExitStack
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from aiohttp import web
 
@@ -59,7 +59,6 @@ from p2p.transport import Transport
 
 POLL_S: Final = 1.0
 """How often the directory is checked for changes."""
-T = TypeVar("T")
 
 
 class _Started(NamedTuple):
@@ -157,7 +156,7 @@ class CarrierService:
         if not has_failed:
             self._log.info("configuration reloaded")
 
-    async def read_router(self, read: Callable[[Router], T]) -> T:
+    async def read_router[T](self, read: Callable[[Router], T]) -> T:
         """Return ``read(router)``, called in a thread. Waits while the router is being replaced."""
         async with self._intake_lock:
             return await asyncio.to_thread(read, self.router)

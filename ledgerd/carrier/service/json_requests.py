@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from aiohttp import web
@@ -13,10 +13,9 @@ from ledger.errors import ConfigError, FieldError, LedgerError, PeerError
 from ledgerd.base.http.request_bodies import read_body
 
 BODY_BYTES_MAX: Final = 4096
-T = TypeVar("T")
 
 
-async def read_json(request: web.Request, kind: type[T], *, bytes_max: int = BODY_BYTES_MAX) -> T:
+async def read_json[T](request: web.Request, kind: type[T], *, bytes_max: int = BODY_BYTES_MAX) -> T:
     """Return the body of a request. Raises FieldError."""
     body = await read_body(request, content_type="application/json", bytes_max=bytes_max)
     try:
@@ -25,7 +24,7 @@ async def read_json(request: web.Request, kind: type[T], *, bytes_max: int = BOD
         raise FieldError(f"invalid request: {error}", where="body") from None
 
 
-def read_query(request: web.Request, kind: type[T]) -> T:
+def read_query[T](request: web.Request, kind: type[T]) -> T:
     """Return the query parameters of a request. Raises FieldError."""
     try:
         return msgspec.convert(dict(request.query), kind, strict=False)

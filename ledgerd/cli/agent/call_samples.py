@@ -16,7 +16,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from itertools import islice
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from ledger.errors import ConfigError, EncodingError
 from ledgerd.base.runtime.clock import now_ms
@@ -57,7 +57,6 @@ from ledgerd.intake.config.options import AgentConfig
 from ledgerd.intake.kafka.clients import read_newest_messages
 from ledgerd.intake.kafka.topic_address import parse_topic_address
 
-T = TypeVar("T")
 CALLS_MAX: Final = 10
 SAMPLE_DOCUMENTS_MAX: Final = 200
 """Maximum number of CDRs to read from a source: enough to see which data its calls lack."""
@@ -131,7 +130,7 @@ def read_sample(
     return CallSample(call_source, [])
 
 
-def _listen(address: str, sampling: Coroutine[object, object, T]) -> T:
+def _listen[T](address: str, sampling: Coroutine[object, object, T]) -> T:
     """Return what arrives at a port. Raises ConfigError if it cannot be opened."""
     with listen_errors(address, "Stop the program that listens there, which may be your agent, or choose another port"):
         return asyncio.run(sampling)

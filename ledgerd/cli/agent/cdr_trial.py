@@ -219,7 +219,7 @@ def find_field_value(document: bytes, where: str) -> str:
     """Return the value of the field that an error names; empty if the field is not found."""
     try:
         row: Any = msgspec.json.decode(document)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, ValueError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError, ValueError:
         return ""
     if isinstance(row, list) and len(row) == 2:
         row = row[1]

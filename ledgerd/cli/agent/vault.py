@@ -162,7 +162,7 @@ def check_disclosed(
         said = document["value"]
         path = [bytes.fromhex(step) for step in document["path"]]
         root = bytes.fromhex(commitment)
-    except (msgspec.MsgspecError, KeyError, TypeError, AttributeError, ValueError):
+    except msgspec.MsgspecError, KeyError, TypeError, AttributeError, ValueError:
         raise ConfigError("invalid disclosure", where=file, expected="the output of vault disclose") from None
     check_field(field, path, root)
     text = _decode_text(field.value)

@@ -149,7 +149,7 @@ def _decode_phone_link(link: str) -> tuple[str, bytes]:
     try:
         data = urlsafe_b64decode(text + "=" * (-len(text) % 4))
         digits, _, made = msgspec.msgpack.decode(data, type=tuple[str, bytes, NumberCertificate])
-    except (ValueError, msgspec.DecodeError):
+    except ValueError, msgspec.DecodeError:
         digits = ""
     if not digits or digits_of(f"+{digits}") != digits:
         raise ConfigError("the link is incomplete or damaged", where="LINK")

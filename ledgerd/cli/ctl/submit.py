@@ -87,11 +87,11 @@ def _parse_single_json(data: bytes) -> Iterable[Any]:
     """Return the JSON documents of a file that is an array or a single document; none for any other file."""
     try:
         return map(json.loads, map(bytes, msgspec.json.decode(data, type=list[msgspec.Raw])))
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         pass
     try:
         value = json.loads(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return ()
     return value if isinstance(value, list) else () if value is None else (value,)
 

@@ -201,7 +201,7 @@ def _parse_expiry_time(text: str, where: str) -> int:
     """Return an expiry time in UTC milliseconds. Raises ConfigError if it is invalid or past."""
     try:
         ends_ms = parse_time_ms(text)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise ConfigError("invalid time", where=where, expected=WHEN, actual=text) from None
     if ends_ms <= now_ms():
         hint = "To revoke a token immediately: ledgerctl token revoke NAME --file FILE"

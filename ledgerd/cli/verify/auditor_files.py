@@ -77,7 +77,7 @@ def _fetch_chain_id(url: str) -> str:
 
     try:
         return str(Client(url).get("/v1/head")["chain_id"])
-    except (ApiFault, KeyError, TypeError):
+    except ApiFault, KeyError, TypeError:
         return ""
 
 

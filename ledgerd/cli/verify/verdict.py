@@ -151,7 +151,7 @@ def reporting_errors(arguments: Sequence[str]) -> Iterator[None]:
     try:
         with _interrupted_by_sigterm():
             yield
-    except (typer.Exit, OutputRefused):
+    except typer.Exit, OutputRefused:
         raise
     except (Exception, KeyboardInterrupt) as error:
         # After a usage error, nothing has checked that the file is not one of the inputs.

@@ -288,6 +288,6 @@ def _describe_signature(name: str, time_s: int | None) -> str:
         return f"signed by {name}"
     try:
         when = datetime.fromtimestamp(time_s, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
-    except (OverflowError, ValueError, OSError):
+    except OverflowError, ValueError, OSError:
         when = f"{time_s} s"
     return f"witnessed by {name} at {when}"

@@ -72,7 +72,7 @@ def statement(
             is_signed = latest.facts.statement is not None
             if signed_only and not is_signed:
                 raise InvalidProof("the statement is not signed")
-        except (StoreError, _WrongOrder):
+        except StoreError, _WrongOrder:
             # A full disk, or the order of the arguments, says nothing about the statement.
             raise
         except LedgerError as error:

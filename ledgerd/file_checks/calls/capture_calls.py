@@ -23,7 +23,7 @@ def is_capture_file(path: Path) -> bool:
             return False
         with path.open("rb") as stream:
             return is_capture(read_up_to(gunzip_reader(stream.read), 12))
-    except (OSError, EncodingError):
+    except OSError, EncodingError:
         return False
 
 

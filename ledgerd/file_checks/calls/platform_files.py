@@ -154,7 +154,7 @@ def _platform_of(file: Path) -> str:
         with file.open("rb") as stream:
             begin = read_up_to(gunzip_reader(stream.read), BEGIN_BYTES)
         return _guess_platform(begin) or (_MASTER_CSV if _has_both_legs(file, begin) else "")
-    except (OSError, EOFError, zlib.error, csv.Error, EncodingError):
+    except OSError, EOFError, zlib.error, csv.Error, EncodingError:
         return ""
 
 

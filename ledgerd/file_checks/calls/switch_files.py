@@ -142,7 +142,7 @@ def _recognise_records(file: Path) -> Switch | None:
             return None
         with file.open("rb") as stream:
             begin = read_up_to(gunzip_reader(stream.read), BEGIN_BYTES)
-    except (OSError, EncodingError):
+    except OSError, EncodingError:
         return None
     lines = begin.decode("utf-8-sig", "replace").split("\n")[: -1 if len(begin) >= BEGIN_BYTES else None]
     sample = [text for line in lines[:SAMPLE_LINES] if (text := line.strip())]

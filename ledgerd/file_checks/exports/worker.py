@@ -85,7 +85,7 @@ def to_documents(rows: Sequence[ExportRow]) -> list[FoundDocument]:
 def _receive(process: Channel) -> list[ExportRow] | FileSummary:
     try:
         reply: _Reply = msgspec.json.decode(process.receive(), type=_Reply)
-    except (EOFError, ConnectionError):
+    except EOFError, ConnectionError:
         reply = "the reader stopped unexpectedly, possibly for lack of memory"
     if isinstance(reply, str):
         raise EncodingError(reply, where="file", hint=_HINT)
@@ -126,7 +126,7 @@ def main() -> None:
         for reply in _replies(job):
             channel.send(msgspec.json.encode(reply))
         channel.receive()
-    except (EOFError, ConnectionError):
+    except EOFError, ConnectionError:
         shutil.rmtree(folder, ignore_errors=True)
 
 

@@ -131,7 +131,7 @@ class OpenCheck:
             self._worker.send(msgspec.json.encode(request))
             while (reply := msgspec.json.decode(bytes(self._worker.receive()), type=Reply)).step:
                 self.step = reply.step
-        except (EOFError, OSError):
+        except EOFError, OSError:
             return Reply(refusal=_STOPPED)
         return reply
 

@@ -12,7 +12,7 @@ import time
 from collections.abc import AsyncIterator
 from hashlib import sha256
 from pathlib import PurePath
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from aiohttp import web
@@ -40,7 +40,6 @@ SHARED_FILES: Final = ("styles/app.css", "lib/controls.js", "lib/dom.js", "lib/t
 EXPIRY_INTERVAL_S: Final = 30
 CHECKS: Final = web.AppKey("checks", OpenChecks)
 _MEMORY_MIB: Final = web.AppKey("memory_mib", int)
-_Body = TypeVar("_Body")
 
 
 class _ProfileBody(msgspec.Struct):
@@ -156,7 +155,7 @@ def _find_check(request: web.Request) -> OpenCheck:
     return check
 
 
-async def _read_json(request: web.Request, kind: type[_Body]) -> _Body:
+async def _read_json[Body](request: web.Request, kind: type[Body]) -> Body:
     body = await read_body(request, content_type="application/json", bytes_max=PROFILE_BYTES_MAX)
     try:
         return msgspec.json.decode(body, type=kind)

@@ -11,7 +11,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import structlog
 
@@ -34,8 +34,6 @@ from ledgerd.intake.vault.vault import Vault
 
 PURGE_S: Final = 15.0
 PURGE_POLL_S: Final = 0.05
-
-T = TypeVar("T")
 
 
 class VaultLocation(NamedTuple):
@@ -138,7 +136,7 @@ class AgentService(ABC):
             self._open_gap()
             self._end_gap()
 
-    async def _in_thread(self, work: Callable[[], T]) -> T:
+    async def _in_thread[T](self, work: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._build_thread, work)
 
     def _start_tasks(self, work: Mapping[str, Coroutine[object, object, None]]) -> None:

@@ -10,7 +10,7 @@ import math
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import structlog
 
@@ -48,8 +48,6 @@ RETRY_BATCH_BYTES: Final = 16 * 1024 * 1024
 """The size at which a batch ends earlier, so that a spool's writer has room for it."""
 FUTURE_SCAN_INTERVAL_MS: Final = 10_000
 """The shortest time between two searches for calls whose end is no longer in the future."""
-
-T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -185,7 +183,7 @@ class DeadLetterHandler:
                 self.counters.dead_letters[stage] += count
                 self._log.warning("dead letters", stage=stage, count=count, see="ledgerctl dead list")
 
-    async def _in_thread(self, work: Callable[..., T], *arguments: Any) -> T:
+    async def _in_thread[T](self, work: Callable[..., T], *arguments: Any) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work, *arguments)
 
     def _with_corrected_times(self, retry: Retry) -> Retry:

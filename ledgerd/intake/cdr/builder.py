@@ -176,7 +176,9 @@ def _add_conference(record: CallRecord, call: SourceCall, warnings: list[str]) -
         warnings.append(f"conference details left out: the {missing} is unknown")
         return record
     conference = Conference(call.topology, call.participants)
-    return ConferenceRecord(**asdict(record) | {"version": 4}, link=bytes(LINK_BYTES), conference=conference)
+    fields = asdict(record)
+    fields["version"] = 4
+    return ConferenceRecord(**fields, link=bytes(LINK_BYTES), conference=conference)
 
 
 def fit_protocol_version(record: CallRecord, version: int) -> CallRecord:
@@ -186,7 +188,8 @@ def fit_protocol_version(record: CallRecord, version: int) -> CallRecord:
     plausible. A MOS by the simplified formula has the method ``measured``.
     """
     if isinstance(record, ConferenceRecord) and version < PROTOCOL_OF[record.version]:
-        fields = {name: getattr(record, name) for name in CallRecord.__struct_fields__} | {"version": 1}
+        fields = {name: getattr(record, name) for name in CallRecord.__struct_fields__}
+        fields["version"] = 1
         record = CallRecord(**fields)
         sides = (record.packets_sent, record.octets_sent), (record.packets_received, record.octets_received)
         if record.codec and _excess_media(CODECS[record.codec], record.end_ms - record.setup_ms, sides, (1, 1)):

@@ -237,7 +237,7 @@ def account_of_slip(encoded: bytes) -> str:
     """Return the account that a slip names; empty if it names none, or is empty or damaged."""
     try:
         return decode_slip(encoded).account if encoded else ""
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         # Its document must still become a dead letter.
         return ""
 

@@ -7,7 +7,7 @@ Source: docs/connect/agent.md, "HTTP responses".
 
 from __future__ import annotations
 
-from typing import Final, TypeVar
+from typing import Final
 
 from ledger.errors import EncodingError, LedgerError
 
@@ -18,8 +18,6 @@ SKIPPED_MAX: Final = 200_000
 SKIPPED_PER_CALL: Final = 20
 LINES_MAX: Final = 4_000_000
 """The most lines of a post or message. The largest post has fewer, even if it is indented JSON."""
-
-E = TypeVar("E", bound=LedgerError)
 
 
 def has_too_many_invalid(*, valid: int, invalid: int) -> bool:
@@ -44,7 +42,7 @@ def check_line_count(text: bytes) -> None:
         raise EncodingError("too many lines", where="body", expected=f"at most {LINES_MAX:,}", actual=f"{lines:,}")
 
 
-def too_many_invalid_error(kind: type[E], *, valid: int, invalid: int) -> E:
+def too_many_invalid_error[E: LedgerError](kind: type[E], *, valid: int, invalid: int) -> E:
     """Return the error that says where reading stopped."""
     return kind(
         f"too many invalid records: stopped after {invalid:,} invalid and {valid:,} valid ones; the rest was not read",

@@ -11,7 +11,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, Final, Literal, TypeVar, cast
+from typing import Any, Final, Literal, cast
 
 import msgspec
 from msgspec.structs import replace
@@ -42,7 +42,6 @@ _REDUCED: Final = b'{"sensitive_call":'
 _FIELDS_OF_1_2: Final = SourceCall.__struct_fields__.index("is_attempt")
 
 
-S = TypeVar("S", bound=Source)
 Extent = Literal["", "incoming", "outgoing", "one_sided"]
 """What the discarded CDR described: one leg that has a second CDR, or a call with only one known trunk. Empty for a
 call with both its ends, and if that is unknown."""
@@ -104,7 +103,7 @@ class SensitiveCallDetector:
                 parties.update([called.number, *(reading.number for reading in called.readings)])
         return parties - {""}
 
-    def remove_parties(self, source: S, *, marks_call: bool = True) -> S:
+    def remove_parties[S: Source](self, source: S, *, marks_call: bool = True) -> S:
         """Return a sensitive call without caller and callee; ``raw`` becomes a document that ``read_reduced`` reads.
 
         marks_call: False for a part whose document must not be kept, but which does not make its call sensitive.
@@ -126,7 +125,7 @@ class SensitiveCallDetector:
                 raise
             # The signal levels are out of bounds, and are left out.
             return self.remove_parties(replace(source, levels=None), marks_call=marks_call)
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             # The call contains invalid Unicode, or a number of more than 64 bits.
             raise EncodingError("the CDR contains a value that cannot be stored", where="cdr") from None
         return cast("S", found)

@@ -160,4 +160,8 @@ def energy_of(
         boundary = EnergyBoundary.MOBILE if session.is_mobile else EnergyBoundary.CORE_ACCESS_CPE
     device_mw = None if device is own else SCREENS_MW[device]
     found = profile.energy_of(watched_ms, octets, warnings, device_mw=device_mw, boundary=boundary)
-    return None if found is None else StreamEnergy(**asdict(found) | {"device_class": device})
+    if found is None:
+        return None
+    fields = asdict(found)
+    fields["device_class"] = device
+    return StreamEnergy(**fields)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from enum import IntEnum
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 import msgspec
 
@@ -31,7 +31,6 @@ from ledgerd.intake.cdr.energy_profile import EnergyProfile
 from ledgerd.intake.config.option_values import convert_table, parse_list
 
 Quantity = Annotated[int, msgspec.Meta(ge=0)]
-E = TypeVar("E", bound=IntEnum)
 
 
 class EnergyTable(msgspec.Struct, frozen=True):
@@ -48,7 +47,7 @@ class EnergyTable(msgspec.Struct, frozen=True):
     intensity_table: str | None = None
 
 
-def _parse_name(kind: type[E], name: str, *, where: str) -> E:
+def _parse_name[E: IntEnum](kind: type[E], name: str, *, where: str) -> E:
     """Return the member of an enumeration by its name in lower case. Raises ConfigError."""
     members = {member.name.lower(): member for member in kind}
     if name not in members:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import field
 from ipaddress import IPv4Network, IPv6Network, ip_network
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -22,13 +22,11 @@ _KEY_ID = re.compile(r"[0-9a-f]{40}")
 _AGE = re.compile(r"([0-9]{1,6})\s*(d|h)(?:ays?|ours?)?")
 Parser = Callable[..., Any]
 """Converts the value of an option from a file, flag or variable. Its argument ``where`` names the option in errors."""
-T = TypeVar("T")
-S = TypeVar("S", bound=msgspec.Struct)
 
 _UNITS_MS = {"d": DAY_MS, "h": HOUR_MS}
 
 
-def option(
+def option[T](
     default: T,
     parse: Parser,
     help_text: str = "",
@@ -158,7 +156,7 @@ def parse_table(value: Any, *, where: str) -> Mapping[str, Any]:
     return value
 
 
-def convert_table(table: Mapping[str, Any], kind: type[S], *, where: str) -> S:
+def convert_table[S: msgspec.Struct](table: Mapping[str, Any], kind: type[S], *, where: str) -> S:
     """Convert a section of the TOML file to a struct. Raises ConfigError, which names the field."""
     known = {each.name: each for each in msgspec.structs.fields(kind)}
     for name in table:

@@ -10,7 +10,7 @@ import signal
 import sys
 from collections.abc import Callable
 from dataclasses import fields
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from ledger.errors import ConfigError
 from ledgerd.base.runtime.failed_jobs import FailedJobs
@@ -18,13 +18,11 @@ from ledgerd.base.runtime.keyfile import ReloadableFile
 from ledgerd.base.runtime.logs import get_log, set_up_logs
 from ledgerd.intake.config.options import AgentConfig, NodeConfig
 
-T = TypeVar("T")
-C = TypeVar("C", NodeConfig, AgentConfig)
 CHECK_INTERVAL_S: Final = 1.0
 """Time between two checks whether a file has changed."""
 
 
-class ConfigReloader(Generic[C]):
+class ConfigReloader[C: (NodeConfig, AgentConfig)]:
     """Reads the configuration again on SIGHUP, and applies the options that can change while a program runs."""
 
     def __init__(self, config: C, reread: Callable[[], C] | None) -> None:
@@ -65,7 +63,7 @@ class ConfigReloader(Generic[C]):
             log.info("configuration reloaded")
 
 
-async def watch_file(
+async def watch_file[T](
     file: ReloadableFile[T], name: str, failed_jobs: FailedJobs, apply: Callable[[T], None] = lambda _value: None
 ) -> None:
     """Read a file again whenever it changes, and pass its contents to ``apply``. name: its name in the log."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Hashable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -32,8 +32,6 @@ _CONTENT_LENGTH: Final = re.compile(rb"\n(?:content-length|l)[ \t]*:[ \t]*([0-9]
 _BLANK_LINE: Final = b"\r\n\r\n"
 _KEEP_ALIVE: Final = b"\0\r\n "
 
-Context = TypeVar("Context")
-
 
 def looks_like_sip(payload: bytes) -> bool:
     """Return whether a payload begins with a SIP start line."""
@@ -45,7 +43,7 @@ def is_keep_alive(payload: bytes) -> bool:
     return not payload.strip(_KEEP_ALIVE)
 
 
-class _Pending(msgspec.Struct, Generic[Context]):
+class _Pending[Context](msgspec.Struct):
     """The beginning of a message."""
 
     data: bytes
@@ -55,7 +53,7 @@ class _Pending(msgspec.Struct, Generic[Context]):
     deadline_ms: int
 
 
-class Framer(Generic[Context]):
+class Framer[Context]:
     """The incomplete messages of all streams.
 
     Each message is returned with the context of the segment that completed it.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from ledgerd.intake.sip import timers
 from ledgerd.intake.sip.calls import Call, Doubt
@@ -16,11 +16,8 @@ RECENT_MAX: Final = 100_000
 TWIN_MS: Final = 1_000
 """Two records whose answers and ends are at most this far apart may be twins."""
 
-Key = TypeVar("Key")
-Value = TypeVar("Value")
 
-
-class Generations(Generic[Key, Value]):
+class Generations[Key, Value]:
     """A mapping whose entries expire after one to two periods, or sooner if there are too many."""
 
     def __init__(self, period_ms: int, size_max: int) -> None:

@@ -133,8 +133,8 @@ def encode_new_entries(
     """
     leaves, salts = new_salts(len(values))
     contents = hashes.content_hashes(documents)
-    fields = map(_stored_fields, values, documents, contents)
-    entries = list(map(EncodedEntry, record_keys, setups_ms, contents, fields, leaves, routes))
+    fields = map(_stored_fields, values, documents, contents, strict=False)
+    entries = list(map(EncodedEntry, record_keys, setups_ms, contents, fields, leaves, routes, strict=False))
     return entries, [part[-1] for part in encode_private_parts(values, salts)]
 
 

@@ -76,8 +76,9 @@ def unreported_erasures(db: sqlite3.Connection) -> list[tuple[ErasureNote, list[
     query = "SELECT day_ms, rule, month, records, number FROM erased WHERE tx_id IS NULL ORDER BY day_ms, rule, month"
     rows = db.execute(query).fetchall()
     parts = []
-    for (day_ms, rule, _), group in groupby(rows, key=lambda row: (*row[:2], "" if row[1] == REQUEST else row[2])):
+    for _, group in groupby(rows, key=lambda row: (*row[:2], "" if row[1] == REQUEST else row[2])):
         same = list(group)
+        day_ms, rule = same[0][:2]
         months = [row[2] for row in same]
         records = sum(row[3] for row in same)
         parts.append((make_erasure_note(rule, (months[0], months[-1]), records, day_ms), [row[4] for row in same]))

@@ -171,7 +171,7 @@ class MentionSearcher:
     def _texts_of_row(self, number: int) -> _Texts | None:
         try:
             groups = decrypt_record(self._files, read_row(self._files, number)).groups
-        except (UnreadableBody, StoreDamaged):
+        except UnreadableBody, StoreDamaged:
             return None
         return {name: b"\n".join(field.value for field in group) for name, group in groups.items()}
 
@@ -179,7 +179,7 @@ class MentionSearcher:
         """Return the fields of records, given as segment and number; None for an unreadable one."""
         try:
             records = self._segments.records(places)
-        except (UnreadableBody, StoreDamaged):
+        except UnreadableBody, StoreDamaged:
             if len(places) == 1:
                 return {places[0][1]: None}
             return {number: self._texts_in_segments([(segment, number)])[number] for segment, number in places}

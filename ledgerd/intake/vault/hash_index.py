@@ -73,7 +73,7 @@ class _Merge(NamedTuple):
     older: Run
     newer: Run
     result: Run
-    steps: Generator[int, None, None]
+    steps: Generator[int]
 
 
 class HashIndex:

@@ -77,11 +77,11 @@ class Run:
         try:
             while marks:
                 pages = read_each(handle, PAGE_BYTES, homes)
-                if set(map(crc32, pages, homes)) != {_CRC_RESIDUE}:
+                if set(map(crc32, pages, homes, strict=False)) != {_CRC_RESIDUE}:
                     raise DamagedRun(self.path)
                 hits = [
                     at
-                    for at, offset in enumerate(map(bytes.find, pages, marks))
+                    for at, offset in enumerate(map(bytes.find, pages, marks, strict=False))
                     if offset >= 0 or pages[at][0] & _CONTINUED
                 ]
                 for at in hits:
@@ -125,7 +125,7 @@ def home_pages_for(entries: int) -> int:
     return entries // ENTRIES_PER_HOME_PAGE + 1
 
 
-def write_run(run: Run, chunks: Iterable[list[bytes]]) -> Generator[int, None, None]:
+def write_run(run: Run, chunks: Iterable[list[bytes]]) -> Generator[int]:
     """Write a run in steps, and yield the number of entries of each step. The file appears after the last step.
 
     A crash leaves at most a file whose name ends in ``.new``; closing the generator early deletes it.

@@ -148,7 +148,7 @@ class _WrappedKeys(LineLayout):
         nonces = secrets.token_bytes(NONCE_BYTES * len(subjects))
         wrapped = seal_each([file_key] * len(subjects), nonces, keys, [month + subject for subject in subjects])
         prefixes = [key[:NAME_PREFIX_BYTES] for key in wrapped]
-        return NewKeys(keys, prefixes, b"".join(map(encode_wrapped_line, subjects, wrapped)))
+        return NewKeys(keys, prefixes, b"".join(map(encode_wrapped_line, subjects, wrapped, strict=False)))
 
     def read_keys(self, file_key: bytes, month: bytes, lines: Sequence[bytes]) -> list[bytes]:
         cipher = AESGCM(file_key)
@@ -236,7 +236,7 @@ def chunks_in(path: Path, first: int = 0) -> Iterator[KeyChunk]:
             first += len(subjects)
 
 
-def lines_with_keys(path: Path) -> Generator[bytes, None, None]:
+def lines_with_keys(path: Path) -> Generator[bytes]:
     """Yield the lines that have a key, without those of erased keys.
 
     Files older than format 7, whose erased lines are shorter, can be read too. Raises StoreDamaged for an invalid line,

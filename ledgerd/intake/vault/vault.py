@@ -277,7 +277,7 @@ class Vault:
         """Decrypt the result of ``encrypt_with_member_secret``. Raises StoreDamaged for other data."""
         try:
             return self._sealing.decrypt(sealed[:NONCE_BYTES], sealed[NONCE_BYTES:], bound)
-        except (InvalidTag, ValueError):
+        except InvalidTag, ValueError:
             raise self._files.damage_error("an encrypted document") from None
 
     def find(self, record_keys: Sequence[bytes]) -> dict[bytes, VaultRow]:

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
-from typing import Final, Literal, TypeVar
+from typing import Final, Literal
 
 from ledger.errors import ConfigError, StoreDamaged, StoreError, StoreFull, StoreLocked, StoreVersion
 from ledgerd.base.runtime.written_pages import PageMark, WrittenPages
@@ -44,8 +44,6 @@ from ledgerd.intake.vault.schema import (
     create_tables,
 )
 from ledgerd.intake.vault.temporary_keys import TemporaryKeys
-
-_T = TypeVar("_T")
 
 MonthRange = tuple[str, str]
 """The first and the last month of a range, both included."""
@@ -369,7 +367,7 @@ class VaultFiles:
             )
         return int(version)
 
-    def _read_or_rebuild(self, read: Callable[[], _T], build: Callable[[sqlite3.Connection], None]) -> _T:
+    def _read_or_rebuild[T](self, read: Callable[[], T], build: Callable[[sqlite3.Connection], None]) -> T:
         """Return the result of ``read``. If the tables that it reads are damaged, rebuild them first with ``build``."""
         try:
             return read()

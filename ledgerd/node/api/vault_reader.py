@@ -5,12 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
 
 from ledgerd.intake.vault.private_parts import PrivateView
 from ledgerd.intake.vault.vault import Vault, VaultRow
-
-T = TypeVar("T")
 
 
 class VaultReader:
@@ -20,7 +17,7 @@ class VaultReader:
         self.vault = vault
         self._executor = ThreadPoolExecutor(1, thread_name_prefix="vault")
 
-    async def run(self, work: Callable[[Vault], T]) -> T:
+    async def run[T](self, work: Callable[[Vault], T]) -> T:
         """Return ``work(vault)``, called in the reader's thread."""
         return await asyncio.get_running_loop().run_in_executor(self._executor, work, self.vault)
 

@@ -137,7 +137,7 @@ class BackupMember:
     def _read(self) -> bytes:
         try:
             return self._file.read(PIECE_BYTES)
-        except (tarfile.TarError, EOFError):
+        except tarfile.TarError, EOFError:
             raise _truncated_error(self.name) from None
 
 
@@ -173,7 +173,7 @@ class BackupReader:
             begin = self._tar.extractfile(first) if first is not None and first.name == INFO_NAME else None
             data = begin.read(PIECE_BYTES) if begin is not None else b""
             self.about = msgspec.json.decode(data, type=BackupInfo)
-        except (tarfile.TarError, msgspec.DecodeError, UnicodeDecodeError, EOFError):
+        except tarfile.TarError, msgspec.DecodeError, UnicodeDecodeError, EOFError:
             raise StoreDamaged("invalid backup file", where=name) from None
         self._digests[INFO_NAME] = sha256(data).hexdigest()
         if self.about.format not in {FORMAT, WHOLE_FORMAT}:

@@ -64,7 +64,7 @@ def read_books_gap(home: Path) -> BooksGap | None:
         return msgspec.json.decode((home / BOOKS_GAP_FILE).read_bytes(), type=BooksGap)
     except FileNotFoundError:
         return None
-    except (OSError, ValueError, msgspec.DecodeError):
+    except OSError, ValueError, msgspec.DecodeError:
         return BooksGap(0, 0)
 
 

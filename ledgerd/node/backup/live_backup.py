@@ -155,7 +155,7 @@ def open_backup_source(directory: Path, *, with_chain: bool) -> Iterator[BackupS
         try:
             with socket_address(directory) as address:
                 asked.connect(address)
-        except (FileNotFoundError, NotADirectoryError, ConnectionRefusedError):
+        except FileNotFoundError, NotADirectoryError, ConnectionRefusedError:
             yield stack.enter_context(_open_stopped_source(directory, with_chain=with_chain))
             return
         except OSError as error:

@@ -8,7 +8,7 @@ Source: docs/spec/protocol.md, "Calls".
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import Annotated, Any, Final, TypeAlias
+from typing import Annotated, Any, Final
 
 from msgspec import Meta
 
@@ -241,9 +241,9 @@ class CalledNumbers(Wire, frozen=True):
     numbers: Annotated[list[Digits], Meta(min_length=1, max_length=CALLED_NUMBERS_MAX)]
 
 
-RegistrationMessage: TypeAlias = FindUser | FoundUser | Register | RegisterResult | KeptRegistration | CalledNumbers
+RegistrationMessage = FindUser | FoundUser | Register | RegisterResult | KeptRegistration | CalledNumbers
 """Messages about where users are registered, not about a call."""
-CallMessage: TypeAlias = (
+CallMessage = (
     CallAnnouncement
     | CallArrival
     | CallEnd

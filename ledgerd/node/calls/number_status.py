@@ -8,12 +8,10 @@ from __future__ import annotations
 import csv
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from ledger.errors import ConfigError, EncodingError
 from ledgerd.node.calls.prefixes import parse_digits
-
-T = TypeVar("T")
 
 EXCLUSIVE: Final = "exclusive"
 """Every call from the number goes through this carrier, and every call to it arrives there."""
@@ -79,7 +77,7 @@ def read_statuses(lines: Iterable[str], *, where: str) -> StatusLookup:
     return longest_prefix_lookup(found)
 
 
-def longest_prefix_lookup(values: Mapping[str, T]) -> Callable[[str], T | None]:
+def longest_prefix_lookup[T](values: Mapping[str, T]) -> Callable[[str], T | None]:
     """Return a function that looks up a number in ``values``, whose keys are prefixes of numbers.
 
     The function returns the value of the longest prefix with which the number begins, or None if no prefix fits.

@@ -104,7 +104,7 @@ def _parse_passport_chain(text: str) -> Iterator[Passport]:
         head = msgspec.json.decode(_from_base64url(head_text), type=_Head)
         claims = msgspec.json.decode(_from_base64url(claims_text), type=_Claims)
         is_whole = len(_from_base64url(signature)) == 2 * HALF_BYTES
-    except (msgspec.DecodeError, binascii.Error, RecursionError):
+    except msgspec.DecodeError, binascii.Error, RecursionError:
         return
     is_forwarded = head.ppt != "shaken"
     if not is_whole or (head.alg, head.typ) != ("ES256", "passport") or head.ppt not in TYPES:

@@ -8,9 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from heapq import heappop, heappush
-from typing import Final, Generic, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 RECHECK_MS: Final = 300_000
 """Entries with a longer life are looked at this often: most are removed long before they expire."""
@@ -32,7 +30,7 @@ def key_of(entry: bytes) -> bytes:
     return entry[_TIME_BYTES:]
 
 
-class TTLCache(Generic[T]):
+class TTLCache[T]:
     """Maps keys to values that expire. All times are those of a monotonic clock.
 
     Attributes:

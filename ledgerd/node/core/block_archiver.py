@@ -17,7 +17,7 @@ from contextlib import contextmanager
 from functools import partial
 from itertools import islice
 from pathlib import Path
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from consensus.held_blocks import has_blocks_since, read_held_blocks
 from consensus.rows import (
@@ -57,8 +57,6 @@ from ledgerd.base.runtime.clock import confirmed_ms
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.threads import RunBetweenWrites, RunInThread, run_in_thread
 from ledgerd.node.core.monitoring.node_status import ArchiveStatus
-
-T = TypeVar("T")
 
 CHECK_S: Final = 60.0
 """Interval of checks for old blocks."""
@@ -312,7 +310,7 @@ class BlockArchiver:
             with self._storage.open_archive(archive_name(span)) as archive:
                 check_chain_id(archive, self._chain_id)
                 self._check_archive(archive, span)
-        except (StoreDamaged, InvalidProof):
+        except StoreDamaged, InvalidProof:
             return False
         return True
 

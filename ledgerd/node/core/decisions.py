@@ -164,7 +164,7 @@ class DecisionStore:
                 self._check_all_added(before, decisions)
                 if is_new:
                     await write([(key, value or b"") for key, value in self.take_rows()])
-            except (StoreError, UnusableTransaction):
+            except StoreError, UnusableTransaction:
                 self._load()
                 raise
         return is_new

@@ -35,7 +35,7 @@ import time
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from consensus.engine import Engine
 from consensus.engine_output import (
@@ -70,8 +70,6 @@ from p2p.messages import Decisions, Message, Seen
 from p2p.peer_scores import PeerId
 from p2p.sync import Sync, is_for_sync
 from p2p.transport import Transport
-
-T = TypeVar("T")
 
 REMEMBERED_MAX = 50_000
 """The most accepted transactions, and the most dropped ones, that are remembered for status requests."""
@@ -672,6 +670,6 @@ class Driver:
                 valid.submission.fail(error)
 
     @staticmethod
-    def _remember(memory: OrderedDict[bytes, T], tx_id: bytes, value: T) -> None:
+    def _remember[T](memory: OrderedDict[bytes, T], tx_id: bytes, value: T) -> None:
         memory[tx_id] = value
         drop_oldest(memory, REMEMBERED_MAX)

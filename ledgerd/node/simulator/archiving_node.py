@@ -7,7 +7,7 @@ from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from msgspec.structs import replace
 
@@ -56,8 +56,6 @@ from p2p.messages import (
 )
 from p2p.snapshot_client import SnapshotClient
 from p2p.snapshot_server import SnapshotServer
-
-T = TypeVar("T")
 
 ARCHIVE_FILE_BLOCKS: Final = 4
 """Number of blocks in an archive file."""
@@ -500,7 +498,7 @@ class ArchivingNode(PeeringNode):
         elif self.archive_crash_after is not None:
             self.archive_crash_after -= 1
 
-    async def _run_in_thread(self, work: Callable[[], T]) -> T:
+    async def _run_in_thread[T](self, work: Callable[[], T]) -> T:
         life = self.starts
 
         def work_if_alive() -> T:

@@ -63,7 +63,9 @@ class VotingChecker:
         digest = vote_digest(self._chain_id, source, certificate.s_id, target, certificate.t_id)
         for part, producers in zip(certificate.parts, sets, strict=True):
             signers = [producers[index].public_key for index in bitmap_indexes(part.signers)]
-            good = sum(map(is_valid_or_stand_in_signature, signers, [digest] * len(signers), part.signatures))
+            good = sum(
+                map(is_valid_or_stand_in_signature, signers, [digest] * len(signers), part.signatures, strict=False)
+            )
             if good < quorum_of(len(producers)):
                 raise Violation(f"height {height} carries a certificate with {good} signatures of {len(producers)}")
         self.seen["certificate of two sets" if len(sets) > 1 else "certificate of one set"] += 1

@@ -8,7 +8,7 @@ from collections.abc import Callable, Coroutine, Iterator, MutableMapping
 from contextlib import contextmanager
 from contextvars import Context, copy_context
 from random import Random
-from typing import Any, NoReturn, TypeVar, TypeVarTuple
+from typing import Any, NoReturn, TypeVarTuple
 
 import structlog
 from structlog.contextvars import bind_contextvars, merge_contextvars
@@ -16,7 +16,6 @@ from structlog.contextvars import bind_contextvars, merge_contextvars
 from ledgerd.node.simulator.clock import SimClock
 from ledgerd.node.simulator.transcript import Transcript
 
-T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
 THREAD_MS_MAX = 300
@@ -52,7 +51,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         self._transcript.add_line(self._clock.now_ms, who, "{}", f"{part}: {what}{facts}")
         raise structlog.DropEvent
 
-    async def run_in_thread(self, work: Callable[[], T]) -> T:
+    async def run_in_thread[T](self, work: Callable[[], T]) -> T:
         """Run ``work`` as if in a thread: with random delays before and after it, and without a running event loop."""
         await asyncio.sleep(self._random.randrange(THREAD_MS_MAX) / 1000)
         events._set_running_loop(None)  # noqa: SLF001

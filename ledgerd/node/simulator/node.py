@@ -409,7 +409,7 @@ class SimNode:
         for raw in raws:
             try:
                 checked.append((self._check(engine, raw), raw))
-            except (UnusableTransaction, RuleViolation):
+            except UnusableTransaction, RuleViolation:
                 # It may become valid later: its signer may be admitted, or the rules may change.
                 continue
         return checked

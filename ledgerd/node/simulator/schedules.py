@@ -192,7 +192,7 @@ def run_seeds(choice: ScheduleSelection, seeds: range) -> RunResult:
     return outcome
 
 
-def run_many(choice: ScheduleSelection, seeds: range, jobs: int) -> Generator[RunResult, None, None]:
+def run_many(choice: ScheduleSelection, seeds: range, jobs: int) -> Generator[RunResult]:
     """Run the schedules for ``seeds`` in ``jobs`` processes; yield results as they arrive.
 
     Closing the generator stops the workers after their current tasks. Raises BrokenProcessPool if a worker crashed.

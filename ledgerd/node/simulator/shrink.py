@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -16,8 +15,6 @@ from ledgerd.node.simulator.cluster import Report, run_plan
 from ledgerd.node.simulator.plan import Plan
 from ledgerd.node.simulator.plan_events import AnyEvent, OneWay, SlowLink, SubmitRecords
 from ledgerd.node.simulator.sim_chain import SLOT_MS
-
-T = TypeVar("T")
 
 RUNS_MAX = 600
 """Largest number of runs, which take about half a minute with four nodes."""
@@ -110,7 +107,7 @@ class Shrinker:
                     break
 
 
-def _without_each(items: Sequence[T]) -> Iterator[list[T]]:
+def _without_each[T](items: Sequence[T]) -> Iterator[list[T]]:
     """Return the items without the first, without the second, and so on."""
     for place in range(len(items)):
         yield [*items[:place], *items[place + 1 :]]

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from ledgerd.base.tables.table_file import TableFile
 from ledgerd.rating.decks.increments import RateUnit, find_stated_rounding, find_stated_unit
@@ -21,7 +21,6 @@ FULL: Final = "full"
 SENTENCE_CHARACTERS_MAX: Final = 3_000
 SENTENCES_MAX: Final = 5_000
 
-_Value = TypeVar("_Value")
 _SENTENCE_END: Final = re.compile(r"(?<=[\w%)]{2}[.;!])\s+(?=[A-Z][a-z ])")
 _UNIT_CLAUSE: Final = re.compile(
     r"\b(?:rates?|prices?|preise?|tarif\w*|prix|precios?|charges|unit)[:,]{0,2} (?:[^\W\d]+ ){0,3}?"
@@ -121,8 +120,8 @@ class StatedTerms:
         for text, _ in self.sentences:
             self._add_dates(text)
 
-    def _collect(self, find: Callable[[str], _Value | None]) -> dict[_Value, str]:
-        values: dict[_Value, str] = {}
+    def _collect[Value](self, find: Callable[[str], Value | None]) -> dict[Value, str]:
+        values: dict[Value, str] = {}
         for text, _ in self.sentences:
             if value := find(text):
                 values.setdefault(value, text)

@@ -162,5 +162,5 @@ class Series(NamedTuple):
         try:
             lines = list(accumulate(msgspec.msgpack.decode(zlib.decompress(packed or b""), type=list[int])))
             return lines[int(rows_before) + index] or None
-        except (zlib.error, IndexError):
+        except zlib.error, IndexError:
             raise damaged(self.path) from None

@@ -49,7 +49,7 @@ def stopped_services(old: OldInstallation) -> Iterator[None]:
             with suppress(FileNotFoundError), file.open("rb") as stream:
                 try:
                     fcntl.lockf(stream, fcntl.LOCK_SH | fcntl.LOCK_NB)
-                except (BlockingIOError, PermissionError):
+                except BlockingIOError, PermissionError:
                     raise StoreLocked("another process has this database open", str(file), hint=_STOP_HINT) from None
         yield
 

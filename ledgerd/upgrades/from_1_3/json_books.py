@@ -48,7 +48,7 @@ def _decode(data: bytes) -> CarrierBooks:
     try:
         is_first_format = msgspec.json.decode(data, type=_Format).format == 1
         books = decode_first_format(data) if is_first_format else msgspec.json.decode(data, type=CarrierBooks)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         hint = "Restore the file from a backup. Without one, delete it and books.payments, and restart"
         raise damaged_books("the file cannot be read", JSON_FILE, hint) from None
     # The file does not say in which order its periods and records were added.

@@ -93,7 +93,7 @@ class Proxy(threading.Thread):
             self._connection.request("POST", f"/v1/ingest/{self.platform}", body, self._headers)
             answer = self._connection.getresponse()
             said = answer.read()
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             if self._connection is not None:
                 self._connection.close()
             self._connection = None

@@ -93,7 +93,7 @@ class UpgradingParty(Party):
         def is_accepted():
             try:
                 self.send([call])
-            except (OSError, AssertionError):
+            except OSError, AssertionError:
                 return False
             return True
 

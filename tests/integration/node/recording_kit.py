@@ -85,7 +85,7 @@ class RecordingNode:
                 answer = error
             with answer:
                 text = answer.read().decode()
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             return 0, None
         with suppress(ValueError):
             return answer.status, json.loads(text)

@@ -174,16 +174,10 @@ async def test_an_agent_logs_whose_certificate_its_node_has(serve: Serve, tmp_pa
 def test_plain_certificates_of_a_named_authority_are_accepted(
     capsys, monkeypatch, serve: Serve, authority: Pair, tmp_path
 ) -> None:
-    """Since 3.13, Python demands key identifiers and a key usage, which the certificates of these tests lack."""
+    """Python demands key identifiers and a key usage, which the certificates of these tests lack."""
     url = serve(write_certificate(tmp_path, "node", hosts=["127.0.0.1"], signer=authority))
     make, words = ssl.create_default_context, ["show", "peers", "--url", url]
 
-    def make_strict(*args: Any, **options: Any) -> ssl.SSLContext:
-        context = make(*args, **options)
-        context.verify_flags |= ssl.VERIFY_X509_STRICT
-        return context
-
-    monkeypatch.setattr(ssl, "create_default_context", make_strict)
     assert run(capsys, monkeypatch, ledgerctl.main, *words, "--ca-file", str(authority.certificate)) == (
         "no peers\n",
         "",
@@ -193,12 +187,11 @@ def test_plain_certificates_of_a_named_authority_are_accepted(
     # An authority of the system, which nobody named.
     for name in ("SSL_CERT_FILE", "SSL_CERT_DIR"):
         monkeypatch.delenv(name)
-    monkeypatch.setattr(ssl, "create_default_context", lambda **_: make_strict(cafile=authority.certificate))
+    monkeypatch.setattr(ssl, "create_default_context", lambda **_: make(cafile=authority.certificate))
     _, error = run(capsys, monkeypatch, ledgerctl.main, *words)
     assert re.search(r"the certificate is not trusted: (Missing Authority Key|CA cert does not include key)", error)
     assert (
-        "3.13 and later accept this kind of certificate only if you specify its certificate authority with --ca-file"
-        in error
+        "Python accepts this kind of certificate only if you specify its certificate authority with --ca-file" in error
     )
 
 

@@ -165,7 +165,7 @@ class Listener:
         try:
             while data := response.read1(65_536):
                 self.heard += data
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             pass
 
     def close(self) -> None:

@@ -136,7 +136,7 @@ ELSEWHERE = {
 RUNBOOK_TEST = (ROOT / "tests" / "integration" / "operations" / "test_runbook.py").read_text()
 """Names the sections of docs/operate/runbook.md that it types, each on a network with that fault."""
 NOT_TYPED = {
-    r"(apt|apt-get|useradd|pip|python3 -m (pip|venv)|\.venv/bin/pip|ln|cp docs|cd /opt)\b": (
+    r"(apt|apt-get|useradd|pip|python3\.14 -m (pip|venv)|\.venv/bin/pip|ln|cp docs|cd /opt)\b": (
         "changes the machine; tests/integration/project/test_wheel.py installs in a folder"
     ),
     r"docker ": "needs a container engine; tests/integration/project/test_container.py runs the image's commands",

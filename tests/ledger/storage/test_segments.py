@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import struct
 import zlib
+from compression import zstd
 from pathlib import Path
 
 import pytest
@@ -12,7 +13,6 @@ from hypothesis import strategies as st
 
 from ledger.errors import StoreDamaged
 from ledger.storage.segments import BODY_BYTES_MAX, BodyPosition, Segments, bodies_at
-from ledger.util.zstandard import zstd
 from tests.ledger.storage.kit import IDS, place_of
 
 BODY = bytes(range(200)) * 20

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from ledgerd.client.errors import NoAnswer
 from ledgerd.client.node_requests import Answer, Request, Steps, Wait
 from ledgerd.client.nodes import Nodes
 
-T = TypeVar("T")
 Node = Callable[[Request], tuple[int, Any] | tuple[int, Any, str]]
 """Answers a request with a status, a body (bytes as they are, else JSON), and what Retry-After says."""
 
@@ -49,7 +48,7 @@ class Network:
         status, body, *more = self.nodes[url](request)
         return Answer(url, status, body if isinstance(body, bytes) else json.dumps(body).encode(), *more)
 
-    def run(self, steps: Steps[T]) -> T:
+    def run[T](self, steps: Steps[T]) -> T:
         """Carry steps out."""
         try:
             wanted = next(steps)

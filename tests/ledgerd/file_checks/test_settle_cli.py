@@ -56,13 +56,15 @@ def test_files_command_prints_a_summary_and_writes_all_outputs(
     assert str(truth["amount_ours"]) in page
     with CalamineWorkbook.from_path(str(outputs["xlsx"])) as book:
         summary = dict(
-            row[:2] for row in book.get_sheet_by_name("Summary").to_python() if len(row) > 1 and row[1] != ""
+            row[:2]
+            for row in book.get_sheet_by_name("Summary", load_merged_cells=False).to_python()
+            if len(row) > 1 and row[1] != ""
         )
         assert ["ours.csv and theirs.csv: calls on 2026-12-10"] in [
-            row[:1] for row in book.get_sheet_by_name("Summary").to_python()
+            row[:1] for row in book.get_sheet_by_name("Summary", load_merged_cells=False).to_python()
         ]
         assert summary["amount_ours"] == float(str(truth["amount_ours"]))
-        assert len(book.get_sheet_by_name("Differences").to_python()) == len(rows) + 1
+        assert len(book.get_sheet_by_name("Differences", load_merged_cells=False).to_python()) == len(rows) + 1
     assert sorted(path.name for path in tmp_path.iterdir()) == ["differences.csv", "out.html", "out.json", "out.xlsx"]
 
 
@@ -144,6 +146,6 @@ def test_an_invoice_and_all_its_outputs(day: tuple[Path, dict[str, object]], tmp
     assert row["destination"] == "'=World"
     assert "=World" in outputs["--html"].read_text()
     with CalamineWorkbook.from_path(str(outputs["--xlsx"])) as book:
-        differences = [each[3] for each in book.get_sheet_by_name("Reasons").to_python()[1:]]
+        differences = [each[3] for each in book.get_sheet_by_name("Reasons", load_merged_cells=False).to_python()[1:]]
         assert round(sum(differences), 2) == float(found["difference"])
         assert book.sheet_names == ["Lines", "Reasons", "Calls", "About"]

@@ -190,7 +190,7 @@ def _read_envelope(block: re.Match[bytes]) -> _Envelope | None:
         envelope = _Envelope(
             method.kdf_salt, method.kdf_iterations, method.encryption_iv, info["encrypted_data"].native
         )
-    except (ValueError, TypeError, KeyError, AttributeError):
+    except ValueError, TypeError, KeyError, AttributeError:
         return None
     is_ours = form == ("pbkdf2", "sha256", "aes", "cbc", 32) and len(envelope.salt) == SALT_BYTES
     return envelope if is_ours and 0 < envelope.rounds < _ROUNDS_MAX else None

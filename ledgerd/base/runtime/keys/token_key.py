@@ -22,7 +22,7 @@ from collections.abc import Iterable
 from concurrent.futures import Future
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Final, NoReturn
 
 import msgspec
 from cryptography.hazmat.primitives.asymmetric import ec
@@ -36,7 +36,6 @@ from ledgerd.base.runtime.keys.token_uri import TokenUri, is_token_uri, parse_to
 if TYPE_CHECKING:
     from ledgerd.base.runtime.keys.token_module import TokenModule
 
-T = TypeVar("T")
 LOOP_DEADLINE_S: Final = 0.3
 """For votes and blocks. A producer may need two signatures in a slot of one second."""
 THREAD_DEADLINE_S: Final = 3.0
@@ -191,7 +190,7 @@ def _deadline_here() -> float:
     return LOOP_DEADLINE_S
 
 
-def _result_within(future: Future[T], deadline_s: float, uri: TokenUri) -> T:
+def _result_within[T](future: Future[T], deadline_s: float, uri: TokenUri) -> T:
     try:
         return future.result(deadline_s)
     except TimeoutError:

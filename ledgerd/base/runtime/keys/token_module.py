@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from functools import cache
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import pkcs11
 from pkcs11 import Attribute, KeyType, Mechanism, ObjectClass, TokenFlag
@@ -28,7 +28,6 @@ from ledgerd.base.runtime.keys.passphrases import PinRefused
 from ledgerd.base.runtime.keys.token_library import TokenLibrary
 from ledgerd.base.runtime.keys.token_uri import TokenUri
 
-T = TypeVar("T")
 _P256: Final = bytes.fromhex("06082a8648ce3d030107")
 """The object identifier of the curve, in DER."""
 _POINT_BYTES: Final = 65
@@ -69,7 +68,7 @@ class TokenModule:
         self._job_numbers = itertools.count()
         threading.Thread(target=self._work, name="pkcs11", daemon=True).start()
 
-    def submit(self, uri: TokenUri, job: Callable[[], T], *, is_urgent: bool = False) -> Future[T]:
+    def submit[T](self, uri: TokenUri, job: Callable[[], T], *, is_urgent: bool = False) -> Future[T]:
         """Run a job for a key; urgent ones go first. The future raises ConfigError, and may be cancelled."""
         future: Future[T] = Future()
         self._jobs.put((not is_urgent, next(self._job_numbers), lambda: self._run(uri, job), future))
@@ -84,7 +83,7 @@ class TokenModule:
                 except Exception as error:  # noqa: BLE001 - raised in the thread that waits
                     future.set_exception(error)
 
-    def _run(self, uri: TokenUri, job: Callable[[], T]) -> T:
+    def _run[T](self, uri: TokenUri, job: Callable[[], T]) -> T:
         try:
             result = job()
         except _FAULTS as error:

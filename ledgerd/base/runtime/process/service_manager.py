@@ -31,7 +31,7 @@ def logs_to_journal() -> bool:
         return False
     try:
         status = os.fstat(sys.stderr.fileno())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return stream == f"{status.st_dev}:{status.st_ino}"
 

@@ -10,5 +10,5 @@ def user_name() -> str:
     """Return the login name, or the user ID if it has no name, as in many containers."""
     try:
         return getpass.getuser()
-    except (KeyError, OSError):
+    except KeyError, OSError:
         return f"user {os.getuid()}"

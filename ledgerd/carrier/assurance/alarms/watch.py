@@ -200,7 +200,7 @@ class AlarmWatch:
         file = self._service.carrier.alarms
         try:
             return msgspec.json.decode(file.read_bytes(), type=list[Alarm]) if file.exists() else []
-        except (OSError, ValueError):
+        except OSError, ValueError:
             self._log.warning("alert history is damaged, repeating recent alerts", file=str(file))
             return []
 

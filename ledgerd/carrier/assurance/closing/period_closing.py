@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from datetime import date
-from typing import Final, Literal, TypeVar, cast
+from typing import Final, Literal, cast
 
 import msgspec
 from aiohttp import web
@@ -56,7 +56,6 @@ from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import read_json
 from ledgerd.rating.periods import EPOCH, Calendar, Cycle, parse_period_days, period_of
 
-T = TypeVar("T")
 _AddCauses = Callable[[AffectedPeriod, Sequence[Obstacle], tuple[int, int] | None], None]
 REVIEWS_MAX: Final = 6
 """A review waits only as long as a page would for the accounts to catch up. After a closing, they may need longer."""
@@ -263,7 +262,7 @@ class _ChainCloser:
                 break
         return review
 
-    def _ask(self, request: WebPageRequest, kind: type[T]) -> T:
+    def _ask[T](self, request: WebPageRequest, kind: type[T]) -> T:
         response = self._pages.answer(request)
         while response.task_id:
             response = self._pages.answer(WebPageRequest("task", task_id=response.task_id))

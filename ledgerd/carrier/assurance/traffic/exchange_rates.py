@@ -54,7 +54,7 @@ class ExchangeRates:
         data = read_if_present(path)
         try:
             return ExchangeRates() if data is None else _decode(data)
-        except (msgspec.DecodeError, ValueError, ArithmeticError):
+        except msgspec.DecodeError, ValueError, ArithmeticError:
             hint = "Restore the file, or delete it and import the rates again"
             raise StoreError("the exchange rates are damaged", where=str(path), hint=hint) from None
 

@@ -13,7 +13,7 @@ from heapq import nlargest
 from itertools import count, pairwise
 from pathlib import Path
 from threading import Lock
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from ledger.errors import StoreError
 from ledger.util.time_units import DAY_MS, MINUTE_MS
@@ -43,7 +43,6 @@ _GAP_SLOTS_MIN: Final = 36
 _FILE_OPTIONS: Final = "FORMAT parquet, COMPRESSION uncompressed, WRITE_BLOOM_FILTER false"
 _PAIRING: Final = Lock()
 """Steps take turns, which limits their memory."""
-T = TypeVar("T")
 
 
 class Span(NamedTuple):
@@ -160,7 +159,7 @@ class LegReader:
         self._numbers = count()
         self._working = workspace.cursor
 
-    def _read_chains(self, span: Span, read: Callable[[str, DatabaseReader], T]) -> dict[str, T]:
+    def _read_chains[T](self, span: Span, read: Callable[[str, DatabaseReader], T]) -> dict[str, T]:
         """Return ``read(chain, tables)`` for each chain that may have legs in a span."""
         results = {}
         for chain, source in self._sources.items():

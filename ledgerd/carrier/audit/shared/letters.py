@@ -240,7 +240,7 @@ def _read_mailbox_keys(chain: ChainFiles) -> dict[bytes, PrivateKey]:
         stored = msgspec.msgpack.decode(
             cipher.decrypt(data[:_NONCE_BYTES], data[_NONCE_BYTES:], None), type=_StoredKeys
         )
-    except (InvalidTag, ValueError):
+    except InvalidTag, ValueError:
         raise StoreDamaged("the file was changed or is damaged", where=str(path)) from None
     keys = (PrivateKey.from_pem(pem, where=str(path)) for pem in stored.mailboxes)
     return {key.public_key: key for key in keys}

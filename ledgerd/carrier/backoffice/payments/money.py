@@ -315,7 +315,7 @@ class MoneyKeeper:
             file = Chain(self._service.carrier, name).settlement / FINAL_PERIODS_FILE
             try:
                 periods = msgspec.json.decode(file.read_bytes(), type=list[BilledPeriod])
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 return MoneyProblem(name, "the agreed periods are unknown until your operator closes the chain again")
             self.books.add_periods(periods)
             self._booked_closed.add(name)

@@ -95,7 +95,7 @@ def read_webhook(path: Path, form: str = "auto") -> Webhook:
         parts = urlsplit(text if is_plain else "")
         server = base_url(f"{parts.scheme}://{parts.netloc}")
         target = Request((parts.path or "/") + (f"?{parts.query}" if parts.query else "")).path
-    except (ValueError, WrongArgument):
+    except ValueError, WrongArgument:
         expected = "a single line such as https://chat.example.net/hooks/..."
         raise ConfigError("invalid webhook URL", where=str(path), expected=expected) from None
     return Webhook(server, target, detect_format(parts.hostname or "", parts.path) if form == "auto" else form)

@@ -130,7 +130,7 @@ class _RemoteCursor:
         try:
             size = int.from_bytes(self._responses.read(_LENGTH_BYTES))
             response = msgspec.msgpack.decode(self._responses.read(size), type=_Response)
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             raise StoreError("lost the connection to the settlement service", hint="Check its log, and retry") from None
         if response.error:
             raise StoreError(f"cannot read the settlement database: {response.error}")

@@ -6,7 +6,7 @@ from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from functools import cached_property
-from typing import Final, Literal, TypeVar
+from typing import Final, Literal
 
 import msgspec
 from msgspec.structs import replace
@@ -25,7 +25,6 @@ from ledgerd.rating.periods import Days
 
 DEFAULT_TERM_DAYS: Final = 30
 TERM_DAYS_MAX: Final = 366
-R = TypeVar("R", bound=Record)
 
 
 class CarrierBooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True, dict=True):
@@ -36,7 +35,7 @@ class CarrierBooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True, dict
     """Copied from the accounts, so that they outlive a chain."""
     log: tuple[Record, ...] = ()
 
-    def records(self, kind: type[R]) -> list[R]:
+    def records[R: Record](self, kind: type[R]) -> list[R]:
         """Return the records of one kind, the earliest first."""
         return [record for record in self.log if isinstance(record, kind)]
 

@@ -108,7 +108,7 @@ def root_in_python(nodes: bytes) -> bytes:
     """
     level = [unpack_node(nodes[at : at + NODE_BYTES]) for at in range(0, len(nodes), NODE_BYTES)]
     while len(level) > 1:
-        level = [*map(_parent, level[::2], level[1::2]), *level[len(level) // 2 * 2 :]]
+        level = [*map(_parent, level[::2], level[1::2], strict=False), *level[len(level) // 2 * 2 :]]
     return pack_node(level[0] if level else EMPTY)
 
 

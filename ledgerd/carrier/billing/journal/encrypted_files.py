@@ -84,7 +84,7 @@ def reading_errors(path: Path) -> Iterator[None]:
     """Turn a failure to read or decrypt a file into a StoreError."""
     try:
         yield
-    except (FileNotFoundError, InvalidTag, ValueError):
+    except FileNotFoundError, InvalidTag, ValueError:
         raise _damaged(path) from None
     except OSError as error:
         raise store_error_of(error, path) from None

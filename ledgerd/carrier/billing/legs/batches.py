@@ -11,6 +11,7 @@ from __future__ import annotations
 import sqlite3
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
+from compression import zstd
 from itertools import chain
 from typing import Final, NamedTuple
 
@@ -18,7 +19,6 @@ import msgspec
 
 from ledger.errors import StoreDamaged
 from ledger.util.time_units import DAY_MS
-from ledger.util.zstandard import zstd
 from ledgerd.carrier.billing.legs.leg import Leg
 from ledgerd.intake.vault.schema import PENDING_LEGS_SCHEMA
 from ledgerd.intake.vault.vault import Vault
@@ -76,7 +76,7 @@ class PendingBatches:
         try:
             compressed = self._vault.decrypt_with_member_secret(row[0], _FORMAT + tx_id + terms_version)
             return _batch_of(tx_id.hex(), _decode(zstd.decompress(compressed)))
-        except (StoreDamaged, zstd.ZstdError, msgspec.DecodeError):
+        except StoreDamaged, zstd.ZstdError, msgspec.DecodeError:
             return None
 
     def delete(self, tx_ids: Collection[bytes]) -> None:

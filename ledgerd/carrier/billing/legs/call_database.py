@@ -47,7 +47,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from threading import Event, Lock, get_ident
 from time import sleep
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
 
 from ledger.errors import ConfigError, StoreError, StoreLocked
 from ledger.storage.durable_files import sync_directory
@@ -80,7 +80,6 @@ from ledgerd.carrier.billing.legs.leg_facts import FACTS_TYPE
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
-T = TypeVar("T")
 ConvertDatabase = Callable[["DuckDBPyConnection", int], None]
 """Brings the database ``book`` from a format to the present one."""
 MEMORY_MIB: Final = 384
@@ -239,7 +238,7 @@ class DatabaseReader(ABC):
         with self.cursor() as cursor:
             return cursor.execute(query, values).fetchall()
 
-    def remember(self, key: Hashable, read: Callable[[], T]) -> T:
+    def remember[T](self, key: Hashable, read: Callable[[], T]) -> T:
         """Return the result of ``read``, and reuse it until the database changes. Callers must not modify it."""
         # The writer replaces the cache after each commit, so a result that is outdated by then is discarded with it.
         cached = self._cached
@@ -816,7 +815,7 @@ class CallDatabase(LocalReader):
         finally:
             self._writer = None
 
-    def remember(self, key: Hashable, read: Callable[[], T]) -> T:
+    def remember[T](self, key: Hashable, read: Callable[[], T]) -> T:
         """Return the result of ``read``. That of an open transaction is not shared with other threads."""
         return read() if self._writer == get_ident() else super().remember(key, read)
 

@@ -442,7 +442,7 @@ def _open_references(
     tags = [reference[skipped:TAG_BYTES] for reference in references]
     for key in keys:
         # ``fits`` has a flag for each record, and ``compress`` selects the items whose flag is set.
-        fits = list(map(bytes.endswith, reference_tags(key.key, names), tags))
+        fits = list(map(bytes.endswith, reference_tags(key.key, names), tags, strict=False))
         if not any(fits):
             continue
         contents = decrypt_references(key.key, list(compress(names, fits)), list(compress(references, fits)))

@@ -30,7 +30,7 @@ class Sums(NamedTuple):
 
     def plus(self, other: Sums) -> Sums:
         """Return the totals of both."""
-        return Sums(*map(int.__add__, self, other))
+        return Sums(*map(int.__add__, self, other, strict=False))
 
 
 NOTHING: Final = Sums()

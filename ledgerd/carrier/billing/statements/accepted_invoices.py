@@ -9,7 +9,6 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -20,8 +19,6 @@ from ledgerd.carrier.billing.postings.views import AcceptedInvoice, Account, Acc
 from ledgerd.carrier.billing.statements.shared_particulars import home_of_settlement
 from ledgerd.rating.currencies import format_money
 from ledgerd.rating.periods import Days, format_period, is_within, parse_period_days
-
-Statement = TypeVar("Statement", AccountPeriod, StatementReview)
 
 
 class AcceptedInvoices:
@@ -62,7 +59,9 @@ class AcceptedInvoices:
             yield days, invoice
 
 
-def _with_invoices(statement: Statement, invoices: Sequence[tuple[Days, AcceptedInvoice]]) -> Statement:
+def _with_invoices[Statement: (AccountPeriod, StatementReview)](
+    statement: Statement, invoices: Sequence[tuple[Days, AcceptedInvoice]]
+) -> Statement:
     if not invoices or statement.state != "agreed":
         return statement
     days = parse_period_days(statement.period)

@@ -7,11 +7,11 @@ import tempfile
 import weakref
 from collections import defaultdict
 from collections.abc import Iterator
+from compression import zstd
 from pathlib import Path
 from typing import Final
 
 from ledger.storage.durable_files import disk_errors, write_all
-from ledger.util.zstandard import zstd
 
 COMPRESSED_BYTES_MIN: Final = 2_048
 """Starting the compressor costs more than a smaller part is worth."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -50,9 +50,6 @@ class Particulars(_Moment, frozen=True, kw_only=True):
     addresses: dict[str, str]
     quality: list[str]
     charges: list[tuple[ChargeKey, ChargeSums]]
-
-
-M = TypeVar("M", bound=_Moment)
 
 
 def home_of_settlement(folder: Path) -> Path | None:
@@ -119,6 +116,6 @@ def _path_of(folder: Path, digest: str) -> Path:
     return folder / f"{_FILE_PREFIX}{digest}.json"
 
 
-def _read(path: Path, kind: type[M]) -> M | None:
+def _read[M: _Moment](path: Path, kind: type[M]) -> M | None:
     hint = "Restore it from a backup. Without one, delete it: that statement's PDF then has no list of destinations"
     return read_json_file(path, kind, StoreDamaged("a statement's file is damaged", where=str(path), hint=hint))

@@ -15,7 +15,7 @@ from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain
 from operator import add
-from typing import Any, Final, Literal, NamedTuple
+from typing import Any, Final, Literal, NamedTuple, cast
 
 import msgspec
 
@@ -119,7 +119,8 @@ def read_call_sums(tables: DatabaseReader, breakdown: Breakdown) -> list[CallSum
 def _sum_open_days(tables: DatabaseReader, breakdown: Breakdown, days: Days) -> list[CallSums]:
     """Return the sums of some days in UTC. They are kept, because each review and signature needs them."""
     hashable = breakdown._replace(cut_offs=frozenset(breakdown.cut_offs), named=frozenset(breakdown.named))
-    rows = tables.remember(("call sums", hashable, days), lambda: _sum_days(tables, [breakdown], days))
+    key = cast("Hashable", ("call sums", hashable, days))
+    rows = tables.remember(key, lambda: _sum_days(tables, [breakdown], days))
     return [sums for _, _, sums in rows]
 
 
@@ -241,8 +242,8 @@ def make_call_groups(all_sums: Sequence[CallSums], breakdown: Breakdown) -> list
         if earlier is None:
             merged[key] = sums._replace(records=records)
         else:
-            first_height, second_height = map(max, sums.last_heights, earlier.last_heights)
-            totals = tuple(map(add, sums.totals, earlier.totals))
+            first_height, second_height = map(max, sums.last_heights, earlier.last_heights, strict=False)
+            totals = tuple(map(add, sums.totals, earlier.totals, strict=False))
             merged[key] = earlier._replace(last_heights=(first_height, second_height), totals=totals)
     return [
         CallGroup(

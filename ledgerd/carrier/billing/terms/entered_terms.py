@@ -43,7 +43,7 @@ def parse_day(text: str, where: str | Setting) -> int:
     """Return a date as days since 1970. Raises ConfigError."""
     try:
         return msgspec.convert((date.fromisoformat(text) - EPOCH).days, Day)
-    except (ValueError, msgspec.ValidationError):
+    except ValueError, msgspec.ValidationError:
         expected = "e.g. 2026-12-01, between 1970 and 2099"
         raise ConfigError("invalid date", where=where, expected=expected, actual=text) from None
 
@@ -55,7 +55,7 @@ def parse_arbiter(proposed: ProposedTerms) -> bytes | None:
     try:
         key = bytes.fromhex(proposed.arbiter)
         check_public_key(key)
-    except (ValueError, LedgerError):
+    except ValueError, LedgerError:
         raise ConfigError("invalid public key", where=Setting("arbiter"), expected="66 hexadecimal digits") from None
     return key
 

@@ -55,7 +55,7 @@ def parse_code(text: str) -> Code:
         data = base64.b32decode(digits.translate(str.maketrans(_ALPHABET, _RFC_4648)) + "=" * (-len(digits) % 8))
         body = data[:-CHECKSUM_BYTES]
         endpoint = parse_endpoint(body[SECRET_BYTES + PIN_BYTES :].decode("ascii"), where="CODE")
-    except (ValueError, ConfigError):
+    except ValueError, ConfigError:
         raise _damaged() from None
     if _to_base32(_with_checksum(body)) != digits:
         raise _damaged()

@@ -80,7 +80,7 @@ def pin_of_server(connection: http.client.HTTPSConnection) -> bytes:
     """Return the pin of an open connection's certificate; empty if that is invalid."""
     try:
         return pin_of(x509.load_der_x509_certificate(connection.sock.getpeercert(binary_form=True) or b""))
-    except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
+    except ValueError, UnsupportedAlgorithm, x509.InvalidVersion:
         return b""
 
 

@@ -30,7 +30,7 @@ def routes(carrier: Carrier) -> list[web.RouteDef]:
         try:
             async with asyncio.timeout(BODY_TIMEOUT_S):
                 request = decode(await http.content.readexactly(http.content_length or 0), Request)
-        except (EncodingError, TimeoutError, EOFError, ConnectionError, web.RequestPayloadError):
+        except EncodingError, TimeoutError, EOFError, ConnectionError, web.RequestPayloadError:
             return web.Response(status=400, text="invalid request")
         try:
             async with turn:

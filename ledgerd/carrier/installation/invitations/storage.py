@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from itertools import chain, count
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
@@ -15,8 +14,6 @@ from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.base.runtime.keyfile import read_key, read_private_file, stored_secret
 from ledgerd.carrier.installation.directory import Carrier, Chain, ChainKeys, ChainSettings
 from ledgerd.carrier.installation.invitations.messages import REPLY_BYTES_MAX, Offer
-
-S = TypeVar("S", bound=msgspec.Struct)
 
 
 class PendingKeys(msgspec.Struct, frozen=True):
@@ -38,7 +35,7 @@ class PendingKeys(msgspec.Struct, frozen=True):
         return ChainKeys(node, submit, self.secret)
 
 
-def read_state(file: Path, kind: type[S]) -> S:
+def read_state[S: msgspec.Struct](file: Path, kind: type[S]) -> S:
     """Read the file of an invitation. Raises ConfigError."""
     try:
         return msgspec.json.decode(read_private_file(file, "invitation", bytes_max=3 * REPLY_BYTES_MAX), type=kind)

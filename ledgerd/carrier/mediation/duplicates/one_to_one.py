@@ -4,13 +4,11 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Hashable, Mapping
-from typing import TypeVar
 
-Call = TypeVar("Call", bound=Hashable)
 Distance = tuple[int, ...]
 
 
-def match_one_to_one(candidates: Mapping[int, Mapping[Call, Distance]]) -> dict[int, Call]:
+def match_one_to_one[Call: Hashable](candidates: Mapping[int, Mapping[Call, Distance]]) -> dict[int, Call]:
     """Return the call of as many rows as possible, preferring the closest pairs.
 
     candidates: for each row, the calls that it may describe.
@@ -30,7 +28,7 @@ def match_one_to_one(candidates: Mapping[int, Mapping[Call, Distance]]) -> dict[
     return call_of
 
 
-def _make_room(
+def _make_room[Call: Hashable](
     unmatched: int,
     candidates: Mapping[int, Mapping[Call, Distance]],
     call_of: dict[int, Call],

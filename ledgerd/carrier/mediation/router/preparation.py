@@ -93,8 +93,8 @@ class Preparer:
             reads = [read for read, _ in examined]
             examinations = [examination for _, examination in examined]
             verdicts = judge_calls(reads, without_rates, self.table, self.now_ms)
-            sides = map(_sides_of, reads, verdicts)
-            yield from map(PreparedCall, reads, examinations, self.fingerprints_of(reads), sides)
+            sides = map(_sides_of, reads, verdicts, strict=False)
+            yield from map(PreparedCall, reads, examinations, self.fingerprints_of(reads), sides, strict=False)
 
     def adopt(self, call: SourceCall, result: WorkerResult) -> PreparedCall:
         """Return a call as a worker with the same trunks has prepared it."""

@@ -124,7 +124,9 @@ class SortedCalls:
             route = self.table.route(held.call, trunks, self.now_ms, held.routed.sent, held.routed.routes)
             self.routes.update(route.routes)
             reads.append(ReadCall.of(held.call, route, self.numbers, trunks))
-        self._added += map(StepCall, [held.routed for held in calls], reads, self.preparer.fingerprints_of(reads))
+        self._added += map(
+            StepCall, [held.routed for held in calls], reads, self.preparer.fingerprints_of(reads), strict=False
+        )
 
     def finish(self, price_calls: PriceCalls) -> None:
         """Decide which of the added calls to deliver, and which to hold."""

@@ -69,7 +69,7 @@ class CallSorter:
             step.damaged_rows += damage.records
 
         results = [decode_worker_result(frame.prepared, trunks_version) if frame.prepared else None for frame in frames]
-        sources = list(map(self._read_row, frames, results))
+        sources = list(map(self._read_row, frames, results, strict=False))
         calls = list[WholeCall]()
         fates = list[RoutedCall | RowFate]()
         for frame, source, from_worker in zip(frames, sources, results, strict=True):
@@ -81,7 +81,7 @@ class CallSorter:
             else:
                 fates.append(self._set_aside(frame, source, step))
         step.add_new(calls)
-        step.rows += zip(map(_origin_of, frames, sources), fates, strict=True)
+        step.rows += zip(map(_origin_of, frames, sources, strict=False), fates, strict=True)
 
     def _read_row(self, frame: Frame, from_worker: WorkerResult | None) -> Source | str:
         reading = frame.reading if from_worker is None else from_worker.reading

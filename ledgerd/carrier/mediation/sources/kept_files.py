@@ -60,7 +60,7 @@ def read_kept(path: Path, vault: Vault) -> Iterator[bytes]:
                     return
                 yield part
                 index += 1
-    except (FileNotFoundError, StoreDamaged):
+    except FileNotFoundError, StoreDamaged:
         raise StoreDamaged("the copy of the file is missing or damaged", where=str(path)) from None
 
 

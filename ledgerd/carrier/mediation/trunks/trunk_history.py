@@ -60,7 +60,7 @@ def had_trunks(carrier: Carrier) -> bool:
 def _read_history(carrier: Carrier) -> _History:
     try:
         return msgspec.json.decode(read_if_present(carrier.path / HISTORY_FILE) or b"{}", type=_History)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return _History()
 
 

@@ -6,7 +6,7 @@ import http.client
 from contextlib import ExitStack, closing
 from functools import partial
 from http import HTTPStatus
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -24,13 +24,12 @@ from ledgerd.carrier.mediation.workers.messages import (
     ScheduleRequest,
 )
 
-T = TypeVar("T")
 TIMEOUT_S: Final = 10.0
 BATCH_TIMEOUT_S: Final = 60.0
 """A busy service delays a batch on purpose, and takes seconds to compress a large rate schedule."""
 
 
-def ask_service(link: ServiceLink, request: Request, kind: type[T], session: str = "") -> T:
+def ask_service[T](link: ServiceLink, request: Request, kind: type[T], session: str = "") -> T:
     """Return the response to a request. Raises PeerError."""
     body = msgspec.msgpack.encode(request)
     where = link.endpoint
@@ -76,7 +75,7 @@ class Session:
         self.id = ""
         self._failure: PeerError | None = None
 
-    async def ask(self, request: Request, kind: type[T]) -> T:
+    async def ask[T](self, request: Request, kind: type[T]) -> T:
         """Return the response to a request. Raises PeerError."""
         if self._failure is not None:
             raise self._failure

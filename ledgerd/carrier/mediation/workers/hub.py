@@ -164,7 +164,7 @@ class WorkerHub:
         try:
             async with asyncio.timeout(REQUEST_TIMEOUT_S):
                 request = _decode(await http.content.readexactly(min(http.content_length or 0, REQUEST_BYTES_MAX)))
-        except (ValueError, msgspec.DecodeError, TimeoutError, EOFError, ConnectionError, web.RequestPayloadError):
+        except ValueError, msgspec.DecodeError, TimeoutError, EOFError, ConnectionError, web.RequestPayloadError:
             raise web.HTTPBadRequest(text="invalid request") from None
         session = http.headers.get(SESSION_HEADER, "")
         is_beginning = not session and isinstance(request, Heartbeat)
@@ -187,7 +187,7 @@ class WorkerHub:
         is_same_version = http.headers.get(VERSION_HEADER) == program_version()
         try:
             worker = await asyncio.to_thread(authenticate, self._home, credential, now_ms(), may_enrol=is_same_version)
-        except (LedgerError, OSError):
+        except LedgerError, OSError:
             raise web.HTTPServiceUnavailable(text="the service cannot access its list of workers") from None
         if not worker:
             raise web.HTTPForbidden

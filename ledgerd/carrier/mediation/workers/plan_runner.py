@@ -58,7 +58,7 @@ class PlanRunner:
         )
         prepared = list(preparer.prepare(calls))
         self._add_records(prepared, now_ms - CLOCK_MARGIN_MS)
-        results = dict(zip(readings, map(self._encode_result, prepared, readings.values()), strict=True))
+        results = dict(zip(readings, map(self._encode_result, prepared, readings.values(), strict=False), strict=True))
         return [results.get(index, b"") for index in range(len(documents))]
 
     def _whole_call(self, kind: int, found: FoundDocument) -> SourceCall | None:
@@ -67,7 +67,7 @@ class PlanRunner:
             return None
         try:
             call = found.source or parse_stored(self._plan.adapters[kind], found.document)
-        except (LedgerError, ArithmeticError, LookupError, TypeError, ValueError):
+        except LedgerError, ArithmeticError, LookupError, TypeError, ValueError:
             return None
         return call if isinstance(call, SourceCall) and not self._plan.times.call_wait_ms(call) else None
 

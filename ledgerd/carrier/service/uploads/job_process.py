@@ -11,15 +11,12 @@ import tempfile
 from collections.abc import AsyncGenerator, Callable, Iterable
 from contextlib import closing
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
 from ledgerd.base.http.errors import ServiceDown
 from ledgerd.base.runtime.process_channel import Channel, ChildProcess
 from ledgerd.file_checks.verdict.progress import listen_to_progress
-
-T = TypeVar("T")
 
 
 class Progress(msgspec.Struct, frozen=True, tag=True):
@@ -49,12 +46,12 @@ async def run_in_process(module: str, folder: Path, job: object, show: ShowProgr
                     show(message)
                 else:
                     yield message.value
-    except (EOFError, OSError):
+    except EOFError, OSError:
         hint = "The server may not have enough memory; see its log"
         raise ServiceDown("the file reader stopped unexpectedly", hint=hint) from None
 
 
-def serve_job(kind: type[T], run: Callable[[T], Iterable[object]]) -> None:
+def serve_job[T](kind: type[T], run: Callable[[T], Iterable[object]]) -> None:
     """Run the service's job in its directory, and send what it yields. Delete the files if the service is gone."""
     channel = Channel(socket.socket(fileno=sys.stdin.fileno()))
     folder = os.fsdecode(bytes(channel.receive()))
@@ -71,5 +68,5 @@ def serve_job(kind: type[T], run: Callable[[T], Iterable[object]]) -> None:
                 send(value if isinstance(value, Progress) else _Result(msgspec.Raw(msgspec.msgpack.encode(value))))
         send(None)
         channel.receive()
-    except (EOFError, ConnectionError):
+    except EOFError, ConnectionError:
         shutil.rmtree(folder, ignore_errors=True)

@@ -52,7 +52,7 @@ def import_link_keys(settlement: SettlementClient, partner: str, data: bytes, *,
         sealed = bytes.fromhex(data.partition(b"\n")[2].decode("ascii"))
         plain = cipher.decrypt(sealed[:NONCE_BYTES], sealed[NONCE_BYTES:], HEAD)
         theirs = msgspec.msgpack.decode(plain, type=list[ReferenceSecret])
-    except (InvalidTag, ValueError, msgspec.DecodeError):
+    except InvalidTag, ValueError, msgspec.DecodeError:
         what = f"the file is damaged, or {partner} did not export it for you on this chain"
         raise ConfigError(what, where=where, hint=f"Ask {partner} to export the keys again") from None
     entry = settlement.agreement_with(partner)

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from hashlib import sha256
-from typing import Annotated, Final, Literal, TypeVar
+from typing import Annotated, Final, Literal
 
 from msgspec import Meta
 
@@ -138,10 +138,7 @@ def is_claim_consistent(claim: Claim, calls: Sequence[DisputedCall], opener: int
     return claim.amount <= claim.whole and (not is_whole or sum(call.gain_for(opener) for call in calls) == claim.whole)
 
 
-T = TypeVar("T")
-
-
-def split_for_messages(items: Sequence[T], bytes_max: int = CALLS_BYTES_MAX) -> Iterator[list[T]]:
+def split_for_messages[T](items: Sequence[T], bytes_max: int = CALLS_BYTES_MAX) -> Iterator[list[T]]:
     """Yield calls, or rows of a price list, in lists that fit into one message each."""
     first = size = 0
     for place, item in enumerate(items):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ledger.state.agreements import pair_of
 from ledgerd.carrier.billing.formats.account_parts import BillingTerms, StatementDetails, statement_salt
@@ -28,8 +28,6 @@ from ledgerd.carrier.settlement.messages.partner_messages import (
 )
 from ledgerd.rating.periods import DAYS_MAX
 from ledgerd.rating.schedule.store import Schedule
-
-T = TypeVar("T")
 
 
 class ReceivedOffer(NamedTuple):
@@ -76,7 +74,7 @@ class Correspondence:
     statement_messages: dict[bytes, ReceivedMessage] = field(default_factory=dict)
     schedule: Schedule | None = None
 
-    def account_messages(self, kind: type[T]) -> Iterator[tuple[bytes, ReceivedMessage, T]]:
+    def account_messages[T](self, kind: type[T]) -> Iterator[tuple[bytes, ReceivedMessage, T]]:
         """Yield the messages of one kind about the account, each with its id and contents, the earliest first."""
         for tx_id, message in self.others.items():
             if isinstance(message.contents.account, kind):

@@ -83,7 +83,7 @@ def documents_in_dead_letters(directory: Path, skipped_ids: Container[str] = ())
                 letter = msgspec.json.decode(line, type=QueueEvent)
                 if letter.has_document and letter.id not in skipped_ids:
                     yield letter.kind, letter.data, letter.time_ms
-            except (msgspec.DecodeError, ValueError, RecursionError):
+            except msgspec.DecodeError, ValueError, RecursionError:
                 yield 0, line, 0
 
 
@@ -104,7 +104,7 @@ def _documents_in_database(database: Path, vault: Vault) -> Iterator[StoredDocum
                 kind, document, _ = detach_slip(stored_kind, vault.decrypt_with_member_secret(body, name))
                 yield kind, document, taken_ms
             yield from held_documents_in(db, vault)
-    except (sqlite3.Error, StoreDamaged):
+    except sqlite3.Error, StoreDamaged:
         raise _unsearchable(database) from None
 
 

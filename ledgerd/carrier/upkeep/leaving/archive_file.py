@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from enum import IntEnum
 from hashlib import sha256
-from typing import IO, Final, Literal, TypeVar
+from typing import IO, Final, Literal
 
 from ledger.codec import Bytes20, Bytes32, Bytes64, Count, MemberId, TimeMs, Wire, decode, encode
 from ledger.crypto import PrivateKey
@@ -18,8 +18,6 @@ from ledgerd.audit.frames import VERSION_BYTES, Frame, FrameReader, make_frame
 from ledgerd.carrier.billing.formats.account_parts import IsoStatementDetails, StatementDetails
 from ledgerd.carrier.billing.formats.statement import StatementWithSecret
 from ledgerd.carrier.billing.postings.entries import Change, Currency
-
-T = TypeVar("T")
 
 MAGIC: Final = b"ledgerd closing\n"
 VERSION: Final = 1
@@ -131,7 +129,7 @@ class ClosingReader(FrameReader):
             self._next = self.next_frame()
             yield payload
 
-    def decode(self, payload: bytes, kind: type[T]) -> T:
+    def decode[T](self, payload: bytes, kind: type[T]) -> T:
         """Decode the payload of a frame."""
         try:
             return decode(payload, kind)

@@ -139,7 +139,7 @@ def verify_closing_archive(file: IO[bytes], *, name: str, trust: Callable[[Expor
             accounts = [reader.decode(payload, OpenAccount) for payload in reader.payloads(FrameType.ACCOUNT)]
             declared, member = check.check_signature(signers)
             not_agreed = check.check_open_amounts(member, declared, accounts)
-        except (StoreError, ProgramTooOld, ConfigError):
+        except StoreError, ProgramTooOld, ConfigError:
             raise
         except LedgerError as error:
             where = f"{check.section}{': ' * bool(error.where)}{error.where}"

@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Iterable, Iterator, Mapping
+from compression import zstd
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -21,7 +22,6 @@ import msgspec
 
 from ledger.errors import PeerError
 from ledger.storage.durable_files import sync_directory, write_all
-from ledger.util.zstandard import zstd
 from ledgerd.audit.frames import Readable
 
 BLOCK_BYTES: Final = 64 * 1024
@@ -166,7 +166,7 @@ def read_frames(stream: Readable) -> Iterator[Change]:
             continue
         try:
             frame = _DECODER.decode(stream.read(size))
-        except (msgspec.DecodeError, UnicodeDecodeError):
+        except msgspec.DecodeError, UnicodeDecodeError:
             break
         if isinstance(frame, Abort):
             raise PeerError(f"the primary could not copy its directory: {frame.reason}")

@@ -98,5 +98,5 @@ def ask_primary(
                 raise kind(what, where=link.endpoint, hint=hint)
             try:
                 yield response
-            except (ConnectionError, TimeoutError, http.client.HTTPException):
+            except ConnectionError, TimeoutError, http.client.HTTPException:
                 raise PrimaryUnreachable("the connection to the primary was lost", where=link.endpoint) from None

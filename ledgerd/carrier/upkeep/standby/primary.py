@@ -98,7 +98,7 @@ class Primary:
                 body = await http.content.readexactly(min(http.content_length or 0, REQUEST_BYTES_MAX))
             request = msgspec.msgpack.decode(body, type=StandbyRequest)
             link = await asyncio.to_thread(self._record, credential, request)
-        except (ValueError, msgspec.DecodeError, TimeoutError, EOFError, ConnectionError, web.RequestPayloadError):
+        except ValueError, msgspec.DecodeError, TimeoutError, EOFError, ConnectionError, web.RequestPayloadError:
             raise web.HTTPBadRequest from None
         except (LedgerError, OSError) as error:
             get_log("standby").warning("standby was not updated", reason=str(error))

@@ -18,7 +18,7 @@ from contextlib import ExitStack, suppress
 from fnmatch import fnmatch
 from functools import partial
 from tempfile import TemporaryFile
-from typing import IO, Final, NamedTuple, TypeVar
+from typing import IO, Final, NamedTuple
 
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log
@@ -40,8 +40,6 @@ from ledgerd.node.backup.installation import SETTLEMENT_DATABASE
 ATTEMPTS_MAX: Final = 8
 _POSITIONS: Final = "agent/watch/"
 _SETTLEMENTS: Final = "chains/*/settlement"
-
-T = TypeVar("T")
 
 
 class _Staged(NamedTuple):
@@ -87,7 +85,7 @@ def oldest_database_ms(copy: Copy, default_ms: int) -> int:
     return min([default_ms, *(folder.copied_ms for folder in folders)])
 
 
-def _retry(attempt: Callable[[], T]) -> T:
+def _retry[T](attempt: Callable[[], T]) -> T:
     for _ in range(ATTEMPTS_MAX - 1):
         with suppress(FileChanged, FileNotFoundError):
             return attempt()

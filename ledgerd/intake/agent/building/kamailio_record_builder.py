@@ -98,13 +98,13 @@ class KamailioRecordBuilder:
             record_keys=keys,
             setups_ms=setups_ms,
             documents=[self._known_by + raw for raw in raws],
-            routes=list(map(self._stored_route, routes, private)) or [""] * len(found),
+            routes=list(map(self._stored_route, routes, private, strict=False)) or [""] * len(found),
         )
         datas = list(
             map(b"".join, zip(map(heads.__getitem__, legs), commitments, repeat(COMMITMENT_HEADER), known_as, tails))
         )
         if self._linking is not None:
-            known = list(map(_call_for_partner_references, private, setups_ms, routes))
+            known = list(map(_call_for_partner_references, private, setups_ms, routes, strict=False))
             # The records were just encoded in canonical form, so this need not be checked.
             records = [decode_noncanonical(data, CallRecord) for data in datas]
             linked = self._linking.add_references(
@@ -123,7 +123,7 @@ class KamailioRecordBuilder:
         flags = [
             _flag_names(data) if is_possible else [] for data, is_possible in zip(datas, may_have_flags, strict=True)
         ]
-        made = map(BuiltRecord, datas, entries, warnings, flags)
+        made = map(BuiltRecord, datas, entries, warnings, flags, strict=False)
         return datas, [None if draft is None else next(made) for draft in drafts]
 
     def _stored_route(self, routes: Sequence[CallRoute], private: list[bytes]) -> str:

@@ -16,13 +16,12 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from queue import Empty, SimpleQueue
-from typing import Final, NoReturn, TypeVar
+from typing import Final, NoReturn
 
 import structlog
 
 from ledgerd.base.runtime.process_channel import Channel, ChildProcess
 
-T = TypeVar("T")
 READY: Final = b""
 GC_OBJECTS: Final = 50_000
 """How many new objects start Python's garbage collector. It can run rarely: tasks create no reference cycles."""
@@ -83,7 +82,7 @@ class ProcessPool:
             self._change_counts(starting=1)
             self._threads.submit(self._start_worker)
 
-    def run(self, task: bytes, decode: Callable[[memoryview], T], otherwise: Callable[[], T]) -> Future[T]:
+    def run[T](self, task: bytes, decode: Callable[[memoryview], T], otherwise: Callable[[], T]) -> Future[T]:
         """Have a worker answer a task, after ``start``. otherwise: gives the result if none is idle, or they crash."""
         assert self._threads is not None
         return self._threads.submit(self._run_task, task, decode, otherwise)
@@ -114,7 +113,7 @@ class ProcessPool:
         else:
             self._change_counts(ready=1, starting=-1)
 
-    def _run_task(self, task: bytes, decode: Callable[[memoryview], T], otherwise: Callable[[], T]) -> T:
+    def _run_task[T](self, task: bytes, decode: Callable[[memoryview], T], otherwise: Callable[[], T]) -> T:
         for _ in range(WORKER_ATTEMPTS_MAX):
             try:
                 worker = self._idle.get_nowait()
@@ -123,7 +122,7 @@ class ProcessPool:
             try:
                 worker.send(task)
                 result = decode(worker.receive())
-            except (OSError, EOFError):
+            except OSError, EOFError:
                 worker.close()
                 self._log.warning("worker process ended unexpectedly", status=worker.process.returncode)
                 # ``start`` replaces the worker.
@@ -144,7 +143,7 @@ def serve_tasks(start: Callable[[memoryview], Callable[[memoryview], bytes]]) ->
         parent.send(READY)
         while True:
             parent.send(answer(parent.receive()))
-    except (EOFError, OSError):
+    except EOFError, OSError:
         os._exit(0)
     except Exception as error:  # noqa: BLE001 - a traceback might quote a document; this line is what to report
         print(f"ledger-agent: worker failed: {type(error).__name__}", file=sys.stderr, flush=True)  # noqa: T201

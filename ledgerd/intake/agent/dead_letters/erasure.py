@@ -87,7 +87,7 @@ class DocumentParser:
             return unknown
         try:
             source = parse_stored(adapter, document)
-        except (EncodingError, ArithmeticError, LookupError, TypeError, ValueError):
+        except EncodingError, ArithmeticError, LookupError, TypeError, ValueError:
             # This includes errors of the adapter, which may be the reason for the dead letter.
             return unknown
         call = source if isinstance(source, SourceCall) else source.call

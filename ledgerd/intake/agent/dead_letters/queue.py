@@ -342,7 +342,7 @@ class DeadLetterQueue:
     def _apply_line(self, line: bytes, offset: int) -> None:
         try:
             letter = msgspec.json.decode(line, type=QueueEvent)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             self.unreadable += 1
             return
         if letter.event == "dead":
@@ -451,6 +451,6 @@ def letter_to_json(letter: QueueEvent) -> dict[str, Any]:
     }
     try:
         shown["document"] = msgspec.json.decode(letter.data)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         shown["document"] = letter.document if letter.document is not None else letter.document_base64
     return shown

@@ -32,7 +32,7 @@ def parse_document(kind: int, document: bytes, adapters: Mapping[int, Adapter]) 
     """Return what a document says; None if it is unreadable."""
     try:
         return parse_stored(adapters[kind], document)
-    except (LedgerError, ArithmeticError, LookupError, TypeError, ValueError):
+    except LedgerError, ArithmeticError, LookupError, TypeError, ValueError:
         # This includes errors of the adapter, which may be the reason for the dead letter.
         return None
 

@@ -67,7 +67,7 @@ class Answers:
         """Return all answers. If the file is damaged, the questions are asked again."""
         try:
             return msgspec.json.decode(self._path.read_bytes(), type=dict[str, dict[str, str]])
-        except (OSError, ValueError, msgspec.DecodeError):
+        except OSError, ValueError, msgspec.DecodeError:
             return {}
 
     def find(self, adapter: Adapter, question: str) -> str:

@@ -98,7 +98,7 @@ def parse_submit_answer(answer: NodeAnswer, count: int) -> list[TransactionAnswe
         results = msgspec.json.decode(answer.body)["results"] if answer.status else None
         if isinstance(results, list) and len(results) == count:
             return [_parse_outcome(result) for result in results]
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, LookupError, TypeError, ValueError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError, LookupError, TypeError, ValueError:
         pass
     return [TransactionAnswer(SubmitOutcome.AGAIN, failure_reason(answer))] * count
 
@@ -151,7 +151,7 @@ def parse_status_answer(answer: NodeAnswer) -> StatusAnswer | None:
             for promise in found["promises"]
         }
         numbers = found["now_ms"], found["final"]["time_ms"]
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, LookupError, TypeError, ValueError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError, LookupError, TypeError, ValueError:
         return None
     return StatusAnswer(*numbers, promises) if all(type(number) is int for number in numbers) else None
 
@@ -172,5 +172,5 @@ def is_key_revoked(answer: NodeAnswer) -> bool:
         return False
     try:
         return msgspec.json.decode(answer.body)["value"]["standing"] in {"revoked", "retiring"}
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, LookupError, TypeError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError, LookupError, TypeError:
         return False

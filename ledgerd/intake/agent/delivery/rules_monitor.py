@@ -133,7 +133,7 @@ def parse_rules_answer(answer: NodeAnswer) -> RulesInForce | None:
         protocol = found["protocol"]
         terms = RuleInputs(rules, parameters.carbon_basis, protocol["version"], written)
         return decode(encode(RulesInForce(protocol["decisions"], terms, parameters, 0)), RulesInForce)
-    except (msgspec.MsgspecError, EncodingError, UnicodeDecodeError, RecursionError, LookupError, TypeError):
+    except msgspec.MsgspecError, EncodingError, UnicodeDecodeError, RecursionError, LookupError, TypeError:
         return None
 
 
@@ -141,5 +141,5 @@ def _read_stored(path: Path) -> RulesInForce | None:
     """Read the stored rules, None if the file is missing or damaged."""
     try:
         return decode(path.read_bytes(), RulesInForce)
-    except (OSError, EncodingError):
+    except OSError, EncodingError:
         return None

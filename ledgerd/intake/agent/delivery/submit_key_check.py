@@ -79,5 +79,5 @@ def key_fault_if_known(answer: NodeAnswer, key_id: bytes) -> str | None:
             if key["standing"] == "active"
             else f"the submit key is not allowed to sign records: it is {key['standing']}"
         )
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, LookupError, TypeError, AttributeError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError, LookupError, TypeError, AttributeError:
         return None

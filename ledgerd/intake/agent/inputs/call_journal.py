@@ -162,7 +162,7 @@ class CallJournal:
                 else:
                     data = self._cipher.decrypt_with_member_secret(base64.b64decode(line), _ASSOCIATED_DATA)
                     entries.append(_decode(data))
-            except (msgspec.MsgspecError, ValueError, StoreDamaged):
+            except msgspec.MsgspecError, ValueError, StoreDamaged:
                 # This is an incomplete line of an agent that was killed.
                 continue
         return entries

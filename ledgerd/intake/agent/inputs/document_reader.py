@@ -259,7 +259,7 @@ def gunzip_reader(read: Read, bytes_max: int = FILE_BYTES_MAX) -> Read:
             return source.read(size)
         try:
             data = packed.read(size)
-        except (gzip.BadGzipFile, EOFError, zlib.error):
+        except gzip.BadGzipFile, EOFError, zlib.error:
             hint = "Get a fresh copy and resubmit the whole file: no call is counted twice"
             raise EncodingError("the gzip data is damaged or truncated", where="file", hint=hint) from None
         left -= len(data)

@@ -226,7 +226,7 @@ def _refusal_reasons(answered: AgentAnswer, chunk: DocumentChunk) -> list[str]:
 def _decode_answer(answered: AgentAnswer) -> dict[str, Any]:
     try:
         return msgspec.json.decode(answered.body, type=dict[str, Any])
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         return {}
 
 

@@ -387,5 +387,5 @@ def _subtract_seconds(key: str, seconds: int) -> str:
     """Return a database's time as text, ``seconds`` earlier; empty if it is no time."""
     try:
         return (datetime.fromisoformat(key) - timedelta(seconds=seconds)).isoformat(" ")
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return ""

@@ -286,7 +286,7 @@ class Intake:
             if not body.isascii():
                 body.decode()
             documents, is_array = adapter.split(body)
-        except (EncodingError, UnicodeDecodeError):
+        except EncodingError, UnicodeDecodeError:
             return None
         return _Post(documents, is_array)
 
@@ -452,7 +452,7 @@ def check_post_without_cdrs(body: bytes) -> None:
     if text[:1] in {b"[", b"{"}:
         try:
             msgspec.json.decode(text, type=msgspec.Raw)
-        except (msgspec.DecodeError, RecursionError):
+        except msgspec.DecodeError, RecursionError:
             raise EncodingError(
                 "the body is not valid JSON", where="body", expected="a CDR or an array of CDRs"
             ) from None

@@ -111,7 +111,7 @@ class MessageReader:
                 value.decode()
             documents, _ = self._adapter.split(value)
             found = [validate_document(self._adapter, FoundDocument(document)) for document in documents]
-        except (EncodingError, UnicodeDecodeError):
+        except EncodingError, UnicodeDecodeError:
             return None
         return None if any(one.fault is not None for one in found) else found
 

@@ -7,17 +7,14 @@ from __future__ import annotations
 
 import threading
 from pathlib import Path
-from typing import Generic, TypeVar
 
 import msgspec
 import structlog
 
 from ledger.storage.durable_files import replace_file
 
-T = TypeVar("T")
 
-
-class PositionFile(Generic[T]):
+class PositionFile[T]:
     """A JSON file with a read position. Methods block, and raise OSError.
 
     Attributes:
@@ -36,7 +33,7 @@ class PositionFile(Generic[T]):
             return msgspec.json.decode(self.path.read_bytes(), type=self._kind)
         except FileNotFoundError:
             return None
-        except (msgspec.DecodeError, UnicodeDecodeError):
+        except msgspec.DecodeError, UnicodeDecodeError:
             self.is_damaged = True
             log_damaged_position(self.path)
             return None

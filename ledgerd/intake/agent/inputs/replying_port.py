@@ -14,8 +14,6 @@ from typing import Any, Final, NamedTuple
 
 DATAGRAM_BYTES_MAX: Final = 65_535
 READS_PER_TURN: Final = 64
-IP_PKTINFO: Final = 8
-"""Linux's number of this option, which the socket module only names from Python 3.12."""
 _CONTROL_BYTES: Final = socket.CMSG_SPACE(20)
 
 
@@ -57,7 +55,7 @@ class ReplyingPort:
             if family == socket.AF_INET6:
                 bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
             else:
-                bound.setsockopt(socket.IPPROTO_IP, IP_PKTINFO, 1)
+                bound.setsockopt(socket.IPPROTO_IP, socket.IP_PKTINFO, 1)
             bound.bind(address)
         except OSError:
             bound.close()

@@ -67,7 +67,7 @@ class SourceGaps:
             return msgspec.json.decode(self._lost_path.read_bytes(), type=list[SourceGap])
         except FileNotFoundError:
             return []
-        except (OSError, ValueError, msgspec.DecodeError):
+        except OSError, ValueError, msgspec.DecodeError:
             return [_UNREADABLE]
 
     def read(self) -> list[SourceGap]:
@@ -78,7 +78,7 @@ class SourceGaps:
                 gaps.append(SourceGap("the topic was recreated or truncated"))
             if expired := self.count_expired():
                 gaps.append(SourceGap(f"{format_count(expired, 'message')} expired unread"))
-        except (OSError, StoreError):
+        except OSError, StoreError:
             gaps.append(_UNREADABLE)
         return gaps
 

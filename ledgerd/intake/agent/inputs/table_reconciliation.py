@@ -125,7 +125,7 @@ class TableReconciler:
 
     def _check_segment(
         self, segment: str, first: str, end: str, total: Reconciliation, now_s: int
-    ) -> Generator[list[KeyedRow], None, None]:
+    ) -> Generator[list[KeyedRow]]:
         """Add a segment to ``total``, after reading it again if rows are unaccounted for. first: its first key."""
         # Counted before reading, so that a row that appears meanwhile makes the counts differ the next time.
         rows = self._reader.count_between(first, end)

@@ -16,7 +16,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import asdict, dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import structlog
 
@@ -39,8 +39,6 @@ from ledgerd.intake.cdr.databases.call_table import (
 )
 from ledgerd.intake.cdr.databases.session import Row, Session
 from ledgerd.intake.cdr.platforms.base import Adapter, FoundDocument
-
-T = TypeVar("T")
 
 FAILED_CALL_DELAY_S: Final = 180
 """How long the row of a failed call waits before it is stored. Proxies write a row for each gateway that they try, and
@@ -127,7 +125,7 @@ class DatabaseWatch:
         except sqlite3.Error as error:
             await self.close()
             raise StoreError("cannot save the read position", where=str(self._directory), actual=error) from error
-        except (LedgerError, OSError):
+        except LedgerError, OSError:
             await self.close()
             raise
         return has_more or not is_reconciled
@@ -136,7 +134,7 @@ class DatabaseWatch:
         """Close the connection and the files."""
         await run_in_thread(self._close)
 
-    async def _run_in_thread(self, work: Callable[[], T]) -> T:
+    async def _run_in_thread[T](self, work: Callable[[], T]) -> T:
         """Run ``work``, which uses the database or the files, in a thread, after earlier work has ended."""
 
         def run() -> T:

@@ -170,7 +170,7 @@ def parse_since(table: Mapping[str, Any], where: str) -> int:
     """Return the option ``since`` of a watch; 0 if it has none. Raises ConfigError."""
     try:
         return parse_time_ms(table["since"]) if "since" in table else 0
-    except (ValueError, TypeError, OverflowError):
+    except ValueError, TypeError, OverflowError:
         expected = "e.g. 2026-11-21 or 2026-11-21T18:30Z"
         raise ConfigError("invalid time", where=f"{where}.since", expected=expected, actual=table["since"]) from None
 

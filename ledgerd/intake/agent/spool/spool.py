@@ -80,7 +80,7 @@ class ParsedDocumentCache:
             self._size -= sum(len(reading) + _OWN_BYTES for reading in readings if reading)
             if not self._found:
                 self._size = 0
-        return list(map(Frame.with_reading, frames, readings))
+        return list(map(Frame.with_reading, frames, readings, strict=False))
 
     @property
     def is_crowded(self) -> bool:

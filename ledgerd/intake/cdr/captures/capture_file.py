@@ -147,7 +147,7 @@ class CaptureFile:
             options = {option.code: option.data for option in block.opts}
             (resolution,) = options.get(pcapng.PCAPNG_OPT_IF_TSRESOL, b"\6")
             (offset_s,) = struct.unpack(f"{order}q", options.get(pcapng.PCAPNG_OPT_IF_TSOFFSET, bytes(8)))
-        except (UnpackError, ValueError, struct.error):
+        except UnpackError, ValueError, struct.error:
             raise self._damage("invalid interface") from None
         ticks_per_s = (2 if resolution & 0x80 else 10) ** (resolution & 0x7F)
         return _Interface(block.linktype, ticks_per_s, offset_s * MICROSECONDS)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from enum import IntEnum
 from functools import cache
-from typing import Any, Final, NamedTuple, Protocol, TypeVar
+from typing import Any, Final, NamedTuple, Protocol
 
 import msgspec
 
@@ -49,8 +49,6 @@ U32_MAX: Final = 2**32 - 1
 _PLAIN: Final = msgspec.json.Decoder()
 _SECONDS_DIGITS_MAX: Final = 10
 _FRACTION_DIGITS_MAX: Final = 9
-
-T = TypeVar("T")
 
 
 class DocumentKind(IntEnum):
@@ -284,11 +282,11 @@ def check_document_size(document: bytes) -> None:
         raise EncodingError("the CDR is too long", where="cdr", expected=expected, actual=f"{len(document)} bytes")
 
 
-def decode_or_none(text: bytes | str, kind: type[T]) -> T | None:
+def decode_or_none[T](text: bytes | str, kind: type[T]) -> T | None:
     """Decode JSON as a type, None if ``text`` is not JSON, or JSON of another type."""
     try:
         value: T = _decoder_of(kind).decode(text)
-    except (msgspec.MsgspecError, UnicodeError, RecursionError, ValueError):
+    except msgspec.MsgspecError, UnicodeError, RecursionError, ValueError:
         return None
     return value
 
@@ -314,7 +312,7 @@ def decode_if_json(value: object, decoder: msgspec.json.Decoder[Any] = _PLAIN) -
         return value
     try:
         found = decoder.decode(value)
-    except (msgspec.MsgspecError, UnicodeError, RecursionError, ValueError):
+    except msgspec.MsgspecError, UnicodeError, RecursionError, ValueError:
         return value
     found = decode_if_json(found, decoder)
     return found if isinstance(found, dict | list) else value

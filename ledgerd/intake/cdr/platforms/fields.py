@@ -11,7 +11,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from decimal import ROUND_HALF_UP, Decimal
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -57,7 +57,6 @@ _FIGURE = re.compile(
 _THOUSANDS = re.compile(r"[+-]?[1-9][0-9]{0,2},[0-9]{3}", re.ASCII)
 """Matches a number whose comma may separate thousands or decimals, such as ``1,250``."""
 
-T = TypeVar("T")
 
 _AS_WRITTEN: Final = msgspec.json.Decoder(float_hook=str)
 """Keeps numbers with a point as text: ``1795524000.10`` may be an identifier."""
@@ -351,7 +350,7 @@ def decode_text(document: bytes) -> str:
         ) from None
 
 
-def choose_option(name: str, options: Mapping[str, Any], option: str, choices: Mapping[Any, T]) -> T:
+def choose_option[T](name: str, options: Mapping[str, Any], option: str, choices: Mapping[Any, T]) -> T:
     """Return the setting that an adapter's option selects from ``choices``. Raises ConfigError for an invalid value.
 
     choices: the setting for each valid value of the option; the first one is the default.

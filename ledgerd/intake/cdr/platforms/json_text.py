@@ -30,14 +30,13 @@ _BETWEEN: Final = re.compile(rb"(?:[\s,\[\]}\x00\x1e]|(?:#|//|```)[^\n]*+)*+")
 """Matches everything without a meaning between two objects: blanks, commas, brackets, zeros from a crash, the
 separators of a text sequence (RFC 7464), comments, and the marks around code in a chat message."""
 _STRING: Final = rb'"(?:[^"\\]++|\\.)*+"'
-_FLAT: Final = re.compile(rb'(?:[^"{}\[\]]++|' + _STRING + rb")*", re.DOTALL)
-"""Matches text up to the next bracket that is not in a string. The outer groups of this pattern and of
-``_BEGIN_OF_LIST`` are not possessive, because Python before 3.11.4 would return a wrong end of the match."""
+_FLAT: Final = re.compile(rb'(?:[^"{}\[\]]++|' + _STRING + rb")*+", re.DOTALL)
+"""Matches text up to the next bracket that is not in a string."""
 _SCALAR: Final = rb"(?:" + _STRING + rb"|[-+.\w]+)"
 _ALONE: Final = re.compile(_SCALAR + rb"(?=\s*(?:[,\]]|\Z))", re.DOTALL)
 _NAME: Final = rb"\s*" + _STRING + rb"\s*:\s*"
 _BEGIN_OF_LIST: Final = re.compile(
-    rb"\{(?:" + _NAME + _SCALAR + rb"\s*,)*" + _NAME + rb"(?:\{" + _NAME + rb")?\[\s*(?=\{)", re.DOTALL
+    rb"\{(?:" + _NAME + _SCALAR + rb"\s*,)*+" + _NAME + rb"(?:\{" + _NAME + rb")?\[\s*(?=\{)", re.DOTALL
 )
 """Matches the beginning of an object whose end is missing, up to the first element of a list in it."""
 _NEXT_OBJECT: Final = re.compile(rb",\s*(?=\{)")

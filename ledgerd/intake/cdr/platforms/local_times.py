@@ -62,7 +62,7 @@ def parse_zone(name: object, where: str | Setting) -> tzinfo:
         return UTC
     try:
         return ZoneInfo(name)  # type: ignore[arg-type]
-    except (OSError, ValueError, TypeError, AttributeError, LookupError):
+    except OSError, ValueError, TypeError, AttributeError, LookupError:
         expected = "an IANA name, e.g. Europe/Vienna"
         raise ConfigError("unknown time zone", where=where, expected=expected, actual=name) from None
 

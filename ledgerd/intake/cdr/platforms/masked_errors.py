@@ -10,7 +10,7 @@ Source: docs/operate/privacy.md, "Where data is stored".
 from __future__ import annotations
 
 import re
-from typing import Final, TypeVar
+from typing import Final
 
 from ledger.errors import EncodingError
 from ledgerd.base.tables.cell_values import mask_text
@@ -33,10 +33,8 @@ _POSSIBLY_PRIVATE: Final = re.compile(r"[0-9]{5}|@", re.ASCII)
 """Matches names that may be private, such as a telephone number that is used as a key. No platform's field has such a
 name."""
 
-E = TypeVar("E", bound=EncodingError)
 
-
-def mask_values(error: E) -> E:
+def mask_values[E: EncodingError](error: E) -> E:
     """Return an error of the same type that quotes no value of a document."""
     where = error.where
     actual = error.actual

@@ -337,7 +337,7 @@ def encode_call(source: Source | None, document: bytes) -> bytes:
         if at >= 0 and document.startswith(raw, at):
             return _encode((at, len(raw), replace(source, raw="")))
         return _encode((0, 0, source))
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         # The call contains invalid Unicode, or a number of more than 64 bits. It is parsed from the document again
         # later.
         return b""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Iterable
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
@@ -45,10 +45,7 @@ class FieldValue(Protocol):
         """Its value."""
 
 
-T = TypeVar("T", bound=FieldValue)
-
-
-def without_numbers(trunks: Iterable[T], *, may_see_numbers: bool) -> list[T]:
+def without_numbers[T: FieldValue](trunks: Iterable[T], *, may_see_numbers: bool) -> list[T]:
     """Return the trunks that may be listed. The name of one may contain a number only for users who may see them."""
     listed = [trunk for trunk in trunks if not NUMBER_FIELD.search(trunk.field)]
     numbers = {(trunk.field, trunk.value) for trunk in listed if _is_number(trunk.value)}

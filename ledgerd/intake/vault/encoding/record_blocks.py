@@ -17,6 +17,7 @@ from __future__ import annotations
 import sqlite3
 import struct
 from collections.abc import Iterable, Mapping
+from compression import zstd
 from functools import lru_cache
 from itertools import groupby, islice
 from typing import Final, NamedTuple
@@ -25,7 +26,6 @@ from zlib import crc32
 import msgspec
 
 from ledger.cdr import RECORD_KEY_BYTES
-from ledger.util.zstandard import zstd
 
 BLOCK_RECORDS: Final = 64
 """A block is about a fourteenth of a page, so little of a page stays empty."""

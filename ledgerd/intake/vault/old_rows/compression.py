@@ -10,11 +10,11 @@ Source: docs/operate/privacy.md, "The vault".
 
 from __future__ import annotations
 
+from compression import zstd
 from functools import cache
 from importlib.resources import files
 from typing import Final
 
-from ledger.util.zstandard import zstd
 from ledgerd.intake.vault.old_rows import old_kamailio_compression
 
 FIELDS_DICTIONARY: Final = 1

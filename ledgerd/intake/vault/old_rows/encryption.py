@@ -91,7 +91,7 @@ def decrypt_fields(bodies: EncryptedBodies, record_key: bytes, keys: PartyKeys, 
             groups["callee"] = decode_fields(callee, "callee", record_key)
         if rest:
             groups["rest"] = decode_fields(rest, "rest", record_key)
-    except (InvalidTag, ValueError, EncodingError):
+    except InvalidTag, ValueError, EncodingError:
         raise _unreadable_error(record_key) from None
     return DecryptedFields(groups, content)
 
@@ -105,7 +105,7 @@ def decrypt_parties(side: bytes, bodies: list[bytes], sealed_for: Sequence[bytes
             raise _unreadable_error(record_key)
         try:
             parties.append(decode_party(data))
-        except (ValueError, EncodingError):
+        except ValueError, EncodingError:
             raise _unreadable_error(record_key) from None
     return parties
 
@@ -122,7 +122,7 @@ def decrypt_fields_under_both_keys(bodies: EncryptedBodies, record_key: bytes, k
         inner = _decrypt(keys.caller, bodies.rest, b"rest" + record_key)
         packed = _decrypt(keys.callee, inner, b"rest" + record_key)
         return (packed, bodies.content) if bodies.content else _split_content_hash(packed)
-    except (InvalidTag, ValueError):
+    except InvalidTag, ValueError:
         raise _unreadable_error(record_key) from None
 
 

@@ -15,16 +15,16 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Callable, Iterable, Sequence
+from compression import zstd
 from itertools import accumulate, compress
 from operator import ne, sub
-from typing import Final, Generic, NamedTuple, TypeVar, cast
+from typing import Final, NamedTuple, cast
 
 import msgspec
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from ledger.commitment import PRIVATE_FIELDS, PrivateField, PrivateName
-from ledger.util.zstandard import zstd
 from ledgerd.intake.vault.encoding.salt_trees import SALT_BYTES, Leaf, Node, leaf_at, leaves_below, prune, salts_of
 from ledgerd.intake.vault.entries import StoredFields
 from ledgerd.intake.vault.key_lines import NONCE_BYTES
@@ -39,9 +39,6 @@ whether a guessed number compresses as well as the real one."""
 COMPRESSION_LEVEL: Final = 3
 """Zstandard's level. Level 7 saves an eighth, but doubles the time of an erasure."""
 CALL_ID_INDEX: Final = PRIVATE_FIELDS.index("call_id")
-
-
-_Fields = TypeVar("_Fields")
 
 
 class SegmentRecord(msgspec.Struct, frozen=True, gc=False):
@@ -97,7 +94,7 @@ class SealedPiece(NamedTuple):
     body: bytes
 
 
-class _Body(msgspec.Struct, Generic[_Fields], array_like=True):
+class _Body[Fields](msgspec.Struct, array_like=True):
     """Ascending numbers are stored as differences, which compress to nearly nothing."""
 
     number_steps: list[int]
@@ -106,7 +103,7 @@ class _Body(msgspec.Struct, Generic[_Fields], array_like=True):
     """For each record, the index of its leaf below ``nodes``; 0 if it has salts of its own."""
     are_new: list[bool]
     """For each record, whether it has the next of ``fields``. The sides of a transit call usually share theirs."""
-    fields: list[_Fields]
+    fields: list[Fields]
     former_parties: list[bytes]
 
 
@@ -135,7 +132,7 @@ def associated_data(column: str, segment: int, first: int) -> bytes:
 def seal_piece(contents: Contents, key: bytes, hashes: KeyedHashes, *, segment: int, first: int) -> SealedPiece:
     """Compress and encrypt a piece."""
     all_fields = [record.fields for record in contents.records]
-    are_new = list(map(ne, all_fields, [None, *all_fields]))
+    are_new = list(map(ne, all_fields, [None, *all_fields], strict=False))
     fields = list(compress(all_fields, are_new))
     nodes, indexes = prune([record.leaf for record in contents.records if record.leaf is not None])
     own_indexes = iter(indexes)
@@ -164,7 +161,9 @@ def open_piece(sealed: bytes, key: bytes, *, segment: int, first: int) -> Conten
     below = leaves_below(body.nodes)
     fields = [body.fields[count - 1] for count in accumulate(body.are_new)]
     leaves = [None if own.salts else below[at] for own, at in zip(fields, accumulate(body.leaf_steps), strict=True)]
-    return Contents(list(map(SegmentRecord, accumulate(body.number_steps), fields, leaves)), body.former_parties)
+    return Contents(
+        list(map(SegmentRecord, accumulate(body.number_steps), fields, leaves, strict=False)), body.former_parties
+    )
 
 
 def complete_numbers(sealed: bytes, key: bytes, *, segment: int, first: int) -> set[int]:
@@ -211,7 +210,7 @@ def _decrypt_body(sealed: bytes, key: bytes, segment: int, first: int) -> bytes:
             sealed[:NONCE_BYTES], sealed[NONCE_BYTES:], associated_data("body", segment, first)
         )
         return zstd.ZstdDecompressor().decompress(padded)
-    except (InvalidTag, ValueError, TypeError, zstd.ZstdError):
+    except InvalidTag, ValueError, TypeError, zstd.ZstdError:
         raise UnreadableBody("a segment cannot be decrypted", where=f"segment {segment}") from None
 
 
@@ -230,4 +229,4 @@ def _marks(keyed_hashes: Iterable[bytes]) -> bytes:
 
 
 def _steps(numbers: Sequence[int]) -> list[int]:
-    return list(map(sub, numbers, [0, *numbers]))
+    return list(map(sub, numbers, [0, *numbers], strict=False))

@@ -16,7 +16,7 @@ import re
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from email.utils import formatdate
-from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
+from typing import Any, Final, NamedTuple
 
 import msgspec
 from aiohttp import web
@@ -53,8 +53,6 @@ from ledgerd.node.calls.service.call_results import VERDICT_NAMES, VerdictResult
 from ledgerd.node.calls.service.call_service import CallService
 from ledgerd.node.calls.service.call_verification import CallVerification
 from ledgerd.node.calls.service.proxy_monitor import ProxyMonitor
-
-T = TypeVar("T")
 
 ROLE: Final = "calls"
 """The role that a proxy's token needs."""
@@ -97,7 +95,7 @@ class ApiReply(NamedTuple):
     content_type: str
 
 
-Answer: TypeAlias = Response | Coroutine[Any, Any, Response]
+Answer = Response | Coroutine[Any, Any, Response]
 
 
 class CallEndpoints:
@@ -328,7 +326,7 @@ def _warning_view(call_warning: numbering.CallWarning) -> CallWarning:
     )
 
 
-def _decode_body(body: bytes, kind: type[T]) -> T:
+def _decode_body[T](body: bytes, kind: type[T]) -> T:
     """Decode a JSON or form body as a ``kind``. Raises EncodingError or FieldError.
 
     A body that begins with a brace is JSON, even if the client calls it a form, as curl does by default.
@@ -343,7 +341,7 @@ def _decode_body(body: bytes, kind: type[T]) -> T:
         raise EncodingError(f"invalid request: {error}", where="body") from None
 
 
-def _decode_json(body: bytes, kind: type[T]) -> T:
+def _decode_json[T](body: bytes, kind: type[T]) -> T:
     """Decode a JSON body as a ``kind``. Raises EncodingError."""
     try:
         return msgspec.json.decode(body, type=kind)
@@ -405,7 +403,7 @@ def _route_of(path: str) -> str:
 # -- at the node's API -----------------------------------------------------------------------------------------------
 
 
-async def read_json_body(request: web.Request, kind: type[T]) -> T:
+async def read_json_body[T](request: web.Request, kind: type[T]) -> T:
     """Return the JSON body of a request as a ``kind``. Raises EncodingError."""
     return _decode_json(await read_body(request, content_type="application/json", bytes_max=BODY_BYTES_MAX), kind)
 

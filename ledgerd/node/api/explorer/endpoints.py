@@ -290,8 +290,10 @@ def _block_view(context: Context, block: Block, first_transaction: int) -> schem
     carries = block.sealed.certificate
     certified = _find_certificate(node, block)
     sets = _voting_sets(context, carries, certified)
+    fields = asdict(views.block_view(node, block))
+    fields["transactions"] = []
     return schemas.NamedBlock(
-        **asdict(views.block_view(node, block)) | {"transactions": []},
+        **fields,
         first_transaction=first_transaction,
         producer=_key_owner(node, block.sealed.header.producer_key_id),
         carries=_signers(carries, sets),

@@ -130,7 +130,7 @@ def _decode_short_body(body: bytes) -> tuple[Iterator[BatchDocument], bool] | No
         return None
     try:
         value = msgspec.json.decode(body)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, ValueError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError, ValueError:
         return None
     if not isinstance(value, list):
         return iter([BatchDocument(value)]), False

@@ -154,7 +154,7 @@ def split_transactions(body: bytes) -> tuple[list[bytes], bool]:
     """
     try:
         raws = msgspec.msgpack.decode(body, type=list[bytes])
-    except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError, ValueError):
+    except msgspec.MsgspecError, RecursionError, UnicodeDecodeError, ValueError:
         return [body], False
     if not 1 <= len(raws) <= TRANSACTIONS_MAX:
         raise EncodingError(

@@ -52,7 +52,7 @@ class QuestioningIntake:
         """Return a CDR with the answer that it needs, and what it waits for if there is none yet."""
         try:
             text = msgspec.json.encode(document)
-        except (UnicodeError, RecursionError):
+        except UnicodeError, RecursionError:
             return document, ""
         one = self._intake.with_answer(self._adapter, FoundDocument(text))
         if isinstance(one.fault, Waiting):

@@ -16,7 +16,7 @@ import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from aiohttp import web
 
@@ -49,7 +49,6 @@ SAVE_INTERVAL_MS: Final = MINUTE_MS
 RETRY_DELAY_MS: Final = MINUTE_MS
 REQUEST_LIFETIME_MS: Final = 2 * MINUTE_MS
 """How long the job goes on counting something that nobody has asked for again."""
-T = TypeVar("T")
 
 
 class MonthBlocks(NamedTuple):
@@ -257,7 +256,7 @@ class CountingJob:
                     gaps.setdefault(heights, []).append(conditions)
         return gaps
 
-    async def _read(self, work: Callable[[], T]) -> T:
+    async def _read[T](self, work: Callable[[], T]) -> T:
         """Run work in a thread, for whose end ``run`` waits even if it is cancelled."""
         reading = asyncio.ensure_future(asyncio.to_thread(work))
         self._reading = reading

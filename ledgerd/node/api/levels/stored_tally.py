@@ -110,7 +110,7 @@ def read_tally(store: Store, conditions: Conditions) -> StoredTally | None:
                 return None
             row = msgspec.json.decode(data, type=_MonthRow)
             tally.months[month] = MonthTally(dict(row.cells), row.examples)
-    except (msgspec.DecodeError, StoreDamaged):
+    except msgspec.DecodeError, StoreDamaged:
         return None
     stored = StoredTally(conditions, head.from_height, head.to_height, head.to_time_ms, tally, head.checksums)
     stored.mark_saved()

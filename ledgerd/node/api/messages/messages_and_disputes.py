@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from aiohttp import web
 
@@ -31,8 +31,7 @@ from ledgerd.node.api.query_parameters import number_in
 COUNT_MAX: Final = 100
 
 
-Row = TypeVar("Row", bound=schemas.Exchange)
-RowReader = Callable[[str, int, bytes], Row]
+type RowReader[Row: schemas.Exchange] = Callable[[str, int, bytes], Row]
 """Decodes a database row, given the id of its transaction and the height of its block."""
 
 
@@ -51,7 +50,9 @@ async def get_disputes(request: web.Request) -> schemas.DisputeSteps:
     return schemas.DisputeSteps(*await _read_page(request, STEP_PREFIX, _read_step_row))
 
 
-async def _read_page(request: web.Request, prefix: bytes, read_row: RowReader[Row]) -> tuple[int, list[Row], bool]:
+async def _read_page[Row: schemas.Exchange](
+    request: web.Request, prefix: bytes, read_row: RowReader[Row]
+) -> tuple[int, list[Row], bool]:
     node = request.app[CONTEXT].node
     held = read_held_blocks(node.store)
     if held.is_backfilling:
@@ -75,7 +76,7 @@ def _add_block_times(node: Backend, rows: list[schemas.Letter]) -> None:
         row.time_ms = None if header is None else block_time_ms(node.genesis, header.header.slot)
 
 
-def find_rows(
+def find_rows[Row: schemas.Exchange](
     store: Store, prefix: bytes, read_row: RowReader[Row], member_id: str | None, first: int, count: int
 ) -> tuple[list[Row], bool]:
     """Return encrypted messages or steps of disputes from height ``first`` on, and whether more follow.

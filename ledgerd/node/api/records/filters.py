@@ -109,7 +109,7 @@ def read_time_ms(name: str, text: str) -> int:
     else:
         try:
             time_ms = parse_time_ms(_UNENCODED_PLUS.sub(r"\1+\2", text))
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             expected = "e.g. 2026-11-21, 2026-11-21T18:30Z or milliseconds since 1970"
             raise FieldError("invalid time", where=name, expected=expected, actual=text[:TEXT_MAX]) from None
     return min(max(time_ms, 0), TIME_MS_MAX)

@@ -7,13 +7,11 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 from ledger.errors import LedgerError, StoreError
 from ledgerd.node.api.records.table.connections import Session
 from ledgerd.node.api.records.table.record_table import RecordTable
-
-T = TypeVar("T")
 
 QUERIES_MAX: Final = 3
 """Number of queries that run at the same time. Each takes a core and its own memory; further ones wait."""
@@ -48,7 +46,7 @@ class QueryRunner:
         async with asyncio.timeout(CATCH_UP_LIMIT_S):
             await asyncio.get_running_loop().run_in_executor(self._updater, work)
 
-    async def run(self, query: Callable[[Session], T]) -> T:
+    async def run[T](self, query: Callable[[Session], T]) -> T:
         """Return the result of a query. The wait for a thread counts towards its time limit. Raises StoreError."""
         started_s = time.monotonic()
 

@@ -172,7 +172,7 @@ def _read_token(text: str, query: bytes, height: int) -> PageToken:
         try:
             data = base64.b64decode(text + "=" * (-len(text) % 4), altchars=b"-_", validate=True)
             token = msgspec.msgpack.decode(data, type=PageToken)
-        except (binascii.Error, ValueError, msgspec.MsgspecError):
+        except binascii.Error, ValueError, msgspec.MsgspecError:
             token = None
     if token is None or min(token.to_height, token.value, token.position) < 0:
         raise FieldError("invalid page token", where="page", expected="next_page from the previous response")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -13,8 +13,6 @@ from ledger.util.caches import drop_oldest
 SURPRISE_MIN: Final = 6.0
 """Least result of ``surprise`` for an alarm: one in a million, or one false alarm in some days for 10,000 customers."""
 EXAMPLES_MAX: Final = 5
-
-T = TypeVar("T")
 
 
 class ObservedCall(msgspec.Struct, gc=False):
@@ -63,7 +61,7 @@ class FraudFinding(NamedTuple):
         return f"{self.seen} {self.what} (usually {self.usual:.1f})"
 
 
-class LRUTable(Generic[T]):
+class LRUTable[T]:
     """A bounded table that makes entries when they are first needed, and removes the least recently used."""
 
     def __init__(self, make: Callable[[], T], entries_max: int) -> None:

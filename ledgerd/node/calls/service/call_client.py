@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import replace
 from itertools import count
-from typing import Any, Concatenate, Final, ParamSpec, TypeVar, overload
+from typing import Any, Concatenate, Final, overload
 
 from ledger.crypto import PrivateKey
 from ledger.state.state import EMPTY_STATE, changed_entry_rows, state_changes
@@ -28,9 +28,6 @@ from ledgerd.node.core.node_keys import NodeKeys
 from p2p.call_messages import CallFrame
 from p2p.messages import encode_message
 from p2p.peer_scores import PeerId
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 UPDATE_S: Final = 0.25
 """Interval at which the call service is told what has changed on the chain."""
@@ -140,11 +137,13 @@ class CallClient:
         return replace(found, unread_numbers=found.unread_numbers + self.numbers.unread)
 
     @overload
-    async def request(
+    async def request[**P, T](
         self, method: Callable[Concatenate[Any, P], Awaitable[T]], *args: P.args, **kwargs: P.kwargs
     ) -> T: ...
     @overload
-    async def request(self, method: Callable[Concatenate[Any, P], T], *args: P.args, **kwargs: P.kwargs) -> T: ...
+    async def request[**P, T](
+        self, method: Callable[Concatenate[Any, P], T], *args: P.args, **kwargs: P.kwargs
+    ) -> T: ...
     async def request(self, method: Callable[..., Any], *args: Any, **_kwargs: Any) -> Any:
         """Call a method of the call service, and return its result. Raises LedgerError."""
         try:

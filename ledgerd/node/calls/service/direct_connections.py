@@ -103,7 +103,7 @@ class DirectConnections:
         try:
             async with asyncio.timeout(PROOF_S):
                 await asyncio.get_running_loop().create_connection(lambda: DirectConnection(self, peer_id), host, port)
-        except (OSError, TimeoutError):
+        except OSError, TimeoutError:
             pass
         finally:
             self._connecting.discard(peer_id)

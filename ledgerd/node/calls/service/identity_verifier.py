@@ -56,7 +56,7 @@ def read_signer(key: Path, certificate_url: str) -> IdentitySigner:
         raise ConfigError("invalid certificate URL", where="stir_certificate", expected="https://...")
     try:
         found = load_pem_private_key(read_private_file(key, "call signing key"), None)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         found = None
     if not isinstance(found, ec.EllipticCurvePrivateKey) or found.curve.name != "secp256r1":
         raise ConfigError("invalid call signing key", where=str(key), expected="a P-256 key in PEM format")

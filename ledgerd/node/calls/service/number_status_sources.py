@@ -112,7 +112,7 @@ def _read_file(path: Path) -> StatusLookup:
             return read_statuses(text, where=str(path))
     except OSError as error:
         raise ConfigError(f"cannot read the file: {error.strerror}", where=str(path)) from None
-    except (UnicodeDecodeError, csv.Error):
+    except UnicodeDecodeError, csv.Error:
         raise ConfigError("the file is neither a CSV file nor an SQLite database", where=str(path)) from None
 
 

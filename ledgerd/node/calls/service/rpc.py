@@ -12,7 +12,7 @@ from functools import cache
 from inspect import isawaitable
 from itertools import count
 from pathlib import Path
-from typing import Any, Concatenate, Final, ParamSpec, Protocol, TypeVar, get_type_hints, overload
+from typing import Any, Concatenate, Final, Protocol, get_type_hints, overload
 
 import msgspec
 
@@ -21,24 +21,23 @@ from ledgerd.base.http.errors import TITLES, ServiceDown
 from ledgerd.base.runtime.logs import format_traceback, get_log, run_in_background
 from ledgerd.node.calls.service.framing import FrameConnection
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
 _ERRORS: Final = {kind.code: kind for kind in TITLES}
 
 
 class RpcObjects(Protocol):
     """Objects whose methods can be called, in this process or another one; one object of each class."""
 
-    def notify(self, method: Callable[Concatenate[Any, P], object], *args: P.args, **kwargs: P.kwargs) -> bool:
+    def notify[**P](self, method: Callable[Concatenate[Any, P], object], *args: P.args, **kwargs: P.kwargs) -> bool:
         """Call a method without waiting for it; return False if that is impossible. Takes positional arguments only."""
 
     @overload
-    async def request(
+    async def request[**P, T](
         self, method: Callable[Concatenate[Any, P], Awaitable[T]], *args: P.args, **kwargs: P.kwargs
     ) -> T: ...
     @overload
-    async def request(self, method: Callable[Concatenate[Any, P], T], *args: P.args, **kwargs: P.kwargs) -> T: ...
+    async def request[**P, T](
+        self, method: Callable[Concatenate[Any, P], T], *args: P.args, **kwargs: P.kwargs
+    ) -> T: ...
     async def request(self, method: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
         """Call a method, and return its result.
 

@@ -270,7 +270,7 @@ class UserRegistrations:
             return False
         try:
             carrier = self.registrations.verified_carrier(registration, member_id, now_ms=now_ms())
-        except (FieldError, BadSignature):
+        except FieldError, BadSignature:
             return False
         kept = KeptRegistration(registration, carrier, member_id, registration.from_ms)
         return carrier == self._member_id() and self.registrations.add(kept, now_ms=now_ms())

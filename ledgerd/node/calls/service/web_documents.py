@@ -10,7 +10,7 @@ import socket
 import ssl
 from collections.abc import Awaitable, Callable
 from ipaddress import ip_address
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 from urllib.parse import urlsplit
 
 import aiohttp
@@ -20,8 +20,6 @@ from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.base.runtime.clock import steady_ms
 from ledgerd.base.runtime.logs import run_in_background
 from ledgerd.node.calls.ttl_cache import TTLCache
-
-T = TypeVar("T")
 
 FETCH_S: Final = 5.0
 FETCHES_MAX: Final = 20
@@ -87,7 +85,7 @@ class WebFetcher:
             return bytes(data)
 
 
-class DocumentCache(Generic[T]):
+class DocumentCache[T]:
     """Caches documents by URL. Only the first request waits for a download; documents are renewed in the background."""
 
     def __init__(self, on_failure: Callable[[str, Exception], None] = lambda _url, _error: None) -> None:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from ledger.block import BodyItem, SealedHeader, block_id_of
 from ledger.codec import decode, encode
@@ -25,8 +25,6 @@ from ledgerd.base.runtime.threads import RunBetweenWrites, RunInThread, run_in_t
 from ledgerd.node.core.final_data_checks import is_authentic_body, is_authentic_header, is_authentic_transaction
 from ledgerd.node.core.intact_chunks import IntactChunks
 from ledgerd.node.core.peer_fetcher import PeerFetcher
-
-T = TypeVar("T")
 
 
 class BlocksUnavailable(StoreError):
@@ -234,7 +232,7 @@ class BlockSources:
             raise _unavailable(block_of[missing[-1]].height)
 
 
-def _first_authentic(
+def _first_authentic[T](
     copies: Iterator[bytes | None] | Sequence[bytes], kind: type[T], is_authentic: Callable[[T], bool]
 ) -> T | None:
     """Return the first of some encoded copies that is authentic; None if there is none."""

@@ -11,7 +11,7 @@ import asyncio
 import threading
 import time
 from collections.abc import Callable
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -27,8 +27,6 @@ from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.ticks import poll_until
 from ledgerd.node.core.monitoring.block_statistics import HOURS_KEPT, BlockStatistics, RecordFigures, block_figures_of
 from ledgerd.node.core.monitoring.lean_records import decode_transaction
-
-T = TypeVar("T")
 
 BLOCK_RECORDS_READ_MAX: Final = 5_000
 """Maximum of records read of one block, which takes less than 10 ms."""
@@ -101,7 +99,7 @@ class ChainStatistics:
                 records += found
             return True
 
-    def read(self, view: Callable[[BlockStatistics, CountedBlockRange], T]) -> T:
+    def read[T](self, view: Callable[[BlockStatistics, CountedBlockRange], T]) -> T:
         """Call ``view`` with the current statistics, and return its result. They do not change during the call."""
         with self._lock:
             statistics = self._statistics

@@ -65,7 +65,7 @@ async def is_let_in(connection: Connection) -> bool:
     """Ask; tell whether there was an answer."""
     try:
         await ask(connection)
-    except (asyncio.IncompleteReadError, ConnectionError):
+    except asyncio.IncompleteReadError, ConnectionError:
         return False
     return True
 

@@ -16,7 +16,6 @@ from ledger.transaction import Kind
 from ledgerd.audit.chain.source import DirectorySource
 from ledgerd.audit.chain.verify import verify_chain
 from tests.ledgerd.audit.chains import MEMBERS, Cluster, make_amendment, make_payload, make_raw
-from tests.unpacking import unpack
 
 FIXTURES = Path(__file__).parents[3] / "ledger" / "fixtures"
 
@@ -24,7 +23,7 @@ FIXTURES = Path(__file__).parents[3] / "ledger" / "fixtures"
 @pytest.mark.parametrize("name", ["store-format-2", "store-format-3"])
 def test_store_of_an_earlier_release_continues(tmp_path: Path, name: str) -> None:
     with tarfile.open(FIXTURES / f"{name}.tar.xz") as tar:
-        unpack(tar, tmp_path)
+        tar.extractall(tmp_path, filter="data")
     data = tmp_path / "data"
     genesis = genesis_from_json((tmp_path / "genesis.json").read_bytes(), where=name)
     before = (data / "FORMAT").read_text()

@@ -144,7 +144,7 @@ def test_extension_check_rejects_all_but_intermediate_header_forgeries(good: For
         VARIANTS[name].forge(forged)
         try:
             found = check_chain_extends(governed, ForgedSource(forged), seen)
-        except (InvalidProof, NodeBehind):
+        except InvalidProof, NodeBehind:
             continue
         assert found.point == client.point
         passed.append(name)

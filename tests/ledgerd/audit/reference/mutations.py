@@ -286,7 +286,7 @@ def record_changed(rng: Random, w: World) -> bytes:
         at = rng.randrange(len(items))
         try:
             items[at] = encode(changed_record(rng, msgpack.unpackb(items[at])))
-        except (OverflowError, ValueError):
+        except OverflowError, ValueError:
             continue
     return _put_back(rng, w, height, index, signed(transaction, items))
 
@@ -459,7 +459,7 @@ def header_changed(rng: Random, w: World) -> bytes:
     for _ in range(20):
         try:
             header = decode(change_value(rng, encode(sealed.header)), Header)
-        except (LedgerError, OverflowError, ValueError):
+        except LedgerError, OverflowError, ValueError:
             continue
         if header != sealed.header:
             break
@@ -675,7 +675,7 @@ def mutant(seed: int) -> tuple[str, World, bytes]:
         w = world(rng.choice(SOURCES))
         try:
             data = KINDS[name](rng, w)
-        except (Unfit, OverflowError, ValueError, msgpack.UnpackException):
+        except Unfit, OverflowError, ValueError, msgpack.UnpackException:
             continue
         if data:
             return name, w, data

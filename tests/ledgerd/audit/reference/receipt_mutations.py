@@ -245,7 +245,7 @@ def receipt_mutant(seed: int) -> tuple[str, Genesis, bytes, bytes]:
                 genesis_json = rng.choice(good_receipts())[1]
             try:
                 text = KINDS[name](rng, text)
-            except (ValueError, TypeError, LookupError, OverflowError, NotBase64, LedgerError, msgpack.UnpackException):
+            except ValueError, TypeError, LookupError, OverflowError, NotBase64, LedgerError, msgpack.UnpackException:
                 continue
         return name, genesis_from_json(genesis_json), genesis_json, text.encode("utf-8", "surrogatepass")
 
@@ -260,7 +260,7 @@ def genesis_mutant(seed: int) -> bytes:
     for _ in range(rng.choice((0, 1, 1, 1, 2))):
         try:
             text = rng.choice((value_changed, value_changed, fields_moved, text_changed, _entries_moved))(rng, text)
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             break  # the first change left no JSON, or the second is none
     return text.encode("utf-8", "surrogatepass")
 

@@ -31,4 +31,4 @@ def test_missing_module_is_logged_with_the_packages_it_needs(monkeypatch: pytest
     with capture_logs() as logs:
         c_modules.log_missing_modules("ledgerd")
     assert logs[0]["modules"] == missing
-    assert logs[0]["install"].startswith("apt install gcc python3-dev libssl-dev,")
+    assert logs[0]["install"].startswith("install GCC 14 or later, the headers of Python, libssl-dev,")

@@ -45,7 +45,7 @@ def test_distant_blank_cells_are_dropped_from_the_sheet(tmp_path: Path, text: st
     """A workbook of 1,000 calls took 100 seconds and 3.2 GB: readers keep each cell up to the last one."""
     file = write_workbook(tmp_path / "calls.xlsx", (LAST_ROW, LAST_COLUMN, text), (20, LAST_COLUMN, text))
     with CalamineWorkbook.from_path(str(compact_workbook(file, tmp_path))) as book:
-        sheet = book.get_sheet_by_index(0)
+        sheet = book.get_sheet_by_index(0, load_merged_cells=False)
         assert sheet.end == (len(ROWS) - 1, len(ROWS[0]) - 1)
     assert read_rows(file, tmp_path) == [[str(cell) for cell in row] for row in ROWS]
 

@@ -238,7 +238,9 @@ class Export:
         kinds += ["internal"] if self.side == "ours" and random.random() < 0.3 else []
         calls = [*calls, *(self.month.new_call(kind) for kind in kinds for _ in range(8))]
         calls.sort(key=lambda call: call.start)
-        rows = [[cells[field] for field in self.fields] for cells in map(self.cells, calls, range(len(calls)))]
+        rows = [
+            [cells[field] for field in self.fields] for cells in map(self.cells, calls, range(len(calls)), strict=False)
+        ]
         counts = Counter(
             call.kind if call.kind != "outbound" else "rated" if call.talk_s else "not answered" for call in calls
         )

@@ -50,7 +50,7 @@ def package_of(worker, **details):
     worker.answer(WritePackage(**details))
     with ZipFile("dispute.zip") as package, pdfplumber.open(io.BytesIO(package.read("letter.pdf"))) as letter:
         book = CalamineWorkbook.from_filelike(io.BytesIO(package.read("workbook.xlsx")))
-        sheets = {name: book.get_sheet_by_name(name).to_python() for name in book.sheet_names}
+        sheets = {name: book.get_sheet_by_name(name, load_merged_cells=False).to_python() for name in book.sheet_names}
         calls = list(csv.DictReader(io.StringIO(package.read("calls.csv").decode("utf-8-sig"))))
         return " ".join(" ".join(page.extract_text() for page in letter.pages).split()), sheets, calls
 

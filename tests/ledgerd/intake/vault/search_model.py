@@ -50,7 +50,7 @@ def search_each_record(vault: Vault, finder: MentionFinder) -> MentionSearch:
 def _texts_of_row(vault: Vault, number: int) -> Texts | None:
     try:
         groups = decrypt_record(vault._files, read_row(vault._files, number)).groups
-    except (UnreadableBody, StoreDamaged):
+    except UnreadableBody, StoreDamaged:
         return None
     return {name: b"\n".join(field.value for field in group) for name, group in groups.items()}
 
@@ -61,7 +61,7 @@ def _texts_in_segment(vault: Vault, row: RecordRow) -> Texts | None:
         return {}
     try:
         record = reader.records([(row.segment, row.number)]).get(row.number)
-    except (UnreadableBody, StoreDamaged):
+    except UnreadableBody, StoreDamaged:
         return None
     if record is None:
         remains = reader.remains_of(row.number)

@@ -147,7 +147,7 @@ async def test_nothing_is_left_out_after_any_crash(chain: tuple[Genesis, Store],
         topic.failure = chance.choice(failures)
         try:
             await one.publish_next_blocks()
-        except (LedgerError, EOFError):
+        except LedgerError, EOFError:
             if chance.random() < 0.5:
                 one = started(chain, topic)
     topic.failure = ""

@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 from threading import Lock
-from typing import Final, NamedTuple, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol
 
 from aiohttp import web
 
@@ -39,7 +39,6 @@ BUSY_INTERVAL_FACTOR: Final = 5 / 3
 """After an update with so many new legs, the next is later. A call still reaches the alarms within 30 seconds."""
 WAIT_S: Final = 3.0
 """How long a request waits for the sums of the newest calls."""
-T = TypeVar("T")
 
 
 class _Host(Protocol):
@@ -131,7 +130,7 @@ class TrafficService:
         await wait_for_event(done, WAIT_S)
         return done.is_set()
 
-    async def read(self, read: Callable[[TrafficTable], T]) -> T:
+    async def read[T](self, read: Callable[[TrafficTable], T]) -> T:
         """Return ``read(table)``, called in a thread. Views take turns, which limits memory. Raises StoreError."""
 
         def run() -> T:
@@ -141,7 +140,7 @@ class TrafficService:
 
         return await self._in_thread(run)
 
-    async def check(self, check: Callable[[LegCalls, bool], T]) -> T:
+    async def check[T](self, check: Callable[[LegCalls, bool], T]) -> T:
         """Return ``check(calls, is_complete)``, called in a thread. Views do not wait for it. Raises StoreError."""
 
         def run() -> T:
@@ -196,7 +195,7 @@ class TrafficService:
         except LedgerError:
             return ExchangeRates()
 
-    async def _in_thread(self, run: Callable[[], T]) -> T:
+    async def _in_thread[T](self, run: Callable[[], T]) -> T:
         while True:
             await self._resumed.wait()
             with suppress(_PausedError):

@@ -9,7 +9,7 @@ import asyncio
 import re
 from collections.abc import Callable
 from contextlib import ExitStack
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 
 import msgspec
 from aiohttp import web
@@ -43,7 +43,6 @@ from ledgerd.rating.decks.deck_choices import DeckChoices, RateBy
 from ledgerd.rating.schedule.rates import Mode
 
 BODY_BYTES_MAX: Final = 3 * UPLOAD_BYTES_MAX
-T = TypeVar("T")
 
 
 class PartnerRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -116,7 +115,7 @@ async def _save(body: PartnerRequest | PartnerRatesRequest, save: Callable[[Deck
     return await _in_thread(with_files)
 
 
-async def _in_thread(work: Callable[[], T]) -> T:
+async def _in_thread[T](work: Callable[[], T]) -> T:
     with as_invalid_input((ConfigError,)):
         return await asyncio.to_thread(work)
 

@@ -109,7 +109,7 @@ class AccountSides:
             with tables.snapshot() as snapshot:
                 self.is_complete &= reread_height(snapshot) is None
                 rows = snapshot.fetch_rows(_QUERY, span | {"setups": " ".join(map(str, setups_ms))})
-        except (duckdb.Error, LedgerError):
+        except duckdb.Error, LedgerError:
             # That chain reports its own failure, and must not stop moves between others.
             self.is_complete = False
             rows = []

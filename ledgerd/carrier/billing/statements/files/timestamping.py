@@ -74,7 +74,7 @@ class TimestampAuthority:
             parts = urlsplit(url)
             self._server = base_url(f"{parts.scheme}://{parts.netloc}")
             self._path = Request((parts.path or "/") + (f"?{parts.query}" if parts.query else "")).path
-        except (ValueError, WrongArgument):
+        except ValueError, WrongArgument:
             raise ConfigError("invalid URL", where=where, expected="e.g. https://tsa.example.net/tsr") from None
 
     def stamp(self, message: bytes) -> bytes:
@@ -200,7 +200,7 @@ class Timestamper:
 def _last_stamped_digest(folder: Path) -> bytes | None:
     try:
         return msgspec.json.decode(max(folder.glob("?????.json")).read_bytes(), type=CheckpointStamp).digest
-    except (OSError, ValueError, msgspec.DecodeError):
+    except OSError, ValueError, msgspec.DecodeError:
         return None
 
 

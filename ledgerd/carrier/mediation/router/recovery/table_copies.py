@@ -64,7 +64,7 @@ def read_noted_manifest(directory: Path) -> int:
     """Return the number of the last manifest that the vault is known to have had; 0 if none was noted."""
     try:
         return int((directory / MANIFEST_FILE).read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
 
 
@@ -100,7 +100,7 @@ class TableCopies:
         try:
             data = self._vault.decrypt_with_member_secret((self._directory / name).read_bytes(), name.encode())
             return msgspec.msgpack.decode(data, type=_Copy)
-        except (OSError, StoreDamaged, msgspec.DecodeError):
+        except OSError, StoreDamaged, msgspec.DecodeError:
             # The vault replaces it.
             return _Copy(0, [], msgspec.Raw())
 

@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator
 from datetime import UTC, datetime
 from http import HTTPStatus
 from pathlib import Path
-from typing import BinaryIO, Final, Literal, TypeVar
+from typing import BinaryIO, Final, Literal
 
 import msgspec
 from aiohttp import web
@@ -53,7 +53,6 @@ from ledgerd.node.api.chain.streamed_responses import EXPORT_TIMEOUT_S, write_wi
 from ledgerd.node.api.context import CONTEXT, VIEWED_PARTNER
 from ledgerd.rating.periods import parse_period_days
 
-T = TypeVar("T")
 READING_ROLE: Final = "settle-read"
 DISPUTING_ROLE: Final = "settle"
 """The role that a token needs for disputes and for agreeing on balances, because both may cost money."""
@@ -561,7 +560,7 @@ def _read_wait(request: web.Request) -> float:
     return _read_number(request, "wait", int(SIGNING_WAIT_S), (0, int(SIGNING_WAIT_S)))
 
 
-async def _read_body(request: web.Request, kind: type[T], bytes_max: int = BODY_BYTES_MAX) -> T:
+async def _read_body[T](request: web.Request, kind: type[T], bytes_max: int = BODY_BYTES_MAX) -> T:
     """Return the JSON body of a request as a ``kind``. Raises FieldError."""
     body = await read_body(request, content_type="application/json", bytes_max=bytes_max)
     try:

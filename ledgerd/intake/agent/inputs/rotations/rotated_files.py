@@ -14,11 +14,11 @@ import re
 import stat
 import zlib
 from collections.abc import Callable, Iterable
+from compression import zstd
 from pathlib import Path
 from typing import IO, Final, NamedTuple
 
 from ledger.errors import StoreError
-from ledger.util.zstandard import zstd
 
 HEAD_BYTES: Final = 16 * 1024
 """A file is recognised by this much of its beginning, which is longer than any platform's column names."""

@@ -73,7 +73,7 @@ def decode_post(body: bytes, opening: bytes) -> str:
 def _from_base64(body: bytes) -> bytes:
     try:
         return base64.b64decode(b"".join(unquote_to_bytes(body).split()), validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return b""
 
 

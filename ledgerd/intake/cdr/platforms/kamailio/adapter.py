@@ -260,7 +260,7 @@ class KamailioAdapter(Adapter):
                 is_whole = bool(values.get("from") and values.get("to")) and not may_misname_mos
                 if is_whole and _NOT_TEXT not in raw and _NULL not in raw and _C_NULL not in raw:
                     return _make_call(values, raw, self.method)
-            except (msgspec.MsgspecError, UnicodeError, RecursionError, FieldError):
+            except msgspec.MsgspecError, UnicodeError, RecursionError, FieldError:
                 # The tolerant parser finds out what is wrong, and whether it matters.
                 pass
         return parse_cdr(decode_each_value(document), self.method)

@@ -77,7 +77,7 @@ def decode_each_value(document: bytes) -> dict[str, Any]:
     mended = document.decode("utf-8", "replace").encode()
     try:
         members = _decode_members(mended)
-    except (msgspec.MsgspecError, RecursionError):
+    except msgspec.MsgspecError, RecursionError:
         # Decoding the whole document raises an error that says what is wrong.
         members = checked_object(decode_json(mended))
     return {name: _decoded(value) for name, value in members.items()}
@@ -179,7 +179,7 @@ def _decoded(value: Any) -> Any:
     try:
         found = msgspec.json.decode(value)
         _encode_sorted(found)
-    except (msgspec.MsgspecError, UnicodeError, RecursionError, OverflowError, ValueError):
+    except msgspec.MsgspecError, UnicodeError, RecursionError, OverflowError, ValueError:
         # Such as 1e999, or endlessly nested lists.
         return value
     return found
@@ -211,5 +211,5 @@ def _shorten(document: dict[str, Any], core: frozenset[str], notes: list[str]) -
 def _encoded(value: Any) -> msgspec.Raw:
     try:
         return msgspec.Raw(_encode_sorted(value))
-    except (UnicodeError, OverflowError, TypeError):
+    except UnicodeError, OverflowError, TypeError:
         return msgspec.Raw(json.dumps(value, ensure_ascii=False, sort_keys=True).encode("utf-8", "replace"))

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from fnmatch import fnmatchcase
-from typing import Final, TypeVar
+from typing import Final
 from zlib import crc32
 
 from ledger.cdr import AudioBand, ConferenceTopology, Leg, ReleasedBy, Service
@@ -52,8 +52,6 @@ R_MILLI_MAX: Final = 148_000
 POST_DIAL_MS_MAX: Final = 300_000
 
 _UNSET_FIGURES: Final = frozenset(map(str, NO_NUMBER))
-
-T = TypeVar("T")
 
 
 def make_mapped_call(mapping: CdrMapping, row: object, raw: str) -> SourceCall:
@@ -153,7 +151,7 @@ def _outgoing_side(mapping: CdrMapping, values: RowValues) -> OutgoingSide | Non
     if not sources and "outgoing" not in mapping.post_dial:
         return None
 
-    def optional(name: str, read: Callable[[ColumnSource], T | None]) -> T | None:
+    def optional[T](name: str, read: Callable[[ColumnSource], T | None]) -> T | None:
         return values.read_optional(sources[name], lambda: read(sources[name])) if name in sources else None
 
     return OutgoingSide(

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from decimal import Decimal
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from ledger.errors import FieldError
 from ledgerd.base.tables.cell_values import (
@@ -57,8 +57,6 @@ does."""
 SIP_CODE_MAX: Final = INTEGERS["sip_code"]
 _FEW_MARKS: Final = re.compile(r"[0-9]{1,3}:[0-5][0-9]", re.ASCII)
 _GROUPED: Final = re.compile(r"[1-9][0-9]{0,2}\.000", re.ASCII)
-
-T = TypeVar("T")
 
 
 class RowValues:
@@ -123,7 +121,7 @@ class RowValues:
         name, dot, _ = (source.columns or ("",))[0].partition(".")
         return bool(dot) and isinstance(decode_if_json(self._row.find(name)), str)
 
-    def read_optional(self, source: ColumnSource, read: Callable[[], T]) -> T | None:
+    def read_optional[T](self, source: ColumnSource, read: Callable[[], T]) -> T | None:
         """Return the result of ``read``; None, with a note, if the value cannot be read."""
         try:
             return read()

@@ -265,7 +265,7 @@ def pack_report(document: object) -> bytes | None:
             found += _BLOCK.pack(block.source_ssrc, loss, *rest)
         kind = RECEIVER_REPORT if sent is None else SENDER_REPORT
         return _HEADER.pack((2 << 6) | len(blocks), kind, (len(found) + 4) // 4, report.ssrc) + found
-    except (msgspec.MsgspecError, UnicodeError, RecursionError, struct.error):
+    except msgspec.MsgspecError, UnicodeError, RecursionError, struct.error:
         return None
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from typing import Final, TypeVar
+from typing import Final
 
 from ledger.cdr import StreamDevice
 from ledger.streaming_session import AudioCodec, VideoCodec
@@ -46,8 +46,6 @@ _NETWORKS: Final[Mapping[str, bool]] = {
     **dict.fromkeys(("wifi", "wlan", "ethernet", "wired", "fixed"), False),
 }
 
-Codec = TypeVar("Codec", VideoCodec, AudioCodec)
-
 
 def video_codec_of(name: str) -> VideoCodec:
     """Return the video codec with this name, UNKNOWN if there is none.
@@ -79,7 +77,7 @@ def _plain(name: str) -> str:
     return re.sub(r"[^a-z0-9]", "", name.lower())
 
 
-def _first_of(names: str, known: Mapping[str, Codec], unknown: Codec) -> Codec:
+def _first_of[Codec: (VideoCodec, AudioCodec)](names: str, known: Mapping[str, Codec], unknown: Codec) -> Codec:
     # Browsers write a list of codecs after the container: video/mp4; codecs="avc1.640028".
     for name in (names.partition("codecs=")[2] or names).split(","):
         plain = _plain(name)

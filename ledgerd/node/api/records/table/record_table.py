@@ -171,7 +171,7 @@ class RecordTable:
         try:
             with self.disk_errors(), pool.session(deadline_s) as session:
                 yield session
-        except (TimeLimitExceeded, duckdb.InterruptException):
+        except TimeLimitExceeded, duckdb.InterruptException:
             if self.is_closed:
                 raise StoreError("the node is stopping") from None
             what = f"the query exceeded the time limit of {QUERY_LIMIT_S:g} seconds"

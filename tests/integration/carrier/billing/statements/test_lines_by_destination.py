@@ -148,7 +148,9 @@ def read_pdf(service, day, query=""):
 def read_sheets(service, day):
     file = get(service, f"/workbook?partner={service.partner}&period={day}", chain_name=service.chain)
     with CalamineWorkbook.from_filelike(io.BytesIO(file)) as book:
-        return {name: book.get_sheet_by_name(name).to_python()[1:] for name in book.sheet_names}
+        return {
+            name: book.get_sheet_by_name(name, load_merged_cells=False).to_python()[1:] for name in book.sheet_names
+        }
 
 
 def read_closed(service, day):

@@ -88,7 +88,10 @@ class Bookkeeper(Carrier):
     def sheets(self, partner, day, query=""):
         file = io.BytesIO(self.download(partner, f"workbook?partner={partner}&period={day}{query}"))
         workbook = CalamineWorkbook.from_filelike(file)
-        return {name: workbook.get_sheet_by_name(name).to_python()[1:] for name in workbook.sheet_names}
+        return {
+            name: workbook.get_sheet_by_name(name, load_merged_cells=False).to_python()[1:]
+            for name in workbook.sheet_names
+        }
 
 
 @pytest.fixture

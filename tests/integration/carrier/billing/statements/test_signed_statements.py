@@ -225,7 +225,11 @@ def test_exports_claim_no_records_of_the_partner(issued):
     rows = rows_of(kit.get(issued.alpha, f"{SECOND}/calls"))
     workbook = kit.get(issued.alpha, f"/workbook?partner=beta&period={kit.DAYS[1]}")
     for sheet in "Balance", "Statement":
-        columns, *cells = CalamineWorkbook.from_filelike(io.BytesIO(workbook)).get_sheet_by_name(sheet).to_python()
+        columns, *cells = (
+            CalamineWorkbook.from_filelike(io.BytesIO(workbook))
+            .get_sheet_by_name(sheet, load_merged_cells=False)
+            .to_python()
+        )
         rows += [dict(zip(columns, row, strict=True)) for row in cells]
     filled = {column for row in rows for column, cell in row.items() if cell != ""}
     assert filled >= {"price_ours", "amount_ours", "by your records"}

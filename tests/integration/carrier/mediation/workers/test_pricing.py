@@ -62,7 +62,7 @@ def worker(monkeypatch):
         if not batch.frames:
             return batch
         results = worker.prepare(router, batch.frames, now_ms())
-        return replace(batch, frames=list(map(Frame.with_reading, batch.frames, results)))
+        return replace(batch, frames=list(map(Frame.with_reading, batch.frames, results, strict=False)))
 
     worker, read = Worker(), Router._read_spool
     monkeypatch.setattr(Router, "_read_spool", read_and_prepare)

@@ -190,7 +190,9 @@ def test_ringing_is_a_doubt_even_if_the_column_is_named(tmp_path, columns, talk,
 
     # With both times, the answered calls alone show it.
     talks_s = (70, 90) if "Answer,End" in columns else (70, 0, 90, 0)
-    (file := tmp_path / "calls.csv").write_text(f"{columns},Called\n" + "".join(map(row, range(4), talks_s)))
+    (file := tmp_path / "calls.csv").write_text(
+        f"{columns},Called\n" + "".join(map(row, range(4), talks_s, strict=False))
+    )
     choices = Choices(timezone="UTC", duration_unit="seconds", columns={"talk": talk} if talk else {})
     report, _, _ = read(file, choices, partner="beta")
     assert report.is_imported

@@ -100,7 +100,7 @@ class Posted(BaseHTTPRequestHandler):
         try:
             self.server.shown.append(self.server.show(post))
             self.send_response(200)
-        except (AssertionError, KeyError, ValueError):
+        except AssertionError, KeyError, ValueError:
             self.send_response(400)
         self.end_headers()
 

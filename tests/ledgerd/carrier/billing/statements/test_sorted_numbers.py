@@ -54,7 +54,10 @@ def test_positions_never_change_the_records_that_are_found(vault):
     expected = vault.routed_records(keys)
     assert expected.callees.keys() == {key(1), key(2)}
     for indexes in permutations(range(4), 3):
-        assert vault.routed_records(keys, list(map(RecordPosition, keys, [b"t" * 32] * 3, indexes))) == expected
+        assert (
+            vault.routed_records(keys, list(map(RecordPosition, keys, [b"t" * 32] * 3, indexes, strict=False)))
+            == expected
+        )
 
 
 @pytest.mark.parametrize("change", CHANGES)

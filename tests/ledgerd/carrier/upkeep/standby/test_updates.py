@@ -3,13 +3,13 @@
 import io
 import random
 import threading
+from compression import zstd
 from contextlib import closing, contextmanager
 
 import msgspec
 import pytest
 
 from ledger.errors import PeerError
-from ledger.util.zstandard import zstd
 from ledgerd.carrier.billing.legs.call_database import CallDatabase, open_read_only
 from ledgerd.carrier.upkeep.standby import follower, large_databases
 from ledgerd.carrier.upkeep.standby.changes import (

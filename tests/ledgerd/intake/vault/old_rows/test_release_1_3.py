@@ -139,7 +139,7 @@ def test_any_history_gives_the_same_results_as_with_segments(written, tmp_path, 
     actions = [0, 1, 3, 4, 7, 8] if has_same_log else list(range(9))
     folder = shutil.copytree(written[0], tmp_path / "old")
     with closing(Vault(folder, SECRET)) as old, closing(Vault(tmp_path / "new", SECRET)) as new:
-        entries = list(map(VaultEntry, KEYS, SETUPS_MS, CONTENTS, map(old.private_part, KEYS), ROUTES))
+        entries = list(map(VaultEntry, KEYS, SETUPS_MS, CONTENTS, map(old.private_part, KEYS), ROUTES, strict=False))
         new.store(entries, POSITIONS)
         for step in range(9):
             for vault in (old, new):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import msgspec
 import pytest
@@ -25,7 +25,6 @@ from ledgerd.node.api.chain.checkpoints import COSIGNED_PREFERRED_MS, NOTES_ROW,
 from tests.ledgerd.audit.chains import FIVE, Cluster, govern, make_genesis
 from tests.ledgerd.audit.light_kit import PeerSource
 
-T = TypeVar("T")
 KEY, *WITNESSES = [LogKey.generate() for _ in range(3)]
 NAMES = ["witness.example/w1", "witness.example/w2"]
 NOW_MS = 1_795_250_000_000
@@ -57,7 +56,7 @@ class View:
         return msgspec.structs.replace(PROOF, header=self.header)
 
 
-def run(coroutine: Coroutine[Any, Any, T]) -> T:
+def run[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Return what a coroutine returns that waits for nothing."""
     try:
         coroutine.send(None)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 import unicodedata
 from collections.abc import Callable, Iterable, Mapping
-from typing import Final, TypeVar
+from typing import Final
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
@@ -29,7 +29,6 @@ from ledgerd.intake.cdr.trunks.number_formats import normalize_format
 from ledgerd.rating.decks.increments import parse_rounding_option
 from ledgerd.rating.periods import format_day
 
-T = TypeVar("T")
 SHORT_NAME_CHARACTERS_MAX: Final = 32
 PAYMENT_DAYS_MAX: Final = 366
 MONTHS: Final = 12
@@ -96,7 +95,7 @@ def parse_trunk_cells(partner: str, cells: Mapping[str, str]) -> TrunkDeclaratio
     )
 
 
-def _choose(choices: Mapping[str, T], text: str, setting: str, expected: str) -> T:
+def _choose[T](choices: Mapping[str, T], text: str, setting: str, expected: str) -> T:
     if (word := normalize_column_name(text)) not in choices or (text and not word):
         raise ConfigError("invalid value", where=Setting(setting), expected=expected, actual=text)
     return choices[word]

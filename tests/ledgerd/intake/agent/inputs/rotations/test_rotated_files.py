@@ -8,13 +8,13 @@ import re
 import shutil
 import subprocess
 from collections.abc import AsyncIterator
+from compression import zstd
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from ledger.errors import StoreError
-from ledger.util.zstandard import zstd  # type: ignore[attr-defined]
 from ledgerd.intake.agent.inputs.source_states import read_state
 from tests.ledgerd.intake.agent.inputs.test_followed_file import Log
 
