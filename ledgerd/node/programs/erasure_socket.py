@@ -47,7 +47,9 @@ async def serve_erasures(data: Path, erase: Callable[[bytes], Awaitable[bytes]])
         else:
             # The vault must stay open until an erasure that has begun is complete.
             stack.push_async_callback(erasing.acquire)
-            stack.callback((await asyncio.start_unix_server(answer, sock=listener.dup())).close)
+            # asyncio must not look up or delete the socket's address: it names a descriptor that is closed by now.
+            server = await asyncio.start_unix_server(answer, sock=listener.dup(), cleanup_socket=False)
+            stack.callback(server.close)
         yield
 
 
@@ -60,7 +62,7 @@ def request_erasure(data: Path, request: bytes) -> bytes | None:
             connection.sendall(request + b"\n")
             with connection.makefile("rb") as answer:
                 report = answer.read()
-        except (FileNotFoundError, ConnectionRefusedError):
+        except FileNotFoundError, ConnectionRefusedError:
             return None
         except OSError as error:
             raise store_error_of(error, data / ERASURE_SOCKET) from error
