@@ -60,11 +60,26 @@ def headers_of(file: Path) -> set[Path]:
     return found.union(*map(headers_of, found))
 
 
-@pytest.mark.parametrize("name", ["postinst", "prerm", "postrm", "allow-bbr"])
+@pytest.mark.parametrize("name", ["preinst", "postinst", "prerm", "postrm", "allow-bbr"])
 def test_maintainer_scripts_have_valid_sh_syntax(name: str) -> None:
     """Debian's ``sh`` is dash; where it is another, that one judges."""
     done = subprocess.run(["sh", "-n", PACKAGING / name], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (0, "")
+
+
+@pytest.mark.parametrize(("action", "status"), [("install", 1), ("upgrade", 1), ("abort-upgrade", 0)])
+def test_the_package_is_refused_without_its_python(tmp_path, action, status):
+    python = tmp_path / "python"
+    command = ["sh", "-c", (PACKAGING / "preinst").read_text().replace("@PYTHON@", str(python)), "preinst", action]
+    refused = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (refused.returncode, str(python) in refused.stderr) == (status, bool(status))
+    python.touch(0o755)
+    assert subprocess.run(command, check=False).returncode == 0
+
+
+def test_an_upgrade_converts_the_configuration_with_the_python_of_the_package():
+    (home,) = re.findall(r"^HOME_IN_PACKAGE=(\S+)", (ROOT / "scripts" / "package").read_text(), re.MULTILINE)
+    assert set(re.findall(r"(\S+)/bin/python", (PACKAGING / "postinst").read_text())) == {home}
 
 
 def allow_bbr(settings: Path, modprobe: str) -> None:
