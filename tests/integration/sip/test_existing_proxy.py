@@ -68,6 +68,11 @@ def connected(original: str, directory: Path, *, first_request_line: str) -> str
     return text.replace(INCLUDE, "".join([spool, INCLUDE, *parameters]))
 
 
+async def wait_for_queue(directory: Path) -> None:
+    """Wait for the directory that Kamailio creates after its first start. A CDR before that is logged as an error."""
+    await until((directory / f"{UNSENT}.queue").is_dir)
+
+
 def check_connect_and_log(directory: Path) -> None:
     """Check that ``connect`` finds no conflict, and that Kamailio logged no error."""
     source = find_call_source(str(directory), "UTC")
@@ -97,6 +102,7 @@ async def stock(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[tuple
     async with proxy_with(directory, config=config) as proxy:
         for number in (ANSWERS, BUSY, NEVER_ANSWERS):
             await register(proxy.far, number)
+        await wait_for_queue(directory)
         yield proxy, directory
 
 
@@ -181,6 +187,7 @@ async def wholesale(tmp_path: Path) -> AsyncIterator[Proxy]:
     proxy = WithGateways(tmp_path, {"GATEWAYS": f'"{gateways}"'}, tmp_path / "own.cfg")
     try:
         await proxy.open()
+        await wait_for_queue(tmp_path)
         yield proxy
     finally:
         first.close()
