@@ -27,6 +27,7 @@ RELEASES: Final = {
     "1.6.0": "4dc33968",
     "1.7.0": "f3007e969",
     "1.8.0": "07b90bf36",
+    "1.9.0": "59c0bf536",
 }
 """The commits of the earlier releases, oldest first."""
 LATEST_RELEASE: Final = next(reversed(RELEASES))
