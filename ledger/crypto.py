@@ -56,13 +56,6 @@ def tagged_hash(tag: str, data: bytes) -> bytes:
     return digest.digest()
 
 
-def start_tagged_hash(tag: str, prefix: bytes) -> hashlib._Hash:
-    """Return a SHA-256 hasher that has read the tag and ``prefix``, to be copied for each of many values."""
-    digest = _STARTED[tag].copy()
-    digest.update(prefix)
-    return digest
-
-
 def tagged_preimage(tag: str, data: bytes) -> bytes:
     """Return the bytes whose SHA-256 is ``tagged_hash(tag, data)``, for WebCrypto, which hashes before it signs."""
     return _PREFIX[tag] + data

@@ -6,15 +6,13 @@ import hashlib
 import io
 import random
 from collections.abc import Iterator
-from functools import cache, partial
+from functools import partial
 from itertools import chain
 from typing import Final
 
-import pytest
 from pyrad.packet import AcctPacket
 
 from ledger.errors import EncodingError
-from ledgerd.intake.agent.building.record_builder import RecordBuilder
 from ledgerd.intake.agent.inputs.document_reader import gunzip_body, read_documents
 from ledgerd.intake.agent.inputs.intake import check_post_without_cdrs, validate_document
 from ledgerd.intake.agent.inputs.kafka_messages import MessageReader
@@ -26,8 +24,6 @@ from ledgerd.intake.cdr.platforms.hep_cdrs import make_hep
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.node.calls.prefixes import parse_digits
 from tests.fuzzing.target import Target
-from tests.ledgerd.intake.agent.building.builder_kit import PROFILES, made, makers
-from tests.ledgerd.intake.agent.building.kit import same_salts
 from tests.ledgerd.intake.agent.inputs.kit import FORMS, PLACE
 from tests.ledgerd.intake.cdr.builder_kit import KEY, SALTS, energy_profile
 from tests.ledgerd.intake.cdr.captures.capture_kit import call_with_audio, capture_of, over_tcp, over_udp, write_capture
@@ -36,8 +32,6 @@ from tests.ledgerd.intake.cdr.platforms.fuzzing import outcome
 from tests.ledgerd.intake.cdr.validity_kit import CASES, KAMAILIO, bodies_of, holds
 
 PROFILE: Final = CarrierProfile(KEY, energy=energy_profile(), region="GB")
-NOW_MS: Final = 1_798_000_000_000
-"""After the calls of all fixtures."""
 PARTIES: Final = (
     b'"Anna" <sip:+442071838750@gw.test;user=phone>;tag=1',
     b"tel:+44-20-7183-8750;phone-context=+44",
@@ -88,22 +82,6 @@ def radius_request() -> bytes:
     return bytes(request.RequestPacket())
 
 
-@cache
-def both_makers() -> tuple[RecordBuilder, RecordBuilder]:
-    """Return what makes usual records in C, and what makes each with care."""
-    with pytest.MonkeyPatch.context() as patch:
-        return makers(PROFILES[1], patch)
-
-
-def check_usual_record(data: bytes) -> None:
-    """Make a record of a CDR of Kamailio in C, if it is a usual one, and with care."""
-    quick, careful = both_makers()
-    with pytest.MonkeyPatch.context() as patch:
-        # Salts are the same each time.
-        patch.setattr("ledgerd.intake.vault.entries.new_salts", same_salts)
-        assert made(quick, [data], NOW_MS) == made(careful, [data], NOW_MS)
-
-
 def check_party(data: bytes) -> None:
     """Read the number or URI of a caller."""
     text = data.decode("utf-8", "replace")
@@ -152,7 +130,6 @@ TARGETS: Final = (
     Target("topic-message", lambda: [value for value, _ in FORMS.values() if value], check_message),
     Target("radius-request", lambda: [radius_request()], check_radius, (EncodingError,)),
     Target("capture", captures, partial(check_text, make_hep({})), (EncodingError,)),
-    Target("usual-record", lambda: documents_of(KAMAILIO), check_usual_record),
     Target("party", lambda: list(PARTIES), check_party),
     Target(
         "number", lambda: list(PARTIES), lambda data: parse_digits(data.decode("utf-8", "replace")), (EncodingError,)

@@ -8,8 +8,6 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ledger import batch_crypto
-from ledger import partner_references as links
 from ledger.crypto import PrivateKey
 from ledger.partner_references import (
     NO_CALL,
@@ -77,13 +75,6 @@ def test_what_a_link_says_the_other_reads(calls: list[ReferencedCall]) -> None:
     for call, said in zip(calls, tokens, strict=True):
         unknown = said.call == NO_CALL, said.announced == NO_CALL, said.number == NO_NUMBER
         assert unknown == (not call.call_id, not call.announcement, not call.called)
-
-
-def test_the_same_in_python_and_in_c(monkeypatch) -> None:  # type: ignore[no-untyped-def]
-    calls = [ReferencedCall(NOW_MS + number, f"call-{number}", "+442071838750") for number in range(20)]
-    expected = make_references(KEY, records_of(calls, 1), compute_reference_tokens(KEY, calls))
-    monkeypatch.setattr(links, "hmac_each", batch_crypto.hmac_in_python)
-    assert make_references(KEY, records_of(calls, 1), compute_reference_tokens(KEY, calls)) == expected
 
 
 def test_third_party_cannot_correlate_or_read_references() -> None:

@@ -18,7 +18,6 @@ from ledgerd.intake.cdr.numbers import DIGITS_MIN
 from ledgerd.intake.cdr.partner_references import PartnerReferences
 from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.intake.cdr.ported_numbers import locate_lrn
 from ledgerd.intake.cdr.route_marks import make_mark
 from ledgerd.intake.cdr.trunks.call_sides import CallSides
 from ledgerd.intake.cdr.trunks.matching import MatchedTrunk, MatchedTrunks
@@ -240,13 +239,6 @@ def account_of_slip(encoded: bytes) -> str:
     except msgspec.DecodeError, UnicodeDecodeError:
         # Its document must still become a dead letter.
         return ""
-
-
-def stored_route(route: CallRoute | None, call: SourceCall | None, private: Sequence[bytes]) -> str:
-    """Return a record's route as it is stored, given its private fields. call: None if its CDR has no LRN."""
-    if route is None:
-        return ""
-    return route_with_lrn(route, None if call is None else locate_lrn(call, called=private[1], cdr=private[-1]))
 
 
 def route_with_lrn(route: CallRoute | None, lrn_at: int | None) -> str:

@@ -39,12 +39,12 @@ from tests.unpacking import install_release, unpack_commit
 from tests.waiting import WAIT_S, wait_until
 
 AGREED, SENT_BY_NEW, SENT_BY_OLD, DISPUTED, HELD, BUSY = range(TODAY - 7, TODAY - 1)
-CURRENCIES = dict.fromkeys(("1.8.0", "1.7.0", "1.6.0", "1.5.0", "1.4.0"), "EUR") | {"1.2.0": "KWD", "1.1.0": "EUR"}
+CURRENCIES = dict.fromkeys(("1.9.0", "1.8.0", "1.7.0", "1.6.0", "1.5.0", "1.4.0", "1.1.0"), "EUR") | {"1.2.0": "KWD"}
 """By the release to upgrade from. Only later releases can read a statement with the dinar's three decimals."""
-MIXED_RELEASES = "1.8.0", "1.7.0", "1.6.0"
+MIXED_RELEASES = "1.9.0", "1.8.0", "1.7.0", "1.6.0"
 """The releases that can peer with this one. From the others, both carriers upgrade before they settle again."""
 SETTLEMENT_COMMANDS = {"agreement": "agreement", "dispute": "dispute", "statement": "balance"}
-"""Commands of ledgerctl, each with the name that all these releases have for it in ledger-settle."""
+"""Commands of ledgerctl, each with the name that releases before 1.9 have for it in ledger-settle."""
 SPARE_TRUNK = "198.51.100.7"
 EARLIER_MODULES = "ledgerd.cli.ledgerd", "ledgerd.cli.settle.settle", "duckdb"
 CREATE_CARRIERS = """
@@ -58,8 +58,9 @@ make_chain(*(make_carrier(folder, name, **own) for name, own in settings.items()
 class UpgradingParty(Party):
     """A carrier that runs copies of ``programs``, those of an earlier release, until it upgrades."""
 
-    def __init__(self, carrier, stack, programs):
+    def __init__(self, carrier, stack, programs, release):
         super().__init__(carrier, stack)
+        self._has_former_commands = list(RELEASES).index(release) < list(RELEASES).index("1.9.0")
         self.programs = programs
         self._as_earlier = {"source": programs, "environment": {"LEDGERD_HOME": str(carrier.path), **CLOCK_VARIABLES}}
 
@@ -83,7 +84,7 @@ class UpgradingParty(Party):
     def _run(self, program, arguments, stdin=""):
         if self.programs is None:
             return super()._run(program, arguments, stdin)
-        if arguments[0] in SETTLEMENT_COMMANDS:
+        if arguments[0] in SETTLEMENT_COMMANDS and self._has_former_commands:
             program, arguments = "ledger-settle", (SETTLEMENT_COMMANDS[arguments[0]], *arguments[1:])
         return run_program(PROGRAMS[program], *arguments, stdin=stdin, timeout=2 * WAIT_S, **self._as_earlier)
 
@@ -177,7 +178,9 @@ def parties(request, tmp_path):
     has_old_layout = (programs / "ledgerd" / "carrier_service").is_dir()
     service_module = "ledgerd.carrier_service.main" if has_old_layout else "ledgerd.carrier.app.main"
     with warm_programs(programs, service_module, *EARLIER_MODULES) as earlier, ExitStack() as stack:
-        alpha, beta = (UpgradingParty(Carrier.open(tmp_path / name), stack, earlier) for name in ADDRESSES)
+        alpha, beta = (
+            UpgradingParty(Carrier.open(tmp_path / name), stack, earlier, request.param) for name in ADDRESSES
+        )
         for party in (alpha, beta):
             party.start()
         for party in (alpha, beta):
@@ -288,7 +291,7 @@ def test_held_calls_a_dispute_and_balances_survive_upgrades_under_load(parties, 
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("parties", [LATEST_RELEASE], indirect=True)
+@pytest.mark.parametrize("parties", ["1.8.0"], indirect=True)
 def test_a_standby_follows_an_earlier_primary_and_converts_when_it_is_promoted(parties):
     alpha, beta = parties
     calls = [Call(AGREED, 100), Call(AGREED, 11, "beta")]
@@ -323,7 +326,6 @@ def test_carriers_with_standbys_upgrade_and_fail_over(parties):
             for party, standby in standbys.items():
                 standby.upgrade()
                 standby.wait_for_update()
-                assert not list(standby.home.rglob(FORMAT_FILE))
                 upgrade(party)
                 standby.wait_for_update()
             wait_for_calls(parties, (AGREED, AGREED), len(settled))

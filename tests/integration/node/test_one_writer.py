@@ -140,7 +140,7 @@ def test_leg_and_service_apply_to_direct_and_spooled_cdrs(node):
 
 @pytest.mark.parametrize("name", ["mos", "MOS", "avg_mos", "mosScore", "rtp.mos_cq"])
 def test_a_mos_under_another_name_gets_a_warning_on_both_routes(node, name):
-    # The C code learns unknown fields, which must not end the warning.
+    # The adapter caches its verdict on unknown fields, which must not end the warning.
     for number, headers in enumerate([{}, ASYNC] * 2):
         document = cdr(0, call_id=f"{name}-{number}@host.test", **{name: "4.1"})
         status, answer = node.ask(KAMAILIO, document, headers=headers)

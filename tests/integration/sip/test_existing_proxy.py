@@ -17,7 +17,7 @@ from siplab.places import HERE
 from siplab.sip import Callee, Dialog, new_branch
 
 from ledgerd.intake.agent.discovery.source_finder import find_call_source
-from ledgerd.intake.cdr.platforms.kamailio.adapter import _IS_NATIVE, KamailioAdapter, parse_cdr
+from ledgerd.intake.cdr.platforms.kamailio.adapter import parse_cdr
 from tests.integration.proxy_kit import (
     ANSWERS,
     CALLER,
@@ -238,8 +238,6 @@ async def test_proxy_with_its_own_modules_records_calls_and_keeps_working(wholes
     assert {name: figures[name] for name in compared} == {name: own_cdr[name] for name in compared}
     assert [name for name in figures if f"`{name}`" not in read_section("cdr-fields", "Kamailio")] == []
     assert parse_cdr(cdr).notes == ()
-    del cdr["lrn"]
-    assert KamailioAdapter().is_ordinary(json.dumps(cdr).encode()) == _IS_NATIVE
 
 
 MINIMAL = """#!KAMAILIO

@@ -42,7 +42,6 @@ from ledgerd.carrier.mediation.workers.messages import (
 )
 from ledgerd.carrier.mediation.workers.shared_topic import CATCH_UP_S, POLL_S, SharedTopic
 from ledgerd.intake.agent.building.settings_copies import serialize_settings
-from ledgerd.intake.agent.inputs.figure_monitor import SAMPLE_INTERVAL
 from ledgerd.intake.agent.inputs.intake import validate_document
 from ledgerd.intake.agent.inputs.kafka_topic import TopicSettings
 from ledgerd.intake.agent.spool.frames import PREPARED
@@ -54,6 +53,8 @@ REQUEST_TIMEOUT_S: Final = 60.0
 SATURATED_MS_MAX: Final = 10_000
 """The longest time for which a batch waits for the router. The backlog then stays in the topic."""
 _decode: Final = msgspec.msgpack.Decoder(Request).decode
+SAMPLE_INTERVAL: Final = 100
+"""Of the documents that a worker has accepted, one in so many is parsed again for the ``FigureMonitor``."""
 
 
 class TopicCheck(NamedTuple):

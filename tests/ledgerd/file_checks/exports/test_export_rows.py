@@ -11,7 +11,7 @@ from ledgerd.intake.agent.spool.frames import Frame
 from ledgerd.intake.cdr.platforms.base import DocumentKind
 from ledgerd.intake.cdr.platforms.mapping.adapter import export_adapter
 from tests.ledgerd.file_checks.exports.kit import START, at, calls_of, documents_of, row, write
-from tests.ledgerd.intake.agent.building.builder_kit import PROFILES, makers
+from tests.ledgerd.intake.agent.building.builder_kit import PROFILES, make_builder
 
 START_MS = int(START.timestamp()) * 1000
 
@@ -40,7 +40,7 @@ def test_second_pass_has_its_own_identity_and_a_repeated_row_does_not(tmp_path):
 
 def test_agent_without_a_router_records_a_repeated_row_once_and_a_second_pass(tmp_path, monkeypatch):
     rows = [row(Line=1), row(Line=2), row(Line=3, **{"Orig IP": "192.0.2.7"})]
-    builder, now_ms = makers(PROFILES[0], monkeypatch)[0], START_MS + 3_600_000
+    builder, now_ms = make_builder(PROFILES[0]), START_MS + 3_600_000
     frames = [
         Frame(1, now_ms, DocumentKind.MAPPED, each.document) for each in documents_of(write(tmp_path / "a.csv", rows))
     ]

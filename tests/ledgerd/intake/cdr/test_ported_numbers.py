@@ -5,7 +5,7 @@ import json
 import pytest
 
 from ledgerd.intake.cdr.platforms.parsed_calls import OutgoingSide, SourceCall
-from ledgerd.intake.cdr.ported_numbers import locate_lrn, may_have_lrn, read_lrn_at
+from ledgerd.intake.cdr.ported_numbers import locate_lrn, read_lrn_at
 
 DIALLED, TOLL_FREE, LRN = "+17122550100", "+18005550100", "+17127759999"
 
@@ -15,7 +15,6 @@ def stored_lrn(called, sent="", **fields):
     outgoing = OutgoingSide(callee=sent) if sent else None
     call = SourceCall(call_id="a", platform="kamailio", raw=raw, outgoing=outgoing, **fields)
     position = locate_lrn(call, called.encode(), raw.encode())
-    assert position is None or may_have_lrn(raw.encode())
     return None if position is None else read_lrn_at(raw.encode(), position)
 
 

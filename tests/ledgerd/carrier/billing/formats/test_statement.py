@@ -14,7 +14,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from ledger.batch_crypto import IS_NATIVE
 from ledger.codec import INT_MAX, decode, encode
 from ledger.errors import FieldError, InvalidProof, StoreError
 from ledgerd.carrier.billing.formats import call_trees, sum_tree
@@ -198,27 +197,6 @@ def test_the_secret_changes_the_digest() -> None:
 def test_calls_that_give_another_total_get_no_proofs() -> None:
     proofs = prove_calls(stated(CALLS), rows_of(CALLS[1:]), SECRET, {call.record for call in CALLS})
     assert list(proofs) == [CALLS[3].record]
-
-
-@pytest.mark.skipif(not IS_NATIVE, reason="the C module is not built")
-@given(
-    st.lists(
-        st.tuples(
-            st.integers(0, 1),
-            st.sampled_from([0, 127, 128, 255, 256, 65_535, 65_536, 2**32 - 1]).map(record),
-            st.text(max_size=8) | st.sampled_from([31, 32, 255, 256, 65_536]).map(lambda size: "x" * size),
-            st.integers(0, 2**53),
-            st.integers(0, 2**53),
-        )
-    )
-)
-def test_c_and_python_build_the_same_trees(rows: list[sum_tree.CallRow]) -> None:
-    secrets = [SECRET, bytes(32)]
-    trees = sum_tree.call_leaves(secrets, rows)
-    assert trees == sum_tree.call_leaves_in_python(secrets, rows)
-    for leaves in trees:
-        assert sum_tree.sort_nodes(leaves) == sum_tree.sort_nodes_in_python(leaves)
-        assert sum_tree.root_of(leaves) == sum_tree.root_in_python(leaves)
 
 
 @pytest.mark.parametrize("row", [(2, record(1), "", 1, 1), (0, "ours/1", "", 1, 1), (0, record(1), "", None, 1), (0,)])

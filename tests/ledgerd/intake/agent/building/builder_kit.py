@@ -1,8 +1,6 @@
-"""Builds records from Kamailio CDRs, in C and in Python."""
+"""Builds records from Kamailio CDRs."""
 
 from __future__ import annotations
-
-import pytest
 
 from ledger.cdr import DeviceClass, EnergyBoundary, EnergyMethod, Leg, Service
 from ledger.rules.ruleset import RuleSet
@@ -10,7 +8,6 @@ from ledgerd.intake.agent.building.build_results import BuildResult
 from ledgerd.intake.agent.building.call_assembly import JoinTimeouts
 from ledgerd.intake.agent.building.record_builder import ChainRules, RecordBuilder
 from ledgerd.intake.agent.spool.frames import Frame
-from ledgerd.intake.cdr import kamailio_records
 from ledgerd.intake.cdr.builder import CarrierProfile, EnergyProfile
 from ledgerd.intake.cdr.platforms.base import DocumentKind
 from ledgerd.intake.cdr.platforms.registry import Adapters
@@ -37,19 +34,11 @@ PROFILES = (
 RULES = RuleSet(GENESIS.rules, carbon_basis="lifecycle", version=2)
 
 
-def makers(profile: CarrierProfile, monkeypatch: pytest.MonkeyPatch) -> tuple[RecordBuilder, RecordBuilder]:
-    """Return a maker, and one that makes every record with care."""
-
-    def maker() -> RecordBuilder:
-        chain = ChainRules(RULES, GENESIS.parameters)
-        return RecordBuilder(
-            adapters=Adapters().by_kind, profile=profile, chain=chain, member_id=MEMBER, times=JoinTimeouts()
-        )
-
-    usual = maker()
-    with monkeypatch.context() as patched:
-        patched.setattr(kamailio_records, "make_drafter", lambda *_: None)
-        return usual, maker()
+def make_builder(profile: CarrierProfile) -> RecordBuilder:
+    chain = ChainRules(RULES, GENESIS.parameters)
+    return RecordBuilder(
+        adapters=Adapters().by_kind, profile=profile, chain=chain, member_id=MEMBER, times=JoinTimeouts()
+    )
 
 
 def made(maker: RecordBuilder, documents: list[bytes], now_ms: int) -> list[BuildResult]:

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from ledger.cdr import CallRecord
 from ledger.codec import decode
 from ledgerd.intake.agent.building.build_results import BuildResult, BuiltRecord
-from ledgerd.intake.vault.encoding.salt_trees import Leaf, salts_of
 
 FIXTURES = Path(__file__).parents[3] / "fixtures"
 LAB = json.loads((FIXTURES / "sip-lab-run.json").read_text())
@@ -20,12 +19,6 @@ CALL_ID = LAB["cdrs"][0]["call_id"]
 ANSWER = json.dumps({"call-id": CALL_ID, **LAB["calls"][0]["rtpengine"]}).encode()
 PHONE = (FIXTURES / "vq-reports" / "rfc6035-session.txt").read_bytes().replace(b"6dg37f1890463", CALL_ID.encode(), 1)
 LINES = (FIXTURES / "kamailio-5.6.3-acc_json-transactions.jsonl").read_bytes().splitlines()
-
-
-def same_salts(count: int) -> tuple[list[Leaf], bytes]:
-    """Stand in for ``new_salts``, so that a record does not depend on chance or on the others in its batch."""
-    leaf = bytes(16), 1
-    return [leaf] * count, salts_of(leaf) * count
 
 
 def comparable(outcome: BuildResult) -> BuildResult:

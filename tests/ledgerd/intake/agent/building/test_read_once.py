@@ -19,7 +19,7 @@ from ledgerd.intake.agent.spool.spool import ParsedDocumentCache, Spool
 from ledgerd.intake.agent.spool.writer import SpoolWriter
 from ledgerd.intake.cdr.builder import CarrierProfile
 from ledgerd.intake.cdr.platforms.registry import Adapters
-from tests.ledgerd.intake.agent.agent_kit import GENESIS, MEMBER, NOW_MS, RULES, SECRET, cdr
+from tests.ledgerd.intake.agent.agent_kit import GENESIS, MEMBER, NOW_MS, RULES, SECRET
 from tests.ledgerd.intake.agent.building.kit import comparable
 
 FIXTURES = Path(__file__).parents[3] / "fixtures"
@@ -93,14 +93,6 @@ async def test_a_long_post_is_read_once(tmp_path: Path) -> None:
     spool.close()
     assert len(found) == count
     assert all(frame.reading for frame in found)
-
-
-async def test_document_only_validated_at_intake_is_parsed_later(tmp_path: Path) -> None:
-    spool = await taken_in(tmp_path, "kamailio", cdr(1, to="sip:+4930901820@example.net"))
-    found = frames_of(spool)
-    spool.close()
-    assert [frame.reading for frame in found] == [b""]
-    assert isinstance(maker(ADAPTERS).build_all(found, LATER_MS)[0], BuiltRecord)
 
 
 def frame(number: int, reading: bytes = b"") -> Frame:

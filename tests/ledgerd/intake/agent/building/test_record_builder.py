@@ -5,12 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from ledger.cdr import CallRecord, record_key_of
-from ledger.codec import decode, encode
-from ledger.commitment import PRIVATE_FIELDS, commitment_of_fields, encode_fields, make_private_part, party_commitment
+from ledger.codec import decode
+from ledger.commitment import PRIVATE_FIELDS, party_commitment
 from ledger.errors import FieldError
 from ledgerd.intake.agent.building.build_results import BuiltRecord, PostponedDocument, RejectedDocument
 from ledgerd.intake.agent.building.call_assembly import JoinTimeouts
@@ -69,18 +67,6 @@ def test_bad_call_affects_no_other_and_has_its_own_error() -> None:
     assert isinstance(alone, BuiltRecord)
     assert isinstance(made[8], BuiltRecord)
     assert alone.entry.record_key == made[8].entry.record_key
-
-
-@given(st.lists(st.text(max_size=60), min_size=7, max_size=7), st.binary(min_size=224, max_size=224))
-def test_fields_are_encoded_as_those_of_a_private_part(texts: list[str], salts: bytes) -> None:
-    each = [salts[start : start + 32] for start in range(0, 224, 32)]
-    try:
-        part = make_private_part(dict(zip(PRIVATE_FIELDS, texts, strict=True)), each)
-    except FieldError:
-        return
-    fields = encode_fields([text.encode() for text in texts], salts)
-    assert fields == [encode(field) for field in part.fields]
-    assert commitment_of_fields(fields) == party_commitment(part)
 
 
 def test_private_field_encoding_keeps_raw_bytes_and_rejects_long_values() -> None:
