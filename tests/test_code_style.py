@@ -8,7 +8,7 @@ from tests.project_files import PACKAGES, ROOT, named
 
 POSITIONAL_ARGUMENTS_MAX = 6
 TAKE_ANY_NUMBER = {"zip", "map", "choices", "_get", "_post", "_labelled", "self._log", "DISPUTE_STATE", "ENVELOPE"}
-WRITTEN_IN_C = {"_streaming.rate", "_records.rows"}
+WRITTEN_IN_C = {"_records.rows"}
 """These and the above accept no keywords for their values."""
 SHIFTS = (ast.LShift, ast.RShift)
 

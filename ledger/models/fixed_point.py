@@ -16,6 +16,9 @@ ONE: Final = 1 << FRACTION_BITS
 
 _WORKING_BITS: Final = 62
 """Bits behind the point in intermediate results."""
+_WORKING_TWO: Final = 2 << _WORKING_BITS
+_BITS: Final = tuple(ONE >> place for place in range(1, FRACTION_BITS + 1))
+"""1/2, 1/4, 1/8 ..., the bits of a fraction."""
 
 
 def _roots() -> tuple[int, ...]:
@@ -43,13 +46,13 @@ def log2(numerator: int, denominator: int = ONE) -> int:
     if numerator << max(-whole, 0) < denominator << max(whole, 0):
         whole -= 1
     rest = (numerator << (_WORKING_BITS + max(-whole, 0))) // (denominator << max(whole, 0))
-    result = whole
-    for _ in range(FRACTION_BITS):
+    result = whole << FRACTION_BITS
+    for bit in _BITS:
         # The logarithm's next bit tells whether the square of what is left reaches 2.
         rest = (rest * rest) >> _WORKING_BITS
-        is_over = rest >> (_WORKING_BITS + 1)
-        rest >>= is_over
-        result = (result << 1) | is_over
+        if rest >= _WORKING_TWO:
+            rest >>= 1
+            result += bit
     return result
 
 
@@ -58,8 +61,8 @@ def exp2(exponent: int) -> int:
     whole = exponent >> FRACTION_BITS
     fraction = exponent & ONE - 1
     power = 1 << _WORKING_BITS
-    for place, root in enumerate(_ROOTS, 1):
-        if (fraction >> (FRACTION_BITS - place)) & 1:
+    for bit, root in zip(_BITS, _ROOTS, strict=True):
+        if fraction & bit:
             power = (power * root) >> _WORKING_BITS
     return (
         (power << whole) >> (_WORKING_BITS - FRACTION_BITS)

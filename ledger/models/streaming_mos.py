@@ -16,31 +16,21 @@ of an average five minutes: a film would otherwise lose as much for each stall a
 So this is not the MOS of P.1203, and has a name of its own. docs/connect/streaming.md compares the two.
 
 MOS are in millionths (``_micro``) and impairments in thousandths (``_milli``) of a scale from 0 to 100, until the end.
-``ledger._streaming`` does the same in C where it was built, in a hundredth of the time: a session may have eight
-versions of a video that nobody else watches, and every node rates it.
 
 Source: ITU-T P.1203.1, P.1203.2 and P.1203.3; for H.265 and VP9 the mapping published by TU Ilmenau.
 """
 
 from __future__ import annotations
 
+from array import array
 from bisect import bisect_left
-from collections.abc import Mapping
-from functools import lru_cache
+from collections.abc import Mapping, Sequence
+from functools import cache, lru_cache
 from typing import Final, NamedTuple
-
-from msgspec.structs import astuple
 
 from ledger.models.fixed_point import FRACTION_BITS, ONE, exp2, log2, to_fixed_point
 from ledger.models.rounding import divide_half_up
 from ledger.streaming_session import AudioCodec, ScreenClass, Shown, Stream, VideoCodec
-
-try:
-    from ledger import _streaming
-except ImportError:
-    IS_NATIVE = False
-else:
-    IS_NATIVE = True
 
 MICRO: Final = 1_000_000
 MOS_MICRO_MIN: Final = 1_000_000
@@ -119,26 +109,6 @@ def rate(stream: Stream, startup_ms: int) -> SessionMos | None:
     None: no video was shown, a codec without published values, a version without size or bitrate, or stalls that were
     not measured. Unrated is not bad: the record then has no quality by this method.
     """
-    if not IS_NATIVE or stream.stalls is None:
-        return rate_in_python(stream, startup_ms)
-    try:
-        found = _streaming.rate(
-            [astuple(each) for each in stream.video],
-            _screen_px(stream),
-            stream.screen is ScreenClass.HANDHELD,
-            stream.audio_codec,
-            stream.audio_kbps,
-            stream.stalls.count,
-            stream.stalls.total_ms + startup_ms,
-        )
-    except OverflowError:
-        # These numbers are too large for the C module. No record has them, but a player's report may.
-        return rate_in_python(stream, startup_ms)
-    return None if found is None else SessionMos(*found)
-
-
-def rate_in_python(stream: Stream, startup_ms: int) -> SessionMos | None:
-    """Return the MOS values of ``stream`` without the C module; see ``rate``."""
     shown_ms = sum(each.played_ms for each in stream.video)
     if not shown_ms or stream.stalls is None or not all(map(_is_ratable, stream.video)):
         return None
@@ -241,7 +211,13 @@ def _mos_micro_of(r_milli: int) -> int:
 
 def _r_milli_of(mos_micro: int) -> int:
     """Return the least value on the scale from 0 to 100,000 that gives at least this MOS, limited to the scale."""
-    return min(_SCALE_MAX_MILLI, bisect_left(range(_SCALE_MAX_MILLI), mos_micro, key=_mos_micro_of))
+    return bisect_left(_mos_micro_by_r(), mos_micro)
+
+
+@cache
+def _mos_micro_by_r() -> Sequence[int]:
+    """Return the MOS of each value below the top of the scale. Every node rates every session, so this is a table."""
+    return array("i", map(_mos_micro_of, range(_SCALE_MAX_MILLI)))
 
 
 def _cubic_micro(coefficients: tuple[int, int, int, int], mos_micro: int) -> int:

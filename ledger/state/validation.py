@@ -8,7 +8,7 @@ Source: docs/spec/protocol.md, "Transaction".
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from functools import lru_cache, partial
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
@@ -36,7 +36,6 @@ from ledger.rules.record_checks_in_c import (
     split_transaction,
     start_record_check,
 )
-from ledger.signatures import SignatureToVerify
 from ledger.state.protocol_versions import LATER_PROTOCOL_HINT, is_in_use, read_payload, role_of, shorten_payload
 from ledger.state.state import State
 from ledger.state_entries import KeyEntry
@@ -58,8 +57,8 @@ EDGE_MS = 5_000
 """A second record of a call may differ this much in its setup time and still be found as a duplicate."""
 
 
-CHUNK_RECORDS = 250
-"""Records that are checked together: decoded they take some 500 KB, which fits into the cache of a core."""
+CHUNK_RECORDS = 50
+"""Records that Python checks in one step. For the costliest streaming sessions, that takes about 15 ms."""
 
 
 KeyOf = Callable[[bytes], KeyEntry | None]
@@ -148,7 +147,41 @@ def check_transaction(
     Raises InvalidTransaction or EncodingError if nobody may forward the transaction, and UnusableTransaction if the key
     is unknown: it may have been admitted in a block that this node lacks.
     """
-    usual = check_without_signature(raw, chain_id=chain_id, key_of=key_of, rules=rules)
+    return finish_steps(check_in_steps(raw, chain_id=chain_id, key_of=key_of, rules=rules, is_valid=is_valid))
+
+
+type CheckSteps = Generator[None, None, CheckedTransaction]
+"""A check that pauses between chunks of records. It returns and raises as ``check_transaction`` does."""
+
+
+def finish_steps(steps: CheckSteps) -> CheckedTransaction:
+    """Do the remaining steps of a check, and return its result."""
+    try:
+        while True:
+            next(steps)
+    except StopIteration as finished:
+        tx: CheckedTransaction = finished.value
+        return tx
+
+
+def check_in_steps(
+    raw: bytes,
+    *,
+    chain_id: bytes,
+    key_of: KeyOf,
+    rules: Rules,
+    is_valid: Callable[[bytes, bytes, bytes], bool] = is_valid_signature,
+    running: RunningCheck | None = None,
+) -> CheckSteps:
+    """Check a transaction as ``check_transaction`` does, with pauses in which a node can do other work.
+
+    running: the result of ``begin_check``, if that was called.
+    """
+    usual = (
+        check_without_signature(raw, chain_id=chain_id, key_of=key_of, rules=rules)
+        if running is None
+        else running.finish()
+    )
     if usual is not None:
         return usual.verified(is_valid)
     # [REJECT] The transaction does not exceed the size limit
@@ -187,7 +220,7 @@ def check_transaction(
             version=rules.version,
             payload=shorten_payload(envelope.kind, payload),
         )
-    return _check_transaction_of_records(envelope, tx_id, len(raw), transaction.items, rules)
+    return (yield from _check_transaction_of_records(envelope, tx_id, len(raw), transaction.items, rules))
 
 
 class UnverifiedTransaction(NamedTuple):
@@ -289,16 +322,10 @@ def begin_check(
 
 
 def check_together(
-    raws: Sequence[bytes],
-    *,
-    chain_id: bytes,
-    key_of: KeyOf,
-    rules: Rules,
-    are_valid: Callable[[Sequence[SignatureToVerify]], Sequence[bool]],
+    raws: Sequence[bytes], *, chain_id: bytes, key_of: KeyOf, rules: Rules
 ) -> list[CheckedTransaction | None]:
     """Check several short transactions, and return the summary of each valid one.
 
-    are_valid: verifies many signatures.
     None stands for a transaction that is invalid, or that the C module cannot check. Then ``check_transaction`` has to
     check it.
     """
@@ -306,17 +333,11 @@ def check_together(
     plan = getattr(rules, "plan", None)
     looked = [] if plan is None else check_short_transactions(plan, [*raws])
     found = [(index, one) for index, one in enumerate(looked) if one is not None]
-    candidates = []
-    claims = []
     for (index, one), envelope in zip(found, read_envelopes([one[0] for _, one in found]), strict=True):
         _, signature, tx_id, count, summary = one
         public_key = _signer_of(envelope, count, chain_id=chain_id, key_of=key_of, rules=rules)
-        if envelope is not None and public_key is not None:
-            candidates.append((index, envelope, TxId(tx_id), summary))
-            claims.append((public_key, tx_id, signature))
-    for (index, envelope, tx_id, summary), is_valid in zip(candidates, are_valid(claims), strict=True):
-        if is_valid:
-            results[index] = _make_checked_transaction(envelope, tx_id, len(raws[index]), rules, summary)
+        if envelope is not None and public_key is not None and is_valid_signature(public_key, tx_id, signature):
+            results[index] = _make_checked_transaction(envelope, TxId(tx_id), len(raws[index]), rules, summary)
     return results
 
 
@@ -343,7 +364,7 @@ def _signer_of(envelope: Envelope | None, count: int, *, chain_id: bytes, key_of
 
 def _check_transaction_of_records(
     envelope: Envelope, tx_id: TxId, size: int, items: Sequence[bytes], rules: Rules
-) -> CheckedTransaction:
+) -> CheckSteps:
     """Check the records of a transaction, and return its summary. Raises as ``check_records`` does."""
     totals = []
     keys: list[bytes] = []
@@ -357,6 +378,8 @@ def _check_transaction_of_records(
         totals.append(totals_of(records))
         ends_ms += [record.end_ms for record in records]
         is_urgent = len(items) == len(records) and are_all_emergency(records)
+        if len(keys) < len(items):
+            yield
     return CheckedTransaction(
         tx_id=tx_id,
         envelope=envelope,
@@ -380,8 +403,8 @@ def _valid_record_chunks(items: Sequence[bytes], rules: Rules) -> Iterator[list[
         except EncodingError:
             records = []
         if not records or not rules.are_all_valid(records):
-            # All records are checked again together, so that the error does not depend on the size of the chunks.
-            yield check_records(items, rules)[first:]
+            # All records are decoded again together, so that the error does not depend on the size of the chunks.
+            yield check_records(items, rules, valid_count=first)[first:]
             return
         yield records
 
@@ -444,8 +467,11 @@ def check_envelope_fields(envelope: Envelope, count: int, *, chain_id: bytes, ve
         )
 
 
-def check_records(items: Sequence[bytes], rules: Rules) -> list[CallRecord]:
-    """Decode and check the records of a transaction. Raises EncodingError or RuleViolation naming item and field."""
+def check_records(items: Sequence[bytes], rules: Rules, *, valid_count: int = 0) -> list[CallRecord]:
+    """Decode and check the records of a transaction. Raises EncodingError or RuleViolation naming item and field.
+
+    valid_count: how many of the first records are already known to follow the rules.
+    """
     # [REJECT] No record exceeds the size limit
     if max(map(len, items)) > RECORD_BYTES_MAX:
         index = next(i for i, item in enumerate(items) if len(item) > RECORD_BYTES_MAX)
@@ -458,7 +484,7 @@ def check_records(items: Sequence[bytes], rules: Rules) -> list[CallRecord]:
     # [REJECT] Every record is canonical and within its bounds
     records = read_records(items, rules.version, where="items")
     check = rules.check_record
-    for index, record in enumerate(records):
+    for index, record in enumerate(records[valid_count:], valid_count):
         violation = check(record)
         # [REJECT] No record contradicts itself
         if violation is not None:

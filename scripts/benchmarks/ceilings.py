@@ -22,15 +22,11 @@ from benchmarks.report import Figure
 from benchmarks.scale import scaled
 from benchmarks.traffic import CHUNK_RECORDS, prepare_records, read_batches
 from ledger.cdr import CallRecord
-from ledger.crypto import PrivateKey
-from ledger.signatures import IS_NATIVE, SignatureVerifier
 from ledger.storage.leveldb_handle import plyvel
 
 MEASURE_S = scaled(1.0, 0.01)
 """How long each ceiling is measured; the best of ROUNDS counts, since a ceiling is what is possible."""
 ROUNDS = scaled(3, 1)
-TOGETHER = 32
-"""Signatures that a node verifies in one call."""
 MESSAGE_BYTES = 200
 BATCH_ROWS = 20
 BATCH_ROW_BYTES = 1_000
@@ -40,7 +36,7 @@ BATCH_ROW_BYTES = 1_000
 def run() -> list[Figure]:
     """Measure all of them."""
     pin_to_one_core()
-    verify, verify_often = _rate(_make_verify()), _rate(_make_verify_often())
+    verify = _rate(_make_verify())
     hashing = _rate(_make_hash())
     decode = _rate(_make_decode())
     with tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory:
@@ -48,13 +44,6 @@ def run() -> list[Figure]:
     megabytes = hashing * MESSAGE_BYTES / 1e6
     return [
         Figure("ceiling_p256_verify_per_s", "P-256 verification", verify, "/s"),
-        Figure(
-            "ceiling_p256_often_per_s",
-            "P-256 verification, of a key that signs often",
-            verify_often,
-            "/s",
-            note=f"four nodes on two cores: {verify_often / 2:,.0f} transactions/s, if nothing else took time",
-        ),
         Figure(
             "ceiling_sha256_per_s", f"SHA-256 of {MESSAGE_BYTES} bytes", hashing, "/s", note=f"{megabytes:,.0f} MB/s"
         ),
@@ -89,21 +78,6 @@ def _make_verify() -> Callable[[], int]:
         for _ in range(100):
             public_key.verify(signature, digest, algorithm)
         return 100
-
-    return step
-
-
-def _make_verify_often() -> Callable[[], int]:
-    key, signatures = PrivateKey.from_seed(b"often"), SignatureVerifier()
-    if IS_NATIVE:
-        signatures.make_table(key.public_key)
-    digests = [os.urandom(32) for _ in range(TOGETHER)]
-    claims = [(key.public_key, digest, key.sign(digest)) for digest in digests]
-
-    def step() -> int:
-        if not all(signatures.are_valid(claims)):
-            raise RuntimeError("a good signature was refused")
-        return len(claims)
 
     return step
 

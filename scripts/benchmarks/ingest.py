@@ -106,9 +106,7 @@ def run() -> list[Figure]:
             *bench.outage_figures(),
             bench.memory_figure(),
             Figure("rules_us_per_record", "quality, energy and rules", measure_rules(), "us", target=5, at_most=True),
-            Figure(
-                "streaming_us_per_record", "checks of a session", measure_streaming(), "us", target=30, at_most=True
-            ),
+            Figure("streaming_us_per_record", "checks of a session", measure_streaming(), "us"),
         ]
 
 

@@ -32,7 +32,6 @@ class Row(NamedTuple):
 ROWS: Final = {
     "ceilings": [
         Row("ceiling_p256_verify_per_s", "P-256 signatures verified", "a second"),
-        Row("ceiling_p256_often_per_s", "the same, with the precomputed table of a key that signs often", "a second"),
         Row("ceiling_sha256_per_s", "SHA-256 hashes of 200 bytes", "a second"),
         Row("ceiling_msgspec_decode_per_s", "records decoded", "a second"),
         Row("ceiling_leveldb_batch_per_s", "synced writes of 20 kB", "a second"),

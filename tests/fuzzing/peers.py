@@ -15,12 +15,10 @@ from consensus.snapshot import SnapshotReceiver
 from consensus.snapshot_reader import FinalBlock, Part, read_final_block, read_part
 from ledger.block import BodyItems, Certificate, SealedHeader
 from ledger.codec import decode, encode
-from ledger.crypto import is_valid_signature
 from ledger.errors import BadSignature, EncodingError, FieldError, InvalidProof, LedgerError, PeerError
 from ledger.genesis import Genesis
 from ledger.rules.ruleset import RuleSet
 from ledger.rules.written_rule_compiler import parse_rule
-from ledger.signatures import IS_NATIVE, SignatureVerifier
 from ledger.state.protocol_versions import payload_type
 from ledger.state.validation import check_transaction
 from ledger.storage.store import MemoryStore
@@ -37,7 +35,7 @@ from p2p.call_messages import Sealed
 from p2p.handshake import Side
 from p2p.messages import TYPE_BYTES, Row, SnapshotPart, decode_message, encode_message
 from tests.fuzzing.target import Target
-from tests.ledger.ledger_samples import CHAIN_ID, GENESIS, STATE, SUBMIT_KEY
+from tests.ledger.ledger_samples import CHAIN_ID, GENESIS, STATE
 from tests.ledger.record_samples import good_record
 from tests.ledger.rules.kit import IN_PYTHON, RULES, sign_items
 from tests.ledgerd.carrier.settlement.messages.kit import OFFERED, SALT
@@ -163,23 +161,6 @@ def transactions() -> list[bytes]:
     return [encode(sign_items(records[:1])), encode(sign_items(records))]
 
 
-@cache
-def prepared() -> SignatureVerifier:
-    """Return what verifies signatures of one key in C, if that was built."""
-    signatures = SignatureVerifier()
-    if IS_NATIVE:
-        signatures.make_table(SUBMIT_KEY.public_key)
-    return signatures
-
-
-def check_signature(data: bytes) -> None:
-    """Verify a signature over anything in both ways."""
-    signature, digest = data[:64], data[64:96]
-    if len(digest) == 32:
-        claim = (SUBMIT_KEY.public_key, digest, signature)
-        assert prepared().are_valid([claim]) == [is_valid_signature(*claim)]
-
-
 def check_record(item: bytes) -> None:
     """Check a transaction with a record that its sender signed, whatever it is."""
     if item:
@@ -291,7 +272,6 @@ TARGETS: Final = (
         (EncodingError, BadSignature),
     ),
     Target("signed-transaction", transactions, check_both_ways),
-    Target("signature", lambda: [SUBMIT_KEY.sign(KEY) + KEY], check_signature),
     Target("record", lambda: [encode(good_record(Random(seed))) for seed in range(12)], check_record),
     Target("payload", payloads, check_payload),
     Target("snapshot", snapshot_parts, check_snapshot, (EncodingError, InvalidProof)),

@@ -41,7 +41,7 @@ from ledger.genesis import (
 from ledger.rules.base import Violation
 from ledger.state import governance_payloads, numbering, state
 from ledger.state.daily_record_digests import update_counted_days
-from ledger.state.validation import CheckedTransaction, _check_transaction_of_records
+from ledger.state.validation import CheckedTransaction, _check_transaction_of_records, finish_steps
 from ledger.state_entries import DailyRecordDigest
 from ledger.transaction import Envelope, Kind, Transaction, make_transaction
 
@@ -267,7 +267,7 @@ def days_of_index(rows: Iterable[tuple[int, int, bytes]]) -> dict[bytes, DailyRe
 def summary_of(items: list[bytes], rules: Any) -> CheckedTransaction:
     """Return the summary of records of alba, as Python makes it."""
     envelope = Envelope(1, bytes(32), Kind.RECORDS, "alba", bytes(20), 1, 2, len(items), bytes(32))
-    return _check_transaction_of_records(envelope, TxId(bytes(32)), 0, items, rules)
+    return finish_steps(_check_transaction_of_records(envelope, TxId(bytes(32)), 0, items, rules))
 
 
 def consistency_of(leaves: Sequence[bytes], old_size: int) -> list[bytes]:

@@ -54,10 +54,8 @@ WRITE_BYTES_MAX = 8 * 1024 * 1024
 """Size at which no further transaction is added to a write."""
 SMALL_WRITE_BYTES = 64 * 1024
 """Up to this size, all writes take equally long, because of fixed costs."""
-GROUP_MAX = 128
-"""Maximum number of transactions that are checked together, which takes up to 8 ms.
-
-In groups of 32, each takes 8 % more CPU time."""
+GROUP_MAX = 64
+"""Maximum number of transactions that are checked together, which takes up to 8 ms."""
 GROUP_BYTES_MAX = 64 * 1024
 """Maximum size of such a group: four hundred records."""
 RECEIVED_GROUPS_MAX = 8
@@ -151,6 +149,7 @@ class AdmissionQueue:
     check_together: checks several short transactions at once. None in its result stands for an invalid or unusual
     transaction, which ``check`` then has to check.
     start_checks: starts the checks of the next large transactions on other cores.
+    advance_check: does one step of a large transaction's check, and returns whether that was the last one.
     reject: penalises a peer for an invalid transaction.
     """
 
@@ -163,6 +162,7 @@ class AdmissionQueue:
         check: Callable[[bytes], CheckedTransaction],
         check_together: Callable[[Sequence[bytes]], Sequence[CheckedTransaction | None]],
         start_checks: Callable[[Sequence[bytes]], None],
+        advance_check: Callable[[bytes], bool],
         reject: Callable[[PeerId, LedgerError], None],
         clock: Callable[[], int] = now_ms,
     ) -> None:
@@ -175,6 +175,7 @@ class AdmissionQueue:
         self._check = check
         self._check_together = check_together
         self._start_checks = start_checks
+        self._advance_check = advance_check
         self._reject = reject
         self._submissions: deque[Submission] = deque()
         self._submitted_bytes = 0
@@ -276,19 +277,26 @@ class AdmissionQueue:
         return submission
 
     def check_next(self) -> bool:
-        """Check the next transaction, or several small ones; return False if none waits or the next write is full."""
+        """Check the next transaction, a part of it, or several small ones.
+
+        Returns False if none waits or the next write is full.
+        """
         is_full = len(self.checked) >= WRITE_BODIES_MAX or self._checked_bytes >= WRITE_BYTES_MAX
         if is_full or not (self._submissions or self._received):
             return False
         self._is_turn_of_received = self._is_received_next()
         if not self._engine.pool.is_full:
             self._start_checks([*self._next_large_transactions()])
+        self._received_groups = self._received_groups + 1 if self._is_turn_of_received else 0
+        first = (self._received if self._is_turn_of_received else self._submissions)[0]
+        if len(first.raw) >= BYTES_MIN and self._may_have_room(first) and not self._advance_check(first.raw):
+            # It stays at the front, and blocks, votes and the other queue have their turns between its steps.
+            return True
         group = self._take_next_group()
         checked: Sequence[CheckedTransaction | None] = [None] * len(group)
         if len(group) > 1 and not self._engine.pool.is_crowded:
             # Otherwise some may be refused unchecked.
             checked = self._check_together([one.raw for one in group])
-        self._received_groups = self._received_groups + 1 if self._is_turn_of_received else 0
         self._time_ms = self._clock()
         if group and isinstance(group[0], Submission):
             self._context = BlockTransactionChecker(self._engine.head.chain.state, self._time_ms)
@@ -366,7 +374,7 @@ class AdmissionQueue:
     def _check_submission(self, submission: Submission, tx: CheckedTransaction | None) -> CheckedTransaction | None:
         engine = self._engine
         if tx is None:
-            if not self._has_room(submission.raw):
+            if not self._may_have_room(submission):
                 raise Overloaded(NO_ROOM, hint="Keep the transaction and retry")
             tx = self._check(submission.raw)
         self._context.check(tx)
@@ -380,6 +388,15 @@ class AdmissionQueue:
             raise Overloaded(LINKS_FULL, hint="Keep the records and retry")
         self._allowances.check(tx, now_ms=self._time_ms)
         return tx
+
+    def _may_have_room(self, waiting: Submission | ReceivedTransaction) -> bool:
+        """Return False if a transaction is refused without a check, because too many others are pending."""
+        if isinstance(waiting, ReceivedTransaction):
+            if self._gossip.is_in_incomplete_block(waiting.tx_id):
+                return True
+            if self._engine.pool.is_full and not may_be_urgent(waiting.raw):
+                return False
+        return self._has_room(waiting.raw)
 
     def _has_room(self, raw: bytes) -> bool:
         """Return whether the pool of pending transactions may have room for a transaction that is not checked yet."""
@@ -401,7 +418,7 @@ class AdmissionQueue:
             raw = received.raw
             if is_in_incomplete_block:
                 return self._engine.check_block_transaction(raw)
-            if (self._engine.pool.is_full and not may_be_urgent(raw)) or not self._has_room(raw):
+            if not self._may_have_room(received):
                 # Members may send faster than blocks are sealed.
                 raise Overloaded("too many records are waiting for finality")
             tx = self._check(raw)

@@ -1,6 +1,7 @@
 """Checks transactions by the current rules, on several cores.
 
-For keys that sign often, precomputed tables speed up the verification of their signatures.
+A large transaction that only Python can check, such as one of streaming sessions, may take a third of a second. It is
+checked in steps, so that it does not delay blocks and votes.
 
 Source: docs/develop/architecture.md, "Life of a record".
 """
@@ -9,25 +10,25 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
-from functools import partial
-from typing import Final, NamedTuple
+from dataclasses import dataclass
+from typing import Final
 
+from ledger.errors import LedgerError
 from ledger.genesis import Genesis, chain_id_of
 from ledger.rules.record_checks_in_c import start_workers
-from ledger.signatures import SignatureVerifier
 from ledger.state.rule_set_cache import RuleSetCache
 from ledger.state.state import State, genesis_state
 from ledger.state.validation import (
     CheckedTransaction,
+    CheckSteps,
     KeyOf,
     Rules,
-    RunningCheck,
     begin_check,
+    check_in_steps,
     check_together,
     check_transaction,
+    finish_steps,
 )
-from ledgerd.base.runtime.threads import run_in_thread
-from ledgerd.base.runtime.ticks import poll_until
 
 WORKERS_MAX: Final = 4
 """More workers are useless: the remaining work is done on one core, and takes longer."""
@@ -35,16 +36,32 @@ BYTES_MIN: Final = 32 * 1024
 """Shorter transactions are checked faster than a worker starts."""
 STARTED_MAX: Final = 48
 """Maximum number of checks that are started before it is their turn. The result of a large one takes about 85 KB."""
-PREPARE_S: Final = 1.0
-"""Interval at which the table of one frequent key is computed, which takes 3 % of a core."""
 
 
-class _StartedCheck(NamedTuple):
+@dataclass(slots=True)
+class _StartedCheck:
     """A check that was started before it was the transaction's turn."""
 
     raw: bytes
     rules: Rules
-    result: RunningCheck | None
+    steps: CheckSteps
+    outcome: CheckedTransaction | LedgerError | None = None
+
+    def advance(self) -> bool:
+        """Do the next step; return whether the outcome is known."""
+        if self.outcome is None:
+            try:
+                next(self.steps)
+            except StopIteration as finished:
+                self.outcome = finished.value
+            except LedgerError as error:
+                self.outcome = error
+        return self.outcome is not None
+
+    def finish(self) -> CheckedTransaction:
+        if isinstance(self.outcome, LedgerError):
+            raise self.outcome
+        return self.outcome or finish_steps(self.steps)
 
 
 class TransactionChecks:
@@ -52,14 +69,12 @@ class TransactionChecks:
 
     Attributes:
         rulebook: the compiled rules of each state.
-        signatures: verifies signatures.
     """
 
     def __init__(self, genesis: Genesis) -> None:
         """Raises ConfigError if this release does not support the rules of ``genesis``."""
         self.rulebook = RuleSetCache()
         self.rulebook.rules_of(genesis_state(genesis))
-        self.signatures = SignatureVerifier()
         self._chain_id = chain_id_of(genesis)
         # One core is left for the other work.
         others = min(len(os.sched_getaffinity(0)) - 1, WORKERS_MAX)
@@ -76,43 +91,36 @@ class TransactionChecks:
         rules: Rules = self.rulebook.common_checks if state is None else self.rulebook.rules_of(state)
         started = self._started.pop(id(raw), None)
         if started is not None and started.rules is rules:
-            result = started.result and started.result.finish()
-            if result is not None:
-                return result.verified(self.signatures.is_valid)
-        return check_transaction(
-            raw, chain_id=self._chain_id, key_of=key_of, rules=rules, is_valid=self.signatures.is_valid
-        )
+            return started.finish()
+        return check_transaction(raw, chain_id=self._chain_id, key_of=key_of, rules=rules)
 
     def check_together(self, raws: Sequence[bytes], key_of: KeyOf, state: State) -> Sequence[CheckedTransaction | None]:
         """Check several short transactions at once; return a ``CheckedTransaction`` for each valid one, else None.
 
         None stands for an invalid or unusual transaction, which ``check`` then has to check.
         """
-        return check_together(
-            raws,
-            chain_id=self._chain_id,
-            key_of=key_of,
-            rules=self.rulebook.rules_of(state),
-            are_valid=self.signatures.are_valid,
-        )
+        return check_together(raws, chain_id=self._chain_id, key_of=key_of, rules=self.rulebook.rules_of(state))
 
     def start_checks(self, raws: Sequence[bytes], key_of: KeyOf, state: State) -> None:
         """Start checks of the next large transactions on other cores."""
-        if not self._has_workers:
-            return
-        rules = self.rulebook.rules_of(state)
-        for raw in raws:
-            if id(raw) not in self._started:
-                running = begin_check(raw, chain_id=self._chain_id, key_of=key_of, rules=rules)
-                self._started[id(raw)] = _StartedCheck(raw, rules, running)
-        # The oldest were refused unchecked, or are delayed by urgent ones.
-        for oldest in [*self._started][:-STARTED_MAX]:
-            del self._started[oldest]
+        if self._has_workers:
+            for raw in raws:
+                self._start(raw, key_of, state)
 
-    async def prepare_key_tables(self) -> None:
-        """Until cancelled, compute tables for frequent keys, with which their signatures are verified faster."""
-        while True:
-            await poll_until(self.signatures.key_for_next_table, PREPARE_S)
-            public_key = self.signatures.key_for_next_table()
-            if public_key is not None:
-                await run_in_thread(partial(self.signatures.make_table, public_key))
+    def advance_check(self, raw: bytes, key_of: KeyOf, state: State) -> bool:
+        """Do one step of a large transaction's check; return whether ``check`` now has the result at once."""
+        return self._start(raw, key_of, state).advance()
+
+    def _start(self, raw: bytes, key_of: KeyOf, state: State) -> _StartedCheck:
+        """Return the check of a transaction by the rules of ``state``; start it if there is none yet."""
+        rules = self.rulebook.rules_of(state)
+        started = self._started.get(id(raw))
+        if started is None or started.rules is not rules:
+            chain_id = self._chain_id
+            running = begin_check(raw, chain_id=chain_id, key_of=key_of, rules=rules) if self._has_workers else None
+            steps = check_in_steps(raw, chain_id=chain_id, key_of=key_of, rules=rules, running=running)
+            started = self._started[id(raw)] = _StartedCheck(raw, rules, steps)
+            if len(self._started) > STARTED_MAX:
+                # The oldest was refused unchecked, or is delayed by urgent ones.
+                del self._started[next(iter(self._started))]
+        return started

@@ -65,7 +65,7 @@ def test_the_command_prints_and_saves_its_figures(environment, tmp_path):
     output = run(full_size, SCRIPTS / "bench", "ceilings", "--published", "--smoke", "--json", file, "--merge")
     assert "P-256 verification" in output
     figures = msgspec.json.decode(file.read_bytes())
-    assert figures["ceiling_p256_often_per_s"] > 0
+    assert figures["ceiling_p256_verify_per_s"] > 0
     assert figures["receipt_ms"] == 3
     assert figures["runs"]["ceilings"]["size"] == "smoke"
 

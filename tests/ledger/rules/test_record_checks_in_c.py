@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from ledger import merkle
 from ledger.cdr import QualityMethod, Service, record_key_prefix
 from ledger.codec import encode
-from ledger.crypto import PrivateKey, is_valid_signature
+from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError, LedgerError
 from ledger.genesis import VERSION_NEWEST, RuleParameter, RuleSetPin
 from ledger.models import emodel, rtpengine10_mos
@@ -208,7 +208,6 @@ def test_c_and_python_report_each_fault_alike() -> None:
         chain_id=CHAIN_ID,
         key_of=STATE.keys.get,
         rules=RULES,
-        are_valid=lambda claims: [is_valid_signature(*claim) for claim in claims],
     )
     assert together == [one if isinstance(one, CheckedTransaction) else None for one in expected]
 
@@ -250,7 +249,7 @@ def test_written_rules_give_the_same_verdict_on_every_fast_path(random, method, 
     assert natively(items, rules) == (in_python(items, rules) if is_fast else None)
     raw, arguments = encode(sign_items(items)), {"chain_id": CHAIN_ID, "key_of": STATE.keys.get, "rules": rules}
     assert (begin_check(raw, **arguments).finish() is not None) == is_fast
-    (together,) = check_together([raw], **arguments, are_valid=lambda claims: [True] * len(claims))
+    (together,) = check_together([raw], **arguments)
     assert (together is not None) == is_fast
 
 

@@ -25,7 +25,7 @@ def test_missing_module_is_logged_with_the_packages_it_needs(monkeypatch: pytest
         c_modules.log_missing_modules("ledgerd")
     assert logs == []
     # Python then raises ImportError, as for a file that cannot be loaded.
-    missing = ["ledger._signatures", "ledger._streaming"]
+    missing = ["ledger._records"]
     for name in missing:
         monkeypatch.setitem(sys.modules, name, None)
     with capture_logs() as logs:

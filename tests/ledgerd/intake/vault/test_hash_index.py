@@ -13,7 +13,7 @@ from ledger.errors import StoreFull
 from ledgerd.intake.vault import hash_index, index_runs
 from ledgerd.intake.vault.hash_index import HashIndex
 from ledgerd.intake.vault.index_runs import MARK_BYTES, PAGE_BYTES
-from ledgerd.intake.vault.scattered_reads import read_each, read_each_in_python
+from ledgerd.intake.vault.scattered_reads import read_each
 
 TAIL = 50
 
@@ -188,21 +188,22 @@ def test_a_full_disk_refuses_additions_but_not_lookups(items: Items, monkeypatch
     items.check([b"k" * 16])
 
 
-@pytest.mark.parametrize("read", [read_each, read_each_in_python], ids=["default", "python"])
-def test_incomplete_blocks_are_read_as_empty(tmp_path: Path, read) -> None:
+def test_incomplete_blocks_are_read_as_empty(tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"aaabbbc")
     with (tmp_path / "file").open("rb") as file:
-        assert read(file.fileno(), 3, [1, 0, 2, 1, 2**40]) == [b"bbb", b"aaa", b"", b"bbb", b""]
-        assert read(file.fileno(), 3, []) == []
+        assert read_each(file.fileno(), 3, [1, 0, 2, 1, 2**40]) == [b"bbb", b"aaa", b"", b"bbb", b""]
+        assert read_each(file.fileno(), 3, []) == []
     with pytest.raises(OSError, match="Bad file descriptor"):
-        read(-1, 3, [0])
+        read_each(-1, 3, [0])
 
 
 @pytest.mark.parametrize("size", [1, 83, 4_096, 16_384, 32_768, 40_000])
 def test_dense_and_scattered_blocks_are_read_in_the_order_given(tmp_path, size):
     random = Random(size)
-    (tmp_path / "file").write_bytes(random.randbytes(200_001))
+    data = random.randbytes(400_001)
+    (tmp_path / "file").write_bytes(data)
     with (tmp_path / "file").open("rb") as file:
         for count in (1, 2, 30, 500):
-            numbers = random.choices(range(250_000 // size), k=count)
-            assert read_each(file.fileno(), size, numbers) == read_each_in_python(file.fileno(), size, numbers)
+            numbers = random.choices(range(450_000 // size), k=count)
+            blocks = [data[number * size : (number + 1) * size] for number in numbers]
+            assert read_each(file.fileno(), size, numbers) == [each if len(each) == size else b"" for each in blocks]

@@ -9,11 +9,14 @@ from msgspec import structs
 
 from ledger.codec import decode, encode
 from ledger.errors import BadSignature
+from ledger.rules.ruleset import RuleSet
+from ledger.state import validation
 from ledger.transaction import Transaction, tx_id_of
+from ledgerd.base.runtime.clock import now_ms
 from ledgerd.node.core import admission_queue
 from ledgerd.node.core.submissions import Overloaded
 from ledgerd.node.service.node import Node
-from ledgerd.node.simulator.sim_chain import producer_key
+from ledgerd.node.simulator.sim_chain import make_record, producer_key
 from p2p import limits
 from p2p.inventory_entries import ReceivedTransaction
 from p2p.links import LinkState
@@ -141,6 +144,27 @@ async def test_transactions_needed_by_a_block_are_checked_first(
     for _ in range(2):
         assert queue.check_next()
     assert [raws.index(one.raw) for one in queue.checked] == [4, 0]
+
+
+async def test_a_large_transaction_that_python_checks_holds_up_no_other_work(raws, monkeypatch) -> None:
+    """Each turn applies the rules to a chunk of its records, and a submission need not wait for the last one."""
+    monkeypatch.setattr(validation, "split_transaction", lambda _raw: None)
+    items = [encode(make_record(call, now_ms())) for call in range(100, 700)]
+    large = Place().world.pack(1, items, now_ms())
+    queue, counts, are_all_valid = node_of(raws).driver._admission_queue, [], RuleSet.are_all_valid
+
+    def counted(rules, records):
+        counts[-1] += len(records)
+        return are_all_valid(rules, records)
+
+    monkeypatch.setattr(RuleSet, "are_all_valid", counted)
+    queue.receive(received(large, since_ms=0))
+    queue.submit(raws[0])
+    for _ in range(20):
+        counts.append(0)
+        queue.check_next()
+    assert (max(counts), sum(counts)) == (validation.CHUNK_RECORDS, len(items) + 1)
+    assert [one.raw for one in queue.checked] == [raws[0], large]
 
 
 def received(raw: bytes, *, since_ms: int) -> ReceivedTransaction:

@@ -20,6 +20,7 @@ from ledger.rules import record_checks_in_c
 from ledger.rules.ruleset import RuleSet, default_rule_set_pin
 from ledger.state.state import genesis_state
 from ledger.state.validation import (
+    CHUNK_RECORDS,
     CheckedTransaction,
     RunningCheck,
     begin_check,
@@ -101,12 +102,25 @@ def run_ahead(monkeypatch: pytest.MonkeyPatch, cores: set[int]) -> tuple[list[in
 
 
 def test_long_transactions_are_checked_by_workers_before_their_turn(monkeypatch: pytest.MonkeyPatch) -> None:
-    """An invalid one is checked again at its turn, to find the error."""
-    assert run_ahead(monkeypatch, {0, 1}) == ([0, 1, 2, 3, 4, 5], [4, 6, 7, 8], [0, 1, 2, 3, 5, 6, 7, 8])
+    assert run_ahead(monkeypatch, {0, 1}) == ([0, 1, 2, 3, 4, 5], [6, 7, 8], [0, 1, 2, 3, 5, 6, 7, 8])
 
 
 def test_one_core_checks_every_transaction_at_its_turn(monkeypatch: pytest.MonkeyPatch) -> None:
     assert run_ahead(monkeypatch, {3}) == ([], list(range(9)), [0, 1, 2, 3, 5, 6, 7, 8])
+
+
+def test_a_check_in_steps_names_the_invalid_record_without_checking_all_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    genesis = replace(make_genesis(rules=default_rule_set_pin("lifecycle", 2)), version=2)
+    state, checks = genesis_state(genesis), TransactionChecks(genesis)
+    raw = make_raws(5, chain_id_of(genesis))[4]
+    checked_alone, check_record = [], RuleSet.check_record
+    monkeypatch.setattr(RuleSet, "check_record", lambda *given: checked_alone.append(given) or check_record(*given))
+    steps = next(count for count in range(1, 100) if checks.advance_check(raw, state.keys.get, state))
+    with pytest.raises(RuleViolation) as refusal:
+        checks.check(raw, state.keys.get, state)
+    assert refusal.value.where.startswith(f"items[{len(RECORDS)}].")
+    assert steps == len(RECORDS) // CHUNK_RECORDS + 1
+    assert len(checked_alone) <= CHUNK_RECORDS
 
 
 def test_batch_check_agrees_with_single_checks() -> None:

@@ -1,12 +1,9 @@
-"""C, Python and the reference implementation compute the same MOS for any session that can be encoded."""
+"""The model and the reference implementation compute the same MOS for any session that can be encoded."""
 
 from __future__ import annotations
 
 from random import Random
 from types import SimpleNamespace
-
-import pytest
-from msgspec.structs import replace
 
 from ledger.models import streaming_mos
 from ledger.streaming_session import (
@@ -20,8 +17,6 @@ from ledger.streaming_session import (
     VideoCodec,
 )
 from ledgerd.audit.reference import streaming_sessions
-
-pytestmark = pytest.mark.skipif(not streaming_mos.IS_NATIVE, reason="no C compiler")
 
 U16, U32, TIME_MAX = 2**16 - 1, 2**32 - 1, 4_102_444_800_000
 SETUP_MS = 1_767_225_600_000
@@ -64,26 +59,13 @@ def session(random: Random, versions: int) -> Stream:
     )
 
 
-def test_c_python_and_reference_implementations_agree():
+def test_the_reference_implementation_agrees():
     random, rated = Random(20_261_223), 0
     for index in range(900):
         stream = session(random, index % 9)
         startup_ms = random.choice([0, 800, number(random, TIME_MAX - SETUP_MS)])
         found = streaming_mos.rate(stream, startup_ms)
-        assert found == streaming_mos.rate_in_python(stream, startup_ms), (stream, startup_ms)
         call = SimpleNamespace(stream=stream, setup_ms=SETUP_MS, answer_ms=SETUP_MS + startup_ms)
         assert (found and found._asdict()) == streaming_sessions.score_streaming_session(call), (stream, startup_ms)
         rated += found is not None and found.mos_milli > 1_000
     assert rated > 100
-
-
-def test_c_and_python_agree_on_values_beyond_record_limits():
-    good = Shown(VideoCodec.H264, 5_000, 1_920, 1_080, 25_000, 60_000)
-    stalls = Stalls(0, 0, 0)
-    large = ScreenClass.LARGE
-    for video, startup_ms in (([good], 2**70), ([replace(good, kbps=2**70)], 0), ([good] * 9, 0)):
-        stream = Stream(
-            LiveOrOnDemand.LIVE, DeliveryMethod.ADAPTIVE_HTTP, large, 0, 0, 0, video, None, AudioCodec.AAC_LC, 128,
-            stalls, None, None, None,
-        )  # fmt: skip
-        assert streaming_mos.rate(stream, startup_ms) == streaming_mos.rate_in_python(stream, startup_ms) is not None

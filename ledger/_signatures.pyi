@@ -1,6 +1,0 @@
-# The native half of ledger.signatures, which says what each is.
-
-class Table: ...  # a capsule
-
-def make_table(public_key: bytes, /) -> Table: ...
-def are_valid(tables: list[Table], digests: list[bytes], signatures: list[bytes], /) -> list[bool]: ...
