@@ -21,8 +21,8 @@ class SubmitResult:
 
     Attributes:
         outcome: ``stored``, ``already stored`` or ``refused``.
-        tx_id: The transaction ID in hex; empty if the record was rejected, or if ``ledgerd serve`` has stored
-            the CDR without recording it on this chain yet. ``warnings`` then says why.
+        tx_id: The transaction ID in hex; empty if the record was rejected, or if the CDR is stored but not
+            recorded on this chain yet (status 202).
         index: The record's position in the transaction.
         problem: The reason for the rejection, as an RFC 9457 problem document.
         warnings: A message for each CDR value that the node omitted from the record.

@@ -107,7 +107,8 @@ def _submit_once(nodes: Nodes, group: Sequence[bytes], path: str) -> Steps[list[
 
 def _parse_result(result: dict[str, Any]) -> SubmitResult:
     problem = result.get("problem")
-    outcome = result.get("outcome")
+    # A spooled CDR is on disk too, although it has no position yet.
+    outcome = "stored" if result.get("outcome") == "spooled" else result.get("outcome")
     return SubmitResult(
         outcome=cast("Outcome", outcome) if outcome in get_args(Outcome) else "refused",
         tx_id=str(result.get("tx_id", "")),

@@ -97,9 +97,7 @@ class RoutedIntake:
 
     async def _after_failed_attempt(self, record: IncomingRecord) -> IncomingRecord | None:
         """Return the record that an answered call gets if its key belongs to a failed attempt; else None."""
-        view = await self._reader.private_view(record.record_key)
-        raw = view.fields.get("raw") if view is not None else None
-        other = record.after_conflict(raw.value) if raw is not None and record.after_conflict is not None else None
+        other = await record.after_conflict(record.record_key) if record.after_conflict is not None else None
         if other is None:
             return None
         return structs.replace(other, record_key=self._possible_keys(other)[0])

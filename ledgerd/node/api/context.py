@@ -17,7 +17,6 @@ from ledgerd.base.runtime import clock
 from ledgerd.base.runtime.keyfile import Token
 from ledgerd.intake.agent.spool_service import SpoolService
 from ledgerd.intake.cdr.builder import CarrierProfile
-from ledgerd.intake.cdr.platforms.kamailio.adapter import KamailioAdapter
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.api.agent_link import AgentLink
 from ledgerd.node.api.backend import Backend
@@ -37,9 +36,8 @@ class ApiParts:
         hosts: host names that requests to the API may use, besides those of this machine itself.
         vault: stores private fields. Without it, only signed transactions are accepted. Its owner closes it.
         profile: settings for building call records from CDRs; without it, no CDRs are accepted.
-        kamailio: reads Kamailio's CDRs, with the options in ``sources``.
         has_agent: an agent is going to be connected, to write the records.
-        has_partners: the agent adds partner references to records.
+        has_partners: the agent adds the partner references of agreements to records, so that their calls are settled.
         now_ms: returns the present time in milliseconds since 1970.
         log_key: signs checkpoints of final blocks; None: none are published.
         witnesses: keys of the witnesses whose cosignatures are accepted.
@@ -59,7 +57,6 @@ class ApiParts:
     hosts: Collection[str] = ()
     vault: Vault | None = None
     profile: CarrierProfile | None = None
-    kamailio: KamailioAdapter = field(default_factory=KamailioAdapter)
     has_agent: bool = False
     has_partners: bool = False
     now_ms: Callable[[], int] = clock.now_ms

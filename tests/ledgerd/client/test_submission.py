@@ -50,6 +50,11 @@ def handed_in(network: Network, documents: Sequence[Any]) -> list[SubmitResult]:
     )
 
 
+def test_spooled_cdr_counts_as_stored() -> None:
+    network = Network({URL: lambda _: (202, {"results": [{"status": 202, "outcome": "spooled"}]})})
+    assert handed_in(network, [{"call_id": "a"}]) == [SubmitResult("stored")]
+
+
 @given(st.lists(st.binary(min_size=1, max_size=50)), st.integers(10, 200))
 def test_groups_have_every_document_in_order_and_fit(documents: list[bytes], bytes_max: int) -> None:
     groups = list(split_batches(documents, bytes_max=bytes_max))

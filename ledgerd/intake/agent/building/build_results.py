@@ -50,6 +50,8 @@ class BuiltRecord(msgspec.Struct, array_like=True, tag=3, gc=False):
     """The second record of a transit call, for the partner that it went to."""
     leg: bytes = b""
     """Its priced leg, if a worker has made one; see ``worker_pricing``."""
+    warnings: tuple[str, ...] = ()
+    """One sentence for each value that was left out, for a sender that waits."""
 
 
 class PreparedRecord(msgspec.Struct, array_like=True, gc=False):

@@ -67,11 +67,23 @@ class AttemptConflicts:
         if recorded is None or (recorded.group and recorded.leg is Leg.TERMINATING):
             return None
         if new.bare.answer_ms and not recorded.answer_ms and recorded.stream is None:
-            call, bare = (with_second_identity(each) for each in (new.call, new.bare))
-            (built,) = self._builder.build_records([CallToBuild.of_documents(call, bare, documents)], now_ms)
-            return built if isinstance(built, BuiltRecord) else None
+            return self._build_with_second_identity(new, documents, now_ms)
         is_attempt = is_failed_attempt(new.bare, recorded) or is_failed_attempt(recorded, new.bare)
         return SUPERSEDED if is_attempt or _is_revived(new.bare, recorded) else None
+
+    def _build_with_second_identity(self, new: AssembledCall, documents: Documents, now_ms: int) -> BuiltRecord | None:
+        call = with_second_identity(new.call)
+        # The stored document of a sensitive call contains its identity. Vaults have hashes of it with either identity,
+        # and a resent CDR must get the one that was stored.
+        bares = [with_second_identity(new.bare), *([new.bare] if call.is_sensitive else [])]
+        results = self._builder.build_records(
+            [CallToBuild.of_documents(call, bare, documents) for bare in bares], now_ms
+        )
+        records = [result for result in results if isinstance(result, BuiltRecord)]
+        if len(records) < 2:
+            return records[0] if records else None
+        stored = {row.content for row in self._vault.find([records[0].entry.record_key]).values()}
+        return next((record for record in records if record.entry.content in stored), records[0])
 
     def _assemble(self, documents: Documents) -> AssembledCall | None:
         """Return the call in the documents of one record."""

@@ -108,6 +108,7 @@ class _Draft(msgspec.Struct, gc=False):
     record: CallRecord
     warning: str
     flags: list[str]
+    warnings: tuple[str, ...] = ()
 
 
 class RecordDrafter:
@@ -204,7 +205,13 @@ class RecordDrafter:
                 mark_of=lambda place: mark_of_routes(entries[place].routes, drafts[place].record.leg),
             )
         return records, [
-            BuiltRecord(encode(record), entry, draft.warning or national_number_warning(fields, profile), draft.flags)
+            BuiltRecord(
+                encode(record),
+                entry,
+                draft.warning or national_number_warning(fields, profile),
+                draft.flags,
+                warnings=draft.warnings,
+            )
             for record, draft, entry, fields in zip(records, drafts, entries, values, strict=True)
         ]
 
@@ -233,7 +240,8 @@ class RecordDrafter:
                 side.call, side.profile, _NO_COMMITMENT, _NO_COMMITMENT[:CALL_COMMITMENT_BYTES]
             )
             record = fit_protocol_version(record, self._version)
-            drafts.append(_Draft(record, warnings[0] if warnings else "", [flag.name for flag in flags_of(record)]))
+            flags = [flag.name for flag in flags_of(record)]
+            drafts.append(_Draft(record, warnings[0] if warnings else "", flags, tuple(warnings)))
         return drafts
 
     def _profile_of(self, call: SourceCall, leg: Leg | None, *, has_energy: bool) -> CarrierProfile:

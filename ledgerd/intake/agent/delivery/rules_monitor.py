@@ -92,6 +92,14 @@ class RulesMonitor:
             # Early releases of the node do not have this path, and answer with 404.
             return answer.status in {200, 404}
 
+    async def adopt_if_newer(self, found: RulesInForce) -> None:
+        """Adopt rules that the agent's own node has in force, without waiting for the next poll."""
+        if found.decisions > self.in_force.decisions:
+            async with self._looking:
+                # A poll or another request may have adopted them meanwhile.
+                if found.decisions > self.in_force.decisions:
+                    await self._adopt(found)
+
     async def apply_again(self) -> None:
         """Adopt the rules in force again, because the carrier's own settings have changed."""
         async with self._looking:

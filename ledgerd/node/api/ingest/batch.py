@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import io
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final, NamedTuple
@@ -37,8 +37,8 @@ RESULTS_MAX: Final = ITEMS_MAX
 """Maximum number of documents for which the response has a result each. For more, it lists only refused ones."""
 STEP_S: Final = 0.003
 """Time after which parsing pauses, so that the node can process blocks and votes in between."""
-PARSED_TOGETHER: Final = 50
-"""The number of documents that are parsed without a pause, in a few milliseconds at most."""
+PARSED_TOGETHER: Final = 250
+"""The number of documents that are converted together. For CDRs, each such group waits for the builder's thread."""
 OVERLOAD_WAIT_S: Final = 60.0
 """How long a request waits until the node is no longer overloaded, if its first records are already on disk."""
 OVERLOAD_RETRY_S: Final = 0.5
@@ -55,7 +55,7 @@ class BatchDocument(NamedTuple):
 
 Parsed = IncomingRecord | LedgerError | None
 """The record of a document, or its error; None if it needs no record."""
-ParseRecords = Callable[[Sequence[object]], Sequence[Parsed]]
+ParseRecords = Callable[[Sequence[object]], Awaitable[Sequence[Parsed]]]
 """Converts decoded documents to records."""
 
 
@@ -68,7 +68,20 @@ def parse_each(parse: Callable[[object], IncomingRecord]) -> ParseRecords:
         except LedgerError as error:
             return error
 
-    return lambda documents: list(map(parse_or_fail, documents))
+    async def parse_all(documents: Sequence[object]) -> list[Parsed]:
+        return [parse_or_fail(document) async for document in _with_pauses(documents)]
+
+    return parse_all
+
+
+async def _with_pauses[T](items: Iterable[T]) -> AsyncIterator[T]:
+    """Yield items, and pause whenever producing and using them has taken STEP_S."""
+    until_s = time.monotonic() + STEP_S
+    for item in items:
+        yield item
+        if time.monotonic() > until_s:
+            await asyncio.sleep(0)
+            until_s = time.monotonic() + STEP_S
 
 
 @dataclass(slots=True)
@@ -185,13 +198,14 @@ async def store_documents(
 async def _parse_next(entries: Iterator[BatchDocument], parse: ParseRecords) -> list[tuple[Parsed, int]]:
     """Return the next documents, at most as many as fit into a transaction, each parsed and with its line."""
     records: list[tuple[Parsed, int]] = []
-    until_s = time.monotonic() + STEP_S
-    while chunk := list(islice(entries, min(PARSED_TOGETHER, ITEMS_MAX - len(records)))):
-        parsed = iter(parse([document for document, _ in chunk if not isinstance(document, LedgerError)]))
+    while len(records) < ITEMS_MAX:
+        chunk = [entry async for entry in _with_pauses(islice(entries, min(PARSED_TOGETHER, ITEMS_MAX - len(records))))]
+        if not chunk:
+            break
+        parsed = iter(await parse([document for document, _ in chunk if not isinstance(document, LedgerError)]))
         records += [(document if isinstance(document, LedgerError) else next(parsed), line) for document, line in chunk]
-        if time.monotonic() > until_s:
+        if len(chunk) == PARSED_TOGETHER:
             await asyncio.sleep(0)
-            until_s = time.monotonic() + STEP_S
     return records
 
 

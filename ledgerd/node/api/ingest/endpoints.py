@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -19,8 +19,8 @@ from ledgerd.base.schemas.submissions import Refused, TransactionResult, Transac
 from ledgerd.intake.agent.spool_service import SpoolService
 from ledgerd.intake.cdr.platforms.base import BODY_BYTES_MAX as CDR_BODY_BYTES_MAX
 from ledgerd.node.api.context import CDR_INTAKE, CONTEXT, ROUTER, VIEWED_PARTNER, Context
+from ledgerd.node.api.ingest.awaited_cdrs import build_cdrs
 from ledgerd.node.api.ingest.batch import (
-    Parsed,
     ParseRecords,
     parse_each,
     refused_view,
@@ -28,7 +28,6 @@ from ledgerd.node.api.ingest.batch import (
     split_records,
     store_documents,
 )
-from ledgerd.node.api.ingest.kamailio_cdrs import CDR_PARSER
 from ledgerd.node.api.ingest.record_parsing import parse_json_record
 from ledgerd.node.api.ingest.spooled_posts import prefers_async, spool_body, spool_post
 from ledgerd.node.api.ingest.waiting_cdrs import QuestioningIntake
@@ -89,9 +88,7 @@ async def post_kamailio(request: web.Request) -> web.Response:
     """Accept one or more CDRs of Kamailio's acc_json."""
     context = request.app[CONTEXT]
     intake_for = request.app.get(CDR_INTAKE)
-    # Only the records of spooled CDRs get partner references.
-    needs_spool = prefers_async(request) or context.parts.has_partners
-    if needs_spool and intake_for is None:
+    if prefers_async(request) and intake_for is None:
         return await post_cdrs(request)
     context.tokens.require(request, "cdr")
     await wait_while_busy(request)
@@ -101,17 +98,10 @@ async def post_kamailio(request: web.Request) -> web.Response:
     assert isinstance(agent, SpoolService)
     if prefers_async(request):
         return await spool_body(request, agent, body)
-    parser = request.app.get(CDR_PARSER)
-    if parser is None:
-        raise NotConfigured("this node has no member secret for computing call commitments", where="member_secret")
-
-    def parse(documents: Sequence[object]) -> Sequence[Parsed]:
-        return parser.parse_all(documents, now_ms=context.parts.now_ms(), is_routed=intake_for is not None)
-
     with count_body_memory(request, body):
         entries, is_array = split_kamailio_cdrs(body)
         store = ingest if intake_for is None else intake_for(request.get(VIEWED_PARTNER, ""))
-        intake = QuestioningIntake(agent, parse, store)
+        intake = QuestioningIntake(agent, partial(build_cdrs, context, is_routed=intake_for is not None), store)
         return await store_documents(intake, entries, intake.parse, is_array=is_array)
 
 

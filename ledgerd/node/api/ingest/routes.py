@@ -69,7 +69,7 @@ ROUTES: Final = (
         "Submit Kamailio CDRs",
         (
             "Accepts one CDR, or an array of up to 64 MiB. A resubmitted CDR is reported as `already stored`. With the "
-            "header `Prefer: respond-async`, or on a node with `links`, it answers like `/v1/ingest/{source}`."
+            "header `Prefer: respond-async`, it answers like `/v1/ingest/{source}`."
         ),
         body=Content(Cdr | list[Cdr], example=_EXAMPLE_CDR),
         responses=stored_responses(RecordResult | RecordResults | RecordCounts)

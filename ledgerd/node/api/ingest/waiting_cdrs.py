@@ -5,7 +5,7 @@ Source: docs/connect/agent.md, "Questions".
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 
 import msgspec
 from msgspec.structs import replace
@@ -13,23 +13,25 @@ from msgspec.structs import replace
 from ledgerd.intake.agent.dead_letters.waiting_cdrs import Waiting
 from ledgerd.intake.agent.spool_service import SpoolService
 from ledgerd.intake.cdr.platforms.base import DocumentKind, FoundDocument
-from ledgerd.node.api.ingest.batch import Parsed, ParseRecords
+from ledgerd.node.api.ingest.batch import Parsed
 from ledgerd.node.api.record_intake import IncomingRecord, Outcome, RecordStore, StoredRecordResult
 
 
 class QuestioningIntake:
     """Parses and stores the Kamailio CDRs of one request, with the standing answers of an agent or a router."""
 
-    def __init__(self, agent: SpoolService, parse: ParseRecords, store: RecordStore) -> None:
+    def __init__(
+        self, agent: SpoolService, build: Callable[[Sequence[bytes]], Awaitable[list[Parsed]]], store: RecordStore
+    ) -> None:
         self._intake = agent.intake
         self._adapter = agent.adapters.by_kind[DocumentKind.KAMAILIO]
-        self._parse = parse
+        self._build = build
         self._store = store
 
-    def parse(self, documents: Sequence[object]) -> list[Parsed]:
+    async def parse(self, documents: Sequence[object]) -> list[Parsed]:
         """Return the record of each CDR, which is marked if it has to wait."""
         answered = list(map(self._with_answer, documents))
-        records = self._parse([document for document, _ in answered])
+        records = await self._build([document for document, _ in answered])
         return [
             replace(record, waits_for=question) if question and isinstance(record, IncomingRecord) else record
             for record, (_, question) in zip(records, answered, strict=True)
@@ -48,13 +50,12 @@ class QuestioningIntake:
             for record in incoming
         ]
 
-    def _with_answer(self, document: object) -> tuple[object, str]:
+    def _with_answer(self, document: object) -> tuple[bytes, str]:
         """Return a CDR with the answer that it needs, and what it waits for if there is none yet."""
         try:
             text = msgspec.json.encode(document)
         except UnicodeError, RecursionError:
-            return document, ""
+            # The builder refuses an empty document as invalid JSON.
+            return b"", ""
         one = self._intake.with_answer(self._adapter, FoundDocument(text))
-        if isinstance(one.fault, Waiting):
-            return document, one.fault.sentence()
-        return (document if one.document is text else msgspec.json.decode(one.document)), ""
+        return (text, one.fault.sentence()) if isinstance(one.fault, Waiting) else (one.document, "")
