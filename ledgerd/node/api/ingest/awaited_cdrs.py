@@ -58,11 +58,11 @@ def _incoming_record(agent: ChainAgent, awaited: AwaitedRecord, now_ms: int) -> 
             warnings=built.warnings,
             refusal=awaited.refusal,
             cdr=awaited.cdr,
-            onward=built.onward and from_built(built.onward),
+            onward=from_built(built.onward) if built.onward else None,
         )
 
     async def after_conflict(record_key: bytes) -> IncomingRecord | None:
         built = await agent.build_after_attempt(record_key, awaited.frame, now_ms)
-        return built and from_built(built)
+        return from_built(built) if built else None
 
     return msgspec.structs.replace(from_built(awaited.built), after_conflict=after_conflict)

@@ -11,7 +11,8 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.intake.cdr.builder import CarrierProfile
 from ledgerd.intake.cdr.partner_references import PartnerReferences, parse_partners
 from ledgerd.intake.cdr.sensitive_calls import parse_sensitive
-from tests.integration.api_node import NOW_MS, SECRET, ApiNode, make_genesis
+from ledgerd.node.core.decisions import due_enactments
+from tests.integration.api_node import KEY, NOW_MS, SECRET, ApiNode, make_genesis
 from tests.integration.node import recording_kit
 from tests.integration.node.api.api_kit import OWNER, serving
 from tests.integration.node.api.governance.test_decisions_api import Member
@@ -47,7 +48,9 @@ async def partners_in(api, tx_id):
         _, shown = await api.get(f"/v1/records/{tx_id}/{index}")
         record = [(bytes.fromhex(shown["record_key"]), shown["record"]["setup_ms"])]
         link = bytes.fromhex(shown["record"].get("link", ""))
-        partners.append([key.member_id for key in LINKS if link and read_references(key.key_of(DAY), record, [link])[0]])
+        partners.append(
+            [key.member_id for key in LINKS if link and read_references(key.key_of(DAY), record, [link])[0]]
+        )
     return partners
 
 
@@ -76,7 +79,9 @@ async def test_conflicting_transit_call_gets_no_second_record(api):
     assert api.node.agent.build_counters.built == 1
 
 
-@pytest.mark.parametrize("fields", [{"to": f"sip:{HELPLINE}@host.test"}, {"to": "", "too": f"sip:{HELPLINE}@host.test"}])
+@pytest.mark.parametrize(
+    "fields", [{"to": f"sip:{HELPLINE}@host.test"}, {"to": "", "too": f"sip:{HELPLINE}@host.test"}]
+)
 async def test_sensitive_number_is_not_stored(api, fields):
     _, answer = await api.post(KAMAILIO, cdr(1, **fields))
     _, shown = await api.get(answer["url"], **OWNER)
@@ -106,13 +111,19 @@ async def test_failed_attempt_after_its_answered_call_is_a_conflict(api):
 
 async def test_rule_applies_to_the_first_cdr_after_it_takes_effect(tmp_path):
     genesis = make_genesis(2)
-    async with serving(tmp_path, ApiNode(genesis=replace(genesis, members=genesis.members[:1]))) as api:
+    genesis = replace(genesis, members=genesis.members[:1], parameters=replace(genesis.parameters, epoch_slots=20))
+    async with serving(tmp_path, ApiNode(genesis=genesis)) as api:
         assert (await api.post(KAMAILIO, cdr(1)))[0] == 201
         proposal = ["rule", "propose", "long", "duration > 30s", "--refuse", "--after-days", "0"]
         status, said = await Member(api, tmp_path).run(*proposal, is_signing=True)
         assert status == 0, said
-        await api.node.tick(60)
-        assert api.node.state.written
+        node = api.node
+        for _ in range(45):
+            await node.tick()
+            # The node looks for due decisions in real time, which does not pass here.
+            if due := due_enactments(node.engine, node.decisions, [KEY], now_ms=node.now_ms):
+                await node.submit_transactions(due)
+        assert node.state.written
         status, problem = await api.post(KAMAILIO, cdr(2))
         assert (status, "long" in problem["detail"]) == (422, True)
         assert api.node.agent.build_counters.built == 1
