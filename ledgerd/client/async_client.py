@@ -9,6 +9,7 @@ import asyncio
 import os
 import time
 from collections.abc import AsyncIterator, Iterable, Sequence
+from datetime import date
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, Unpack
 
@@ -234,6 +235,24 @@ class AsyncClient(BaseClient):
             NodeError: The request was rejected, or no node responded.
         """
         return await self._run(self._find(number, call_id, {"from_": from_, "until": until}))
+
+    async def level_causes(
+        self, level: str, *, from_: date | str | None = None, to: date | str | None = None
+    ) -> dict[str, Any]:
+        """Rank your gateways, sources, prefixes, codecs and hours by their bad calls. Requires the ``private`` role.
+
+        Args:
+            level: The name of a service level.
+            from_: The first day (UTC); by default, the first of the last day's month.
+            to: The last day, which is included; by default, today.
+
+        Returns:
+            The totals, the ``days`` and the ``rankings``, as in the ``causes`` of ``GET /v1/levels/why``.
+
+        Raises:
+            NodeError: The request was rejected, or no node responded.
+        """
+        return await self._run(self._level_causes(level, from_, to))
 
     async def record(self, tx_id: str, index: int) -> RecordAnswer:
         """Fetch one record.

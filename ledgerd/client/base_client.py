@@ -9,8 +9,9 @@ import json
 import os
 import time
 from collections.abc import Iterable, Mapping, Sequence
+from datetime import date
 from typing import TYPE_CHECKING, Any, Final, cast
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
 import msgspec
 
@@ -39,6 +40,10 @@ if TYPE_CHECKING:
 class _FindResponse(msgspec.Struct):
     records: list[dict[str, Any]]
     looked_back_to_ms: int | None = None
+
+
+class _CausesResponse(msgspec.Struct):
+    causes: dict[str, Any] | None
 
 
 DEFAULT_URL: Final = "http://127.0.0.1:8080"
@@ -104,6 +109,15 @@ class BaseClient:
             if response.records or response.looked_back_to_ms is None:
                 return cast("list[RecordAnswer]", response.records)
             search["until"] = str(response.looked_back_to_ms)
+
+    def _level_causes(self, level: str, first: date | str | None, last: date | str | None) -> Steps[dict[str, Any]]:
+        days = {name: day for name, day in (("from", first), ("to", last)) if day is not None}
+        path = f"/v1/levels/why?{urlencode({'level': level, **days})}"
+        while True:
+            # The node holds each request for a while, so this needs no pause.
+            answer = yield from self._nodes.ask(Request(path), is_own=True)
+            if (causes := parse_success(_CausesResponse, answer, path).causes) is not None:
+                return causes
 
     def _receipt(self, tx_id: str, index: int, reveal: str | Sequence[str]) -> Steps[Receipt]:
         from ledgerd.client.receipt import check_receipt

@@ -13,5 +13,5 @@ def findings_of_levels(answers: Answers) -> Iterator[DoctorFinding]:
     nodes = sorted(answers.nodes, key=lambda node: node.status.final.height)
     breaches = {(breach.level, breach.member_id): breach for node in nodes for breach in node.breaches or ()}
     for breach in breaches.values():
-        todo = "Run ledgerctl level list for the counts. The explorer's Service levels page lists the bad calls"
+        todo = f"Run ledgerctl level list for the counts. The member can run ledgerctl level why {breach.level}"
         yield warn("levels", "chain", breach.text, todo)

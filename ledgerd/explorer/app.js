@@ -76,6 +76,7 @@ const ROUTES = [
   [/^tx\/(?<tx>[0-9a-f]{64})$/, showTransaction, "blocks"],
   [/^record\/(?<tx>[0-9a-f]{64})\/(?<index>\d+)$/, lazyView("./calls/record.js", "showRecord"), "calls"],
   [/^(?:governance|members)$/, lazyView("./chain/governance.js", "showGovernance"), "governance"],
+  [/^level$/, lazyView("./chain/level_causes.js", "showLevelCauses"), "governance"],
   [/^matches$/, lazyView("./chain/rule_matches.js", "showMatches"), "governance"],
   [/^member\/(?<member>.+)$/, showMember, "governance"],
   [/^key\/(?<key>[0-9a-f]{40})$/, showKey, "governance"],

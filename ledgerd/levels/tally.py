@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from datetime import date
 from functools import lru_cache
@@ -30,6 +30,11 @@ _FIRST_ORDINAL: Final = date(1970, 1, 1).toordinal()
 def date_of(day: int) -> str:
     """Return a day since 1970 as YYYY-MM-DD."""
     return date.fromordinal(_FIRST_ORDINAL + max(0, min(day, LAST_DAY))).isoformat()
+
+
+def day_of(day: date) -> int:
+    """Return a date as a day since 1970."""
+    return day.toordinal() - _FIRST_ORDINAL
 
 
 def month_of(day: int) -> str:
@@ -204,6 +209,25 @@ def list_calls(block: RawBlock, selection: CallSelection) -> tuple[list[tuple[by
                 (tx_id, index, items[index]) for _, day, _, index in listed if date_of(day).startswith(selection.dates)
             ]
     return calls, records
+
+
+def judge_calls(
+    block: RawBlock, conditions: Conditions, member_id: str, days: range, is_wanted: Callable[[bytes], bool]
+) -> Iterator[list[tuple[bytes, bool]]]:
+    """Yield a member's covered calls of some days in a valid block: each encoded, and with whether it is bad.
+
+    is_wanted: selects transactions by their ID. There is one list for each.
+    """
+    list_covered, list_bad = (compile_loop((conditions,), column, INT_MAX) for column in ("covered", "bad"))
+    for tx_id, owner, indexes, items in _record_transactions(block):
+        if owner == member_id and is_wanted(tx_id):
+            counted = [items[index] for index in indexes]
+            covered: list[Listed] = []
+            bad: list[Listed] = []
+            list_covered(indexes, counted, tx_id, INT_MAX, {}, covered)
+            list_bad(indexes, counted, tx_id, INT_MAX, {}, bad)
+            bad_indexes = {index for _, _, _, index in bad}
+            yield [(items[index], index in bad_indexes) for _, day, _, index in covered if day in days]
 
 
 def _record_transactions(block: RawBlock) -> Iterator[tuple[bytes, str, Sequence[int], list[bytes]]]:

@@ -43,6 +43,7 @@ PARTS = {
         "explorer": 600,
     },
     "levels": {"levels": 600},
+    "level_why": {"level_why": 1_800},
     "idle": {"idle": 240},
     "carrier": {"carrier": 1_200},
     "wholesale": {"wholesale": 1_800},

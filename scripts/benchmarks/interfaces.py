@@ -48,7 +48,13 @@ NOT_TIMED: Final = (
     "/explorer/",
 )
 """These never end, need a call in progress or a checkpoint key, or are files."""
-NEEDS_MORE: Final = ("/v1/archive/{number}", "/v1/numbers/{number}", "/v1/levels/calls", "/v1/energy/pops")
+NEEDS_MORE: Final = (
+    "/v1/archive/{number}",
+    "/v1/numbers/{number}",
+    "/v1/levels/calls",
+    "/v1/levels/why",
+    "/v1/energy/pops",
+)
 """These need an archive file, a number, a level or sites, which these chains lack."""
 SEARCHES: Final = ("limit=1000", "order=worst", "order=oldest", "sip=604", "mos_below=1.2&talk_above=600")
 

@@ -32,7 +32,7 @@ def run() -> list[Figure]:
         with serving(data, "--records-table", "off") as (_, url):
             client = Client(url.rstrip("/"), (data / "dev" / "token").read_text().strip())
             for number, proposal in enumerate(PROPOSALS, 1):
-                _propose(client.url, data / "dev", proposal)
+                propose(client.url, data / "dev", proposal)
                 while client.get("/v1/decisions")["protocol"]["decisions"] < number:
                     time.sleep(POLL_S)
             begun = time.perf_counter()
@@ -50,7 +50,8 @@ def run() -> list[Figure]:
     ]
 
 
-def _propose(url: str, home: Path, proposal: tuple[str, ...]) -> None:
+def propose(url: str, home: Path, proposal: tuple[str, ...]) -> None:
+    """Have the only member of a development chain adopt a proposal."""
     access = ["--node", url, "--token-file", str(home / "token"), "--governance-key", str(home / "govern.pem")]
     command = [sys.executable, "-m", "ledgerd.cli.ledgerctl", *proposal, "--after-days", "0", *access]
     subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=True)

@@ -123,3 +123,54 @@ class Breach(Struct):
     member_id: MemberName
     text: str
     """The breach as a sentence without a full stop."""
+
+
+CauseKind = Literal["gateway", "source", "prefix", "codec", "hour"]
+
+
+class CauseGroup(Struct):
+    """The covered calls that have one gateway, source, called prefix, codec or hour of the day (UTC)."""
+
+    name: str
+    """In parentheses for calls whose group is `(unknown)`, `(erased)` or `(not stored on this node)`."""
+    covered: Count
+    bad: Count
+    excess: int
+    """The bad calls above the limit; negative within it."""
+
+
+class CauseRanking(Struct):
+    """The worst groups of one kind. A call is in a group for each address or field that names its gateway or source."""
+
+    by: CauseKind
+    total: Count
+    """The number of groups, including those that are not listed."""
+    groups: list[CauseGroup]
+    """At most ten, with the most bad calls above the limit first."""
+
+
+class LevelCauses(Struct):
+    """Where a member's own bad calls were on some days."""
+
+    level: str
+    member_id: str
+    max_ppm: Count
+    first_day: str
+    last_day: str
+    covered: Count
+    bad: Count
+    analysed: Count
+    """The calls in the groups. If they are fewer than `covered`, they are a sample of whole transactions."""
+    is_partial: bool
+    """Whether the node lacks blocks that may contain calls of these days."""
+    days: list[LevelDay]
+    """The exact counts of the days with records."""
+    rankings: list[CauseRanking]
+
+
+class LevelCausesAnswer(Struct):
+    """The result of an analysis, once it has ended."""
+
+    is_counting: bool
+    """Whether the node is still working. If so, repeat the request."""
+    causes: LevelCauses | None

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Final, Literal
 
-from msgspec import UNSET, Struct, UnsetType, field
+from msgspec import UNSET, Meta, Struct, UnsetType, field
 
 from ledger.cdr import AudioBand, EnergyBoundary, EnergyMethod, Leg, MosKind, QualityMethod, ReleasedBy, Service
 from ledger.streaming_session import DeliveryMethod, LiveOrOnDemand, StreamMethod
@@ -225,3 +225,43 @@ class FiguresAnswer(SearchedBlocks, kw_only=True):
     total: Figures
     groups: dict[str, Groups]
     """One entry for each grouping in `by`."""
+
+
+OWN_FIELDS_RECORDS_MAX: Final = 1_000
+
+
+class RecordPlace(Struct, forbid_unknown_fields=True):
+    """A record's position on the chain."""
+
+    tx_id: Id
+    index: Count
+
+
+class OwnFieldsRequest(Struct, forbid_unknown_fields=True):
+    """The records whose private fields are wanted."""
+
+    records: Annotated[list[RecordPlace], Meta(max_length=OWN_FIELDS_RECORDS_MAX)]
+
+
+class OwnFields(Struct):
+    """The private fields of a record. One that is empty or erased is null."""
+
+    private: Literal["stored", "erased", "not stored"]
+    """`erased` if any field was, and `not stored` if this node did not receive the call with its private fields."""
+    caller: str | None = None
+    callee: str | None = None
+    call_id: str | None = None
+    from_tag: str | None = None
+    to_tag: str | None = None
+    source: str | None = None
+    """The addresses and trunk fields that show where the call came from, separated by semicolons."""
+    gateway: str | None = None
+    """The same for where it was sent."""
+
+
+class OwnFieldsList(Struct):
+    """The private fields of the requested records, in the same order."""
+
+    member_id: str
+    """The node's member."""
+    records: list[OwnFields]

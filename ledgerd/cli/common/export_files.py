@@ -48,6 +48,7 @@ class ExportPart:
     records: int
     all_records: int
     chain_id: str
+    private_columns: tuple[str, ...] = ()
 
 
 class ExportInfo(msgspec.Struct):
@@ -75,6 +76,7 @@ class ExportFolder:
 
     Attributes:
         from_height: the first block that the node has.
+        output: the directory for files that are not kept for a later run.
     """
 
     def __init__(self, folder: Path, request: Mapping[str, Any], *, force: bool = False) -> None:
@@ -83,6 +85,7 @@ class ExportFolder:
         request: the query and the chain. force: delete the parts of another export, and begin again.
         """
         self.folder = folder
+        self.output = folder / "whole"
         self.from_height = 1
         self._query: dict[str, str] = request.get("query", {})
         about = folder / "export.json"
@@ -173,13 +176,16 @@ class ExportFolder:
         source = f"read_parquet([{', '.join(quote_sql(part.path) for part in parts)}])"
         where = f"WHERE setup_utc >= '{day}' AND setup_utc < DATE '{day}' + 1" if day else ""
         ((count,),) = self.db.execute(f"SELECT count(*) FROM {source} {where}").fetchall()
-        columns = f"* REPLACE ({', '.join(formula_escaping_sql(name) for name in TEXTS)})" if kind == "csv" else "*"
+        texts = *TEXTS, *parts[-1].private_columns
+        columns = f"* REPLACE ({', '.join(map(formula_escaping_sql, texts))})" if kind == "csv" else "*"
         form = FORMATS[kind]
         if kind == "parquet":
             info = ExportInfo(parts[-1].chain_id, self._query, self.from_height, parts[-1].height, day)
             form += f", KV_METADATA {{{INFO_KEY}: {quote_sql(msgspec.json.encode(info).decode())}}}"
         with convert_disk_errors(path):
             self.db.execute(f"COPY (SELECT {columns} FROM {source} {where}) TO {quote_sql(path)} ({form})")
+            if parts[-1].private_columns:
+                path.chmod(0o600)
             with path.open("rb") as file:
                 os.fsync(file.fileno())
         return int(count)

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from hashlib import sha256
 from pathlib import Path
 from typing import Annotated, Any
@@ -14,7 +15,8 @@ from ledger.errors import ConfigError
 from ledgerd.audit.archive.uploads import create_folder, upload
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.cli.common.export_files import FORMATS, ExportFolder, ExportPart, convert_disk_errors
-from ledgerd.cli.common.options import LOCAL_URL, Url, expand_option_classes, warn_unused_options
+from ledgerd.cli.common.export_private import fetch_own_fields, with_private_fields
+from ledgerd.cli.common.options import NodeAccessOptions, expand_option_classes, warn_unused_options
 from ledgerd.cli.common.output import warn_if_incomplete
 from ledgerd.cli.ctl.records import Filters
 from ledgerd.remote import Client
@@ -38,7 +40,15 @@ def export(
     force: Annotated[
         bool, typer.Option("--force", help="Replace existing files, and an unfinished export with other filters.")
     ] = False,
-    url: Url = LOCAL_URL,
+    private: Annotated[
+        bool,
+        typer.Option(
+            "--private",
+            help="Add the numbers, Call-IDs and gateways of your own calls. Requires the private role.",
+        ),
+    ] = False,
+    *,
+    at: NodeAccessOptions,
 ) -> None:
     """Export final records to a file, one row per record.
 
@@ -47,9 +57,14 @@ def export(
     If the export is interrupted, run the same command again. It resumes from TARGET.part, up to the newest block.
     """
     query = filters.query()
-    place = _parse_target(target, form)
+    place = _parse_target(target, form, is_private=private)
     place.check(force=force)
-    client = Client(url)
+    # The environment's token may be for another node, so a public export uses it only at the environment's address.
+    client = (
+        at.client() if private or at.token_file or at.token != os.environ.get("LEDGERCTL_TOKEN") else Client(at.url)
+    )
+    # Asked first, so that a token without the role fails before the long part.
+    member_id = fetch_own_fields(client, []).member_id if private else ""
     work = ExportFolder(place.work, {"url": client.url, "query": query}, force=force)
     is_done = False
     try:
@@ -57,7 +72,8 @@ def export(
         work.from_height = covered.get("from_height", 1)
         with _progress_bar() as show:
             parts = work.fetch(client, query, show)
-        records = place.write_records(work, parts, force=force)
+        with with_private_fields(work, parts, client, member_id) if private else nullcontext(parts) as written:
+            records = place.write_records(work, written, force=force)
         is_done = True
     except _AlreadyExists:
         # Repeating the command would be refused again, so there is nothing to resume.
@@ -171,7 +187,7 @@ def write_export_files(
     work: ExportFolder, parts: list[ExportPart], kind: str, name: str, *, by_day: bool
 ) -> tuple[list[Path], int]:
     """Write the files of an export to its work folder; return them, and the number of records."""
-    folder = work.folder / "whole"
+    folder = work.output
     folder.mkdir(exist_ok=True)
     if not by_day:
         return [folder / name], work.write_file(parts, kind, folder / name)
@@ -179,7 +195,7 @@ def write_export_files(
     return list(made), sum(work.write_file(parts, kind, path, day=day) for path, day in made.items())
 
 
-def _parse_target(target: str, form: str) -> _LocalTarget:
+def _parse_target(target: str, form: str, *, is_private: bool) -> _LocalTarget:
     if target == "-":
         hint = (
             "To write to a pipe, use curl http://127.0.0.1:8080/v1/records/calls.csv (or calls.jsonl) with "
@@ -194,7 +210,12 @@ def _parse_target(target: str, form: str) -> _LocalTarget:
     if not is_address:
         return _LocalTarget(target, form)
     # A local address needs no object store, whose unfinished file would have the same name as the work folder.
-    return _LocalTarget(path, form) if scheme in {"file", "local"} else _RemoteTarget(target, form)
+    if scheme in {"file", "local"}:
+        return _LocalTarget(path, form)
+    if is_private:
+        hint = "An object store has no file mode to protect them. Export to a local file"
+        raise ConfigError("private fields cannot be written to an object store", where="--private", hint=hint)
+    return _RemoteTarget(target, form)
 
 
 def _parse_ending(name: str) -> str:

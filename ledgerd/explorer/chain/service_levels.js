@@ -112,9 +112,16 @@ function levelPanel(level, words, month) {
     table(`${level.name} by member`, [["Member"], ...COUNT_COLUMNS, ["Verdict"]], level.members.map(memberRow), {
       hidden: true,
     }),
+    h("p", null, h("a", { href: causesUrl(level.name, month) }, "Find the cause of your own bad calls")),
     level.members.filter((result) => result.user_covered).map(userRecordsNote),
     level.members.map(daysOf),
   );
+}
+
+function causesUrl(level, month) {
+  const [year, number] = month.split("-").map(Number);
+  // Day 0 is the last one of the month before.
+  return viewUrl("level", { level, from: `${month}-01`, to: f.utcDay(Date.UTC(year, number, 0)) });
 }
 
 function share(level, { covered, bad }) {

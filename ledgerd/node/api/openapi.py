@@ -19,6 +19,7 @@ from ledgerd.node.api.context import CONTEXT
 from ledgerd.node.api.explorer.routes import ROUTES as EXPLORER_ROUTES
 from ledgerd.node.api.governance.routes import ROUTES as GOVERNANCE_ROUTES
 from ledgerd.node.api.ingest.routes import ROUTES as INGEST_ROUTES
+from ledgerd.node.api.levels.causes import ROUTES as LEVEL_CAUSE_ROUTES
 from ledgerd.node.api.levels.endpoints import ROUTES as LEVEL_ROUTES
 from ledgerd.node.api.messages.routes import ROUTES as MESSAGE_ROUTES
 from ledgerd.node.api.records.routes import ROUTES as RECORD_ROUTES
@@ -70,6 +71,7 @@ _LEDGER_ROUTES: Final[tuple[Route, ...]] = (
     *CHAIN_ROUTES,
     *GOVERNANCE_ROUTES,
     *LEVEL_ROUTES,
+    *LEVEL_CAUSE_ROUTES,
     *CALL_ROUTES,
     *MESSAGE_ROUTES,
 )

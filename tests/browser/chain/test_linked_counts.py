@@ -112,6 +112,21 @@ async def test_counts_of_service_levels_and_rules_list_their_calls(page, chain):
             assert await count_listed(page, node, path) == int(text)
 
 
+async def test_level_page_ranks_own_calls_for_a_private_token(page, chain, faults):
+    """The level's page asks for a token with the private role, and then has every covered call in each ranking."""
+    node, _ = chain
+    await show(page, node, "governance?view=levels")
+    covered = await page.get_by_title("List these calls").first.inner_text()
+    await page.get_by_role("link", name="Find the cause of your own bad calls").click()
+    await page.get_by_label("Token with the private role").fill(node.token)
+    await page.get_by_role("button", name="Analyse").click()
+    await expect(page.get_by_role("heading", name="Gateways")).to_be_visible()
+    for name in ("Gateways", "Codecs", "Days"):
+        rows = await page.get_by_role("region", name=name).locator("tbody tr").evaluate_all(ROWS)
+        assert sum(int(row["cells"][1]) for row in rows) == int(covered)
+    assert "401" in faults.pop()
+
+
 async def test_worst_order_says_what_it_leaves_out_and_shows_exact_figures(page, chain):
     node, _ = chain
     assert await count_listed(page, node, "calls?from=1970-01-01&order=worst") == 48

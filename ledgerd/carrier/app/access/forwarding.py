@@ -21,6 +21,7 @@ from ledgerd.node.api.context import VIEWED_PARTNER
 from ledgerd.node.api.records.private_search import FOUND_MAX, SEARCH_BODY
 
 _FIND: Final = "v1/records/find"
+_READING_POSTS: Final = frozenset({_FIND, "v1/records/private"})
 _BY_TRANSACTION: Final = re.compile(r"v1/(records|transactions)/[0-9a-f]{64}(/.*)?")
 
 
@@ -53,7 +54,7 @@ async def forward_to_former(request: web.Request, name: str) -> web.StreamRespon
     chain = next((chain for chain in service.carrier.former_chains() if chain.name == name), None)
     if chain is None:
         raise NotFound("no such chain", where="chain", actual=name)
-    if request.method not in {hdrs.METH_GET, hdrs.METH_HEAD} and request.match_info["rest"] != _FIND:
+    if request.method not in {hdrs.METH_GET, hdrs.METH_HEAD} and request.match_info["rest"] not in _READING_POSTS:
         raise web.HTTPMethodNotAllowed(request.method, [hdrs.METH_GET, hdrs.METH_HEAD])
     async with service.former.reading(chain) as runner:
         return await _forward(request, runner, _without_prefix(request))

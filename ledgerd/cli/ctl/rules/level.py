@@ -1,4 +1,4 @@
-"""``ledgerctl level propose | try | list | drop``: members vote on service levels, and see who meets them.
+"""``ledgerctl level propose | try | list | why | drop``: members vote on service levels, and see who meets them.
 
 Source: docs/operate/service-levels.md.
 """
@@ -22,6 +22,7 @@ from ledgerd.cli.common.level_output import print_results, result_rows
 from ledgerd.cli.common.options import expand_option_classes
 from ledgerd.cli.common.output import print_json, print_line, print_rows
 from ledgerd.cli.ctl.rules.decision_votes import OPEN_MS, AfterDays, ProposalOptions, propose_decision
+from ledgerd.cli.ctl.rules.level_why import why
 from ledgerd.cli.ctl.signing import GovernanceOptions, KeyFile
 from ledgerd.levels.counting_loop import Conditions
 from ledgerd.levels.results import level_result
@@ -118,6 +119,9 @@ def list_levels(
         print_json(msgspec.to_builtins(results))
     else:
         print_results(results)
+
+
+level_app.command("why")(why)
 
 
 @level_app.command("drop")

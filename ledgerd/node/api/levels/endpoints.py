@@ -29,7 +29,7 @@ from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.context import CONTEXT
 from ledgerd.node.api.levels.counting_job import COUNTING_JOB, CountingJob, MonthBlocks, find_month_blocks
 from ledgerd.node.api.levels.metrics import LevelMetrics
-from ledgerd.remote.service_level import explain_level
+from ledgerd.remote.service_level import Level, explain_level
 
 WAIT_S: Final = 2.0
 """How long a request waits for the counts, before it answers with those so far."""
@@ -81,6 +81,17 @@ async def stored_final(node: Backend) -> ChainState:
             return final
         await asyncio.sleep(WRITE_POLL_S)
     raise Overloaded("the node is still writing its last final block", hint="Retry in a few seconds")
+
+
+async def find_level(node: Backend, name: str, month: str) -> Level:
+    """Return the level with this name that judges a month. Raises LedgerError."""
+    final = await stored_final(node)
+    levels = await asyncio.to_thread(lambda: StoredVotes(node.store, node.genesis, final).levels_at_end(month))
+    by_name = {adopted.level.name: adopted.level for adopted in levels.levels}
+    if name not in by_name:
+        what = "no such level was in force at the end of this month"
+        raise NotFound(what, where="level", expected=" | ".join(by_name), actual=name)
+    return by_name[name]
 
 
 def check_month(month: str) -> None:

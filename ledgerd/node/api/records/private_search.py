@@ -22,7 +22,6 @@ from ledger.cdr import CallRecord, LinkedRecord, read_record, record_key_of
 from ledger.errors import EncodingError, FieldError, LedgerError
 from ledger.readable_json import parse_json
 from ledger.transaction import Transaction
-from ledgerd.base.http.errors import NotConfigured
 from ledgerd.base.http.request_bodies import read_body
 from ledgerd.base.runtime.spelling import check_names
 from ledgerd.base.schemas.records import FindRequest, OwnRecords
@@ -38,6 +37,7 @@ from ledgerd.node.api.chain.endpoints import record_document
 from ledgerd.node.api.context import CONTEXT, VIEWED_PARTNER
 from ledgerd.node.api.records.counted_records import find_counted
 from ledgerd.node.api.records.filters import FOREVER_MS, TIME_MS_MAX, Condition, Filters, is_one_of, read_time_ms
+from ledgerd.node.api.records.own_fields import require_vault
 from ledgerd.node.api.records.record_endpoints import QUERIES, TABLE, filters_of
 from ledgerd.node.api.records.search_pages import ORDERS, first_keys, read_rows
 from ledgerd.node.api.records.table.record_table import RecordTable
@@ -74,22 +74,14 @@ class RecordSearch:
 async def post_find(request: web.Request) -> OwnRecords:
     """Return the latest records for a phone number or Call-ID, with their status and private parts."""
     context = request.app[CONTEXT]
-    context.tokens.require(request, "private")
+    vault = require_vault(request).vault
     request[SEARCH_BODY] = body = request.get(SEARCH_BODY) or await read_body(
         request, content_type="application/json", bytes_max=BODY_BYTES_MAX
     )
-    if context.vault_reader is None:
-        raise NotConfigured(
-            "this node does not store numbers or Call-IDs",
-            where="member_secret",
-            hint="Run the search on the node or agent that received the calls",
-        )
     region = context.parts.profile.region if context.parts.profile is not None else ""
     criteria = parse_search(parse_json(body), region)
     await request.app[QUERIES].catch_up()
-    search = _SearchRun(
-        context.node, context.vault_reader.vault, request.app[TABLE], region, request.get(VIEWED_PARTNER, "")
-    )
+    search = _SearchRun(context.node, vault, request.app[TABLE], region, request.get(VIEWED_PARTNER, ""))
     found = search.find(criteria)
     matching = search.filter(found, filters_of(request)) if request.query else (each[:2] for each in found)
     positions = await asyncio.to_thread(lambda: list(islice(matching, FOUND_MAX + 1)))

@@ -8,10 +8,18 @@ from ledger.cdr import AudioBand, Leg, MosKind, QualityMethod, Service
 from ledger.models.tables import CODECS
 from ledger.streaming_session import StreamMethod
 from ledgerd.base.http.routes import Content, Parameter, Route, between, file_response, text
-from ledgerd.base.schemas.records import FindRequest, FollowedRecords, RecordPage
+from ledgerd.base.schemas.records import FindRequest, FollowedRecords, OwnFieldsRequest, RecordPage
 from ledgerd.base.schemas.types import MemberName, Moment, choices, matching
 from ledgerd.node.api.parameters import TX_ID
-from ledgerd.node.api.records import counted_records, downloads, figures, following, private_search, record_endpoints
+from ledgerd.node.api.records import (
+    counted_records,
+    downloads,
+    figures,
+    following,
+    own_fields,
+    private_search,
+    record_endpoints,
+)
 from ledgerd.node.api.records.search_pages import ORDERS, RECORDS_DEFAULT, RECORDS_MAX
 
 _Decimal = text(matching(r"^[0-9]{1,9}(\.[0-9]{1,9})?$"))
@@ -183,5 +191,16 @@ ROUTES: Final = (
         body=Content(FindRequest, example={"number": "+44 20 7183 8750", "from": "2026-11-01"}),
         roles=["private"],
         errors=[503],
+    ),
+    Route(
+        "POST",
+        "/v1/records/private",
+        own_fields.post_own_fields,
+        "getOwnFields",
+        "Get the private fields of your own records",
+        "`ledgerctl export --private` adds them to its file.",
+        body=Content(OwnFieldsRequest, example={"records": []}),
+        roles=["private"],
+        errors=[404, 503],
     ),
 )

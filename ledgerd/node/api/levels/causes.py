@@ -1,0 +1,273 @@
+"""Endpoint ``GET /v1/levels/why``: ranks the groups of the member's own calls by their bad calls above a level's limit.
+
+An analysis can outlast a request, so it is a task that repeated requests wait for. It exists only in memory, until its
+result is fetched or nobody has asked for some seconds. An erasure therefore has nothing to remove here.
+
+Source: docs/operate/service-levels.md, "Find the cause of a breach".
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from bisect import bisect_left
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from contextlib import suppress
+from datetime import date
+from functools import partial
+from typing import Final, NamedTuple
+
+from aiohttp import web
+
+from ledger.errors import ArchiveUnavailable, FieldError
+from ledger.state.daily_record_digests import AHEAD_SLOTS
+from ledger.state.transition import block_time_ms
+from ledger.util.time_units import DAY_MS
+from ledgerd.audit.chain.month_blocks import has_call_shape, month_span_ms
+from ledgerd.base.http.errors import Overloaded
+from ledgerd.base.http.routes import Parameter, Route, text
+from ledgerd.base.runtime.tasks import cancel_tasks
+from ledgerd.base.schemas.levels import LevelCauses, LevelCausesAnswer, LevelDay
+from ledgerd.base.schemas.types import matching
+from ledgerd.intake.vault.call_destinations import shown_digits
+from ledgerd.intake.vault.vault import Vault
+from ledgerd.levels.causes import ERASED, UNKNOWN, CauseCounter, PrivateGroups
+from ledgerd.levels.counting_loop import Conditions, LevelCounts
+from ledgerd.levels.level_history import read_final_block, read_final_header
+from ledgerd.levels.tally import MonthTally, date_of, day_of, judge_calls, month_of
+from ledgerd.node.api.backend import Backend
+from ledgerd.node.api.context import CONTEXT
+from ledgerd.node.api.levels.counting_job import COUNTING_JOB, PAUSE_S, CountingJob, find_month_blocks
+from ledgerd.node.api.levels.endpoints import WAIT_S, find_level, stored_final
+from ledgerd.node.api.records.own_fields import ends_of, is_erased, require_vault
+from ledgerd.node.api.vault_reader import VaultReader
+from ledgerd.remote.service_level import Level
+
+SAMPLE_CALLS: Final = 200_000
+"""Of more covered calls, about this many are decrypted."""
+SLICE_CALLS: Final = 1_000
+SLICE_BLOCKS: Final = 500
+"""A slice ends at either limit, so that the agent and other requests wait only briefly for the vault."""
+DAYS_MAX: Final = 366
+PREFIX_DIGITS: Final = 4
+"""Enough for a country code and an area or a mobile network."""
+ANALYSES_MAX: Final = 4
+ABANDONED_S: Final = 10.0
+_DAY_PATTERN: Final = "[2-9][0-9]{3}-[0-9]{2}-[0-9]{2}"
+_HASH_RANGE: Final = 1 << 32
+
+
+class _Question(NamedTuple):
+    level: str
+    days: range
+    """Since 1970."""
+
+
+class _Counted(NamedTuple):
+    """The member's exact counts for some days, and the blocks that they are from."""
+
+    days: list[LevelDay]
+    heights: range
+    is_partial: bool
+
+
+class Analyses:
+    """The analyses that are running, or whose result has not been fetched."""
+
+    def __init__(self, node: Backend, job: CountingJob) -> None:
+        self._node = node
+        self._job = job
+        self._tasks: dict[_Question, asyncio.Task[LevelCauses]] = {}
+        self._expiries: dict[_Question, asyncio.TimerHandle] = {}
+
+    async def wait_for(self, question: _Question, vault_reader: VaultReader) -> LevelCauses | None:
+        """Begin an analysis or join it; return None if it takes longer than a request. Raises LedgerError."""
+        if question in self._tasks:
+            self._expiries[question].cancel()
+        elif len(self._tasks) >= ANALYSES_MAX:
+            raise Overloaded("too many concurrent analyses", hint="Retry in a minute")
+        else:
+            self._tasks[question] = asyncio.create_task(self._analyse(question, vault_reader))
+        task = self._tasks[question]
+        self._expiries[question] = asyncio.get_running_loop().call_later(WAIT_S + ABANDONED_S, self._drop, question)
+        await asyncio.wait([task], timeout=WAIT_S)
+        if not task.done() or task.cancelled():
+            return None
+        if self._tasks.get(question) is task:
+            self._drop(question)
+        return task.result()
+
+    async def close(self) -> None:
+        """End all analyses."""
+        tasks = list(self._tasks.values())
+        for question in list(self._tasks):
+            self._drop(question)
+        await cancel_tasks(*tasks)
+
+    def _drop(self, question: _Question) -> None:
+        self._expiries.pop(question).cancel()
+        self._tasks.pop(question).cancel()
+
+    async def _analyse(self, question: _Question, vault_reader: VaultReader) -> LevelCauses:
+        node = self._node
+        member_id = node.member_id or ""
+        level = await find_level(node, question.level, month_of(question.days[-1]))
+        counted = await self._count_days(level, member_id, question.days)
+        covered = sum(day.covered for day in counted.days)
+        counter = CauseCounter(member_id, partial(_find_groups, vault_reader.vault))
+        slices = _slices(node, level, question.days, counted.heights, covered=covered)
+
+        def count_slice(_vault: Vault) -> bool:
+            judged = next(slices, None)
+            counter.add(judged or ())
+            return judged is not None
+
+        # Closing the API waits for the reader's thread, so no slice outlives the store.
+        while covered and await vault_reader.run(count_slice):  # noqa: ASYNC110 - a pause, not a poll
+            await asyncio.sleep(PAUSE_S)
+        return LevelCauses(
+            level=level.name,
+            member_id=member_id,
+            max_ppm=level.max_ppm,
+            first_day=date_of(question.days[0]),
+            last_day=date_of(question.days[-1]),
+            covered=covered,
+            bad=sum(day.bad for day in counted.days),
+            analysed=counter.calls,
+            is_partial=counted.is_partial,
+            days=counted.days,
+            rankings=counter.rankings(level.max_ppm),
+        )
+
+    async def _count_days(self, level: Level, member_id: str, days: range) -> _Counted:
+        job = self._job
+        conditions = Conditions.of_level(level)
+        final = await stored_final(self._node)
+        months = [
+            await asyncio.to_thread(find_month_blocks, self._node, final, month)
+            for month in dict.fromkeys(map(month_of, days))
+        ]
+        blocks = months[-1]._replace(heights=range(months[0].heights.start, months[-1].heights.stop))
+        obstacle = None
+        while obstacle is None and not job.has_counted([conditions], blocks):
+            await job.wait_for([conditions], blocks, timeout_s=WAIT_S)
+            obstacle = job.obstacle([conditions], blocks)
+        if obstacle is not None and not isinstance(obstacle, ArchiveUnavailable):
+            raise obstacle
+        stored = job.tallies[conditions]
+        counts = {
+            cell.day: LevelCounts(*columns)
+            for month in months
+            for cell, columns in stored.tally.months.get(month.month, MonthTally()).cells.items()
+            if cell.member_id == member_id and cell.day in days
+        }
+        last_height = blocks.heights.stop - 1 if blocks.is_closed else stored.to_height
+        return _Counted(
+            [LevelDay(date_of(day), row.covered, row.bad, row.unmeasured) for day, row in sorted(counts.items())],
+            range(max(blocks.heights.start, stored.from_height), min(last_height, stored.to_height) + 1),
+            is_partial=months[0].lacks_earlier_blocks or obstacle is not None,
+        )
+
+
+def _slices(
+    node: Backend, level: Level, days: range, heights: range, *, covered: int
+) -> Iterator[Sequence[tuple[bytes, bool]]]:
+    """Yield the member's covered calls for a ``CauseCounter``; of too many, those of some transactions."""
+    store = node.store
+    genesis = node.genesis
+
+    def can_have_calls(height: int) -> bool:
+        latest_ms = block_time_ms(genesis, read_final_header(store, height).slot + AHEAD_SLOTS)
+        return latest_ms >= days.start * DAY_MS or not has_call_shape(genesis)
+
+    def is_sampled(tx_id: bytes) -> bool:
+        # An ID is a hash, so this follows no pattern of the traffic, and chooses the same ones each time.
+        return int.from_bytes(tx_id[:4]) * covered < SAMPLE_CALLS * _HASH_RANGE
+
+    judged: list[tuple[bytes, bool]] = []
+    for height in heights[bisect_left(heights, True, key=can_have_calls) :]:
+        if read_final_header(store, height).totals.records:
+            block = read_final_block(store, height)
+            for calls in judge_calls(block, Conditions.of_level(level), node.member_id or "", days, is_sampled):
+                judged += calls
+                while len(judged) >= SLICE_CALLS:
+                    yield judged[:SLICE_CALLS]
+                    del judged[:SLICE_CALLS]
+        if height % SLICE_BLOCKS == 0:
+            yield ()
+    yield judged
+
+
+def _find_groups(vault: Vault, keys: list[bytes]) -> dict[bytes, PrivateGroups]:
+    return {key: _groups_of(fields) for key, (_, fields) in vault.routes_and_values(keys).items()}
+
+
+def _groups_of(fields: Mapping[str, bytes]) -> PrivateGroups:
+    if is_erased(fields):
+        return PrivateGroups.all_named(ERASED)
+    ends = ends_of(fields)
+    callee = fields["callee"].decode("utf-8", "replace")
+    digits = callee.removeprefix("+")
+    shown = min(PREFIX_DIGITS, shown_digits(digits))
+    prefix = callee[: len(callee) - len(digits) + shown] if shown else UNKNOWN
+    return PrivateGroups(ends.gateways or [UNKNOWN], ends.sources or [UNKNOWN], prefix)
+
+
+ANALYSES: web.AppKey[Analyses] = web.AppKey("analyses of levels", Analyses)
+
+
+async def keep_analyses(app: web.Application) -> AsyncIterator[None]:
+    """Give ``app`` its analyses, and end them with it."""
+    app[ANALYSES] = Analyses(app[CONTEXT].node, app[COUNTING_JOB])
+    yield
+    await app[ANALYSES].close()
+
+
+async def get_level_causes(request: web.Request) -> LevelCausesAnswer:
+    """Rank your own gateways, sources, prefixes, codecs and hours by their bad calls above a level's limit.
+
+    The level is the one in force at the end of the last day's month. Repeat the request while `is_counting` is true.
+    """
+    vault_reader = require_vault(request)
+    if "level" not in request.query:
+        raise FieldError("a level is required", where="level")
+    node = request.app[CONTEXT].node
+    today = block_time_ms(node.genesis, max(0, node.engine.final.slot)) // DAY_MS
+    last = _read_day(request, "to", today)
+    first = _read_day(request, "from", month_span_ms(month_of(last))[0] // DAY_MS)
+    if first > last:
+        raise FieldError("the first day is after the last", where="from", expected=f"{date_of(last)} or earlier")
+    if last - first >= DAYS_MAX:
+        raise FieldError("the period is too long", where="from", expected=f"at most {DAYS_MAX} days")
+    question = _Question(request.query["level"], range(first, last + 1))
+    causes = await request.app[ANALYSES].wait_for(question, vault_reader)
+    return LevelCausesAnswer(is_counting=causes is None, causes=causes)
+
+
+def _read_day(request: web.Request, name: str, default: int) -> int:
+    if name not in request.query:
+        return default
+    day = request.query[name]
+    with suppress(ValueError):
+        if re.fullmatch(_DAY_PATTERN, day):
+            return day_of(date.fromisoformat(day))
+    raise FieldError("invalid day", where=name, expected="YYYY-MM-DD", actual=day)
+
+
+_DAY: Final = text(matching(f"^{_DAY_PATTERN}$", "2026-11-21"))
+ROUTES: Final = (
+    Route(
+        "GET",
+        "/v1/levels/why",
+        get_level_causes,
+        "getLevelCauses",
+        "Find where your own bad calls are",
+        parameters=[
+            Parameter("level", str, "The level's name.", is_required=True, example="good-calls"),
+            Parameter("from", _DAY, "The first day (UTC). By default, the first of the last day's month."),
+            Parameter("to", _DAY, "The last day (UTC), which is included. By default, today."),
+        ],
+        roles=["private"],
+        errors=[404, 503],
+    ),
+)
