@@ -26,7 +26,7 @@ from ledger.codec import encode
 from ledger.errors import ConfigError, LedgerError
 from ledger.storage.store import WriteBatch
 from ledgerd.cli import ledgerctl
-from ledgerd.cli.common.export_files import FORMATS, ExportFolder
+from ledgerd.cli.common.export_files import FORMATS, ExportFolder, ExportPart
 from ledgerd.cli.verify.verify import app as verify_app
 from ledgerd.node.api.app import make_app
 from ledgerd.node.api.context import ApiParts
@@ -223,7 +223,7 @@ def test_no_cell_becomes_a_formula(tmp_path):
     values = ", ".join(f"('{text}', '{text}', '{text}')" for text in texts)
     duckdb.sql(f"COPY (SELECT * FROM (VALUES {values}) AS _(carrier, codec, grid_zone)) TO '{part}'")
     work = ExportFolder(tmp_path / "work", {})
-    source = type("ExportPart", (), {"path": part})
+    source = ExportPart(part, height=1, to_height=1, records=5, all_records=5, chain_id="")
     assert work.write_file([source], "csv", tmp_path / "calls.csv") == 5
     work.close(is_done=True)
     with (tmp_path / "calls.csv").open() as file:
