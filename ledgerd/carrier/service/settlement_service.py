@@ -36,6 +36,7 @@ from ledgerd.carrier.billing.statements.own_account_log import OwnAccountLog
 from ledgerd.carrier.mediation.trunks.move_gate import MoveGate
 from ledgerd.carrier.service.account_api.database_socket import serve_socket
 from ledgerd.carrier.service.account_api.page_service import PageService
+from ledgerd.carrier.service.comparison_progress import READING_JOB, why_incomplete
 from ledgerd.carrier.service.settlement_settings import SettleSettings, open_follower
 from ledgerd.carrier.settlement.agreements.reference_key_deletion import delete_requested_reference_keys
 from ledgerd.carrier.settlement.jobs.automatic_balances import AutomaticBalances
@@ -52,7 +53,6 @@ DISPUTE_INTERVAL_S: Final = 30.0
 KEYS_INTERVAL_S: Final = 30.0
 TERMS_RETRY_S: Final = 30.0
 """Interval at which missing terms of agreements are requested again."""
-READING_JOB: Final = "reading final calls"
 
 
 def retry_until_answered(open_: Callable[[], Accounts]) -> Accounts:
@@ -142,7 +142,9 @@ def _serve_database(settings: SettleSettings, control: SettlementControl) -> Non
         control.pages = pages
         if settings.metrics is not None:
             metrics_server = serve_metrics(control.metrics, settings.metrics)
-        with serve_socket(settings.folder, following.tables, pages, control.move_gate):
+        with serve_socket(
+            settings.folder, following.tables, pages, control.move_gate, partial(why_incomplete, following)
+        ):
             position = following.tables.read_position()
             log.info(
                 "ready",

@@ -18,6 +18,8 @@ from ledgerd.cli.settle.agreement import SettlementOptions
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+INCOMPLETE: Final = 2
+"""The exit status of a comparison that has not covered all calls."""
 POLL_S: Final = 0.3
 SHOWN: Final = 50
 TOLERANCE_DEFAULT: Final = "0.00"
@@ -156,6 +158,8 @@ def differences(
 ) -> None:
     """Show the most recent calls that you and your partners recorded differently.
 
+    Ends with status 2 if the settlement service is stopped, behind or failing, and has not compared all calls.
+
     Example: ledgerctl differences beta --last 20
     """
     import time
@@ -163,18 +167,34 @@ def differences(
     from ledger.errors import StoreError
     from ledgerd.carrier.service.account_api.database_socket import DatabaseRequest, request_database
 
-    found = request_database(folder, DatabaseRequest(partner=partner, most=last))
-    _print_differences(found.differences, as_json=as_json, is_first=True)
+    found = request_database(folder, DatabaseRequest(partner=partner, most=last, checks_progress=True))
+    if found.differences or not found.incomplete:
+        _print_differences(found.differences, as_json=as_json, is_first=True)
+    incomplete = found.incomplete
+    if incomplete:
+        warn_incomplete(incomplete)
+        if not follow:
+            raise typer.Exit(INCOMPLETE)
     after_ms = found.time_ms
     while follow:
         time.sleep(POLL_S)
         try:
-            found = request_database(folder, DatabaseRequest(after_ms, partner))
+            found = request_database(folder, DatabaseRequest(after_ms, partner, checks_progress=True))
         except StoreError:
             # The service is being restarted.
             continue
         _print_differences(found.differences, as_json=as_json, is_first=False)
         after_ms = max(after_ms, found.time_ms)
+        if found.incomplete and not incomplete:
+            warn_incomplete(found.incomplete)
+        incomplete = found.incomplete
+
+
+def warn_incomplete(reason: str) -> None:
+    """Say on standard error why some calls have not been compared."""
+    from ledgerd.cli.common.output import escape_unprintable
+
+    typer.echo(escape_unprintable(f"The comparison is incomplete: {reason}"), err=True)
 
 
 def copy_database(

@@ -18,20 +18,31 @@ from ledgerd.rating.periods import parse_period, parse_period_days
 
 if TYPE_CHECKING:
     from ledgerd.carrier.billing.sums.billing_totals import Balance, CarrierTotals, DestinationLine
+    from ledgerd.carrier.service.account_api.database_socket import DatabaseResponse
 
 
 def traffic(partner: str, period: str, folder: Path, as_json: bool) -> None:
     """Show a partner's calls by destination, as each side recorded them, before disputes and adjustments."""
+    from ledgerd.carrier.service.account_api.database_socket import DatabaseRequest, request_database
+    from ledgerd.cli.settle.run import INCOMPLETE, warn_incomplete
+
+    period = resolve_days(period, lambda: stored_billing_today(folder, partner)) or now_utc().strftime("%Y-%m")
+    is_alone = keeps_own_accounts(folder)
+    request = DatabaseRequest(partner=partner, days=parse_period_days(period), checks_progress=not is_alone)
+    found = request_database(folder, request)
+    _print_traffic(found, partner, period, is_alone=is_alone, as_json=as_json)
+    if found.incomplete:
+        warn_incomplete(found.incomplete)
+        raise typer.Exit(INCOMPLETE)
+
+
+def _print_traffic(found: DatabaseResponse, partner: str, period: str, *, is_alone: bool, as_json: bool) -> None:
     import msgspec
 
     from ledgerd.carrier.billing.sums.billing_totals import balances_by_currency, line_amounts
-    from ledgerd.carrier.service.account_api.database_socket import DatabaseRequest, request_database
     from ledgerd.cli.common.output import print_json, print_rows
 
-    period = resolve_days(period, lambda: stored_billing_today(folder, partner)) or now_utc().strftime("%Y-%m")
     first, last = parse_period(period)
-    days = parse_period_days(period)
-    found = request_database(folder, DatabaseRequest(partner=partner, days=days))
     lines = found.lines
     left_out = found.left_out
     by_side = {side: balances_by_currency(lines, side) for side in ("ours", "theirs")}
@@ -49,7 +60,6 @@ def traffic(partner: str, period: str, folder: Path, as_json: bool) -> None:
         return
     typer.echo(f"Calls with {partner} from {first} to {last}, {found.time_zone}")
     amounts = zip(lines, line_amounts(lines, "ours"), line_amounts(lines, "theirs"), strict=True)
-    is_alone = keeps_own_accounts(folder)
     rows = [_table_row(*each) for each in amounts]
     if is_alone:
         rows = [{name: cell for name, cell in row.items() if not name.startswith("their ")} for row in rows]

@@ -60,6 +60,7 @@ IDLE_MS: Final = 60_000
 START_S_PER_PARTNER: Final = 0.05
 OPEN_S: Final = 10.0
 PAUSE_S: Final = 0.1
+TERMS_JOB: Final = "reading agreed terms"
 
 
 @dataclass(frozen=True, slots=True)
@@ -438,9 +439,9 @@ class AccountFollower(ABC):
         for problem in agreed.problems:
             self._log.warning("agreement incomplete", why=problem)
         if agreed.problems:
-            self.progress.failed_jobs.fail("reading agreed terms", "; ".join(agreed.problems))
+            self.progress.failed_jobs.fail(TERMS_JOB, "; ".join(agreed.problems))
         else:
-            self.progress.failed_jobs.clear("reading agreed terms")
+            self.progress.failed_jobs.clear(TERMS_JOB)
         if not links and not self.is_incomplete:
             self._log.warning(
                 "no agreement found", hint="The service starts settling as soon as an agreement is accepted"

@@ -22,6 +22,8 @@ import msgspec
 from ledger.errors import LedgerError, StoreError, StoreLocked
 from ledger.storage.durable_files import disk_errors
 from ledger.texts import Command, Setting, Text
+from ledger.util.time_units import DAY_MS
+from ledgerd.base.runtime.clock import format_time
 from ledgerd.base.runtime.control_socket import listening, socket_address
 from ledgerd.base.runtime.copies.scratch_files import (
     OWN_PREFIX,
@@ -78,6 +80,8 @@ class DatabaseRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     """Answer even while calls are between two accounts. A backup has the move too, and completes it."""
     stem: str = ""
     """For the name of a copy; the client has locked it (see ``scratch_files``)."""
+    checks_progress: bool = False
+    """Wait some time until all final calls with ``partner`` are compared, and report it if they are not."""
 
 
 class DatabaseResponse(msgspec.Struct, frozen=True):
@@ -99,19 +103,26 @@ class DatabaseResponse(msgspec.Struct, frozen=True):
     """Whether queries are answered now."""
     moves: int | None = None
     """How many moves between accounts the service has begun; None if this database has none."""
+    incomplete: str = ""
+    """With ``checks_progress``: why some calls have not been compared; empty if all have been."""
 
 
 @contextmanager
 def serve_socket(
-    folder: Path, tables: LocalReader, pages: PageService | None = None, gate: MoveGate | None = None
+    folder: Path,
+    tables: LocalReader,
+    pages: PageService | None = None,
+    gate: MoveGate | None = None,
+    why_incomplete: Callable[[str], str] = lambda _partner: "",
 ) -> Iterator[None]:
     """Answer requests to the socket in ``folder``, in separate threads, until the ``with`` block ends.
 
-    gate: makes commands see the accounts as they are before a move or after it.
+    gate: makes commands see the accounts as they are before a move or after it. why_incomplete: returns
+    ``DatabaseResponse.incomplete`` for a partner.
     """
     remove_abandoned(folder)
     with listening(folder, backlog=8) as listener:
-        arguments = listener, folder, tables, pages, gate
+        arguments = listener, folder, tables, pages, gate, why_incomplete
         threading.Thread(target=_accept_connections, args=arguments, name="accept", daemon=True).start()
         yield
 
@@ -121,8 +132,21 @@ def request_database(folder: Path, request: DatabaseRequest) -> DatabaseResponse
     with ExitStack() as stack:
         source = _connect_or_open(folder, stack)
         if isinstance(source, LocalReader):
-            return answer_request(request, folder, source)
+            response = answer_request(request, folder, source)
+            return msgspec.structs.replace(response, incomplete=_why_outdated(request, response.time_ms))
         return _send_request(source, request, folder)
+
+
+def _why_outdated(request: DatabaseRequest, read_until_ms: int) -> str:
+    """Return ``DatabaseResponse.incomplete`` for a database whose service is not running."""
+    # A period ends up to half a day after midnight UTC, and its last calls are recorded and compared later still.
+    is_period_read = request.days is not None and (request.days[1] + 2) * DAY_MS <= read_until_ms
+    if not request.checks_progress or is_period_read:
+        return ""
+    progress = (
+        f"it has read the records until {format_time(read_until_ms)}" if read_until_ms else "it has read no records"
+    )
+    return f"the settlement service is not running, and {progress}"
 
 
 @contextmanager
@@ -266,7 +290,12 @@ def _find_later_move(gate: MoveGate | None, moves: int | None) -> str:
 
 
 def _accept_connections(
-    listener: socket.socket, folder: Path, tables: LocalReader, pages: PageService | None, gate: MoveGate | None
+    listener: socket.socket,
+    folder: Path,
+    tables: LocalReader,
+    pages: PageService | None,
+    gate: MoveGate | None,
+    why_incomplete: Callable[[str], str],
 ) -> None:
     slots = threading.BoundedSemaphore(CONNECTIONS_MAX)
 
@@ -281,6 +310,7 @@ def _accept_connections(
                     tables=tables,
                     pages=pages,
                     gate=gate,
+                    why_incomplete=why_incomplete,
                     report=partial(connection.sendall, b" "),
                 )
                 has_queries = isinstance(response, DatabaseResponse) and response.has_queries
@@ -312,6 +342,7 @@ def _answer_line(
     tables: LocalReader,
     pages: PageService | None,
     gate: MoveGate | None,
+    why_incomplete: Callable[[str], str],
     report: Callable[[], object],
 ) -> DatabaseResponse | WebPageResponse:
     """Return the response to a line of JSON, or an error."""
@@ -321,9 +352,12 @@ def _answer_line(
             return pages.answer(request.page)
         if request.height:
             tables.wait_until_synced(request.height, SYNC_WAIT_S)
+        incomplete = why_incomplete(request.partner) if request.checks_progress else ""
         if gate is None or request.allows_open_moves:
-            return answer_request(request, folder, tables, report)
-        return _answer_between_moves(request, folder, tables, gate=gate, report=report)
+            response = answer_request(request, folder, tables, report)
+        else:
+            response = _answer_between_moves(request, folder, tables, gate=gate, report=report)
+        return msgspec.structs.replace(response, incomplete=incomplete)
     except (LedgerError, msgspec.DecodeError) as error:
         reason = error.sentence() if isinstance(error, LedgerError) else f"invalid request: {error}"
         return DatabaseResponse(0, [], error=reason)

@@ -10,8 +10,10 @@ from ledger.streaming_session import StreamMethod
 from ledgerd.base.http.routes import Content, Parameter, Route, between, file_response, text
 from ledgerd.base.schemas.records import FindRequest, FollowedRecords, OwnFieldsRequest, RecordPage
 from ledgerd.base.schemas.types import MemberName, Moment, choices, matching
+from ledgerd.intake.vault.call_destinations import AllPartiesQuery, DestinationQuery, PartiesQuery
 from ledgerd.node.api.parameters import TX_ID
 from ledgerd.node.api.records import (
+    call_destinations,
     counted_records,
     downloads,
     figures,
@@ -200,6 +202,41 @@ ROUTES: Final = (
         "Get the private fields of your own records",
         "`ledgerctl export --private` adds them to its file.",
         body=Content(OwnFieldsRequest, example={"records": []}),
+        roles=["private"],
+        errors=[404, 503],
+    ),
+    Route(
+        "POST",
+        "/v1/records/called",
+        call_destinations.post_called,
+        "findDestinations",
+        "Get the routes and the first digits of your own calls with a partner",
+        "The settlement service prices calls by them. A call that this node does not have is null.",
+        body=Content(
+            DestinationQuery, example={"member_id": "beta", "calls": [], "digits": 4, "from_ms": 0, "until_ms": 0}
+        ),
+        roles=["private"],
+        errors=[404, 503],
+    ),
+    Route(
+        "POST",
+        "/v1/records/parties",
+        call_destinations.post_parties,
+        "findParties",
+        "Get the numbers and the Call-ID of one of your own calls",
+        "The result is null if this node does not have the call.",
+        body=Content(PartiesQuery, example={"record_key": "0" * 32}),
+        roles=["private"],
+        errors=[404, 503],
+    ),
+    Route(
+        "POST",
+        "/v1/records/numbers",
+        call_destinations.post_numbers,
+        "findNumbers",
+        "Get the numbers and Call-IDs of your own calls with a partner",
+        "The called numbers are as they are rated. A call that this node does not have is null.",
+        body=Content(AllPartiesQuery, example={"member_id": "beta", "record_keys": ["0" * 32]}),
         roles=["private"],
         errors=[404, 503],
     ),

@@ -36,15 +36,15 @@ class Settling(Warm, LocalSettlement):
         super().__init__(carrier.node.place, agent, wait_s=WAIT_S)
         self._arguments = [*self._arguments, *(f"--agent={url}" for url in more_agents)]
 
-    def said(self, *arguments: object) -> str:
+    def said(self, *arguments: object, statuses: Sequence[int] = (0,)) -> str:
         """Return what a command says of the tables."""
         done = run_program("ledgerd.cli.ledgerctl", *arguments, "--folder", self.folder)
-        assert done.returncode == 0, done.stderr + self.log_tail()
+        assert done.returncode in statuses, done.stderr + self.log_tail()
         return done.stdout
 
     def outcomes(self) -> Counter[str]:
-        """Return how many differences there are of each kind."""
-        lines = self.said("differences", "--last", 0, "--json").splitlines()
+        """Return how many differences there are of each kind so far, even while the service is behind."""
+        lines = self.said("differences", "--last", 0, "--json", statuses=(0, 2)).splitlines()
         return Counter(json.loads(line)["outcome"] for line in lines)
 
 

@@ -80,6 +80,25 @@ def test_caller_origin_mismatch_is_reported_as_a_price_difference(tmp_path: Path
         (line,) = sides[0].said("differences", "--last", 0, "--json").splitlines()
         found = json.loads(line)
         assert (found["why"], found["price_ours"], found["price_theirs"]) == ("origin", "0.0200", "0.2500")
+        _check_incomplete_comparison(sides[0], ours, replace(calls[0], call_id="unread@sbc"))
+
+
+def _check_incomplete_comparison(side: Settling, carrier: Carrier, call: Call) -> None:
+    """Check that commands say so, and end with 2, while the service is stopped or cannot ask its agent."""
+
+    def complaint(*command: str) -> str:
+        done = carrier.settle(*command)
+        assert "no differences" not in done.stdout
+        return done.stderr if done.returncode == 2 else ""
+
+    stop_all([side])
+    assert "is not running" in complaint("differences", "gamma")
+    assert "is not running" in complaint("account", "gamma", format_day(call.setup_ms // DAY_MS))
+    (carrier.home / "agent-token").write_text("lt_revoked")
+    side.start()
+    post_calls(carrier.agent, [call])
+    wait_until(side.log_tail, lambda: "the agent rejected the token" in side.log.read_text())
+    assert "the agent rejected the token" in complaint("differences", "gamma")
 
 
 def test_calls_before_the_trunk_was_configured_are_reassigned(tmp_path: Path) -> None:

@@ -73,6 +73,18 @@ async def test_call_gets_201_and_one_linked_record_for_each_partner(api, fields,
     assert api.node.agent.build_counters.built == len(partners)
 
 
+async def test_settlement_service_can_ask_the_nodes_agent_about_a_call(api):
+    key = (await api.post(KAMAILIO, cdr(1, **GAMMA)))[1]["record_key"]
+    query = {"member_id": "gamma", "calls": [[key, NOW_MS]], "digits": 4, "from_ms": 0, "until_ms": 0}
+    assert (await api.post("/v1/records/called", query))[0] == 403
+    assert (await api.post("/v1/records/called", query, **OWNER))[1]["calls"][0]["prefix"] == "4930"
+    _, parties = await api.post("/v1/records/parties", {"record_key": key}, **OWNER)
+    assert parties["callee"] == "+4930901820"
+    query = {"member_id": "gamma", "record_keys": [key, "0" * 32]}
+    assert await api.post("/v1/records/numbers", query, **OWNER) == (200, [parties, None])
+    assert await api.post("/v1/records/parties", {"record_key": "0" * 32}, **OWNER) == (200, None)
+
+
 async def test_conflicting_transit_call_gets_no_second_record(api):
     assert (await api.post(KAMAILIO, cdr(1, **BETA)))[0] == 201
     assert (await api.post(KAMAILIO, cdr(1, **BETA, **GAMMA)))[0] == 409

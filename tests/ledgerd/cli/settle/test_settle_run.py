@@ -81,7 +81,7 @@ def test_differences_takes_the_partner_as_an_argument(tmp_path, monkeypatch):
 
     def answer(_folder, request):
         partners.append(request.partner)
-        return SimpleNamespace(differences=[], time_ms=0)
+        return SimpleNamespace(differences=[], time_ms=0, incomplete="")
 
     monkeypatch.setattr("ledgerd.carrier.service.account_api.database_socket.request_database", answer)
     assert CliRunner().invoke(ledgerctl.app, ["differences", "beta", "--folder", str(tmp_path)]).exit_code == 0
