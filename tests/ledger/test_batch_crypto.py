@@ -30,12 +30,13 @@ def test_keyed_hashes_are_those_of_the_standard_library(prefix: bytes, values: l
 
 
 @given(values=VALUES, bound=st.binary(max_size=60))
-def test_encrypted_data_decrypts_with_its_own_key(values: list[bytes], bound: bytes) -> None:
-    keys = [sha256(b"%d" % number).digest() for number in range(len(values))]
-    nonces, bounds = bytes(range(12)) * len(values), [bound + b"%d" % number for number in range(len(values))]
-    sealed = batch_crypto.seal_each(keys, nonces, values, bounds)
+def test_encrypted_data_decrypts_with_its_own_nonce_and_bound(values: list[bytes], bound: bytes) -> None:
+    keys = [KEY] * len(values)
+    nonces, bounds = bytes(range(12 * len(values))), [bound + b"%d" % number for number in range(len(values))]
+    sealed = batch_crypto.seal_each(KEY, nonces, values, bounds)
     opened = [AESGCM(key).decrypt(one[:12], one[12:], own) for key, one, own in zip(keys, sealed, bounds, strict=True)]
     assert opened == values
+    assert b"".join(one[:12] for one in sealed) == nonces
     assert batch_crypto.unseal_each(keys, sealed, bounds) == values
 
 

@@ -172,7 +172,8 @@ class AgentHttpApi(StatusPages):
             if head.method != "POST":
                 raise _wrong_method(head, "POST")
             self._token_check.check(head.headers.get(b"authorization", b""))
-            _check_ingest_query(head.query)
+            if head.query:
+                _check_ingest_query(head.query)
             check_content_type(self._types[head.path], head.headers)
         elif head.path not in self._pages:
             paths = ", ".join(path.decode() for path in [*self._adapters, *self._pages])

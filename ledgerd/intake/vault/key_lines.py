@@ -146,7 +146,7 @@ class _WrappedKeys(LineLayout):
     def create_keys(self, file_key: bytes, month: bytes, subjects: Sequence[bytes]) -> NewKeys:
         keys = _split(secrets.token_bytes(DATA_KEY_BYTES * len(subjects)), DATA_KEY_BYTES)
         nonces = secrets.token_bytes(NONCE_BYTES * len(subjects))
-        wrapped = seal_each([file_key] * len(subjects), nonces, keys, [month + subject for subject in subjects])
+        wrapped = seal_each(file_key, nonces, keys, [month + subject for subject in subjects])
         prefixes = [key[:NAME_PREFIX_BYTES] for key in wrapped]
         return NewKeys(keys, prefixes, b"".join(map(encode_wrapped_line, subjects, wrapped, strict=False)))
 

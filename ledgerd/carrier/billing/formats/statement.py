@@ -32,6 +32,7 @@ from ledgerd.carrier.billing.formats.sum_tree import (
     make_leaves,
     root_from_path,
     split_call,
+    unpack_node,
 )
 from ledgerd.rating.periods import DAYS_MAX, Days
 
@@ -229,7 +230,7 @@ def verify_call_proof(proof: CallProof, statement: Statement) -> None:
     content = proof.salt, proof.tx_id, proof.index, proof.destination
     leaves = make_leaves(content, (proof.seconds, proof.amount), (proof.first_seconds, proof.first_amount))
     for number, (leaf, path) in enumerate(zip(leaves, proof.paths, strict=True)):
-        root = root_from_path(leaf, path)
+        root = root_from_path(unpack_node(leaf), path)
         if root != total:
             raise InvalidProof(
                 "the call is not included in this total",
