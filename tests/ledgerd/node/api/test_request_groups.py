@@ -64,6 +64,26 @@ async def test_a_sender_that_waits_for_each_response_waits_for_nobody():
     assert process.calls == [[0], [1], [2]]
 
 
+@pytest.mark.usefixtures("_endless_pause")
+@pytest.mark.parametrize(("gap_s", "senders", "is_due"), [(0.001, 4, True), (0.001, 3, False), (0.01, 4, False)])
+async def test_a_group_is_due_once_all_senders_have_come_back_in_a_burst(monkeypatch, gap_s, senders, is_due):
+    loop = asyncio.get_running_loop()
+    now_s = loop.time()
+    monkeypatch.setattr(loop, "time", lambda: now_s)
+    process = Doubler()
+    groups = RequestGroups(process)
+    await asyncio.gather(*(groups.submit([0]) for _ in range(4)))
+    requests = []
+    for item in range(senders):
+        requests.append(asyncio.create_task(groups.submit([item])))
+        for _ in range(5):
+            await asyncio.sleep(0)
+        now_s += gap_s
+    assert process.calls[1:] == ([[0, 1, 2, 3]] if is_due else [])
+    await groups.close()
+    await asyncio.gather(*requests, return_exceptions=True)
+
+
 async def test_a_request_waits_for_others_only_while_requests_overlap(monkeypatch):
     waits = []
     monkeypatch.setattr("ledgerd.node.api.request_groups.start_time_s", lambda first_s, _: waits.append(1) or first_s)
