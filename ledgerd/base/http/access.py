@@ -8,6 +8,7 @@ from __future__ import annotations
 import hmac
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from hashlib import sha256
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit
@@ -138,10 +139,14 @@ def host_check_middleware(hosts: Collection[str]) -> Middleware:
     """
     known = {_parse_allowed_host(host) for host in hosts}
 
+    @lru_cache(maxsize=16)  # clients use few names, and parsing one takes longer than the rest of this middleware
+    def is_allowed(header: str) -> bool:
+        host = host_name(header)
+        return host in known or is_loopback(host)
+
     @web.middleware
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
-        host = host_name(request.headers.get(hdrs.HOST, ""))
-        if not (host in known or is_loopback(host) or _is_probe(request)):
+        if not (is_allowed(request.headers.get(hdrs.HOST, "")) or _is_probe(request)):
             raise UnknownHost(
                 "this host name is not allowed",
                 where="Host",

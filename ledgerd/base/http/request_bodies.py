@@ -48,6 +48,11 @@ def count_body_memory(request: web.Request, body: bytes) -> Iterator[None]:
 
 async def body_chunks(request: web.BaseRequest) -> AsyncIterator[bytes]:
     """Yield a body as it arrives. Raises TooSlow if it stalls or only trickles, however fast it began."""
+    if request.content.is_eof():
+        # A single CDR arrives together with its head, and needs no timer.
+        if whole := request.content.read_nowait():
+            yield whole
+        return
     clock = asyncio.get_running_loop().time
     left_s = BODY_PAUSE_S
     while not request.content.at_eof():
@@ -87,9 +92,8 @@ async def read_body(request: web.Request, *, content_type: str, bytes_max: int) 
 
 async def read_any_body(request: web.Request, *, bytes_max: int) -> bytes:
     """Return the body of a request, whatever its type. Raises TooLarge, TooSlow or Overloaded, like ``read_body``."""
-    too_large = TooLarge("the body is too large", where="body", expected=f"at most {bytes_max} bytes")
     if (request.content_length or 0) > bytes_max:
-        raise too_large
+        raise _too_large(bytes_max)
     bodies = request.app[BODY_MEMORY]
     parts = bytearray()
     try:
@@ -97,7 +101,7 @@ async def read_any_body(request: web.Request, *, bytes_max: int) -> bytes:
             parts += chunk
             bodies.size += len(chunk)
             if len(parts) > bytes_max:
-                raise too_large
+                raise _too_large(bytes_max)
             if bodies.size > BODIES_BYTES_MAX:
                 raise Overloaded(
                     "the server is receiving too much data", where="body", hint="Keep the data and retry later"
@@ -105,3 +109,7 @@ async def read_any_body(request: web.Request, *, bytes_max: int) -> bytes:
         return bytes(parts)
     finally:
         bodies.size -= len(parts)
+
+
+def _too_large(bytes_max: int) -> TooLarge:
+    return TooLarge("the body is too large", where="body", expected=f"at most {bytes_max} bytes")
