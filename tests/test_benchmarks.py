@@ -99,6 +99,18 @@ def test_tables_show_the_latest_run_of_each_module(tmp_path: Path, monkeypatch: 
     ]
 
 
+def test_an_outdated_figure_names_its_release_until_it_is_measured_again(tmp_path: Path) -> None:
+    measured = [Figure("wholesale_call_us", "", 500, "us"), Figure("wholesale_call_bytes", "", 700, "bytes")]
+    document = add_run({}, "wholesale", measured)
+    document["runs"]["wholesale"]["outdated"] = {"wholesale_call_us": "1.9"}
+    values = []
+    for version in (document, add_run(document, "wholesale", measured)):
+        (tmp_path / published.FILE_NAME).write_text(json.dumps(version))
+        rows = published.part_table("wholesale", tmp_path / "page.md").splitlines()[2:]
+        values.append([row.split("|")[2].strip() for row in rows])
+    assert values == [["0.5 ms (in 1.9)", "700 bytes"], ["0.5 ms", "700 bytes"]]
+
+
 def test_sizing_multiplies_the_large_month_by_at_most_a_hundred(tmp_path: Path) -> None:
     figures = {f"month_{job}_s": 360 for job in month_tables.JOBS}
     figures |= {"month_attempts": 3_000_000, "month_call_bytes": 700, "month_preview_s": 9}

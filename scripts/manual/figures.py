@@ -23,9 +23,11 @@ class Row(NamedTuple):
     factor: float = 1
     """Converts the measured value to the unit."""
 
-    def format_value(self, figures: dict[str, float]) -> str:
+    def format_value(self, figures: dict[str, Any]) -> str:
         """Return this row's figure with its unit."""
-        return f"{format_number(figures[self.key] * self.factor)} {self.unit}".rstrip()
+        return f"{format_number(figures[self.key] * self.factor)} {self.unit}".rstrip() + outdated_note(
+            figures, self.key
+        )
 
 
 # A slot lasts a second in all these parts.
@@ -188,9 +190,9 @@ def peers_table(page: Path) -> str:
     figures = read_figures(page)
     rows = []
     for system, (name, promise) in SYSTEMS.items():
-        values = [figures.get(f"peer_{system}_{column}") for column in COLUMNS]
-        if any(value is not None for value in values):
-            rows.append((name, *("-" if value is None else format_number(value) for value in values), promise))
+        keys = [f"peer_{system}_{column}" for column in COLUMNS]
+        if any(key in figures for key in keys):
+            rows.append((name, *(format_figure(figures, key) if key in figures else "-" for key in keys), promise))
     return table(("system", *COLUMNS.values(), "an accepted record is"), rows) or NOT_MEASURED
 
 
@@ -214,6 +216,20 @@ def conditions_list(page: Path) -> str:
         for condition, modules in (by_origin | by_caveat).items()
     ]
     return "".join(lines) or NOT_MEASURED
+
+
+def outdated_note(figures: dict[str, Any], key: str) -> str:
+    """Return the release to name after a figure that a later change has outdated; empty if the figure is current.
+
+    Such figures are listed by hand under ``outdated`` in their run, which the next measurement replaces.
+    """
+    releases = (run.get("outdated", {}).get(key) for run in figures.get("runs", {}).values())
+    return next((f" (in {release})" for release in releases if release), "")
+
+
+def format_figure(figures: dict[str, Any], key: str) -> str:
+    """Return a figure without a unit, and its release if it is outdated."""
+    return format_number(figures[key]) + outdated_note(figures, key)
 
 
 def format_number(value: float) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from manual.figures import format_number, read_figures
+from manual.figures import format_figure, format_number, outdated_note, read_figures
 from manual.markup import table
 
 JOBS: Final = {
@@ -34,7 +34,7 @@ def jobs_table(page: Path) -> str:
     """Return the CPU time and the peak memory of each job, at both sizes."""
     figures = read_figures(page)
     rows = [
-        (label, *(format_number(figures[f"month_{job}_{column}"]) for column in ("tenth_s", "s", "tenth_mb", "mb")))
+        (label, *(format_figure(figures, f"month_{job}_{column}") for column in ("tenth_s", "s", "tenth_mb", "mb")))
         for job, label in JOBS.items()
     ]
     sizes = [format_number(figures["month_attempts"] / divisor) for divisor in (10, 1)]
@@ -47,7 +47,10 @@ def sizing_table(page: Path) -> str:
     labels = {job: JOBS[job] for job in MONTHLY_JOBS}
     labels |= {job: f"{JOBS[job]}, for each stored month" for job in JOBS_ON_ALL_MONTHS}
     rows = [
-        (label, *(_format_duration(factor * figures[f"month_{job}_s"]) for factor in FACTORS))
+        (
+            label + outdated_note(figures, f"month_{job}_s"),
+            *(_format_duration(factor * figures[f"month_{job}_s"]) for factor in FACTORS),
+        )
         for job, label in labels.items()
     ]
     gigabytes = figures["month_attempts"] * figures["month_call_bytes"] / 1e9

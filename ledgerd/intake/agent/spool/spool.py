@@ -47,7 +47,7 @@ from ledgerd.intake.agent.spool.frames import (
 from ledgerd.intake.cdr.platforms.base import DOCUMENT_BYTES_MAX
 
 READINGS_BYTES_MAX: Final = 32 * 1024 * 1024
-"""The size of the cache, which is enough for about 60,000 calls."""
+"""The size of the cache, which is enough for about 60,000 calls, or 25,000 of Kamailio."""
 _OWN_BYTES: Final = 150
 """The memory that an entry of the cache takes in addition to its bytes."""
 
