@@ -88,6 +88,7 @@ def test_every_fixture_and_every_adapter_is_tried() -> None:
     files = {name for name in files if not name.startswith(("vaults/", "freeswitch-1.10.12/"))}
     others = {
         "README.md",
+        "built-in-c-by-1.9.jsonl",
         "database-pbx.toml",
         "hep/kamailio-5.6.3.hep",
         "hep/asterisk-22.10.hep",
