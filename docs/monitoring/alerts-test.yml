@@ -1121,116 +1121,163 @@ tests:
   # LedgerLevelFastBurn: a bad hour or six, but not a quiet night with one bad call, or an incident that is over
   - interval: 1m
     input_series:
-      - series: 'ledgerd_level_limit_ratio{job="ledgerd",instance="well",level="good"}'
+      - series: 'ledgerd_level_limit_ratio{job="ledgerd",instance="a",level="well"}'
         values: "0.02x20"
-      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="well",level="good",member="alpha",window="1h"}'
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="a",level="well",member="alpha",window="1h"}'
         values: "2x20"
-      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="well",level="good",member="alpha",window="1h"}'
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="a",level="well",member="alpha",window="1h"}'
         values: "1x20"
-      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="well",level="good",member="alpha",window="5m"}'
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="a",level="well",member="alpha",window="5m"}'
         values: "1x20"
-      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="well",level="good",member="alpha",window="5m"}'
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="a",level="well",member="alpha",window="5m"}'
         values: "1x20"
-      - series: 'ledgerd_level_limit_ratio{job="ledgerd",instance="over",level="good"}'
+      - series: 'ledgerd_level_limit_ratio{job="ledgerd",instance="a",level="over"}'
         values: "0.02x20"
-      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="over",level="good",member="alpha",window="1h"}'
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="a",level="over",member="alpha",window="1h"}'
         values: "100x20"
-      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="over",level="good",member="alpha",window="1h"}'
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="a",level="over",member="alpha",window="1h"}'
         values: "40x20"
-      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="over",level="good",member="alpha",window="5m"}'
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="a",level="over",member="alpha",window="5m"}'
         values: "10x20"
-      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="over",level="good",member="alpha",window="5m"}'
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="a",level="over",member="alpha",window="5m"}'
         values: "0x20"
-      - series: 'ledgerd_level_limit_ratio{job="ledgerd",instance="ill",level="good"}'
+      - series: 'ledgerd_level_limit_ratio{job="ledgerd",instance="a",level="ill"}'
         values: "0.02x20"
-      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="ill",level="good",member="alpha",window="1h"}'
+      - series: 'ledgerd_level_limit_ratio{job="ledgerd",instance="b",level="ill"}'
+        values: "0.02x20"
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="a",level="ill",member="alpha",window="1h"}'
         values: "100x20"
-      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="ill",level="good",member="alpha",window="1h"}'
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="b",level="ill",member="alpha",window="1h"}'
+        values: "100x20"
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="a",level="ill",member="alpha",window="1h"}'
         values: "0x4 29x15"
-      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="ill",level="good",member="alpha",window="5m"}'
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="b",level="ill",member="alpha",window="1h"}'
+        values: "0x4 29x15"
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="a",level="ill",member="alpha",window="5m"}'
         values: "10x20"
-      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="ill",level="good",member="alpha",window="5m"}'
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="b",level="ill",member="alpha",window="5m"}'
+        values: "10x20"
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="a",level="ill",member="alpha",window="5m"}'
         values: "5x20"
-      - series: 'ledgerd_level_limit_ratio{job="ledgerd",instance="batches",level="good"}'
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="b",level="ill",member="alpha",window="5m"}'
+        values: "5x20"
+      - series: 'ledgerd_level_limit_ratio{job="ledgerd",instance="a",level="batches"}'
         values: "0.02x20"
-      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="batches",level="good",member="alpha",window="6h"}'
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="a",level="batches",member="alpha",window="6h"}'
         values: "100x20"
-      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="batches",level="good",member="alpha",window="6h"}'
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="a",level="batches",member="alpha",window="6h"}'
         values: "0x4 13x15"
-      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="batches",level="good",member="alpha",window="30m"}'
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="a",level="batches",member="alpha",window="30m"}'
         values: "0x20"
-      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="batches",level="good",member="alpha",window="30m"}'
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="a",level="batches",member="alpha",window="30m"}'
         values: "0x20"
-      - series: 'ledgerd_level_limit_ratio{job="ledgerd",instance="generous",level="good"}'
+      - series: 'ledgerd_level_limit_ratio{job="ledgerd",instance="a",level="generous"}'
         values: "0.2x20"
-      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="generous",level="good",member="alpha",window="1h"}'
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="a",level="generous",member="alpha",window="1h"}'
         values: "100x20"
-      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="generous",level="good",member="alpha",window="1h"}'
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="a",level="generous",member="alpha",window="1h"}'
         values: "0x4 80x15"
-      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="generous",level="good",member="alpha",window="5m"}'
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="a",level="generous",member="alpha",window="5m"}'
         values: "10x20"
-      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="generous",level="good",member="alpha",window="5m"}'
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="a",level="generous",member="alpha",window="5m"}'
         values: "8x20"
     promql_expr_test:
-      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+      - expr: 'count by (alertname, level) (ALERTS{alertstate="firing"})'
         eval_time: 3m
         exp_samples: []
-      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+      - expr: 'count by (alertname, level) (ALERTS{alertstate="firing"})'
         eval_time: 6m
         exp_samples:
-          - labels: '{alertname="LedgerLevelFastBurn", instance="ill"}'
+          - labels: '{alertname="LedgerLevelFastBurn", level="ill"}'
             value: 1
-          - labels: '{alertname="LedgerLevelFastBurn", instance="batches"}'
+          - labels: '{alertname="LedgerLevelFastBurn", level="batches"}'
             value: 1
-          - labels: '{alertname="LedgerLevelFastBurn", instance="generous"}'
+          - labels: '{alertname="LedgerLevelFastBurn", level="generous"}'
             value: 1
 
   # LedgerLevelSlowBurn: above the limit over three days and six hours, for fifteen minutes
   - interval: 1m
     input_series:
-      - series: 'ledgerd_level_limit_ratio{job="ledgerd",instance="well",level="good"}'
+      - series: 'ledgerd_level_limit_ratio{job="ledgerd",instance="a",level="well"}'
         values: "0.02x20"
-      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="well",level="good",member="alpha",window="3d"}'
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="a",level="well",member="alpha",window="3d"}'
         values: "1000x20"
-      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="well",level="good",member="alpha",window="3d"}'
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="a",level="well",member="alpha",window="3d"}'
         values: "20x20"
-      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="well",level="good",member="alpha",window="6h"}'
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="a",level="well",member="alpha",window="6h"}'
         values: "100x20"
-      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="well",level="good",member="alpha",window="6h"}'
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="a",level="well",member="alpha",window="6h"}'
         values: "8x20"
-      - series: 'ledgerd_level_limit_ratio{job="ledgerd",instance="ill",level="good"}'
+      - series: 'ledgerd_level_limit_ratio{job="ledgerd",instance="a",level="ill"}'
         values: "0.02x20"
-      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="ill",level="good",member="alpha",window="3d"}'
+      - series: 'ledgerd_level_limit_ratio{job="ledgerd",instance="b",level="ill"}'
+        values: "0.02x20"
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="a",level="ill",member="alpha",window="3d"}'
         values: "1000x20"
-      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="ill",level="good",member="alpha",window="3d"}'
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="b",level="ill",member="alpha",window="3d"}'
+        values: "1000x20"
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="a",level="ill",member="alpha",window="3d"}'
         values: "21x20"
-      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="ill",level="good",member="alpha",window="6h"}'
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="b",level="ill",member="alpha",window="3d"}'
+        values: "21x20"
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="a",level="ill",member="alpha",window="6h"}'
         values: "100x20"
-      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="ill",level="good",member="alpha",window="6h"}'
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="b",level="ill",member="alpha",window="6h"}'
+        values: "100x20"
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="a",level="ill",member="alpha",window="6h"}'
+        values: "8x20"
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="b",level="ill",member="alpha",window="6h"}'
         values: "8x20"
     promql_expr_test:
-      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+      - expr: 'count by (alertname, level) (ALERTS{alertstate="firing"})'
         eval_time: 14m
         exp_samples: []
-      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+      - expr: 'count by (alertname, level) (ALERTS{alertstate="firing"})'
         eval_time: 16m
         exp_samples:
-          - labels: '{alertname="LedgerLevelSlowBurn", instance="ill"}'
+          - labels: '{alertname="LedgerLevelSlowBurn", level="ill"}'
             value: 1
 
   # LedgerLevelBreached: the month's share is above the limit, for fifteen minutes
   - interval: 1m
     input_series:
-      - series: 'ledgerd_level_breached{job="ledgerd",instance="well",level="good",member="alpha"}'
+      - series: 'ledgerd_level_breached{job="ledgerd",instance="a",level="well",member="alpha"}'
         values: "0x20"
-      - series: 'ledgerd_level_breached{job="ledgerd",instance="ill",level="good",member="alpha"}'
+      - series: 'ledgerd_level_breached{job="ledgerd",instance="a",level="ill",member="alpha"}'
+        values: "1x20"
+      - series: 'ledgerd_level_breached{job="ledgerd",instance="b",level="ill",member="alpha"}'
         values: "1x20"
     promql_expr_test:
-      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+      - expr: 'count by (alertname, level) (ALERTS{alertstate="firing"})'
         eval_time: 14m
         exp_samples: []
-      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+      - expr: 'count by (alertname, level) (ALERTS{alertstate="firing"})'
         eval_time: 16m
         exp_samples:
-          - labels: '{alertname="LedgerLevelBreached", instance="ill"}'
+          - labels: '{alertname="LedgerLevelBreached", level="ill"}'
+            value: 1
+
+  # LedgerLevelFastBurn: one incident stays one alert when the hour's window hands over to the six hours'
+  - interval: 1m
+    input_series:
+      - series: 'ledgerd_level_limit_ratio{job="ledgerd",instance="a",level="good"}'
+        values: "0.02x20"
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="a",level="good",member="alpha",window="1h"}'
+        values: "100x20"
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="a",level="good",member="alpha",window="1h"}'
+        values: "40x9 0x10"
+      - series: 'ledgerd_level_recent_covered_calls{job="ledgerd",instance="a",level="good",member="alpha",window="6h"}'
+        values: "100x20"
+      - series: 'ledgerd_level_recent_bad_calls{job="ledgerd",instance="a",level="good",member="alpha",window="6h"}'
+        values: "40x20"
+    promql_expr_test:
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 5m
+        exp_samples:
+          - labels: 'ALERTS{alertname="LedgerLevelFastBurn", alertstate="firing", job="ledgerd", level="good", member="alpha", severity="ticket"}'
+            value: 1
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 15m
+        exp_samples:
+          - labels: 'ALERTS{alertname="LedgerLevelFastBurn", alertstate="firing", job="ledgerd", level="good", member="alpha", severity="ticket"}'
             value: 1

@@ -337,10 +337,12 @@ groups:
 
   # Multiwindow burn rates, after the SRE Workbook's chapter "Alerting on SLOs". A short window without calls does not end an
   # alert, because some sources deliver in batches. A multiple of a generous limit could never be reached, so 75 % is enough.
+  # Every node counts the same calls, so an alert has neither the node nor the window as a label, and is one ticket.
   - name: service-levels
     rules:
       - alert: LedgerLevelFastBurn
         expr: >-
+          max by (job, chain, level, member) (
           (ledgerd_level_recent_bad_calls{window="1h"} / ledgerd_level_recent_covered_calls{window="1h"}
           > on (instance, job, chain, level) group_left () (14.4 * ledgerd_level_limit_ratio < 0.75 or clamp_min(ledgerd_level_limit_ratio, 0.75))
           and ledgerd_level_recent_bad_calls{window="1h"} >= 10
@@ -352,20 +354,23 @@ groups:
           and ledgerd_level_recent_bad_calls{window="6h"} >= 10
           unless ignoring (window) ledgerd_level_recent_bad_calls{window="30m"} / ledgerd_level_recent_covered_calls{window="30m"}
           <= on (instance, job, chain, level) group_left () (6 * ledgerd_level_limit_ratio < 0.75 or clamp_min(ledgerd_level_limit_ratio, 0.75)))
+          )
         labels:
           severity: ticket
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the calls of {{ $labels.member }} in the last {{ $labels.window }} are bad for the level {{ $labels.level }}"
+          summary: "{{ $value | humanizePercentage }} of the recent calls of {{ $labels.member }} are bad for the level {{ $labels.level }}"
           description: "At this rate, the month's allowance lasts less than five days. The Service levels page lists the bad calls by day. See docs/operate/runbook.md, A service level is at risk."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-service-level-is-at-risk"
 
       - alert: LedgerLevelSlowBurn
         expr: >-
+          max by (job, chain, level, member) (
           (ledgerd_level_recent_bad_calls{window="3d"} / ledgerd_level_recent_covered_calls{window="3d"}
           > on (instance, job, chain, level) group_left () ledgerd_level_limit_ratio
           and ledgerd_level_recent_bad_calls{window="3d"} >= 10
           unless ignoring (window) ledgerd_level_recent_bad_calls{window="6h"} / ledgerd_level_recent_covered_calls{window="6h"}
           <= on (instance, job, chain, level) group_left () ledgerd_level_limit_ratio)
+          )
         for: 15m
         labels:
           severity: ticket
@@ -376,7 +381,7 @@ groups:
 
       - alert: LedgerLevelBreached
         expr: >-
-          ledgerd_level_breached == 1
+          max by (job, chain, level, member) (ledgerd_level_breached) == 1
         for: 15m
         labels:
           severity: ticket

@@ -29,7 +29,7 @@ from ledgerd.base.schemas.governance import (
     Producers,
     RankedCandidate,
 )
-from ledgerd.base.schemas.levels import Breach
+from ledgerd.base.schemas.levels import Breach, LevelWarning
 from ledgerd.intake.agent.dead_letters.waiting_cdrs import OpenQuestion
 from ledgerd.intake.agent.inputs.source_states import SourceState
 from ledgerd.node.core.monitoring.node_status import ArchiveStatus, BackfillStatus, ScrubStatus, SyncState
@@ -264,6 +264,7 @@ class NodeAnswers:
     decisions: Decisions | None = None
     votes: list[OpenVote] | None = None
     breaches: list[Breach] | None = None
+    level_warnings: list[LevelWarning] | None = None
     keys: list[Key] | None = None
     members: list[MemberAnswer] | None = None
     recent: RecentBlocks | None = None

@@ -30,7 +30,7 @@ from ledgerd.base.schemas.governance import (
     Producers,
     RankedCandidate,
 )
-from ledgerd.base.schemas.levels import Breach
+from ledgerd.base.schemas.levels import Breach, LevelWarning
 from ledgerd.doctor.answers import (
     AgentAnswers,
     Answers,
@@ -262,6 +262,7 @@ class _LevelsAnswer(msgspec.Struct):
     """The part of ``/v1/governance`` about service levels, which a node of 1.8 lacks."""
 
     breaches: list[Breach] = []
+    level_warnings: list[LevelWarning] = []
 
 
 def _complete_node_answers(client: Client, node: NodeAnswers, timeout_s: float) -> NodeAnswers:
@@ -304,6 +305,7 @@ def _complete_node_answers(client: Client, node: NodeAnswers, timeout_s: float) 
         decisions=decisions,
         votes=ask(GOVERNANCE, list[OpenVote], "votes") if proposals or (decisions and decisions.decisions) else None,
         breaches=None if levels is None else levels.breaches,
+        level_warnings=None if levels is None else levels.level_warnings,
         keys=keys,
         members=members,
         recent=recent,

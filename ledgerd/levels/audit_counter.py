@@ -38,7 +38,7 @@ class AuditCounter:
         self.votes: list[Vote] = []
         self.last: Header | None = None
         self.read_error: LedgerError | None = None
-        self._genesis = genesis
+        self.genesis = genesis
         self._stated = stated
         self._rule_sets: dict[str, bytes] = {}
         """The rules in force at the beginning of each month that has a block."""
@@ -51,7 +51,7 @@ class AuditCounter:
     @property
     def time_ms(self) -> int:
         """Return the time of the last counted block."""
-        return block_time_ms(self._genesis, self.last.slot if self.last else 0)
+        return block_time_ms(self.genesis, self.last.slot if self.last else 0)
 
     def add(self, block: RawBlock) -> None:
         """Count a block, unless it is after ``to_height``."""
@@ -62,7 +62,7 @@ class AuditCounter:
             self.last = decode(block.sealed, SealedHeader).header
             self._rule_sets.setdefault(month_of(self.time_ms // DAY_MS), self.last.rule_set)
             self.blocks.add(block)
-            if vote := vote_in(block, self._genesis):
+            if vote := vote_in(block, self.genesis):
                 self.votes.append(vote)
         except LedgerError as error:
             self.read_error = self.read_error or error
@@ -90,7 +90,7 @@ class AuditCounter:
     def range_of(self, month: str) -> CountedRange:
         """Return how far a month has been counted."""
         windows_ms = [vote.decision.parameters.record_window_ms for vote in self.votes if vote.decision.parameters]
-        first_window_ms = WINDOW_MS_MAX if self._stated else self._genesis.parameters.record_window_ms
-        bounds = MonthBounds(self._genesis, month, None, [first_window_ms, *windows_ms][-1])
+        first_window_ms = WINDOW_MS_MAX if self._stated else self.genesis.parameters.record_window_ms
+        bounds = MonthBounds(self.genesis, month, None, [first_window_ms, *windows_ms][-1])
         is_closed = self.last is not None and bounds.is_closed_by(self.last)
         return CountedRange(month, self.height, self.time_ms, is_closed=is_closed)

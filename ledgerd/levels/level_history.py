@@ -9,7 +9,8 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from typing import NamedTuple
+from threading import Lock
+from typing import Final, NamedTuple
 
 from consensus.held_blocks import read_held_blocks
 from consensus.rows import read_final_id, read_header
@@ -26,6 +27,10 @@ from ledgerd.audit.chain.month_blocks import month_span_ms
 from ledgerd.audit.chain.raw_blocks import RawBlock, read_raw_block
 from ledgerd.levels.results import AdoptedLevel, MonthLevels
 from ledgerd.remote.service_level import levels_in
+
+_SEARCHING: Final = Lock()
+_UNCHANGED: Final = set[tuple[int, bytes | None]]()
+"""The ranges of final blocks that are known to have one rule set: the first height, and the ID of the last block."""
 
 
 class Vote(NamedTuple):
@@ -124,26 +129,63 @@ class StoredVotes:
         raise ArchiveUnavailable(what, where="month", hint="Query a node that has all blocks")
 
     def _votes_before(self, height: int) -> Iterator[Vote]:
-        """Yield the decisions on written rules that lead to those of a block, the latest first.
-
-        If the members have returned to exactly the same rules, the decisions in between may be skipped.
-        """
-        first = self._held.first_height
-        while self._rule_set(first) != (rule_set := self._rule_set(height)):
-            low = first
-            while low + 1 < height:
-                middle = (low + height) // 2
-                if self._rule_set(middle) == rule_set:
-                    height = middle
-                else:
-                    low = middle
-            # The block with a decision still follows the earlier rules.
-            height = low
-            vote = vote_in(read_final_block(self._store, height), self._genesis)
-            if vote is None:
-                raise StoreDamaged("the rules change without a decision", where=f"height {height}")
-            if vote.decision.written is not None:
+        """Yield the decisions on written rules that lead to those of a block, the latest first."""
+        protocol = self._final.state.protocol
+        vote = self._last_change(max(self._held.first_height, protocol.height + 1), protocol.decisions + 1)
+        while vote is not None:
+            if vote.height < height and vote.decision.written is not None:
                 yield vote
+            vote = self._last_change(vote.height, vote.decision.number)
+
+    def _last_change(self, height: int, next_number: int) -> Vote | None:
+        """Return the last decision before a block that changed the rules; ``next_number``: of the decision after it.
+
+        Bisection finds a change to the block's rules, but the members may have left these rules and returned since.
+        That takes two decisions, so their numbers show whether it can have happened.
+        """
+        vote = None
+        first = self._held.first_height
+        other = first if self._rule_set(first) != self._rule_set(height) else None
+        while True:
+            if other is not None:
+                vote = self._bisect(other, height)
+            decisions_between = next_number - 1 - (vote.decision.number if vote else 0)
+            other = (
+                self._find_other_rules(vote.height + 1 if vote else first, height) if decisions_between > 1 else None
+            )
+            if other is None:
+                return vote
+
+    def _bisect(self, low: int, high: int) -> Vote:
+        """Return a decision that led to the rules of the block ``high``, which differ from those of ``low``."""
+        rule_set = self._rule_set(high)
+        while low + 1 < high:
+            middle = (low + high) // 2
+            if self._rule_set(middle) == rule_set:
+                high = middle
+            else:
+                low = middle
+        # The block with a decision still follows the earlier rules.
+        vote = vote_in(read_final_block(self._store, low), self._genesis)
+        if vote is None:
+            raise StoreDamaged("the rules change without a decision", where=f"height {low}")
+        return vote
+
+    def _find_other_rules(self, low: int, high: int) -> int | None:
+        """Return a block between two with the same rules that has other rules, if there is one."""
+        rule_set = self._rule_set(high)
+        searched = low, read_final_id(self._store, high - 1)
+        # Only a search in vain reads every header. Requests that arrive meanwhile wait for its result.
+        with _SEARCHING:
+            if searched in _UNCHANGED:
+                return None
+            # Ever finer steps find rules that lasted for long after a few reads.
+            for step in (1 << bits for bits in reversed(range((high - low).bit_length()))):
+                for height in range(low + step - 1, high, 2 * step):
+                    if self._rule_set(height) != rule_set:
+                        return height
+            _UNCHANGED.add(searched)
+        return None
 
     def _rule_set(self, height: int) -> bytes:
         if height > self._final.height:

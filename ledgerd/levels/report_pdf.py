@@ -6,11 +6,13 @@ Source: docs/operate/service-levels.md, "The monthly report".
 from __future__ import annotations
 
 from calendar import month_name, monthrange
+from collections.abc import Sequence
 from typing import Final
 
 from ledger.genesis import Genesis, chain_id_of
 from ledgerd.base.runtime.pdf_page import GOOD, INK, MARGIN_MM, RULE, SOFT, WARN, WIDTH_MM, Column, Page, open_page
 from ledgerd.base.schemas.levels import LevelResult, LevelResults, MonthResults
+from ledgerd.levels.established import Judge, describe_doubt
 from ledgerd.levels.report_tables import figures_of
 from ledgerd.levels.results import describe_adoption, describe_range, describe_result, format_share, level_in
 from ledgerd.remote.service_level import PPM, explain_level, format_limit
@@ -22,12 +24,16 @@ LEVEL_MM: Final = 85
 """The room that a level needs, so that its verdict and its chart stay on one page."""
 _COLOURS: Final = {"met": GOOD, "breached": WARN}
 _FIGURE_COLUMNS: Final[tuple[Column, ...]] = ((124, "L"), (50, "R"))
-_SUMMARY_COLUMNS: Final[tuple[Column, ...]] = ((64, "L"), (22, "R"), (20, "R"), (20, "R"), (20, "R"), (28, "R"))
+_SUMMARY_COLUMNS: Final[tuple[Column, ...]] = ((60, "L"), (22, "R"), (20, "R"), (20, "R"), (20, "R"), (32, "R"))
 _SUMMARY_TITLES: Final = ("Level", "Covered", "Bad", "Share", "Limit", "Verdict")
 
 
-def report_pdf(results: MonthResults, genesis: Genesis, signed_file: str = "") -> bytes:
-    """Return the report of one member. signed_file: the name of the signed JSON file with the same counts, if any."""
+def report_pdf(results: MonthResults, genesis: Genesis, assumptions: Sequence[str], signed_file: str = "") -> bytes:
+    """Return the report of one member.
+
+    assumptions: how its energy was estimated. signed_file: the name of the JSON file with the same counts, if any.
+    """
+    judge = Judge.of_month(genesis, results)
     (member,) = results.members
     year, month = map(int, results.month.split("-"))
     title = f"Service report of {member.member_id} for {month_name[month]} {year}"
@@ -40,12 +46,14 @@ def report_pdf(results: MonthResults, genesis: Genesis, signed_file: str = "") -
         )
         page.row([describe_range(results)], colour=WARN if results.is_partial else SOFT)
         page.heading("Service levels")
-        _write_summary(page, results)
+        _write_summary(page, results, judge)
         page.heading("Calls, quality and energy")
         for figure in figures_of(member):
             page.row([figure.title, figure.text], _FIGURE_COLUMNS, has_rule=True)
+        for sentence in assumptions if member.energy_records else ():
+            page.row([sentence], size=8, colour=SOFT)
         for level in results.levels:
-            _write_level(page, level, monthrange(year, month)[1])
+            _write_level(page, level, judge, monthrange(year, month)[1])
         page.heading("About this report")
         origin = "This copy is not signed. The member can supply a signed report, which anyone can verify."
         if signed_file:
@@ -59,7 +67,7 @@ def report_pdf(results: MonthResults, genesis: Genesis, signed_file: str = "") -
         return bytes(page.file.output())
 
 
-def _write_summary(page: Page, results: MonthResults) -> None:
+def _write_summary(page: Page, results: MonthResults, judge: Judge) -> None:
     if not results.levels:
         page.row(["No service level was in force."])
         return
@@ -67,17 +75,21 @@ def _write_summary(page: Page, results: MonthResults) -> None:
     for level in results.levels:
         (result,) = level.members
         counts = f"{result.covered:,}", f"{result.bad:,}", format_share(result.bad, result.covered)
-        cells = level.name, *counts, format_limit(level.max_ppm), result.verdict
-        page.row(cells, _SUMMARY_COLUMNS, colour=_COLOURS.get(result.verdict, INK), has_rule=True)
+        verdict = judge.verdict(level, result)
+        cells = level.name, *counts, format_limit(level.max_ppm), verdict
+        page.row(cells, _SUMMARY_COLUMNS, colour=_COLOURS.get(verdict, INK), has_rule=True)
 
 
-def _write_level(page: Page, level: LevelResults, days: int) -> None:
+def _write_level(page: Page, level: LevelResults, judge: Judge, days: int) -> None:
     (result,) = level.members
     if page.file.will_page_break(LEVEL_MM):
         page.begin()
-    page.heading(f"Level {level.name}: {result.verdict}")
+    verdict = judge.verdict(level, result)
+    page.heading(f"Level {level.name}: {verdict}")
     outcome = describe_result(level.max_ppm, result)
-    page.row([f"{outcome[0].upper()}{outcome[1:]}."], colour=_COLOURS.get(result.verdict, INK))
+    page.row([f"{outcome[0].upper()}{outcome[1:]}."], colour=_COLOURS.get(verdict, INK))
+    if doubt := judge.doubt(level, result):
+        page.row([describe_doubt(doubt)], size=8)
     if result.covered:
         page.row(["Share of bad calls by day. The dashed line is the month's limit."], size=8, colour=SOFT)
         _draw_chart(page, level.max_ppm / PPM, result, days)

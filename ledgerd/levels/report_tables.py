@@ -7,14 +7,16 @@ from __future__ import annotations
 
 import csv
 import io
+from collections.abc import Sequence
 from decimal import ROUND_HALF_UP, Decimal
 from typing import Final, NamedTuple
 
 from ledger.util.time_units import MINUTE_MS
 from ledgerd.base.schemas.levels import MemberFigures, MonthResults
+from ledgerd.levels.energy_report import MJ_PER_WH
+from ledgerd.levels.established import Judge, describe_doubt
 from ledgerd.remote.service_level import PPM_PER_PERCENT
 
-MJ_PER_WH: Final = 3_600_000
 CSV_COLUMNS: Final = ("member", "period", "subject", "figure", "value", "unit")
 
 
@@ -55,8 +57,8 @@ def figures_of(member: MemberFigures) -> list[Figure]:
     if not member.mos:
         figures.append(Figure("mos", "Mean MOS", None))
     figures += [
-        Figure("energy", "Energy", _quotient(member.energy_mj, MJ_PER_WH, 3) if has_energy else None, "Wh"),
-        Figure("co2e", "CO2e", _quotient(member.co2_ug, 1_000_000, 3) if has_energy else None, "g"),
+        Figure("energy", "Energy, estimated", _quotient(member.energy_mj, MJ_PER_WH, 3) if has_energy else None, "Wh"),
+        Figure("co2e", "CO2e, estimated", _quotient(member.co2_ug, 1_000_000, 3) if has_energy else None, "g"),
         Figure("energy_records", "Records with energy figures", member.energy_records),
     ]
     if member.sessions:
@@ -66,7 +68,7 @@ def figures_of(member: MemberFigures) -> list[Figure]:
     return figures
 
 
-def report_csv(results: MonthResults) -> bytes:
+def report_csv(results: MonthResults, judge: Judge, assumptions: Sequence[str]) -> bytes:
     """Return the results of one member with one figure in each row, so that a pivot table can arrange them."""
     (member,) = results.members
     month = results.month
@@ -79,11 +81,14 @@ def report_csv(results: MonthResults) -> bytes:
         (month, "traffic", f"{figure.name} {figure.detail}".rstrip(), figure.value, figure.unit)
         for figure in figures_of(member)
     ]
+    rows += [(month, "estimates", "assumption", sentence, "") for sentence in assumptions if member.energy_records]
     for level in results.levels:
         (result,) = level.members
         # With this prefix, no spreadsheet takes a level's name for a number or a date.
         subject = f"level {level.name}"
-        rows.append((month, subject, "verdict", result.verdict, ""))
+        rows.append((month, subject, "verdict", judge.verdict(level, result), ""))
+        if doubt := judge.doubt(level, result):
+            rows.append((month, subject, "reason", f"The level {describe_doubt(doubt)}", ""))
         rows.append((month, subject, "limit", f"{Decimal(level.max_ppm) / PPM_PER_PERCENT:f}", "%"))
         rows.append((month, subject, "share", _quotient(100 * result.bad, result.covered, 4), "%"))
         rows += [(month, subject, name, getattr(result, name), "") for name in ("user_covered", "user_bad")]

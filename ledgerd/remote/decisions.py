@@ -22,7 +22,7 @@ from ledger.state_entries import WrittenRule
 from ledger.util.time_units import DAY_MS
 from ledgerd.remote.decision_changes import ChainRules, decision_of
 from ledgerd.remote.governance import TransactionSubmitter, send_to_any
-from ledgerd.remote.service_level import level_of, levels_in
+from ledgerd.remote.service_level import CAP_SUFFIX, level_of, levels_in
 from p2p.messages import DecisionConsents, Decisions
 
 RULES: Final = ("keep", "newest")
@@ -136,6 +136,7 @@ def _change_written_rules(present: list[WrittenRule], request: RuleChangeRequest
             raise ConfigError("unknown level", where="NAME", expected=known, actual=name, hint=hint)
     # A level's limit is part of its rule's name, so a new limit would not replace the old one by itself.
     ended = {*request.dropped_levels, *(level.name for level in levels_in(request.written))}
+    ended |= {name + CAP_SUFFIX for name in ended}
     rules = {name: rule for name, rule in rules.items() if level_names.get(name) not in ended}
     rules |= {rule.name: rule for rule in request.written}
     return [rule for _, rule in sorted(rules.items())]

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 from decimal import Decimal
-from functools import lru_cache
+from functools import lru_cache, reduce
 from typing import Final, NamedTuple
 
 from ledger.codec import decode, encode
@@ -16,6 +16,7 @@ from ledger.errors import EncodingError, FieldError
 from ledger.rules.written_rule_compiler import FIELDS, RuleNode, field_names, parse_rule
 from ledger.state_entries import RuleEffect, WrittenRule
 from ledger.texts import Setting, Text
+from ledgerd.remote.level_terms import CARBON_FIELD, Safeguards, term_of, terms_for
 from ledgerd.remote.rule_translation import ANSWERED, QUANTITIES, translate_rule
 from ledgerd.remote.rule_words import rule_text, zeroed_figure_sentences
 
@@ -23,6 +24,9 @@ PPM: Final = 1_000_000
 PPM_PER_PERCENT: Final = 10_000
 NAME_CHARACTERS_MAX: Final = 52
 """Leaves room for the longest limit in the name of the rule."""
+RULE_CHARACTERS_MAX: Final = 500
+CAP_SUFFIX: Final = ".measured"
+"""Ends the name of the level that limits the unmeasured records of another."""
 NO_STREAMS: Final = 'service != "streaming"'
 HAS_ENERGY: Final = QUANTITIES["carbon"].presence
 HAS_QUALITY_OR_ENERGY: Final = f"({QUANTITIES['mos'].presence} or {HAS_ENERGY})"
@@ -107,15 +111,77 @@ def split_coverage(covered: str) -> tuple[RuleNode, RuleNode | None]:
     return root, None
 
 
+def unmeasured_max_ppm(level: Level, levels: Iterable[Level]) -> int | None:
+    """Return the share of unmeasured records that one of ``levels`` allows for a level; None if none does."""
+    scope, measured = split_coverage(level.covered)
+    if measured is None:
+        return None
+    form = scope, RuleNode("not", (measured,))
+    return min((cap.max_ppm for cap in levels if (parse_rule(cap.covered), parse_rule(cap.bad)) == form), default=None)
+
+
+def tested_paths(level: Level) -> list[str]:
+    """Return the fields that the voters' own condition names."""
+    own = [node for node in _alternatives(parse_rule(level.bad)) if not _is_absence(node) and not term_of(node)]
+    return [path for node in own for path in field_names(node)]
+
+
+def _is_absence(node: RuleNode) -> bool:
+    """Return whether a condition only says that a record lacks something."""
+    return node.sign == "not" and not any(_compared_fields(node))
+
+
+def reasons_of(level: Level) -> dict[str, str]:
+    """Return by their titles the conditions that make a call bad whatever its figure is."""
+    parts = dict.fromkeys(path for path in tested_paths(level) if FIELDS[path].optional_parts)
+    reasons = {"figure missing": " or ".join(f"not has({path})" for path in parts)} if parts else {}
+    terms = filter(None, map(term_of, _alternatives(parse_rule(level.bad))))
+    return reasons | {term.title: term.text for term in terms}
+
+
+def _bad_words(level: Level) -> tuple[str, list[str]]:
+    """Return the voters' own condition in words, and each further term."""
+    root = parse_rule(level.bad)
+    if root.sign == "not" and root.parts[0] in _UNMEASURED_TITLES:
+        return f"it has {_UNMEASURED_TITLES[root.parts[0]]}", []
+    alternatives = list(_alternatives(root))
+    terms = {node: term for node in alternatives if (term := term_of(node))}
+    # The grammar makes a term test its own fields for presence, which tells a reader nothing new.
+    only_in_terms = {path for node in terms for path in field_names(node)} - set(tested_paths(level))
+    own = [
+        node
+        for node in alternatives
+        if node not in terms and not (_is_absence(node) and only_in_terms.issuperset(field_names(node)))
+    ]
+    if not own:
+        return rule_text(root), []
+    condition = reduce(lambda left, right: RuleNode("or", (left, right)), own)
+    return rule_text(condition), [term.words for term in terms.values()]
+
+
+def _scope_words(level: Level) -> tuple[str, bool]:
+    """Return the covered calls in words, and whether streaming sessions are excluded besides."""
+    scope, _ = split_coverage(level.covered)
+    lacks_streams = scope.sign == "and" and scope.parts[1] == parse_rule(NO_STREAMS)
+    return rule_text(scope.parts[0] if lacks_streams else scope), lacks_streams
+
+
+def summarise_level(level: Level) -> str:
+    """Return a level in one line, for those who have voted on it already."""
+    limit = format_limit(level.max_ppm)
+    return f"At most {limit} may be bad. Covered: {_scope_words(level)[0]}. Bad: {_bad_words(level)[0]}."
+
+
 def explain_level(level: Level) -> list[str]:
     """Return a level in words: its limit, the covered calls, the bad ones, and what is easy to overlook."""
     scope, measured = split_coverage(level.covered)
-    lacks_streams = scope.sign == "and" and scope.parts[1] == parse_rule(NO_STREAMS)
-    bad = parse_rule(level.bad)
+    covered, lacks_streams = _scope_words(level)
+    bad, terms = _bad_words(level)
     sentences = [
         f"At most {format_limit(level.max_ppm)} of a member's covered calls in a month (UTC) may be bad.",
-        f"A call is covered if {rule_text(scope.parts[0] if lacks_streams else scope)}.",
-        f"A covered call is bad if {rule_text(bad)}.",
+        f"A call is covered if {covered}.",
+        f"A covered call is bad if {bad}.",
+        *(f"It is also bad if {words}." for words in terms),
     ]
     if lacks_streams:
         sentences.append("Streaming sessions are not covered.")
@@ -124,7 +190,16 @@ def explain_level(level: Level) -> list[str]:
             f"Records with {_UNMEASURED_TITLES[measured]}, such as the second record of a transit call, "
             "are not covered. They are reported as unmeasured."
         )
-    return sentences + zeroed_figure_sentences([*field_names(scope), *field_names(bad)])
+    return sentences + zeroed_figure_sentences([*field_names(scope), *tested_paths(level)])
+
+
+def proposal_arguments(level: Level) -> list[str]:
+    """Return the arguments of the command that proposes a level anew, without leaving out unmeasured records."""
+    of = level.covered.removesuffix(f" and {HAS_QUALITY_OR_ENERGY}").removesuffix(f" and {HAS_ENERGY}")
+    bad = re.sub(r"^(?:not (?:has\([\w.]+\)|\((?:has\([\w.]+\)(?: and )?)+\)) or )+", "", level.bad)
+    limit = f"{_percent_digits(level.max_ppm)}%"
+    grid = ["--cleanest-grid", "ZONE"] if CARBON_FIELD in tested_paths(level) else []
+    return [level.name, bad, "--max", limit, "--of", of.removesuffix(f" and {NO_STREAMS}"), *grid]
 
 
 def parse_limit(text: str) -> int:
@@ -135,31 +210,75 @@ def parse_limit(text: str) -> int:
     return int(Decimal(match[1]) * PPM_PER_PERCENT)
 
 
-def make_level(name: str, bad: str, max_ppm: int, of: str = "", *, is_own_chain: bool = False) -> Level:
-    """Return the level that a user means. Raises FieldError, whose ``where`` is ``name``, ``bad`` or ``of``.
+def make_levels(name: str, bad: str, max_ppm: int, of: str, safeguards: Safeguards) -> list[Level]:
+    """Return the level for a shared chain, and the one that limits its unmeasured records, if the voters allow any."""
+    level = make_level(name, bad, max_ppm, of, safeguards=safeguards)
+    if safeguards.unmeasured_max_ppm is None:
+        return [level]
+    if split_coverage(level.covered)[1] is None:
+        raise FieldError("the level tests neither quality nor energy, so no record is unmeasured", where="bad")
+    _check_name(name, NAME_CHARACTERS_MAX - len(CAP_SUFFIX))
+    cap = Level(name + CAP_SUFFIX, safeguards.unmeasured_max_ppm, _scope(of, bad), f"not {HAS_QUALITY_OR_ENERGY}")
+    return [level, cap]
 
-    bad, of: conditions with ordinary names and units. is_own_chain: the level is for a carrier's own chain.
+
+def make_level(
+    name: str, bad: str, max_ppm: int, of: str = "", *, safeguards: Safeguards | None = None, is_own_chain: bool = False
+) -> Level:
+    """Return the level that a user means. Raises FieldError, whose ``where`` names the argument or safeguard.
+
+    bad, of: conditions with ordinary names and units. is_own_chain: the level is for a carrier's own chain, which has
+    no rival to convince, and so no safeguards.
     """
-    if not re.fullmatch(rf"[a-z0-9][a-z0-9._-]{{0,{NAME_CHARACTERS_MAX - 1}}}", name):
-        expected = f"up to {NAME_CHARACTERS_MAX} lower-case letters, digits, dots, underscores and hyphens"
-        raise FieldError("invalid level name", where="name", expected=expected, actual=name)
-    if is_reserved_name(name):
-        raise FieldError("a level's name must not contain its limit", where="name", actual=name)
+    _check_name(name, NAME_CHARACTERS_MAX)
+    safeguards = safeguards or Safeguards()
     test = _translate(bad, "bad")
-    parts = {path.partition(".")[0] for path in field_names(parse_rule(test))}
+    fields = field_names(parse_rule(test))
+    parts = {path.partition(".")[0] for path in fields}
     covered = _scope(of, bad)
+    if not is_own_chain:
+        if CARBON_FIELD in fields and safeguards.least_intensity_mg_per_kwh is None:
+            hint = Text(
+                "No rule can check where a member is, so name the cleanest grid that any member has, as in ",
+                Setting("cleanest_grid", "FR"),
+            )
+            raise FieldError("a level on carbon requires the cleanest grid", where="cleanest_grid", hint=hint)
+        is_answered = parse_rule(ANSWERED) in _requirements(parse_rule(covered))
+        terms = terms_for(fields, safeguards, covers_unanswered=not is_answered)
+        test = " or ".join([test, *(term.text for term in terms)])
     if "energy" in parts and is_own_chain:
         # There, the second record of a transit call repeats the quality of the first.
         covered += f" and {HAS_ENERGY}"
-    elif parts & {"quality", "levels", "energy"}:
+    elif parts & {"quality", "levels", "energy"} and (is_own_chain or safeguards.unmeasured_max_ppm is not None):
         covered += f" and {HAS_QUALITY_OR_ENERGY}"
-    level = Level(name, max_ppm, covered, _or_missing(test))
     try:
+        level = Level(name, max_ppm, covered, _or_missing(test))
+        if len(level.to_rule().text) > RULE_CHARACTERS_MAX:
+            level = level._replace(covered=_without_spaces(level.covered), bad=_without_spaces(level.bad))
         parse_rule(decode(encode(level.to_rule()), WrittenRule).text)
     except EncodingError as error:
         what = f"the level is too complex for one rule of the chain: {error.what}"
         raise FieldError(what, where="bad", hint="Split it into two levels") from None
     return level
+
+
+def _check_name(name: str, characters_max: int) -> None:
+    if not re.fullmatch(rf"[a-z0-9][a-z0-9._-]{{0,{characters_max - 1}}}", name):
+        expected = f"up to {characters_max} lower-case letters, digits, dots, underscores and hyphens"
+        raise FieldError("invalid level name", where="name", expected=expected, actual=name)
+    if is_reserved_name(name):
+        raise FieldError("a level's name must not contain its limit", where="name", actual=name)
+    if name.endswith(CAP_SUFFIX):
+        raise FieldError(f"the ending {CAP_SUFFIX} is reserved for limits on unmeasured records", "name", actual=name)
+
+
+def _without_spaces(text: str) -> str:
+    """Return a condition without the spaces and underscores that only help a reader. Quoted texts stay."""
+    return re.sub(r'("[^"]*")|(?<!\w) | (?!\w)|(?<=[0-9])_(?=[0-9])', lambda match: match[1] or "", text)
+
+
+def _requirements(node: RuleNode) -> list[RuleNode]:
+    return [each for part in node.parts for each in _requirements(part)] if node.sign == "and" else [node]
 
 
 def _translate(text: str, where: str) -> str:

@@ -69,6 +69,7 @@ class NodeSettings:
     public_file: Path
     passphrase_file: Path | None = None
     tls_hosts: Sequence[str] = ()
+    region: str = ""
 
 
 @dataclass(slots=True)
@@ -235,6 +236,7 @@ def _config_text(settings: NodeSettings, member: MemberFile | None) -> str:
         "The country of your servers, e.g. GB. Without it, calls have no energy or CO2e.": {
             "site_country": settings.country
         },
+        "The country of phone numbers in national format, e.g. GB.": {"region": settings.region},
     }
     fingerprint = "" if member is None else f", whose member file has the fingerprint {member.fingerprint}"
     text = (

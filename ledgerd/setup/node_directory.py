@@ -111,6 +111,25 @@ class NodeDirectory:
             replace_file(self.genesis_file, genesis_to_json(plan.genesis), mode=0o644)
             replace_file(self.config_file, update_toml(text, options).encode())
 
+    def set_country(self, country: str, *, where: str) -> dict[str, Any]:
+        """Set the site's country, and return the table ``[energy]``. Comments are kept. Raises ConfigError."""
+        # Imported late: they are slow to load, and other commands only read.
+        from ledgerd.base.runtime.toml_writer import update_toml
+        from ledgerd.intake.config.energy_options import energy_in_country, parse_energy_profile
+
+        options = read_toml(self.config_file)
+        energy = energy_in_country(options.get("energy", {}), country, where=where)
+        # The table has the operator's own assumptions, and takes precedence.
+        options |= {"energy": energy} if options.get("energy") else {}
+        options["site_country"] = energy["grid_zone"]
+        with config_errors("cannot write the node's files", str(self.home)), keep_owner(self.home):
+            if self.genesis_file.exists():
+                genesis = genesis_from_json(self.genesis_file.read_bytes(), where=str(self.genesis_file))
+                parse_energy_profile(energy, carbon_basis=genesis.parameters.carbon_basis, rules=genesis.rules)
+            text = toml_text(self.config_file.read_bytes(), str(self.config_file))
+            replace_file(self.config_file, update_toml(text, options).encode())
+        return energy
+
     def _node_public_key(self) -> bytes:
         key = self.config.key
         if key is not None and is_token_uri(key):

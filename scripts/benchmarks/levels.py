@@ -19,7 +19,7 @@ ROUNDS = 20
 POLL_S = 0.05
 PROPOSALS = (
     ("level", "propose", "good-calls", "mos < 3.6", "--max", "2%", "--of", "duration > 10s"),
-    ("level", "propose", "low-carbon", "carbon_per_minute > 50mg", "--max", "5%"),
+    ("level", "propose", "low-carbon", "carbon_per_minute > 50mg", "--max", "5%", "--cleanest-grid", "FR"),
     ("rule", "propose", "poor", "mos < 3.6"),
 )
 

@@ -45,6 +45,8 @@ def faults(value: Any, schema: dict[str, Any], where: str = "$", document: dict[
         yield f"{where}: fits none of {schema['anyOf']}"
     names = schema.get("type", [])
     kinds = [TYPES[name] for name in ([names] if isinstance(names, str) else names)]
+    # In JSON Schema, an integer is a number too.
+    kinds += [int] if float in kinds else []
     if kinds and type(value) not in kinds:
         yield f"{where}: {type(value).__name__} is not {names}"
         return

@@ -227,6 +227,12 @@ def in_this_month(desk: Desk) -> None:
     desk.terminal.places["2027-01"] = time.strftime("%Y-%m", time.gmtime())
 
 
+def with_level(desk: Desk) -> None:
+    """Have the level, and work from the node's directory, whose token has the private role."""
+    set_level(desk, is_wanted=True)
+    in_this_month(desk)
+
+
 def with_first_level(desk: Desk) -> None:
     """Approve the proposed level as the other member, and wait for it."""
     set_level(desk, is_wanted=False)
@@ -385,6 +391,8 @@ PREPARE: dict[tuple[str, str], Callable[[Desk], None]] = {
     ("README.md", "Agree on a service level"): with_first_level,
     ("docs/operate/service-levels.md", "Vote on a level"): with_vote_on_levels,
     ("docs/operate/service-levels.md", "Verdicts"): in_this_month,
+    ("docs/operate/service-levels.md", "Find the cause of a breach"): with_level,
+    ("docs/operate/runbook.md", "A service level is at risk"): with_level,
     ("docs/operate/service-levels.md", "The monthly report"): in_this_month,
     ("docs/audit/audit.md", "Check a service level"): with_breached_level,
     ("docs/audit/audit.md", "Check a monthly report"): with_report,

@@ -77,6 +77,7 @@ CI_TESTS = (
     "tests/integration/node/api/governance/test_competing_votes.py",
     "tests/integration/node/api/levels/test_levels.py",
     "tests/integration/node/api/levels/test_causes.py",
+    "tests/integration/node/api/levels/test_energy.py",
     "tests/integration/operations/test_backup_verification.py::test_partial_backups_stay_verified_but_a_lost_vault_does_not",
     "tests/integration/operations/test_snapshots.py::test_snapshot_of_a_service_is_checked_audited_and_restored[0]",
     "tests/integration/carrier/upkeep/standby/test_link.py",

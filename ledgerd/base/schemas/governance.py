@@ -10,7 +10,7 @@ from ledger import genesis, state_entries
 from ledger.state.erasures import ErasureNote
 from ledger.state.governance_payloads import Evidence
 from ledgerd.base.schemas.chain import Point, ReadableProof, ReadableRecord
-from ledgerd.base.schemas.levels import Breach, ExplainedLevel
+from ledgerd.base.schemas.levels import Breach, ExplainedLevel, LevelWarning
 from ledgerd.base.schemas.types import (
     Count,
     Hex,
@@ -335,6 +335,8 @@ class Governance(AtHead):
     levels: list[ExplainedLevel]
     breaches: list[Breach]
     """In the first week of a month, only those that chance cannot explain."""
+    level_warnings: list[LevelWarning]
+    """The levels that are not established in the current month, and the members whose measured share has collapsed."""
     is_own_chain: bool
     """Whether this is a carrier's own chain, on which a level on energy covers only records with energy."""
     votes: list[OpenVote]
@@ -400,6 +402,8 @@ class RuleMatches(Struct):
     next_skip: Count
     lacks_earlier_blocks: bool
     """Whether calls may be missing, because this node does not have the blocks before its first one."""
+    fields: list[str]
+    """The fields that the rule or the level tests."""
 
 
 class DecisionsTaken(Struct):

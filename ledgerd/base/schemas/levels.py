@@ -26,7 +26,7 @@ class LevelResult(Struct, forbid_unknown_fields=True):
 
     member_id: MemberName
     verdict: Verdict
-    """`no verdict` without covered calls, and `partial` if blocks have not been counted."""
+    """`no verdict` without covered calls, and `partial` if blocks have not been counted. See also `not_established`."""
     covered: Count
     bad: Count
     unmeasured: Count
@@ -97,6 +97,18 @@ class MonthResults(Struct, forbid_unknown_fields=True):
     members: list[MemberFigures]
 
 
+class LevelWarning(Struct):
+    """A reason to doubt a member's figures."""
+
+    level: str
+    """Empty if it concerns no particular level."""
+    member_id: MemberName
+    text: str
+    """A sentence without a full stop."""
+    command: str
+    """The command that proposes a level without the cause; empty if none would help."""
+
+
 class LevelMonth(Struct):
     """The results of a month, as far as the node has counted it."""
 
@@ -105,6 +117,10 @@ class LevelMonth(Struct):
     """Whether the node is still counting the month. If so, repeat the request."""
     words: dict[str, list[str]]
     """Each level in words, by its name."""
+    not_established: list[LevelWarning] = []
+    """The results whose `verdict` is `met` only because unmeasured calls are left out, without a vote for that."""
+    carbon_levels: list[str] = []
+    """The names of the levels that depend on the grid which a member claims."""
 
 
 class ExplainedLevel(Struct):

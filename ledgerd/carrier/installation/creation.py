@@ -56,13 +56,14 @@ def create_carrier(
     settings: CarrierSettings,
     *,
     energy: Mapping[str, Any] | None = None,
+    region: str = "",
     lock: Lock | None = None,
     governance_lock: Lock | None = None,
     tls_hosts: Sequence[str] = (),
 ) -> Carrier:
     """Create a carrier in a new or empty directory. Raises ConfigError, or StoreError if the disk fails.
 
-    energy: the table ``[energy]`` of its ``agent.toml``. lock: encrypts its keys and secrets, now and later.
+    energy, region: for its ``agent.toml``. lock: encrypts its keys and secrets, now and later.
     governance_lock: encrypts its governance key. tls_hosts: if given, its API gets a certificate for these names.
     """
     if tls_hosts:
@@ -83,8 +84,8 @@ def create_carrier(
         for folder in (carrier.chains_path, carrier.invitations_path):
             make_private_directory(folder)
         carrier.agent_config.unlink(missing_ok=True)
-        if energy:
-            replace_file(carrier.agent_config, tomlkit.dumps({"energy": energy}).encode())
+        if options := {name: value for name, value in (("region", region), ("energy", energy)) if value}:
+            replace_file(carrier.agent_config, tomlkit.dumps(options).encode())
         (path / MARKER).unlink(missing_ok=True)
         files = api_certificate_files(path, tls_hosts, lock) if tls_hosts else {}
         for file, data in (files | _initial_files(carrier, lock, governance_lock)).items():

@@ -22,8 +22,8 @@ from ledgerd.cli.common.passphrase_options import (
     check_locks,
     choose_directory_lock,
 )
-from ledgerd.intake.config.energy_options import energy_in_country
-from ledgerd.intake.config.options import SITE_COUNTRY_HELP, parse_address
+from ledgerd.cli.common.site_questions import Country, Region, choose_site
+from ledgerd.intake.config.options import parse_address
 from ledgerd.setup.api_certificate import TLS_HOST_HELP, choose_hosts, describe_certificate
 from ledgerd.setup.carrier_location import (
     HOME_VARIABLE,
@@ -61,7 +61,8 @@ def init(
     ] = "127.0.0.1:8090",
     home: Home = None,
     *,
-    country: Annotated[str, typer.Option("--country", "--site-country", metavar="CODE", help=SITE_COUNTRY_HELP)] = "",
+    country: Country = "",
+    region: Region = "",
     tls_host: Annotated[list[str] | None, typer.Option(metavar="NAME", help=TLS_HOST_HELP)] = None,
     encrypt: Annotated[bool, typer.Option("--encrypt", help="Encrypt all keys and secrets with a passphrase.")] = False,
     passphrase_file: PassphraseFile = None,
@@ -80,7 +81,7 @@ def init(
         parse_address(address, where=option)
     settings = CarrierSettings(name=name, endpoint=endpoint, listen=listen, api=api, agent_listen=agent_listen)
     hosts = choose_hosts(tls_host or (), (parse_address(text, where="--api") for text in (api, agent_listen)))
-    energy = energy_in_country({}, country, where="--country") if country else {}
+    energy, region = choose_site(country, region)
     KEYS.use_file(passphrase_file)
     GOVERNANCE.use_file(governance_passphrase_file)
     is_protected = encrypt or passphrase_file is not None
@@ -91,7 +92,13 @@ def init(
         check_locks(new_home_path(home), lock, governance_lock, KEYS.file)
     hides_service = is_packaged_default(home)
     carrier = create_carrier(
-        new_home_path(home), settings, energy=energy, lock=lock, governance_lock=governance_lock, tls_hosts=hosts
+        new_home_path(home),
+        settings,
+        energy=energy,
+        region=region,
+        lock=lock,
+        governance_lock=governance_lock,
+        tls_hosts=hosts,
     )
     _print_next_steps(carrier, energy)
     if hosts:

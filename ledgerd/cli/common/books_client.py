@@ -49,13 +49,18 @@ def parse_range(text: str) -> dict[str, date]:
 
 
 def save_export(home: Path | None, path: str, query: dict[str, Any], out: Path, *, suffixes: Sequence[str]) -> None:
+    """Download a new file from the carrier's service. Raises LedgerError."""
+    download_export(connect(home), path, query, out, suffixes=suffixes)
+
+
+def download_export(client: Client, path: str, query: dict[str, Any], out: Path, *, suffixes: Sequence[str]) -> None:
     """Download a new file in the format of its suffix. Raises LedgerError."""
     if out.suffix.lower() not in suffixes:
         raise ConfigError(f"the file name must end in {', '.join(suffixes[:-1])} or {suffixes[-1]}", where=str(out))
     if out.exists():
         raise ConfigError("the file already exists", where=str(out), hint="Choose another name")
     address = f"{path}?{urlencode(query | {'format': out.suffix[1:].lower()})}"
-    body = connect(home).get_bytes(address, bytes_max=FILE_BYTES_MAX)
+    body = client.get_bytes(address, bytes_max=FILE_BYTES_MAX)
     write_new_file(str(out), body, force=False, is_private=True)
     print_line(f"Wrote {out}.")
 

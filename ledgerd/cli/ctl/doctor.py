@@ -124,6 +124,7 @@ def doctor(
 def _with_node_files(findings: list[DoctorFinding], node: NodeDirectory) -> list[DoctorFinding]:
     """Return the findings about this machine's node, with those about its files, and with its unit's name."""
     from ledgerd.doctor.file_findings import examine_owners
+    from ledgerd.doctor.level_findings import findings_of_site
 
     if node.home == DEFAULT_NODE_HOME:
         todo = "Start it with systemctl start ledgerd. If it is running, see journalctl -u ledgerd, and restart it"
@@ -133,7 +134,7 @@ def _with_node_files(findings: list[DoctorFinding], node: NodeDirectory) -> list
     of_files = list(examine_owners(node.home, {node.home / value for value in values if isinstance(value, Path)}))
     for directory in filter(None, (config.data, config.agent_spool)):
         of_files += examine_owners(node.home / directory)
-    return findings + of_files
+    return [*findings, *of_files, *findings_of_site(config)]
 
 
 def _examine_carrier(home: Path | None, chain: str, timeout_s: float) -> list[DoctorFinding]:

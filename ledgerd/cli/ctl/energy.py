@@ -30,8 +30,9 @@ from ledgerd.intake.cdr.carbon_routing import (
 )
 from ledgerd.intake.cdr.energy_defaults import DEVICES, PHONE_FEATURES, phone_power_mw
 from ledgerd.intake.cdr.energy_of_conferences import conference_energy
+from ledgerd.levels.energy_sources import BASIS_SCOPES
 
-energy_app = command_group("Set your country, report energy by customer, and compare locations by carbon emissions.")
+energy_app = command_group("Set your country, report your energy, and compare locations by carbon emissions.")
 for _command in (country, report, metered):
     energy_app.command()(_command)
 
@@ -55,12 +56,6 @@ _CARBON_UNITS: Final = (
     _Unit("mg CO2e", 1000, 3),
     _Unit("ug CO2e", 1, 0),
 )
-
-_BASIS_SCOPES: Final = {
-    "lifecycle": "the full life cycle of power plants and their fuel",
-    "direct": "direct emissions from power plants only",
-}
-"""The emissions that each carbon basis counts, in words."""
 
 Basis = Annotated[str, typer.Option("--basis", help="Carbon basis of the chain: lifecycle or direct.")]
 
@@ -158,7 +153,7 @@ def pops(
             for one in ranked
         ]
         print_rows(rows)
-        print_line(f"carbon basis: {basis}, {_BASIS_SCOPES[basis]}")
+        print_line(f"carbon basis: {basis}, {BASIS_SCOPES[basis]}")
 
 
 @energy_app.command()

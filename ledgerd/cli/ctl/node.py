@@ -25,9 +25,9 @@ from ledgerd.cli.common.passphrase_options import (
     check_locks,
     choose_directory_lock,
 )
+from ledgerd.cli.common.site_questions import Country, Region, choose_site
 from ledgerd.cli.ctl.genesis import print_genesis
-from ledgerd.intake.config.energy_options import energy_in_country
-from ledgerd.intake.config.options import NO_ENDPOINT, SITE_COUNTRY_HELP, parse_address
+from ledgerd.intake.config.options import NO_ENDPOINT, parse_address
 from ledgerd.setup.api_certificate import KEY_FILE, TLS_HOST_HELP, choose_hosts, describe_certificate
 from ledgerd.setup.carrier_location import (
     DEFAULT_NODE_HOME,
@@ -65,7 +65,8 @@ def init(
             help=f"Address that peers connect to; port {DEFAULT_PORT} by default. [default: outbound connections only]",
         ),
     ] = "",
-    country: Annotated[str, typer.Option("--country", "--site-country", metavar="CODE", help=SITE_COUNTRY_HELP)] = "",
+    country: Country = "",
+    region: Region = "",
     home: NodeHome = None,
     listen: Annotated[
         str,
@@ -100,7 +101,7 @@ def init(
     """
     check_member_name(name, where="NAME")
     endpoint = parse_endpoint(endpoint, where="--endpoint") if endpoint else ""
-    energy = energy_in_country({}, country, where="--country") if country else {}
+    energy, region = choose_site(country, region)
     directory = node_home_path(home)
     node_key_place = _key_place(node_key, directory / "node.pem")
     governance_place = _key_place(governance_key, Path(f"govern-{name}.pem"))
@@ -118,6 +119,7 @@ def init(
         listen=parse_address(listen or default_listen(endpoint), where="--listen"),
         api=parse_address(api, where="--api"),
         country=energy.get("grid_zone", ""),
+        region=region,
         node_key=node_key_place,
         submit_key=_key_place(submit_key, directory / "submit.pem"),
         governance_key=None if keeps_offline_key else governance_place,

@@ -1,4 +1,4 @@
-"""The commands of ``ledgerctl energy`` that concern a carrier: its country, meter readings and monthly report.
+"""The commands of ``ledgerctl energy`` that concern a carrier or node: its country, meter readings and monthly report.
 
 Source: docs/reference/energy.md.
 """
@@ -15,14 +15,16 @@ import typer
 from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.site_energy import set_country
-from ledgerd.cli.common.books_client import connect, save_export
-from ledgerd.cli.common.carrier_defaults import Home
+from ledgerd.cli.common.books_client import TIMEOUT_S, connect, download_export
+from ledgerd.cli.common.carrier_defaults import Home, open_node_directory
 from ledgerd.cli.common.energy_assumptions import print_assumptions
 from ledgerd.cli.common.options import Json
 from ledgerd.cli.common.output import escape_unprintable, print_json, print_line, print_rows
+from ledgerd.remote import Client
 
+_ALLOCATED: Final = " and allocated by minutes"
 _PARTS: Final = {
-    "own_servers_metered": "Own servers, metered and allocated by minutes",
+    "own_servers_metered": f"Own servers, metered{_ALLOCATED}",
     "own_servers": "Own servers, estimated",
     "networks_and_devices": "Networks and devices, estimated",
     "undivided": "Both together in calls of release 1.3, estimated",
@@ -34,6 +36,10 @@ def country(
     home: Home = None,
 ) -> None:
     """Set your site's country, so that new calls are recorded with energy and CO2e."""
+    if (node := open_node_directory(home)) is not None:
+        print_assumptions(node.set_country(code, where="CODE"))
+        print_line("Restart the node to apply this.")
+        return
     carrier = Carrier.open(home)
     with keep_owner(carrier.path):
         print_assumptions(set_country(carrier, code, where="CODE"))
@@ -46,7 +52,7 @@ def metered(
     home: Home = None,
 ) -> None:
     """Enter the electricity that your own servers used in a month."""
-    _print_report(connect(home).post("/v1/energy/metered", msgspec.json.encode({"month": month, "kwh": kwh})))
+    _print_report(_connect(home).post("/v1/energy/metered", msgspec.json.encode({"month": month, "kwh": kwh})))
 
 
 def report(
@@ -60,32 +66,43 @@ def report(
     home: Home = None,
     as_json: Json = False,
 ) -> None:
-    """Show energy and CO2e by customer, with your own servers apart from networks and devices."""
+    """Show energy and CO2e by customer, or on a node by grid zone, with your own servers apart from the rest."""
     if out is not None:
-        save_export(home, "/v1/energy/export", {"month": month}, out, suffixes=(".csv", ".xlsx"))
+        download_export(_connect(home), "/v1/energy/export", {"month": month}, out, suffixes=(".csv", ".xlsx"))
     else:
-        (print_json if as_json else _print_report)(connect(home).get(f"/v1/energy?{urlencode({'month': month})}"))
+        (print_json if as_json else _print_report)(_connect(home).get(f"/v1/energy?{urlencode({'month': month})}"))
+
+
+def _connect(home: Path | None) -> Client:
+    node = open_node_directory(home)
+    return connect(home) if node is None else Client(node.api_url, node.read_token(), timeout_s=TIMEOUT_S)
 
 
 def _print_report(energy: dict[str, Any]) -> None:
-    print_line(f"{energy['month']}, UTC. {energy['estimates']}")
+    is_of_node = "zones" in energy
+    groups, group = ("zones", "grid_zone") if is_of_node else ("customers", "customer")
+    owner = f"{energy['member_id']}, " if is_of_node else ""
+    print_line(f"{owner}{energy['month']}, UTC. {energy['estimates']}")
     if [each["month"] for each in energy["months"]] != [energy["month"]]:
         print_line("\nBy month")
         totals = [*((each["month"], each["total"]) for each in energy["months"]), ("total", energy["total"])]
         print_rows([_month_row(month, total) for month, total in totals])
-    named = [*((each["customer"] or "-", each) for each in energy["customers"]), ("total", energy["total"])]
+    named = [*((each[group] or "-", each) for each in energy[groups]), ("total", energy["total"])]
     for part, title in _PARTS.items():
         if energy["total"][part] is not None:
-            print_line(f"\n{title}")
-            print_rows([_row(name, each["seconds"], each[part]) for name, each in named])
+            print_line(f"\n{title.removesuffix(_ALLOCATED) if is_of_node else title}")
+            print_rows([{group.replace("_", " "): name, **_row(each["seconds"], each[part])} for name, each in named])
             # Warnings go to standard error, which a saved report lacks.
             if part == "own_servers_metered" and (unread := energy["months_without_reading"]):
                 print_line(f"The minutes include {', '.join(unread)}, but Wh and CO2e do not, for lack of a reading.")
-    print_line("\nNew calls are estimated as follows:" if energy["site"]["country"] else "")
-    for assumption in energy["site"]["assumptions"]:
+    if is_of_node:
+        print_line("\n".join(["", *energy["assumptions"]]))
+    new_calls = energy["new_calls"] if is_of_node else energy["site"]["assumptions"]
+    print_line("\nNew calls are estimated as follows:" if new_calls else "")
+    for assumption in new_calls or ():
         print_line(f"- {assumption}")
-    warnings = [each["text"] for each in energy["left_out"]]
-    if not energy["site"]["country"]:
+    warnings = energy["left_out"] if is_of_node else [each["text"] for each in energy["left_out"]]
+    if new_calls == []:
         warnings.append("Calls are recorded without energy until you run: ledgerctl energy country CODE")
     for warning in warnings:
         typer.echo(escape_unprintable(f"Warning: {warning}"), err=True)
@@ -105,6 +122,6 @@ def _month_row(month: str, total: dict[str, Any]) -> dict[str, str | None]:
     }
 
 
-def _row(name: str, seconds: int, part: dict[str, float] | None) -> dict[str, str | None]:
+def _row(seconds: int, part: dict[str, float] | None) -> dict[str, str | None]:
     wh, co2e_g = (f"{part[figure]:.3f}" if part else None for figure in ("energy_wh", "co2e_g"))
-    return {"customer": name, "minutes": f"{seconds / 60:.1f}", "Wh": wh, "g CO2e": co2e_g}
+    return {"minutes": f"{seconds / 60:.1f}", "Wh": wh, "g CO2e": co2e_g}

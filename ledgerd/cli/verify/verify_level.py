@@ -21,11 +21,13 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.audit.chain.source import ChainSource
 from ledgerd.base.runtime.clock import format_time
 from ledgerd.base.runtime.count_format import format_count
-from ledgerd.base.schemas.levels import LevelResults
+from ledgerd.base.schemas.levels import LevelResults, LevelWarning
 from ledgerd.cli.common.level_output import print_level
+from ledgerd.cli.common.output import print_line
 from ledgerd.cli.verify.target_detection import NOT_OK, OK, UNREADABLE
 from ledgerd.levels.audit_counter import AuditCounter
 from ledgerd.levels.counting_loop import Conditions
+from ledgerd.levels.established import NOT_ESTABLISHED, Judge
 from ledgerd.levels.level_history import vote_in
 from ledgerd.levels.results import MonthLevels, describe_result, month_results, only_member
 from ledgerd.levels.tally import month_of
@@ -55,19 +57,31 @@ def judge_level(counter: AuditCounter, name: str, member: str, month: str) -> tu
     tallies = counter.blocks.tallies()
     recorded = {each for tally in tallies.values() for each in tally.months}
     judged: dict[str, LevelResults] = {}
+    doubts: dict[str, list[LevelWarning]] = {}
     for each in [month] if month else sorted(recorded | {month_of(counter.time_ms // DAY_MS)}):
-        levels = MonthLevels([adopted for adopted in counter.levels_of(each).levels if adopted.level.name == name])
+        in_force = counter.levels_of(each).levels
+        judge = Judge(counter.genesis, [adopted.level for adopted in in_force])
+        levels = MonthLevels([adopted for adopted in in_force if adopted.level.name == name])
         if not set(levels.counted) <= tallies.keys():
             raise InvalidProof("the chain's decisions changed while it was read", hint="Run the command again")
         results = month_results(counter.range_of(each), levels, tallies, filter(None, [member]))
         for level in (only_member(results, member) if member else results).levels:
             judged[each] = level
-            print_level(level, each)
+            doubts[each] = judge.doubts([level])
+            print_level(level, each, judge)
+            print_line("")
     status, line = _verdict(judged, name, f"block {counter.height:,}, dated {format_time(counter.time_ms)}")
+    unproven = [f"{doubt.member_id} in {each}" for each, found in doubts.items() for doubt in found]
+    if unproven and status == OK:
+        status = UNREADABLE
+        line = (
+            f"No verdict: {name} is {NOT_ESTABLISHED} for {', '.join(unproven)}, because unmeasured calls are left out"
+        )
     open_months = [each for each in judged if not counter.range_of(each).is_closed]
     if open_months:
         line += f"; later blocks can still add calls to {', '.join(open_months)}"
-    return status, line, {"level": name, "months": msgspec.to_builtins(judged), "open_months": open_months}
+    details = {"level": name, "months": judged, "not_established": doubts, "open_months": open_months}
+    return status, line, msgspec.to_builtins(details)
 
 
 def _verdict(judged: dict[str, LevelResults], name: str, last_block: str) -> tuple[int, str]:

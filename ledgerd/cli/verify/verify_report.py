@@ -52,6 +52,7 @@ def report(
     """
     from ledgerd.cli.common.level_output import print_results
     from ledgerd.client.default_tokens import use_default_tokens
+    from ledgerd.levels.established import Judge
     from ledgerd.levels.report_file import FILE_BYTES_MAX, read_report_file, verify_report
     from ledgerd.levels.report_tables import figures_of
 
@@ -73,16 +74,35 @@ def report(
     for figure in figures_of(results.members[0]):
         print_line(f"{figure.title}: {figure.text}")
     print_line("")
-    print_results(results)
-    verdicts = "".join(f"; {level.name}: {level.members[0].verdict}" for level in results.levels)
+    judge = Judge.of_month(trusted, results)
+    print_results(results, judge)
+    verdicts = _list_verdicts(results, trusted)
     line = f"OK: {checked.report.member_id} signed this report for {results.month}{verdicts}. {outcome}"
     document = {
         "ok": True,
         "is_recounted": bool(chain),
         "not_checked": unchecked,
+        "not_established": msgspec.to_builtins(judge.doubts(results.levels)),
         **msgspec.to_builtins(checked.report),
     }
     raise typer.Exit(print_verdict(OK, line + name_unchecked(unchecked), document, json_file))
+
+
+def _list_verdicts(results: MonthResults, genesis: Genesis) -> str:
+    from ledgerd.levels.established import Judge
+
+    judge = Judge.of_month(genesis, results)
+    return "".join(f"; {level.name}: {judge.verdict(level, level.members[0])}" for level in results.levels)
+
+
+def _check_vote_heights(recounted: MonthResults, claimed: MonthResults) -> None:
+    """Raise InvalidProof if a report names other votes than the last ones. A node may lack their blocks."""
+    heights = [("vote_height", recounted.vote_height, claimed.vote_height)]
+    for level, stated in zip(recounted.levels, claimed.levels, strict=True):
+        heights.append((f"{level.name}.adopted_height", level.adopted_height, stated.adopted_height))
+    for where, expected, actual in heights:
+        if actual not in {None, expected}:
+            raise InvalidProof("the report names another vote than the chain", where, str(expected), str(actual))
 
 
 def _unchecked_offline(checked: CheckedReport) -> tuple[list[Unchecked], str]:
@@ -129,6 +149,7 @@ def _recount(checked: CheckedReport, genesis: Genesis, chain: str, archive: str)
     recounted, is_closed = at_block[0]
     if recounted is None:
         raise InvalidProof("the report does not have the levels that were in force", where="levels")
+    _check_vote_heights(recounted, claimed)
     if claimed.is_closed and not is_closed:
         raise InvalidProof("the month was not closed at the counted block", where="is_closed")
     if difference := _first_difference(_counts_of(recounted), _counts_of(claimed)):
@@ -140,7 +161,7 @@ def _recount(checked: CheckedReport, genesis: Genesis, chain: str, archive: str)
     if latest is None:
         outcome += ", but a later vote has changed the month's levels"
     elif _counts_of(latest) != _counts_of(claimed):
-        verdicts = "".join(f"; {level.name}: {level.members[0].verdict}" for level in latest.levels)
+        verdicts = _list_verdicts(latest, genesis)
         outcome += f". Later blocks add to the month, up to block {counter.height:,}{verdicts}"
     return [*audited.unchecked, _later_revocation(checked)], outcome
 

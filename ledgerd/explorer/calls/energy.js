@@ -1,9 +1,11 @@
 // The Energy page of a chain: the estimated energy and CO2e of the calls that a filter finds, in total and by group.
 
-import { fetchJson, queryString, viewUrl } from "../lib/api.js";
+import { fetchFile, fetchJson, isServed, queryString, viewUrl } from "../lib/api.js";
 import {
   choiceLinks,
+  downloadButton,
   downloadButtons,
+  field,
   pageHeading,
   panel,
   syncNotices,
@@ -63,8 +65,32 @@ export async function showEnergy(main, { query }, signal) {
         figuresView(found, { by, period, filters, address }),
         userRecordsNote(found.total.user_records),
       ];
-  setContent(main, pageHeading("Energy"), form, content);
+  // A carrier's service has its own report, by customer.
+  const member = !isServed() && (filters.carrier || (await fetchJson("v1/status", { signal })).member_id);
+  setContent(main, pageHeading("Energy"), form, content, member && reportPanel(member));
   return "Energy";
+}
+
+/** Return the form that downloads a member's report. */
+function reportPanel(member) {
+  const year = new Date().getUTCFullYear();
+  const buttons = h("p", { class: "downloads" });
+  const draw = () => {
+    const month = period.value.replaceAll(" ", "") || String(year);
+    const button = (label, format) =>
+      downloadButton(label, `${member}-energy-${month.replace("..", "-to-")}.${format}`, () =>
+        fetchFile(`v1/energy/export${queryString({ month, member, format })}`),
+      );
+    setContent(buttons, button("Download report", "csv"), " ", button("Download for Excel", "xlsx"));
+  };
+  const period = h("input", { name: "report", value: year, autocomplete: "off", maxlength: 40, oninput: draw });
+  draw();
+  return panel(
+    `Energy report of ${member}`,
+    h("p", { class: "note" }, "By month and grid zone, with the assumptions and any meter readings."),
+    field(`Year, month or range, such as ${year - 1}-04..${year}-03`, period),
+    buttons,
+  );
 }
 
 function figuresView({ total, groups, carbon_basis: basis }, { by, period, filters, address }) {
@@ -95,7 +121,9 @@ function figuresView({ total, groups, carbon_basis: basis }, { by, period, filte
   ];
   const byGroup = [
     groupTable(GROUPS[by], groups[by].rows, filters, address),
-    downloadButtons(`energy-by-${by}`, () => groups[by].rows.map((row) => fileRow(GROUPS[by], row))),
+    downloadButtons(`${filters.carrier || "all-members"}-energy-by-${by}`, () =>
+      groups[by].rows.map((row) => fileRow(GROUPS[by], row)),
+    ),
   ];
   return [
     totalsView(total),

@@ -22,7 +22,13 @@ export async function showServiceLevels(main, { query }, signal) {
   let { month } = query;
   const [warning, range, panels] = [h("div"), h("p", { class: "note" }), h("div")];
   const fetchMonth = () => fetchJson(`v1/levels${queryString({ month })}`, { signal });
-  const draw = ({ results, words }) => {
+  const fetchWithGrids = async () => {
+    const answer = await fetchMonth();
+    const needsGrids = !answer.is_counting && answer.carbon_levels.length > 0;
+    return { ...answer, grids: needsGrids ? await fetchGrids(answer.results, signal) : null };
+  };
+  const draw = (answer) => {
+    const { results } = answer;
     update(
       warning,
       results.is_partial &&
@@ -32,24 +38,24 @@ export async function showServiceLevels(main, { query }, signal) {
     update(
       panels,
       results.levels.length
-        ? results.levels.map((level) => levelPanel(level, words[level.name], results.month))
+        ? results.levels.map((level) => levelPanel(level, answer))
         : panel(null, h("p", { class: "empty-note" }, "No service level was in force for this month.")),
       reportsPanel(results),
     );
   };
-  let answer = await fetchMonth();
+  let answer = await fetchWithGrids();
   month = answer.results.month;
   while (answer.is_counting) {
     const note = `The node is counting ${month}. The results will appear here.`;
     setContent(main, pageHeading(TITLE), h("p", { class: "empty-note", role: "status" }, note));
     await new Promise((resolve) => setTimeout(resolve, RETRY_DELAY_MS));
-    answer = await fetchMonth();
+    answer = await fetchWithGrids();
   }
   draw(answer);
   const page = h("div", { class: "governance" }, warning, panel(null, monthForm(month), range), panels);
   setContent(main, pageHeading(TITLE), page);
   keepFresh(signal, async () => {
-    const latest = await fetchMonth();
+    const latest = await fetchWithGrids();
     if (!latest.is_counting) draw(latest);
     return !latest.is_counting;
   });
@@ -71,7 +77,42 @@ function rangeText({ to_height: height, to_time_ms: timeMs, is_closed: isClosed 
   return `Counted up to block ${f.count(height)}, dated ${f.utcSecond(timeMs)} UTC. ${outlook}`;
 }
 
-function levelPanel(level, words, month) {
+/** Return the zones that each member's records claim; null if the node cannot add them up. */
+async function fetchGrids({ month, members }, signal) {
+  const [year, number] = month.split("-").map(Number);
+  const period = { from: `${month}-01`, until: f.utcDay(Date.UTC(year, number, 1)) };
+  const zonesOf = async ({ member_id: carrier }) => {
+    const { groups } = await fetchJson(`v1/records/figures${queryString({ carrier, by: "zone", ...period })}`, {
+      signal,
+    });
+    const claims = groups.zone.rows.map((row) => `${row.grid_zone ?? "no grid"} (${f.plural(row.records, "record")})`);
+    return [carrier, claims.join(", ") || "no records"];
+  };
+  return Promise.all(members.map(zonesOf)).catch(() => null);
+}
+
+function gridsView(level, grids) {
+  if (!grids) return h("p", { class: "note" }, "This node cannot list the grids that the records claim.");
+  return table(`Grids of ${level.name}`, [["Member"], ["Grids that its records claim"]], grids, { hidden: true });
+}
+
+function doubtNote({ text, command }) {
+  const remedy = command && [" An operator can propose its replacement with ", h("code", { class: "id" }, command)];
+  return h("p", { class: "banner" }, `${text}.`, remedy);
+}
+
+/** The sections that the reader has opened, which stay open after a visit to their calls. */
+const openSections = new Set();
+
+function ontoggle({ target }) {
+  if (target.open) openSections.add(target.dataset.section);
+  else openSections.delete(target.dataset.section);
+}
+
+function levelPanel(level, { results: { month }, words, not_established: allDoubts, carbon_levels: carbon, grids }) {
+  const doubts = allDoubts.filter((doubt) => doubt.level === level.name);
+  const verdictOf = (result) =>
+    doubts.some((doubt) => doubt.member_id === result.member_id) ? "not established" : result.verdict;
   const cells = (member, counts, day) => {
     const calls = (count) => {
       if (!counts[count]) return "0";
@@ -83,13 +124,13 @@ function levelPanel(level, words, month) {
   const memberRow = (result) => [
     link(`member/${result.member_id}`, result.member_id),
     ...cells(result.member_id, result, null),
-    h("span", { class: VERDICT_TAGS[result.verdict] ?? "tag" }, result.verdict),
+    h("span", { class: VERDICT_TAGS[verdictOf(result)] ?? "tag" }, verdictOf(result)),
   ];
   const daysOf = ({ member_id: member, days }) =>
     days.length > 0 &&
     h(
       "details",
-      null,
+      { "data-section": `${level.name} ${member}`, open: openSections.has(`${level.name} ${member}`), ontoggle },
       h("summary", null, `${member} by day`),
       table(
         `${level.name} of ${member} by day`,
@@ -100,7 +141,7 @@ function levelPanel(level, words, month) {
     );
   return panel(
     level.name,
-    h("p", null, words.join(" ")),
+    h("p", null, words[level.name].join(" ")),
     level.adopted_height !== null &&
       h(
         "p",
@@ -112,6 +153,8 @@ function levelPanel(level, words, month) {
     table(`${level.name} by member`, [["Member"], ...COUNT_COLUMNS, ["Verdict"]], level.members.map(memberRow), {
       hidden: true,
     }),
+    doubts.map(doubtNote),
+    carbon.includes(level.name) && gridsView(level, grids),
     h("p", null, h("a", { href: causesUrl(level.name, month) }, "Find the cause of your own bad calls")),
     level.members.filter((result) => result.user_covered).map(userRecordsNote),
     level.members.map(daysOf),

@@ -153,7 +153,7 @@ function figures(report) {
   const { month, total, customers, methods, estimates, left_out: omissions } = report;
   const parts = Object.entries(PARTS).filter(([name]) => name !== "undivided" || total.undivided);
   const download = (label, format) =>
-    downloadButton(label, `energy-${month.replace("..", "-to-")}.${format}`, () =>
+    downloadButton(label, `${report.member_id}-energy-${month.replace("..", "-to-")}.${format}`, () =>
       fetchFile(`v1/energy/export${queryString({ month, format })}`),
     );
   const rows = customers.map((each) => [

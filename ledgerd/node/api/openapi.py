@@ -21,6 +21,7 @@ from ledgerd.node.api.governance.routes import ROUTES as GOVERNANCE_ROUTES
 from ledgerd.node.api.ingest.routes import ROUTES as INGEST_ROUTES
 from ledgerd.node.api.levels.causes import ROUTES as LEVEL_CAUSE_ROUTES
 from ledgerd.node.api.levels.endpoints import ROUTES as LEVEL_ROUTES
+from ledgerd.node.api.levels.energy import ROUTES as ENERGY_ROUTES
 from ledgerd.node.api.messages.routes import ROUTES as MESSAGE_ROUTES
 from ledgerd.node.api.records.routes import ROUTES as RECORD_ROUTES
 from ledgerd.node.api.settlement_api import SettlementApi
@@ -72,6 +73,7 @@ _LEDGER_ROUTES: Final[tuple[Route, ...]] = (
     *GOVERNANCE_ROUTES,
     *LEVEL_ROUTES,
     *LEVEL_CAUSE_ROUTES,
+    *ENERGY_ROUTES,
     *CALL_ROUTES,
     *MESSAGE_ROUTES,
 )

@@ -24,6 +24,7 @@ from ledgerd.base.runtime.copies.scratch_files import OWN_COPIES
 from ledgerd.base.runtime.file_owner import SNAPSHOTS_DIRECTORY
 from ledgerd.intake.config.options import SPOOL_NAME
 from ledgerd.intake.vault.vault import Vault
+from ledgerd.levels.meter_readings import READINGS_FILE
 
 SPOOL_PATH_FILE: Final = "agent-spool"
 """Name of the file in a node's directory that has the path of its agent's spool."""
@@ -117,6 +118,7 @@ def freeze_parts(parts: BackupParts, *, with_chain: bool, is_running: bool = Tru
             # one of them.
             opened = stack.enter_context(parts.vault.freeze())
             short_lived += list_files(parts.vault.directory, "vault", "keys-*")
+            short_lived += list_files(parts.vault.directory, "vault", READINGS_FILE)
             long_lived += list_files(parts.vault.directory, "vault", "vault.sqlite")
         if parts.spool is not None:
             short_lived += spool_files(parts.spool, positions)

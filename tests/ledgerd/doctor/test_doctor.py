@@ -33,7 +33,7 @@ from ledgerd.base.schemas.governance import (
     SeenVoter,
     Struck,
 )
-from ledgerd.base.schemas.levels import Breach
+from ledgerd.base.schemas.levels import Breach, LevelWarning
 from ledgerd.cli.ctl.doctor import format_finding, summarize_findings
 from ledgerd.cli.ledgerctl import app
 from ledgerd.doctor.answers import (
@@ -1019,6 +1019,12 @@ def test_breach_is_one_warning_however_many_nodes_report_it() -> None:
     breach = Breach("good-calls", "2026-11", "beta", "beta is in breach of good-calls")
     (finding,) = told(Answers([node(name, breaches=[breach]) for name in NAMES]))
     assert (finding.level, finding.check, finding.what) == (Level.WARN, "levels", breach.text)
+
+
+def test_doubt_about_a_level_is_one_warning_with_its_command() -> None:
+    doubt = LevelWarning("good-calls", "beta", "good-calls is not established for beta", "ledgerctl level propose")
+    (finding,) = told(Answers([node(name, level_warnings=[doubt]) for name in NAMES]))
+    assert (finding.level, finding.what, doubt.command in finding.todo) == (Level.WARN, doubt.text, True)
 
 
 @pytest.mark.parametrize("has_the_block", [True, False])

@@ -20,7 +20,13 @@ class ModelLevel(NamedTuple):
     of: str
     covers: Callable[[CallRecord], bool]
     is_bad: Callable[[CallRecord], bool]
-    needs_measurements: bool = True
+    unmeasured_max: str = ""
+    cleanest_grid: str = ""
+
+    @property
+    def options(self) -> list[str]:
+        named = {"--of": self.of, "--unmeasured": self.unmeasured_max, "--cleanest-grid": self.cleanest_grid}
+        return [word for name, value in named.items() if value for word in (name, value)]
 
 
 def talk_ms(record: CallRecord) -> int:
@@ -34,6 +40,15 @@ def energy_mj(record: CallRecord) -> int:
     )
 
 
+def lacks_packets(record: CallRecord) -> bool:
+    return not record.packets_sent and not record.packets_received and record.quality.samples <= 1
+
+
+def is_below_floor(record: CallRecord) -> bool:
+    """Less than 2.5 W, by a whole millijoule or more."""
+    return record.energy.device_mj + record.energy.network_mj + 1 <= Fraction(5, 2) * talk_ms(record)
+
+
 def has_failed(record: CallRecord) -> bool:
     if record.answer_ms or 16 <= record.q850_cause <= 21:
         return False
@@ -45,26 +60,30 @@ LEVELS = {
         "mos < 3.6",
         "duration > 10s",
         lambda record: talk_ms(record) > 10_000,
-        lambda record: record.quality is None or record.quality.mean.mos_milli < 3_600,
+        lambda record: record.quality is None or record.quality.mean.mos_milli < 3_600 or lacks_packets(record),
     ),
     "low-carbon": ModelLevel(
         "carbon_per_minute > 2mg",
         "",
         lambda record: record.answer_ms > 0,
-        lambda record: record.energy is None or record.energy.co2_ug * 60_000 > 2_000 * talk_ms(record),
+        lambda record: (
+            record.energy is None
+            or record.energy.co2_ug * 60_000 > 2_000 * talk_ms(record)
+            or is_below_floor(record)
+            or record.energy.intensity_mg_per_kwh < 200_000
+        ),
+        cleanest_grid="200g",
     ),
     "frugal": ModelLevel(
-        "energy_per_minute >= 20J or loss > 1%",
+        "energy_per_minute >= 150001mJ",
         'service == "voice" or service == "video"',
         lambda record: record.answer_ms > 0 and record.service in {1, 2},
         lambda record: (
-            record.energy is None
-            or record.quality is None
-            or energy_mj(record) * 60_000 >= 20_000 * talk_ms(record)
-            or record.quality.mean.loss_ppm > 10_000
+            record.energy is None or energy_mj(record) * 60_000 >= 150_001 * talk_ms(record) or is_below_floor(record)
         ),
+        unmeasured_max="50%",
     ),
-    "delivered": ModelLevel("failed", "attempts", lambda _: True, has_failed, needs_measurements=False),
+    "delivered": ModelLevel("failed", "attempts", lambda _: True, has_failed),
 }
 
 
@@ -78,7 +97,8 @@ def random_record(random: Random, call: int, end_ms: int) -> CallRecord:
     energy = replace(
         record.energy,
         co2_ug=max(0, talk // 30 + random.randint(-1, 1)),
-        device_mj=max(0, talk // 3 + random.randint(-2, 1)),
+        device_mj=max(0, talk * 5 // 2 + random.choice([-1, 0, 0, 0, 1])),
+        intensity_mg_per_kwh=random.choice([199_999, 200_000, 200_000]),
         network_mj=0,
         server_mj=random.randint(0, 1),
         pue_milli=1_500,
@@ -89,12 +109,12 @@ def random_record(random: Random, call: int, end_ms: int) -> CallRecord:
         answer_ms=end_ms - talk if is_answered else 0,
         sip_code=200 if is_answered else random.choice([0, 404, 480, 486, 503, 603]),
         codec=0,
-        packets_sent=0,
+        packets_sent=random.choice([0, 1]),
         packets_received=0,
         octets_sent=0,
         octets_received=0,
         q850_cause=random.choice([0, 15, 16, 21, 22, 31, 127]),
-        quality=replace(quality, mean=mean) if random.random() < 0.7 else None,
+        quality=replace(quality, mean=mean, samples=random.randrange(4)) if random.random() < 0.7 else None,
         energy=energy if random.random() < 0.7 else None,
     )
     is_marked = random.random() < 0.15
@@ -106,7 +126,7 @@ def count(level: ModelLevel, records: Iterable[tuple[str, CallRecord]]) -> Count
     counts: Counter[tuple[str, str, str]] = Counter()
     for member_id, record in records:
         day = day_of(record)
-        is_unmeasured = level.needs_measurements and record.quality is None and record.energy is None
+        is_unmeasured = bool(level.unmeasured_max) and record.quality is None and record.energy is None
         if record.service == 6 or not level.covers(record):
             continue
         if is_users(record):

@@ -31,8 +31,9 @@ from ledgerd.levels.results import (
     verdict_of,
 )
 from ledgerd.levels.tally import BlockCounter, add_columns
+from ledgerd.remote.level_terms import Safeguards
 from ledgerd.remote.rule_translation import translate_rule
-from ledgerd.remote.service_level import make_level
+from ledgerd.remote.service_level import make_level, parse_limit
 from tests.ledgerd.audit.chains import SUBMIT_KEYS, make_record
 from tests.ledgerd.levels import model
 
@@ -64,6 +65,11 @@ def mixed_records(seed: int) -> list[CallRecord]:
     return [*records, replace(stream_record(), setup_ms=TIME_MS, answer_ms=TIME_MS + 1, end_ms=TIME_MS + 99_000)]
 
 
+def safeguards_of(level: model.ModelLevel) -> Safeguards:
+    unmeasured_max_ppm = parse_limit(level.unmeasured_max) if level.unmeasured_max else None
+    return Safeguards(least_intensity_mg_per_kwh=200_000, unmeasured_max_ppm=unmeasured_max_ppm)
+
+
 def total(conditions: Conditions, records: list[CallRecord]) -> LevelCounts:
     counter = BlockCounter([conditions])
     counter.add(block_of([*map(encode, records)]))
@@ -77,7 +83,10 @@ def test_levels_and_figures_equal_the_model(seed: int) -> None:
     records = mixed_records(seed)
     void = frozenset(range(5, 900, 17))
     levels = MonthLevels(
-        [AdoptedLevel(make_level(name, level.bad_text, 20_000, level.of)) for name, level in model.LEVELS.items()]
+        [
+            AdoptedLevel(make_level(name, level.bad_text, 20_000, level.of, safeguards=safeguards_of(level)))
+            for name, level in model.LEVELS.items()
+        ]
     )
     counter = BlockCounter(levels.counted)
     counter.add(block_of([*map(encode, records)], void))
@@ -139,7 +148,10 @@ def test_streams_are_covered_only_if_the_level_names_them() -> None:
 def test_own_chain_covers_only_records_with_energy() -> None:
     """There, the second record of a transit call has the quality of the first."""
     second = [make_record(0, end_ms=TIME_MS)]
-    shared, own = (make_level("green", "carbon > 1g", 0, is_own_chain=is_own) for is_own in (False, True))
+    shared, own = (
+        make_level("green", "carbon > 1g", 0, safeguards=Safeguards(least_intensity_mg_per_kwh=0), is_own_chain=is_own)
+        for is_own in (False, True)
+    )
     assert total(Conditions.of_level(shared), second)[:3] == (1, 1, 0)
     assert total(Conditions.of_level(own), second)[:3] == (0, 0, 1)
 

@@ -15,10 +15,11 @@ from ledger.util.time_units import HOUR_MS
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.carrier.assurance.traffic.conversion import WITH_FACTORS, format_sum, prepare_factors
 from ledgerd.carrier.assurance.traffic.exchange_rates import ExchangeRates
-from ledgerd.carrier.assurance.traffic.figures import MJ_PER_WH, UG_PER_G, TrafficFigures, figures_of, figures_sql
+from ledgerd.carrier.assurance.traffic.figures import TrafficFigures, figures_of, figures_sql
 from ledgerd.carrier.assurance.traffic.selection import Selection
 from ledgerd.carrier.assurance.traffic.sums import ADDED, DIMENSIONS, KEPT_APART, SIDES, UNSUMMED, moves_sql, table_for
 from ledgerd.carrier.assurance.traffic.table import TrafficTable
+from ledgerd.levels.energy_report import EnergyByMethod
 from ledgerd.rating.periods import format_day
 
 Interval = Literal["hour", "day", "month"]
@@ -52,50 +53,6 @@ class Omission(msgspec.Struct, frozen=True):
 
     kind: Literal["exchange_rate", "margin", "energy", "chain", "updating", "dropped", "not_recorded", "moved"]
     text: str
-
-
-class EnergyByMethod(msgspec.Struct, frozen=True):
-    """The estimated energy of the calls for which it was calculated in one way."""
-
-    method: str
-    boundary: str
-    grid_zone: str
-    intensity_table: str
-    answered: int
-    energy_wh: float
-    co2e_g: float
-    device_class: str
-    """The assumed end device; empty for calls that release 1.3 recorded."""
-    server_wh: float | None
-    """With ``server_co2e_g``, the part of the carrier's own servers; null for calls that release 1.3 recorded."""
-    server_co2e_g: float | None
-
-    @classmethod
-    def of_sums(cls, name: str, answered: int, energy_mj: int, co2_ug: int, server_mj: int) -> EnergyByMethod:
-        """Return the energy of some calls. name: as in ``LegFacts.energy_method``."""
-        method, boundary, zone, intensities, *device = name.split(",")
-        # All parts of a call have the same grid.
-        server_co2_ug = round(co2_ug * server_mj / energy_mj) if energy_mj else 0
-        return cls(
-            method=method,
-            boundary=boundary,
-            grid_zone=zone,
-            intensity_table=intensities,
-            answered=answered,
-            energy_wh=round(energy_mj / MJ_PER_WH, 6),
-            co2e_g=co2_ug / UG_PER_G,
-            device_class=device[0] if device else "",
-            server_wh=round(server_mj / MJ_PER_WH, 6) if device else None,
-            server_co2e_g=server_co2_ug / UG_PER_G if device else None,
-        )
-
-    def describe(self) -> str:
-        """Return these figures and their method as a sentence."""
-        method = ", ".join(
-            filter(None, (self.method, self.boundary, self.grid_zone, self.intensity_table, self.device_class))
-        )
-        servers = "" if self.server_wh is None else f", of which own servers {self.server_wh} Wh"
-        return f"Energy: {self.energy_wh} Wh by {method}, estimated{servers}."
 
 
 class TrafficReport(msgspec.Struct, frozen=True, kw_only=True):

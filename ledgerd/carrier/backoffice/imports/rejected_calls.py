@@ -23,12 +23,12 @@ from ledgerd.base.http.routes import Content, Parameter, Route, file_response
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.schemas.types import Count
+from ledgerd.base.tables.rendering import render_csv
 from ledgerd.base.tables.workbooks import escape_formula
 from ledgerd.carrier.backoffice.imports.import_progress import format_file_id
 from ledgerd.carrier.backoffice.imports.rejected_rows import cells_in, file_of, rejection_of
 from ledgerd.carrier.backoffice.imports.replacing import withdraw_replaced_calls
 from ledgerd.carrier.backoffice.payments.money_routes import author_of
-from ledgerd.carrier.billing.books.table_files import render_csv
 from ledgerd.carrier.installation.activity import record_activity
 from ledgerd.carrier.mediation.duplicates.recorded_copies import RecordedCopy
 from ledgerd.carrier.mediation.duplicates.same_call import DOUBT, DOUBT_DETAILS, IDENTICAL_ROWS

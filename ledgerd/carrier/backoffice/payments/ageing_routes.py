@@ -16,10 +16,10 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.base.http.errors import ServiceDown
 from ledgerd.base.http.routes import Binary, Content, Parameter, Route
 from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.tables.rendering import render_csv, render_workbook
 from ledgerd.carrier.backoffice.payments.journal_routes import WORKBOOK, download
 from ledgerd.carrier.backoffice.payments.money_routes import MONEY
 from ledgerd.carrier.billing.books.ageing import AGEING_COLUMNS, age_balances, ageing_rows
-from ledgerd.carrier.billing.books.table_files import render_csv, render_workbook
 from ledgerd.carrier.billing.books.views import AgedBalances
 from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.json_requests import read_query

@@ -18,6 +18,7 @@ from ledgerd.base.http.routes import Binary, Content, Parameter, Route
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.typed_numbers import mask_telephone_numbers
 from ledgerd.base.schemas.types import MemberName
+from ledgerd.base.tables.rendering import render_csv, render_workbook
 from ledgerd.carrier.backoffice.payments.journal_routes import WORKBOOK, check_range, download
 from ledgerd.carrier.backoffice.payments.money_routes import (
     MONEY,
@@ -41,7 +42,6 @@ from ledgerd.carrier.billing.books.movements import entry_movement
 from ledgerd.carrier.billing.books.records import Entry, MonthlyFee
 from ledgerd.carrier.billing.books.replay import AccountKey
 from ledgerd.carrier.billing.books.requests import EntryRequest, MonthlyFeeRequest, ShortText, choose_currency
-from ledgerd.carrier.billing.books.table_files import render_csv, render_workbook
 from ledgerd.carrier.billing.books.views import HeldAmount, MonthlyFeeView, OwnFigure, StatementOfAccount
 from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json, read_query

@@ -18,6 +18,7 @@ from ledger.texts import Setting, Text
 from ledgerd.base.http.errors import ServiceDown
 from ledgerd.base.http.routes import Binary, Content, Parameter, Route
 from ledgerd.base.schemas.types import MemberName
+from ledgerd.base.tables.rendering import render_csv, render_workbook
 from ledgerd.carrier.backoffice.payments.money_routes import MONEY, author_of, check_partner
 from ledgerd.carrier.billing.books.books import CarrierBooks
 from ledgerd.carrier.billing.books.double_entry import (
@@ -30,7 +31,6 @@ from ledgerd.carrier.billing.books.double_entry import (
 from ledgerd.carrier.billing.books.journal import JournalRow, list_journal
 from ledgerd.carrier.billing.books.records import AccountNames, AccountRole
 from ledgerd.carrier.billing.books.requests import ShortText
-from ledgerd.carrier.billing.books.table_files import render_csv, render_workbook
 from ledgerd.carrier.billing.books.views import UnbilledAmounts
 from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json, read_query

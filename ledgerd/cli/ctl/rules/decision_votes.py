@@ -16,6 +16,7 @@ from ledger.readable_json import to_readable
 from ledger.rules.written_rule_compiler import HAS_SINCE
 from ledger.state.decision import Decision, decision_id_of
 from ledger.util.time_units import DAY_MS
+from ledgerd.base.runtime.clock import format_time
 from ledgerd.cli.common.output import escape_controls, print_json, print_line
 from ledgerd.cli.ctl.halt_check import check_seats
 from ledgerd.cli.ctl.signing import GovernanceOptions
@@ -24,6 +25,7 @@ from ledgerd.remote.decision_text import describe_changes
 from ledgerd.remote.decisions import RuleChangeRequest, find_decision, make_decision, submit_signature
 from ledgerd.remote.governance import TransactionSubmitter
 from ledgerd.remote.quorum import member_weights, missing_approval_lines
+from ledgerd.remote.votes import decision_period_ms
 
 OPEN_MS: Final = 30 * DAY_MS
 """How long a vote on a rule or a level stays open after its earliest date."""
@@ -103,13 +105,33 @@ def approve_decision(
         print_json({"decision_id": decision_id, "member_id": member_id, "is_withdrawal": False, "withdrawn": withdrawn})
         return
     typer.echo(f"{member_id} approves decision {decision_id}")
-    for entry in signer.get("/v1/decisions")["decisions"]:
-        if entry["decision_id"] == decision_id:
-            for line in missing_approval_lines(member_weights(signer.get("/v1/members")), entry["wanted_by"]):
-                typer.echo(line)
-    typer.echo(
-        f"Members can review it with ledgerctl proposals, and approve it with ledgerctl approve {decision_id[:16]}"
-    )
+    _print_outcome(signer, decision, decision_id)
+
+
+def _print_outcome(signer: TransactionSubmitter, decision: Decision, decision_id: str) -> None:
+    """Say whose approval is missing, or that the vote has passed."""
+    state = signer.get("/v1/decisions")
+    entry = next((entry for entry in state["decisions"] if entry["decision_id"] == decision_id), None)
+    if entry is None:
+        # It is no longer open, so it, or a rival with the same number, has taken effect.
+        if _is_in_force(decision, state):
+            typer.echo("The vote has passed, and the change is in force")
+        else:
+            typer.echo("The decision is no longer open. Run ledgerctl proposals to see why")
+    elif lines := missing_approval_lines(member_weights(signer.get("/v1/members")), entry["wanted_by"]):
+        lines.append(
+            f"Members can review it with ledgerctl proposals, and approve it with ledgerctl approve {decision_id[:16]}"
+        )
+        typer.echo("\n".join(lines))
+    elif decision.first_epoch > state["epoch"]:
+        earliest_ms = decision_period_ms(entry["decision"], state)[0]
+        typer.echo(f"The vote has passed. The change takes effect at {format_time(earliest_ms)}")
+    else:
+        typer.echo("The vote has passed. The change takes effect shortly")
+
+
+def _is_in_force(decision: Decision, state: dict[str, Any]) -> bool:
+    return state["protocol"]["decisions"] >= decision.number and not ChainRules.in_force(state).changes_of(decision)
 
 
 def announce_effect_on_others(state: dict[str, Any], decision: Decision, member_id: str) -> list[Decision]:

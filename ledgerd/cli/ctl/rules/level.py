@@ -6,31 +6,31 @@ Source: docs/operate/service-levels.md.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
-from typing import Annotated, Any, Final
+from typing import Annotated, Final
 from urllib.parse import urlencode
 
 import msgspec
 import typer
 
-from ledger.errors import ConfigError, FieldError
-from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.audit.chain.month_blocks import is_month
-from ledgerd.base.schemas.levels import LevelMonth, LevelResult, MonthResults
+from ledger.errors import ConfigError, LedgerError
+from ledger.genesis import GENESIS_BYTES_MAX, Genesis, genesis_from_json
+from ledger.util.time_units import DAY_MS
+from ledgerd.audit.chain.month_blocks import is_month, month_span_ms
+from ledgerd.base.schemas.levels import LevelMonth, MonthResults
 from ledgerd.cli.common.command_groups import command_group
-from ledgerd.cli.common.level_output import print_results, result_rows
+from ledgerd.cli.common.level_output import print_grids, print_results
 from ledgerd.cli.common.options import expand_option_classes
-from ledgerd.cli.common.output import print_json, print_line, print_rows
+from ledgerd.cli.common.output import print_json, print_line
 from ledgerd.cli.ctl.rules.decision_votes import OPEN_MS, AfterDays, ProposalOptions, propose_decision
+from ledgerd.cli.ctl.rules.level_options import SafeguardOptions, parse_levels
+from ledgerd.cli.ctl.rules.level_trial import describe_settings_below, print_trial, run_trial
 from ledgerd.cli.ctl.rules.level_why import why
 from ledgerd.cli.ctl.signing import GovernanceOptions, KeyFile
-from ledgerd.levels.counting_loop import Conditions
-from ledgerd.levels.results import level_result
-from ledgerd.levels.tally import BlockCounter, MonthTally
+from ledgerd.levels.established import Judge
 from ledgerd.remote.api_client import ApiFault, Client
 from ledgerd.remote.decisions import RuleChangeRequest
-from ledgerd.remote.exported_chain import height_since, open_export
-from ledgerd.remote.service_level import Level, explain_level, make_level, parse_limit
+from ledgerd.remote.level_terms import uses_energy
+from ledgerd.remote.service_level import Level, explain_level, format_limit, reasons_of, tested_paths
 
 level_app = command_group("Vote on service levels, and see which members meet them.")
 
@@ -49,7 +49,7 @@ Coverage = Annotated[
         help="The calls that the level covers, e.g. 'duration > 10s' or attempts. [default: answered calls]",
     ),
 ]
-ARGUMENTS: Final = {"name": "NAME", "bad": "BAD", "of": "--of", "max": "--max"}
+TRIAL_HOURS: Final = 24
 RETRY_DELAY_S: Final = 0.2
 
 
@@ -63,6 +63,7 @@ def propose(
     of: Coverage = "",
     after_days: AfterDays = 7,
     *,
+    safeguards: SafeguardOptions,
     at: ProposalOptions,
 ) -> None:
     """Propose a service level. It replaces any existing level with the same name.
@@ -70,9 +71,17 @@ def propose(
     Example: ledgerctl level propose good-calls 'mos<3.6' --max 2% --of 'duration>10s' --governance-key govern.pem
     """
     signer = at.signer(key)
-    level = _parse_level(name, bad, limit, of, signer.get)
-    typer.echo("\n".join(explain_level(level)), err=at.as_json)
-    propose_decision(signer, RuleChangeRequest(0, "keep", (), after_days * DAY_MS, OPEN_MS, (level.to_rule(),)), at)
+    levels = parse_levels(name, bad, limit=limit, of=of, options=safeguards, get=signer.get)
+    typer.echo("\n".join(_explain(levels, safeguards)), err=at.as_json)
+    if not at.as_json:
+        try:
+            print_trial(signer.clients[0], run_trial(signer.clients[0], levels, TRIAL_HOURS))
+        except LedgerError as error:
+            # A token that may vote need not be allowed to read the chain.
+            typer.echo(f"Warning: the level was not tried on recent records: {error.sentence()}", err=True)
+        print_line("")
+    written = tuple(level.to_rule() for level in levels)
+    propose_decision(signer, RuleChangeRequest(0, "keep", (), after_days * DAY_MS, OPEN_MS, written), at)
 
 
 @level_app.command("try")
@@ -81,8 +90,9 @@ def try_out(
     bad: BadCalls,
     limit: Limit,
     of: Coverage = "",
-    hours: Annotated[int, typer.Option(min=1, max=24 * 35, help="Hours of recent records to test.")] = 24,
+    hours: Annotated[int, typer.Option(min=1, max=24 * 35, help="Hours of recent records to test.")] = TRIAL_HOURS,
     *,
+    safeguards: SafeguardOptions,
     at: GovernanceOptions,
 ) -> None:
     """Show how each member would have done on a level. Exits with status 1 if any would have breached it.
@@ -90,15 +100,17 @@ def try_out(
     Example: ledgerctl level try 'mos<3.6' --max 2%
     """
     client = at.client()
-    level = _parse_level("level", bad, limit, of, client.get)
-    first_height = height_since(client, client.get("/v1/head")["final"]["time_ms"] - hours * HOUR_MS)
-    results = _count_since(client, level, first_height)
+    levels = parse_levels("level", bad, limit=limit, of=of, options=safeguards, get=client.get)
+    trial = run_trial(client, levels, hours)
     if at.as_json:
-        print_json({"first_height": first_height, "max_ppm": level.max_ppm, "members": msgspec.to_builtins(results)})
+        members, *caps = msgspec.to_builtins(list(trial.results.values()))
+        document = {"first_height": trial.first_height, "max_ppm": levels[0].max_ppm, "members": members}
+        print_json(document | {"reasons": trial.reasons, "unmeasured": caps[0] if caps else None})
     else:
-        typer.echo("\n".join([*explain_level(level), "", f"Records since block {first_height:,}:"]))
-        print_rows(result_rows(level.max_ppm, results), empty="none")
-    raise typer.Exit(1 if any(result.verdict == "breached" for result in results) else 0)
+        typer.echo("\n".join(_explain(levels, safeguards)))
+        print_trial(client, trial)
+    verdicts = {result.verdict for results in trial.results.values() for result in results}
+    raise typer.Exit(1 if "breached" in verdicts else 0)
 
 
 @level_app.command("list")
@@ -115,10 +127,15 @@ def list_levels(
         print_line("no service levels")
         return
     results = fetch_month(client, month, where="--month")
+    judge = Judge.of_month(fetch_genesis(client), results)
     if at.as_json:
-        print_json(msgspec.to_builtins(results))
+        doubts = msgspec.to_builtins(judge.doubts(results.levels))
+        print_json({**msgspec.to_builtins(results), "not_established": doubts})
     else:
-        print_results(results)
+        from_ms, until_ms = month_span_ms(results.month)
+        period = {"from": str(from_ms), "until": str(until_ms)}
+        members = [figures.member_id for figures in results.members]
+        print_results(results, judge, after_level=lambda level: print_grids(client, level, members, period))
 
 
 level_app.command("why")(why)
@@ -130,6 +147,23 @@ def drop(name: LevelName, key: KeyFile, after_days: AfterDays = 7, *, at: Propos
     """Propose removing a service level. The month in which that takes effect is no longer judged by it."""
     request = RuleChangeRequest(0, "keep", (), after_days * DAY_MS, OPEN_MS, dropped_levels=(name,))
     propose_decision(at.signer(key), request, at)
+
+
+def fetch_genesis(client: Client) -> Genesis:
+    """Return the genesis of a node's chain. Raises LedgerError."""
+    return genesis_from_json(client.get_bytes("/v1/genesis", bytes_max=GENESIS_BYTES_MAX), where=client.url)
+
+
+def _explain(levels: list[Level], safeguards: SafeguardOptions) -> list[str]:
+    level, *caps = levels
+    sentences = explain_level(level)
+    sentences += [
+        f"A second level, {cap.name}, allows at most {format_limit(cap.max_ppm)} of such records." for cap in caps
+    ]
+    has_floor = uses_energy(tested_paths(level)) and len(reasons_of(level)) > 1
+    if has_floor and (settings := describe_settings_below(safeguards.least_power_mw)):
+        sentences.append(settings)
+    return sentences
 
 
 def fetch_month(client: Client, month: str, member_id: str = "", *, where: str) -> MonthResults:
@@ -152,26 +186,3 @@ def fetch_month(client: Client, month: str, member_id: str = "", *, where: str) 
             typer.echo(f"Waiting for the node to count {answer.results.month}", err=True)
             is_announced = True
         time.sleep(RETRY_DELAY_S)
-
-
-def _parse_level(name: str, bad: str, limit: str, of: str, get: Callable[[str], Any]) -> Level:
-    """Return the level for the node's chain. Raises ConfigError with what to do about a mistake."""
-    try:
-        level = make_level(name, bad, parse_limit(limit), of)
-        # Asked last, so that a mistake is reported without a node.
-        if get("/v1/governance").get("is_own_chain"):
-            level = make_level(name, bad, level.max_ppm, of, is_own_chain=True)
-    except FieldError as error:
-        raise ConfigError.from_error(error, where=ARGUMENTS.get(error.where, error.where)) from None
-    return level
-
-
-def _count_since(client: Client, level: Level, first_height: int) -> list[LevelResult]:
-    conditions = Conditions.of_level(level)
-    counter = BlockCounter([conditions])
-    with open_export(client, first_height) as source:
-        for block in source.blocks():
-            counter.add(block)
-    cells = {cell: row for month in counter.tallies()[conditions].months.values() for cell, row in month.cells.items()}
-    by_member = MonthTally(cells).by_member()
-    return [level_result(level, member_id, own, is_partial=False) for member_id, own in by_member.items()]

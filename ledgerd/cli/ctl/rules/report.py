@@ -11,14 +11,16 @@ from typing import Annotated
 import typer
 
 from ledger.errors import ConfigError
-from ledger.genesis import GENESIS_BYTES_MAX, chain_id_of, genesis_from_json
+from ledger.genesis import chain_id_of
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.base.schemas.levels import MonthResults
 from ledgerd.cli.common.options import NodeAccessOptions, expand_option_classes
 from ledgerd.cli.common.output import print_line, write_new_file
-from ledgerd.cli.ctl.rules.level import fetch_month
+from ledgerd.cli.ctl.rules.level import fetch_genesis, fetch_month
 from ledgerd.cli.ctl.signing import SubmitKeyFile
+from ledgerd.levels.energy_sources import describe_without_records
+from ledgerd.levels.established import Judge, describe_doubt
 from ledgerd.levels.report_file import (
     BlockProof,
     Report,
@@ -31,7 +33,7 @@ from ledgerd.levels.report_pdf import report_pdf
 from ledgerd.levels.report_tables import report_csv
 from ledgerd.levels.results import describe_range, describe_result
 from ledgerd.levels.tally import month_of
-from ledgerd.remote.api_client import Client
+from ledgerd.remote.api_client import ApiFault, Client
 from ledgerd.remote.exported_chain import open_export
 from ledgerd.remote.governance import TransactionSubmitter
 
@@ -59,14 +61,21 @@ def report(
     results = fetch_month(client, month, member_id, where="YYYY-MM")
     if month_of(results.to_time_ms // DAY_MS) < month:
         raise ConfigError("the chain has not reached this month", where="YYYY-MM", actual=month)
-    genesis = genesis_from_json(client.get_bytes("/v1/genesis", bytes_max=GENESIS_BYTES_MAX), where=client.url)
+    genesis = fetch_genesis(client)
     key_id = signer.key.key_id.hex()
     key_proof = client.get(f"/v1/state?key=key/{key_id}")
     blocks = _prove_blocks(client, results, key_proof["final"]["header"]["height"])
     signed = sign_report(Report(chain_id_of(genesis).hex(), member_id, key_id, results), signer.key, key_proof, blocks)
     # A report that its recipient would reject is not written.
     verify_report(read_report_file(signed), genesis)
-    contents = report_pdf(results, genesis, paths[-1].name), report_csv(results), signed
+    try:
+        assumptions = client.get(f"/v1/energy?month={month}&member={member_id}")["assumptions"]
+    except ApiFault:
+        # The node is of an earlier release, or has no records table.
+        assumptions = describe_without_records(genesis)
+    judge = Judge.of_month(genesis, results)
+    pdf = report_pdf(results, genesis, assumptions, paths[-1].name)
+    contents = pdf, report_csv(results, judge, assumptions), signed
     try:
         out.mkdir(parents=True, exist_ok=True)
     except OSError as error:
@@ -75,7 +84,9 @@ def report(
         write_new_file(str(path), data, force=is_forced)
     for level in results.levels:
         (result,) = level.members
-        print_line(f"{level.name}: {result.verdict}: {describe_result(level.max_ppm, result)}")
+        print_line(f"{level.name}: {judge.verdict(level, result)}: {describe_result(level.max_ppm, result)}")
+    for doubt in judge.doubts(results.levels):
+        print_line(describe_doubt(doubt))
     print_line(describe_range(results))
     print_line(f"Wrote {', '.join(map(str, paths))}")
 

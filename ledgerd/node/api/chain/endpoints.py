@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+from contextlib import suppress
 from functools import partial
 from typing import Annotated, Final
 
@@ -11,11 +12,14 @@ import msgspec
 from aiohttp import web
 
 from ledger.cdr import CallRecord, read_record, record_key_of
-from ledger.errors import EncodingError
+from ledger.errors import EncodingError, LedgerError
 from ledger.genesis import genesis_to_json
 from ledger.readable_json import to_readable
 from ledger.rules.record_flags import DISTANCE_KM_MAX, flags_of
+from ledger.rules.written_rule_compiler import compile_flagging_rules
+from ledger.state.transition import block_time_ms
 from ledger.storage.leveldb import RESERVE_BYTES
+from ledger.util.time_units import DAY_MS
 from ledgerd.base.http.errors import NotFound
 from ledgerd.base.http.json_responses import json_response
 from ledgerd.base.http.probes import readiness_response
@@ -24,12 +28,14 @@ from ledgerd.base.schemas import chain as schemas
 from ledgerd.base.schemas.types import JsonObject, Readable
 from ledgerd.intake.vault.expired_records import ExpiredRecord, find_expired
 from ledgerd.intake.vault.void_transactions import read_setup_time
+from ledgerd.levels.tally import month_of
 from ledgerd.node.api import views
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.context import CONTEXT, Context
 from ledgerd.node.api.ingest.record_parsing import private_part_view
+from ledgerd.node.api.month_levels import levels_of_month
 from ledgerd.node.core.monitoring.node_status import KEY_REFUSED, NodeStatus, PeerInfo
-from ledgerd.remote.service_level import level_of
+from ledgerd.remote.service_level import Level, level_of
 
 TX_ID: Final = re.compile("[0-9a-f]{64}")
 STATUSES_MAX: Final = 64
@@ -128,7 +134,7 @@ async def record_document(
         promise=views.transaction_status_view(node, tx_id, index),
         record=to_readable(record),
         flags=[schemas.Flag(*flag) for flag in flags_of(record, distance_km=distance_km)],
-        written_flags=_written_flags(node, record),
+        written_flags=await _written_flags(node, record),
     )
     if expired is not None:
         document.promise.state = "expired"
@@ -241,7 +247,20 @@ def distance_km(request: web.Request) -> int | None:
     return int(text)
 
 
-def _written_flags(node: Backend, record: CallRecord) -> list[str]:
-    """Return the names of the rules that flag a record, and of the levels whose rules do."""
-    level_names = {rule.name: level.name for rule in node.engine.head.chain.state.written if (level := level_of(rule))}
-    return [level_names.get(name, name) for name in node.rules.written_flags(record)]
+async def _written_flags(node: Backend, record: CallRecord) -> list[str]:
+    """Return the names of the rules that flag a record, and of the levels of its month whose rules do."""
+    head = node.engine.head.chain
+    level_rules = {rule.name: level for rule in head.state.written if (level := level_of(rule))}
+    flags = node.rules.written_flags(record)
+    month = month_of(record.setup_ms // DAY_MS)
+    if month >= month_of(block_time_ms(node.genesis, max(0, head.slot)) // DAY_MS):
+        return [level_rules[name].name if name in level_rules else name for name in flags]
+    levels: list[Level] = []
+    # The record is shown even if the node lacks the blocks with that month's levels.
+    with suppress(LedgerError):
+        levels = await levels_of_month(node, month)
+    level_flags = compile_flagging_rules([level.to_rule() for level in levels])(record)
+    return [
+        *(name for name in flags if name not in level_rules),
+        *(level.name for level in levels if level.to_rule().name in level_flags),
+    ]

@@ -19,7 +19,7 @@ from ledgerd.node.api.context import CONTEXT
 from ledgerd.node.api.governance.endpoints import decisions_view, proposals_view
 from ledgerd.node.api.governance.lapsed_votes import LAPSED_VOTES
 from ledgerd.node.api.levels.counting_job import COUNTING_JOB
-from ledgerd.node.api.levels.current_month import breaches_of
+from ledgerd.node.api.levels.current_month import breaches_of, warnings_of
 from ledgerd.node.api.views import block_position_view
 from ledgerd.remote.rule_words import rule_consequences, rule_in_words
 from ledgerd.remote.service_level import explain_level, level_of, levels_in
@@ -40,6 +40,7 @@ async def get_governance(request: web.Request) -> schemas.Governance:
         written=[_rule_view(rule) for rule in state.written if level_of(rule) not in levels],
         levels=[ExplainedLevel(level.name, level.max_ppm, explain_level(level)) for level in levels],
         breaches=breaches_of(node, request.app[COUNTING_JOB]),
+        level_warnings=warnings_of(node, request.app[COUNTING_JOB]),
         is_own_chain=request.app[CONTEXT].parts.has_own_accounts,
         votes=votes_of(node),
         lapsed=request.app[LAPSED_VOTES].recent(),

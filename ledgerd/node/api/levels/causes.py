@@ -18,6 +18,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from aiohttp import web
+from msgspec import Meta
 
 from ledger.errors import ArchiveUnavailable, FieldError
 from ledger.state.daily_record_digests import AHEAD_SLOTS
@@ -28,7 +29,6 @@ from ledgerd.base.http.errors import Overloaded
 from ledgerd.base.http.routes import Parameter, Route, text
 from ledgerd.base.runtime.tasks import cancel_tasks
 from ledgerd.base.schemas.levels import LevelCauses, LevelCausesAnswer, LevelDay
-from ledgerd.base.schemas.types import matching
 from ledgerd.intake.vault.call_destinations import shown_digits
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.levels.causes import ERASED, UNKNOWN, CauseCounter, PrivateGroups
@@ -38,7 +38,8 @@ from ledgerd.levels.tally import MonthTally, date_of, day_of, judge_calls, month
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.context import CONTEXT
 from ledgerd.node.api.levels.counting_job import COUNTING_JOB, PAUSE_S, CountingJob, find_month_blocks
-from ledgerd.node.api.levels.endpoints import WAIT_S, find_level, stored_final
+from ledgerd.node.api.levels.endpoints import WAIT_S
+from ledgerd.node.api.month_levels import find_level, stored_final
 from ledgerd.node.api.records.own_fields import ends_of, is_erased, require_vault
 from ledgerd.node.api.vault_reader import VaultReader
 from ledgerd.remote.service_level import Level
@@ -53,12 +54,12 @@ PREFIX_DIGITS: Final = 4
 """Enough for a country code and an area or a mobile network."""
 ANALYSES_MAX: Final = 4
 ABANDONED_S: Final = 10.0
-_DAY_PATTERN: Final = "[2-9][0-9]{3}-[0-9]{2}-[0-9]{2}"
+_DAY_PATTERN: Final = "[0-9]{4}-[0-9]{2}-[0-9]{2}"
 _HASH_RANGE: Final = 1 << 32
 
 
 class _Question(NamedTuple):
-    level: str
+    level: Level
     days: range
     """Since 1970."""
 
@@ -111,7 +112,7 @@ class Analyses:
     async def _analyse(self, question: _Question, vault_reader: VaultReader) -> LevelCauses:
         node = self._node
         member_id = node.member_id or ""
-        level = await find_level(node, question.level, month_of(question.days[-1]))
+        level = question.level
         counted = await self._count_days(level, member_id, question.days)
         covered = sum(day.covered for day in counted.days)
         counter = CauseCounter(member_id, partial(_find_groups, vault_reader.vault))
@@ -228,19 +229,19 @@ async def get_level_causes(request: web.Request) -> LevelCausesAnswer:
 
     The level is the one in force at the end of the last day's month. Repeat the request while `is_counting` is true.
     """
-    vault_reader = require_vault(request)
+    request.app[CONTEXT].tokens.require(request, "private")
     if "level" not in request.query:
         raise FieldError("a level is required", where="level")
     node = request.app[CONTEXT].node
     today = block_time_ms(node.genesis, max(0, node.engine.final.slot)) // DAY_MS
     last = _read_day(request, "to", today)
-    first = _read_day(request, "from", month_span_ms(month_of(last))[0] // DAY_MS)
+    first = _read_day(request, "from", min(last, month_span_ms(month_of(last))[0] // DAY_MS))
     if first > last:
         raise FieldError("the first day is after the last", where="from", expected=f"{date_of(last)} or earlier")
     if last - first >= DAYS_MAX:
         raise FieldError("the period is too long", where="from", expected=f"at most {DAYS_MAX} days")
-    question = _Question(request.query["level"], range(first, last + 1))
-    causes = await request.app[ANALYSES].wait_for(question, vault_reader)
+    question = _Question(await find_level(node, request.query["level"], month_of(last)), range(first, last + 1))
+    causes = await request.app[ANALYSES].wait_for(question, require_vault(request))
     return LevelCausesAnswer(is_counting=causes is None, causes=causes)
 
 
@@ -254,7 +255,7 @@ def _read_day(request: web.Request, name: str, default: int) -> int:
     raise FieldError("invalid day", where=name, expected="YYYY-MM-DD", actual=day)
 
 
-_DAY: Final = text(matching(f"^{_DAY_PATTERN}$", "2026-11-21"))
+_DAY: Final = text(Meta(extra_json_schema={"format": "date"}, examples=["2026-11-21"]))
 ROUTES: Final = (
     Route(
         "GET",

@@ -7,8 +7,11 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from ledgerd.base.schemas.levels import Breach, LevelResult, MonthResults
+from ledger.util.time_units import DAY_MS
+from ledgerd.base.schemas.levels import Breach, LevelResult, LevelWarning, MonthResults
 from ledgerd.levels.counting_loop import TRAFFIC, Conditions
+from ledgerd.levels.established import Judge
+from ledgerd.levels.measured_shares import find_collapses
 from ledgerd.levels.results import (
     AdoptedLevel,
     CountedRange,
@@ -56,6 +59,16 @@ def breaches_of(node: Backend, job: CountingJob) -> list[Breach]:
     """Return the breaches to warn of."""
     month = current_month(node, job)
     return [] if month is None else month.breaches
+
+
+def warnings_of(node: Backend, job: CountingJob) -> list[LevelWarning]:
+    """Return the levels that are not established, and the collapses of a member's measured share."""
+    month = current_month(node, job)
+    if month is None:
+        return []
+    traffic = job.tallies[TRAFFIC]
+    collapses = () if month.results.is_partial else find_collapses(traffic.tally, traffic.to_time_ms // DAY_MS)
+    return [*Judge.of_month(node.genesis, month.results).doubts(month.results.levels), *collapses]
 
 
 def _sentence(level: Level, month: str, result: LevelResult) -> str:

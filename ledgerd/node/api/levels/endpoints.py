@@ -11,29 +11,32 @@ from typing import Final
 
 from aiohttp import hdrs, web
 
-from ledger.errors import ArchiveUnavailable, EncodingError
+from ledger.errors import ArchiveUnavailable, EncodingError, LedgerError
 from ledger.state.transition import ChainState, block_time_ms
 from ledger.util.time_units import DAY_MS
 from ledgerd.audit.chain.month_blocks import MONTH_PATTERN, is_month
-from ledgerd.audit.chain.raw_blocks import read_final_block_range
 from ledgerd.base.http.errors import NotFound, Overloaded
 from ledgerd.base.http.routes import Parameter, Route, file_response, text
 from ledgerd.base.runtime.logs import run_in_background
 from ledgerd.base.runtime.tasks import cancel_tasks
 from ledgerd.base.schemas.levels import LevelMonth
 from ledgerd.base.schemas.types import MemberName, matching
+from ledgerd.levels.energy_sources import describe_without_records
+from ledgerd.levels.established import Judge
 from ledgerd.levels.level_history import StoredVotes, read_final_header
 from ledgerd.levels.results import CountedRange, MonthLevels, level_in, month_results, only_member
 from ledgerd.levels.tally import Tally, month_of
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.context import CONTEXT
 from ledgerd.node.api.levels.counting_job import COUNTING_JOB, CountingJob, MonthBlocks, find_month_blocks
+from ledgerd.node.api.levels.energy import read_member_energy
 from ledgerd.node.api.levels.metrics import LevelMetrics
-from ledgerd.remote.service_level import Level, explain_level
+from ledgerd.node.api.month_levels import stored_final
+from ledgerd.remote.level_terms import CARBON_FIELD
+from ledgerd.remote.service_level import explain_level, tested_paths
 
 WAIT_S: Final = 2.0
 """How long a request waits for the counts, before it answers with those so far."""
-WRITE_POLL_S: Final = 0.005
 
 
 def set_up(app: web.Application) -> None:
@@ -68,30 +71,15 @@ async def get_report(request: web.Request) -> web.Response:
     answer = await _count_month(request, month, member_id)
     if answer.is_counting:
         raise Overloaded("the node is still counting this month", hint="Retry in a minute")
-    pdf = await asyncio.to_thread(report_pdf, answer.results, request.app[CONTEXT].node.genesis)
+    genesis = request.app[CONTEXT].node.genesis
+    try:
+        assumptions = (await read_member_energy(request, month, member_id))[0].assumptions
+    except LedgerError:
+        # The report needs no records table.
+        assumptions = describe_without_records(genesis)
+    pdf = await asyncio.to_thread(report_pdf, answer.results, genesis, assumptions)
     disposition = f'attachment; filename="{member_id}-{month}.pdf"'
     return web.Response(body=pdf, content_type="application/pdf", headers={hdrs.CONTENT_DISPOSITION: disposition})
-
-
-async def stored_final(node: Backend) -> ChainState:
-    """Return the final block, once the store has it too. Raises Overloaded."""
-    final = node.engine.final.chain
-    for _ in range(int(WAIT_S / WRITE_POLL_S)):
-        if read_final_block_range(node.store, node.chain_id).final_height >= final.height:
-            return final
-        await asyncio.sleep(WRITE_POLL_S)
-    raise Overloaded("the node is still writing its last final block", hint="Retry in a few seconds")
-
-
-async def find_level(node: Backend, name: str, month: str) -> Level:
-    """Return the level with this name that judges a month. Raises LedgerError."""
-    final = await stored_final(node)
-    levels = await asyncio.to_thread(lambda: StoredVotes(node.store, node.genesis, final).levels_at_end(month))
-    by_name = {adopted.level.name: adopted.level for adopted in levels.levels}
-    if name not in by_name:
-        what = "no such level was in force at the end of this month"
-        raise NotFound(what, where="level", expected=" | ".join(by_name), actual=name)
-    return by_name[name]
 
 
 def check_month(month: str) -> None:
@@ -130,10 +118,14 @@ async def _count_month(request: web.Request, month: str | None, member_id: str |
     )
     tallies = {conditions: each.tally if each else Tally() for conditions, each in stored.items()}
     results = month_results(counted, levels, tallies, final.state.members if member_id is None else [member_id])
+    if member_id is not None:
+        results = only_member(results, member_id)
     return LevelMonth(
-        results=results if member_id is None else only_member(results, member_id),
+        results=results,
         is_counting=not is_complete and obstacle is None,
         words={level.name: explain_level(level_in(level)) for level in results.levels},
+        not_established=Judge.of_month(node.genesis, results).doubts(results.levels),
+        carbon_levels=[level.name for level in results.levels if CARBON_FIELD in tested_paths(level_in(level))],
     )
 
 

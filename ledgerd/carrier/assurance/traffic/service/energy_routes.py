@@ -6,12 +6,9 @@ Source: docs/reference/energy.md.
 from __future__ import annotations
 
 import asyncio
-import re
-from calendar import monthrange
-from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from datetime import date
 from functools import partial
+from itertools import starmap
 from threading import Lock
 from typing import Final, Literal
 
@@ -19,46 +16,47 @@ import msgspec
 from aiohttp import web
 
 from ledger.errors import FieldError
-from ledger.models.carbon import intensity_mg_per_kwh
 from ledger.texts import Setting
+from ledger.util.time_units import DAY_MS
+from ledgerd.audit.chain.month_blocks import month_span_ms
 from ledgerd.base.http.routes import Binary, Content, Parameter, Route
 from ledgerd.base.runtime.clock import now_utc
-from ledgerd.carrier.assurance.traffic.energy_report import (
-    ESTIMATES,
-    CustomerEnergy,
-    MonthEnergy,
-    add_months,
-    energy_table,
-    months_table,
-    read_month_energy,
-)
-from ledgerd.carrier.assurance.traffic.report import EnergyByMethod, Omission
+from ledgerd.base.tables.rendering import render_csv, render_workbook
+from ledgerd.carrier.assurance.traffic.report import Omission
+from ledgerd.carrier.assurance.traffic.selection import Selection
 from ledgerd.carrier.assurance.traffic.service.omissions import find_omissions
 from ledgerd.carrier.assurance.traffic.service.traffic_upkeep import TRAFFIC, TrafficService
 from ledgerd.carrier.assurance.traffic.table import TrafficTable
 from ledgerd.carrier.backoffice.payments.journal_routes import WORKBOOK, download
-from ledgerd.carrier.billing.books.table_files import render_csv, render_workbook
 from ledgerd.carrier.installation.directory import Carrier
-from ledgerd.carrier.installation.site_energy import (
-    MeterReading,
-    parse_kwh,
-    read_meter_readings,
-    save_meter_readings,
-    set_country,
-)
+from ledgerd.carrier.installation.site_energy import set_country
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_json, read_query
 from ledgerd.intake.cdr.energy_defaults import SITE_BASIS, describe_assumptions, site_zones
 from ledgerd.intake.cdr.energy_profile import EnergyProfile
 from ledgerd.intake.config.energy_options import parse_energy_profile
-from ledgerd.rating.periods import EPOCH, Days
+from ledgerd.levels.energy_report import (
+    EnergyByMethod,
+    EnergySums,
+    GroupSums,
+    MonthEnergy,
+    add_months,
+    describe_meter_gaps,
+    energy_table,
+    month_energy,
+    months_table,
+)
+from ledgerd.levels.meter_readings import MeteredMonth, MeterReading, enter_reading, parse_months, read_meter_readings
+from ledgerd.rating.periods import Days
 
 APPLY_WAIT_S: Final = 30.0
 """How long a request waits for the chains to restart with a new country."""
 APPLY_POLL_S: Final = 0.1
-_MONTH: Final = re.compile(r"(2[01][0-9]{2})-(0[1-9]|1[0-2])", re.ASCII)
-_MONTH_OR_YEAR: Final = re.compile(r"(2[01][0-9]{2})(?:-(0[1-9]|1[0-2]))?", re.ASCII)
-MONTHS_MAX: Final = 120
+ESTIMATES: Final = (
+    "Only the metered total is a measurement. Each customer's share of it is allocated by minutes. All other energy "
+    "is estimated from each call's duration and traffic, and all CO2e from the grid's yearly average. The metered and "
+    "the estimated figure for your own servers are alternatives: do not add them."
+)
 _SAVING: Final = Lock()
 
 
@@ -79,12 +77,11 @@ class EnergySite(msgspec.Struct, frozen=True):
     """Those that can be chosen."""
 
 
-class MeteredMonth(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What the carrier's own servers used in a month, including cooling."""
+class CustomerEnergy(EnergySums, frozen=True, kw_only=True):
+    """The energy of one customer's calls, or of all. A part is null if no call has it."""
 
-    month: str
-    kwh: str
-    """Empty to remove the reading."""
+    customer: str
+    """Empty for calls that came from no partner, and in the total."""
 
 
 class EnergyMonth(msgspec.Struct, frozen=True):
@@ -98,6 +95,8 @@ class EnergyMonth(msgspec.Struct, frozen=True):
 class EnergyReport(msgspec.Struct, frozen=True, kw_only=True):
     """The energy of a month, a year or a range of months, in UTC."""
 
+    member_id: str
+    """The carrier's name."""
     month: str
     """The period, as it was requested."""
     site: EnergySite
@@ -123,32 +122,20 @@ class _ExportQuery(_ReportQuery, frozen=True):
     format: Literal["csv", "xlsx"] = "csv"
 
 
-def _parse_month(text: str) -> Days:
-    if (match := _MONTH.fullmatch(text)) is None:
-        raise FieldError("invalid month", where=Setting("month"), expected="e.g. 2027-01", actual=text[:40])
-    year, month = map(int, match.groups())
-    first_day = (date(year, month, 1) - EPOCH).days
-    return first_day, first_day + monthrange(year, month)[1] - 1
+def _days_of(month: str) -> Days:
+    from_ms, until_ms = month_span_ms(month)
+    return from_ms // DAY_MS, until_ms // DAY_MS - 1
 
 
-def _parse_months(period: str, current_month: str) -> list[str]:
-    """Return the months of a month, a year, or a range of either. Raises FieldError.
+def _read_sums(table: TrafficTable, month: str) -> list[GroupSums]:
+    stored = Selection(_days_of(month), {}).stored_sums_sql(table, ["customer"])
+    query = f"""SELECT customer, energy_method, sum(seconds), sum(answered), sum(energy_mj), sum(co2_ug), sum(server_mj)
+        FROM {stored} WHERE NOT is_failover GROUP BY ALL HAVING sum(answered) > 0 OR sum(energy_mj) > 0 ORDER BY ALL"""
+    return list(map(GroupSums._make, table.fetch_rows(query)))
 
-    Months that have not begun are left out, unless none has.
-    """
-    ends = [_MONTH_OR_YEAR.fullmatch(end) for end in period.split("..", 1)]
-    first = ends[0]
-    last = ends[-1]
-    if first is None or last is None:
-        expected = "a month, a year or a range, e.g. 2027-01, 2026 or 2026-04..2027-03"
-        raise FieldError("invalid month", where=Setting("month"), expected=expected, actual=period[:40])
-    numbers = range(12 * int(first[1]) + int(first[2] or 1) - 1, 12 * int(last[1]) + int(last[2] or 12))
-    if not numbers:
-        raise FieldError("the last month is before the first", where=Setting("month"), actual=period[:40])
-    if len(numbers) > MONTHS_MAX:
-        raise FieldError(f"a report covers at most {MONTHS_MAX} months", where=Setting("month"), actual=period[:40])
-    months = [f"{number // 12}-{number % 12 + 1:02}" for number in numbers]
-    return [month for month in months if month <= current_month] or months
+
+def _of_customer(customer: str, sums: EnergySums) -> CustomerEnergy:
+    return CustomerEnergy(customer=customer, **msgspec.structs.asdict(sums))
 
 
 def _profile_of(service: CarrierService) -> EnergyProfile | None:
@@ -168,48 +155,33 @@ async def _read_report(
     """Return the report of a month, a year or a range, and the energy of each of its months."""
     current_month = f"{now_utc():%Y-%m}"
     period = period.replace(" ", "") or current_month
-    months = _parse_months(period, current_month)
-    days = _parse_month(months[0])[0], _parse_month(months[-1])[1]
-    omissions = await find_omissions(service, traffic, days)
-    readings = await asyncio.to_thread(read_meter_readings, service.carrier)
-
-    def read_month(table: TrafficTable, month: str) -> MonthEnergy:
-        reading = readings.get(month)
-        metered = (reading.wh, reading.intensity_mg_per_kwh) if reading else (None, 0)
-        return read_month_energy(table, _parse_month(month), *metered)
-
-    by_month = await traffic.read(lambda table: {month: read_month(table, month) for month in months})
+    months = parse_months(period, current_month)
+    omissions = await find_omissions(service, traffic, (_days_of(months[0])[0], _days_of(months[-1])[1]))
+    readings = await asyncio.to_thread(read_meter_readings, service.carrier.metered_energy)
+    sums = await traffic.read(lambda table: {month: _read_sums(table, month) for month in months})
+    by_month = {month: month_energy(sums[month], readings.get(month)) for month in months}
     without_reading = [month for month in months if month not in readings]
-    is_one_month = period in by_month
-    if is_one_month:
+    gaps = []
+    if period in by_month:
         energy = by_month[period]
     else:
         energy = add_months(list(by_month.values()))
-        omissions += _describe_meter_gaps(by_month, without_reading)
+        unallocated = [month for month in months if month in readings and not by_month[month].total.seconds]
+        gaps = describe_meter_gaps(without_reading, unallocated)
     report = EnergyReport(
+        member_id=service.carrier.name,
         month=period,
         site=_site_of(service),
         reading=readings.get(period),
-        total=energy.total,
-        customers=energy.customers,
+        total=_of_customer("", energy.total),
+        customers=list(starmap(_of_customer, energy.groups.items())),
         methods=energy.methods,
         estimates=ESTIMATES,
-        left_out=[*omissions, *energy.left_out],
-        months=[EnergyMonth(month, readings.get(month), by_month[month].total) for month in months],
+        left_out=[*omissions, *(Omission("energy", text) for text in [*gaps, *energy.left_out])],
+        months=[EnergyMonth(month, readings.get(month), _of_customer("", by_month[month].total)) for month in months],
         months_without_reading=without_reading,
     )
     return report, by_month
-
-
-def _describe_meter_gaps(by_month: Mapping[str, MonthEnergy], without_reading: Sequence[str]) -> list[Omission]:
-    unallocated = [
-        month for month, energy in by_month.items() if energy.total.own_servers_metered and not energy.total.seconds
-    ]
-    gaps = (
-        ("The metered total excludes these months, which have no reading", without_reading),
-        ("The readings of these months are in the total, but are not allocated for lack of minutes", unallocated),
-    )
-    return [Omission("energy", f"{text}: {', '.join(months)}.") for text, months in gaps if months]
 
 
 def _authorise(request: web.Request, role: str) -> CarrierService:
@@ -232,11 +204,11 @@ async def get_energy_export(request: web.Request) -> web.Response:
     notes = [report.estimates, *(each.text for each in report.left_out), *(each.describe() for each in report.methods)]
     render = render_csv if query.format == "csv" else partial(render_workbook, "Energy")
     if report.month in by_month:
-        columns, rows = energy_table(report.customers, " ".join(notes))
+        columns, rows = energy_table("customer", by_month[report.month].groups.items(), " ".join(notes))
     else:
-        columns, rows = months_table(by_month, report.total, " ".join(notes))
+        columns, rows = months_table("customer", by_month, report.total, " ".join(notes))
     body = await asyncio.to_thread(render, columns, rows)
-    return download(body, f"energy-{report.month.replace('..', '-to-')}", query.format)
+    return download(body, f"{service.carrier.name}-energy-{report.month.replace('..', '-to-')}", query.format)
 
 
 def _save_country(carrier: Carrier, country: str) -> dict[str, object]:
@@ -268,29 +240,12 @@ async def post_country(request: web.Request) -> EnergySite:
     return _site_of(service)
 
 
-def _save_reading(carrier: Carrier, month: str, wh: int | None, profile: EnergyProfile | None) -> None:
-    with _SAVING:
-        readings = read_meter_readings(carrier)
-        if wh is None:
-            readings.pop(month, None)
-        elif profile is None:
-            raise FieldError(
-                "the site's country is required for the emissions", where=Setting("kwh"), hint="Set it first"
-            )
-        else:
-            intensity = intensity_mg_per_kwh(profile.intensity_table, profile.grid_zone) or 0
-            readings[month] = MeterReading(wh, profile.grid_zone, profile.intensity_table, intensity)
-        save_meter_readings(carrier, readings)
-
-
 async def post_metered(request: web.Request) -> EnergyReport:
     """Enter or remove a month's meter reading."""
     service = _authorise(request, "settle")
     entered = await read_json(request, MeteredMonth)
-    if _parse_month(entered.month)[0] > (now_utc().date() - EPOCH).days:
-        raise FieldError("the month has not begun", where=Setting("month"), actual=entered.month)
-    wh = parse_kwh(entered.kwh) if entered.kwh else None
-    await asyncio.to_thread(_save_reading, service.carrier, entered.month, wh, _profile_of(service))
+    path = service.carrier.metered_energy
+    await asyncio.to_thread(enter_reading, path, entered, _profile_of(service), f"{now_utc():%Y-%m}")
     report, _ = await _read_report(service, request.app[TRAFFIC], entered.month)
     return report
 

@@ -23,6 +23,7 @@ from ledger.texts import Setting
 from ledgerd.base.http.routes import Binary, Content, Parameter, Route
 from ledgerd.base.runtime.clock import now_utc
 from ledgerd.base.runtime.spelling import suggest_name
+from ledgerd.base.tables.rendering import render_csv, render_workbook
 from ledgerd.carrier.assurance.traffic.call_list import (
     PAGE_CALLS,
     MosChoice,
@@ -51,7 +52,6 @@ from ledgerd.carrier.assurance.traffic.service.recorded_quality import with_reco
 from ledgerd.carrier.assurance.traffic.service.traffic_upkeep import TRAFFIC, TrafficService
 from ledgerd.carrier.assurance.traffic.sums import DIMENSIONS
 from ledgerd.carrier.backoffice.payments.journal_routes import WORKBOOK, check_range, download
-from ledgerd.carrier.billing.books.table_files import render_csv, render_workbook
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import read_json, read_query
 from ledgerd.carrier.service.partner_rates import rates_of

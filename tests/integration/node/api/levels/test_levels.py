@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import csv
 import json
+import shlex
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -32,8 +33,9 @@ from ledgerd.levels.report_file import read_report_file, sign_report
 from ledgerd.levels.tally import month_of
 from ledgerd.node.api.levels import counting_job, stored_tally
 from ledgerd.node.api.levels.counting_job import COUNTING_JOB, CountingJob
+from ledgerd.remote.service_level import make_level
 from tests.integration.api_node import KEY, MEMBER, NOW_MS, STRANGER, ApiNode
-from tests.integration.node.api.api_kit import Api, serving
+from tests.integration.node.api.api_kit import Api, call_record, serving
 from tests.integration.node.api.governance.kit import OTHER, Voter, adopt, governed_genesis, voters
 from tests.ledgerd.audit.chains import make_record
 from tests.ledgerd.levels import model
@@ -95,7 +97,7 @@ class Chain:
         merging: list[str] = []
         for name in names:
             level = model.LEVELS[name]
-            arguments = "level", "propose", name, level.bad_text, "--max", limit, "--of", level.of, *merging
+            arguments = "level", "propose", name, level.bad_text, "--max", limit, *level.options, *merging
             merging = ["--with", await self.first.propose(*arguments)]
         await adopt(self.second, merging[1])
 
@@ -112,7 +114,7 @@ class Chain:
 
     def check(self, month: str, levels: list[Any]) -> None:
         records = [(member, record) for member, record in self.records if model.day_of(record).startswith(month)]
-        for level in levels:
+        for level in (level for level in levels if level["name"] in model.LEVELS):
             assert model.counts_in(month, level["members"]) == model.count(model.LEVELS[level["name"]], records)
 
     async def verify(self, *arguments: object) -> tuple[int, str]:
@@ -164,7 +166,7 @@ async def test_node_and_audit_count_like_the_model_across_months(chain: Chain) -
     months = {month: await chain.results(month) for month in (MONTH, NEXT_MONTH)}
     limits = [{level["name"]: level["max_ppm"] for level in results["levels"]} for results in months.values()]
     assert limits == [
-        dict.fromkeys(model.LEVELS, 20_000),
+        dict.fromkeys(model.LEVELS, 20_000) | {"frugal.measured": 500_000},
         {"delivered": 20_000, "good-calls": 900_000, "low-carbon": 20_000},
     ]
     assert [level["adopted_height"] == adopted_height for level in months[NEXT_MONTH]["levels"]] == [True, False, True]
@@ -258,11 +260,11 @@ async def test_breach_is_reported_but_old_calls_are_no_incident(chain: Chain) ->
 
 async def test_each_count_leads_to_its_calls(chain: Chain) -> None:
     await chain.submit_random(30 * HOUR_MS)
-    await chain.vote("good-calls")
-    (level,) = (await chain.results())["levels"]
+    await chain.vote("frugal")
+    level, _ = (await chain.results())["levels"]
     for day in level["members"][1]["days"]:
         for count in ("covered", "bad", "unmeasured"):
-            query = f"level=good-calls&member={OTHER}&month={MONTH}&day={int(day['day'][-2:])}&count={count}"
+            query = f"level=frugal&member={OTHER}&month={MONTH}&day={int(day['day'][-2:])}&count={count}"
             assert len((await chain.api.get(f"/v1/levels/calls?{query}"))[1]["calls"]) == day[count]
 
 
@@ -346,6 +348,65 @@ async def test_false_report_is_rejected(chain: Chain) -> None:
     file.blocks[0].header["slot"] -= 1
     path.write_bytes(msgspec.json.encode(file))
     assert (await chain.verify("report", path))[0] == 1
+
+
+async def test_level_of_1_9_is_not_established_by_leaving_calls_out(chain: Chain, monkeypatch) -> None:
+    """Its counts and its signed verdict stay, but every reader is told why they prove nothing, until it is replaced."""
+    earlier = make_level("good-calls", "mos < 3.6", 20_000, is_own_chain=True)
+    with monkeypatch.context() as patch:
+        patch.setattr("ledgerd.cli.ctl.rules.level.parse_levels", lambda *_, **__: [earlier])
+        await chain.vote("good-calls")
+    await chain.submit_rated(MEMBER, 5, 0)
+    await chain.submit(MEMBER, [call_record(number) for number in range(95)])
+    answer = (await chain.api.get("/v1/levels"))[1]
+    assert answer["results"]["levels"][0]["members"][0]["verdict"] == "met"
+    (doubt,) = answer["not_established"]
+    assert (await chain.api.get("/v1/governance"))[1]["level_warnings"] == [doubt]
+    path = chain.directory / f"{MEMBER}-{MONTH}.json"
+    outputs = [
+        (await chain.first.run("level", "list")).output,
+        (await chain.sign_report(MONTH, "--out", chain.directory)).output,
+        path.with_suffix(".csv").read_text(),
+    ]
+    checks = [await chain.verify("report", path, chain.url), await chain.verify("rule", chain.url, "good-calls")]
+    assert [status for status, _ in checks] == [0, 2]
+    for output in (*outputs, *(said for _, said in checks)):
+        assert "not established" in output
+        assert "95 of 100 calls" in output
+        assert doubt["command"] in output
+    await adopt(chain.second, await chain.first.propose(*shlex.split(doubt["command"])[1:-2]))
+    result = (await chain.results())["levels"][0]["members"][0]
+    assert (result["covered"], result["bad"], result["verdict"]) == (100, 95, "breached")
+
+
+async def test_last_vote_is_named_after_a_return_to_earlier_rules(chain: Chain) -> None:
+    """The recount rejects a report that names the first vote for the same level."""
+    heights = []
+    for limit in ("2%", "30%", "2%"):
+        await chain.vote("good-calls", limit=limit)
+        heights.append(chain.api.node.state.protocol.height)
+        if len(heights) == 1:
+            for _ in range(15):
+                await chain.submit_rated(MEMBER, 1, 0)
+    for slots in (8, 9):
+        await adopt(chain.second, await chain.first.propose("upgrade", "propose", "--set", f"heartbeat_slots={slots}"))
+    results = await chain.results()
+    assert (results["vote_height"], results["levels"][0]["adopted_height"]) == (heights[2], heights[2])
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(level_history.StoredVotes, "_find_other_rules", lambda *_: None)
+        assert (await chain.sign_report(MONTH, "--out", chain.directory)).exit_code == 0
+    status, said = await chain.verify("report", chain.directory / f"{MEMBER}-{MONTH}.json", chain.url)
+    assert (status, "names another vote" in said) == (1, True), said
+
+
+async def test_call_is_flagged_only_by_the_levels_of_its_month(chain: Chain) -> None:
+    await chain.move_to(END_MS + HOUR_MS)
+    await chain.vote("good-calls")
+    await chain.submit_rated(MEMBER, 0, 1, age_ms=DAY_MS)
+    await chain.submit_rated(MEMBER, 0, 1)
+    records = (await chain.api.get("/v1/records?order=oldest", **{"Accept-Encoding": "identity"}))[1]["records"]
+    documents = [(await chain.api.get(f"/v1/records/{row['tx_id']}/{row['index']}"))[1] for row in records]
+    assert [document["written_flags"] for document in documents] == [[], ["good-calls"]]
 
 
 async def test_report_needs_no_level(chain: Chain) -> None:

@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from ledger.errors import ConfigError
+from ledgerd.base.tables.rendering import render_csv
 from ledgerd.carrier.app.access.history import _book_entries
 from ledgerd.carrier.assurance.detectors.credit import read_allowances
 from ledgerd.carrier.billing.books.double_entry import check_account_names, list_postings, render_hledger
@@ -16,7 +17,6 @@ from ledgerd.carrier.billing.books.journal import JournalRow, list_journal
 from ledgerd.carrier.billing.books.monthly_fees import end_fee
 from ledgerd.carrier.billing.books.positions import describe_payment, list_on_account
 from ledgerd.carrier.billing.books.records import AccountNames
-from ledgerd.carrier.billing.books.table_files import render_csv
 from ledgerd.carrier.billing.books.views import OnAccount
 from ledgerd.upgrades.from_1_3.json_books import convert_books
 from tests.ledgerd.carrier.billing.books.kit import Books

@@ -16,13 +16,13 @@ import pytest
 
 from ledger.errors import ConfigError, StoreError
 from ledger.util.time_units import DAY_MS
+from ledgerd.base.tables.rendering import render_csv, render_workbook
 from ledgerd.carrier.billing.accounts import account_money
 from ledgerd.carrier.billing.books.balances import compute_balances
 from ledgerd.carrier.billing.books.facts import AccountFacts, BilledPeriod, DayCharges
 from ledgerd.carrier.billing.books.journal import JournalRow, list_journal
 from ledgerd.carrier.billing.books.positions import find_tasks, sum_days, sum_positions
 from ledgerd.carrier.billing.books.requests import PaymentRequest
-from ledgerd.carrier.billing.books.table_files import render_csv, render_workbook
 from ledgerd.carrier.billing.statements.account_log import open_account
 from ledgerd.carrier.billing.sums import call_sums
 from tests.ledgerd.carrier.billing.books.kit import Books

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ledgerd.carrier.assurance.traffic.energy_report import allocate
+from ledgerd.levels.energy_report import allocate
 
 
 @given(st.integers(0, 10**12), st.dictionaries(st.text(max_size=2), st.integers(0, 10**9), max_size=8))

@@ -1,4 +1,4 @@
-"""Writes a journal or a statement of account as CSV or Excel."""
+"""Writes a table as CSV or Excel."""
 
 from __future__ import annotations
 
