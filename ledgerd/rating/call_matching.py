@@ -14,44 +14,34 @@ from itertools import product
 from typing import TYPE_CHECKING, Final
 
 from ledgerd.base.tables.phone_numbers import LAST_DIGITS
-from ledgerd.rating.clock_offset import ClockOffset, measure_offset_of_unmatched_calls
+from ledgerd.pairs.clock_fit import ClockOffset
+from ledgerd.pairs.tolerances import (
+    BUSY_CALLS,
+    CLOCK_OFFSETS_MAX,
+    DUPLICATE_MS,
+    RINGING_MS_MAX,
+    RINGING_SCORE_MAX,
+    RINGING_TOLERANCE_MS,
+    SIMULTANEOUS_CALLS_MAX,
+    TALK_SCORE_MAX,
+    TIME_SCORE,
+    TIME_SCORE_MAX,
+    UNANSWERED_TOLERANCE_MS,
+)
+from ledgerd.rating.clock_offset import measure_offset_of_unmatched_calls
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
-RINGING_MS_MAX: Final = 120_000
-"""No call rings for longer than this."""
 PAIRING_ROUNDS_MAX: Final = 12
 """Rounds in which calls choose their best match; nearly all pairs are found in the first."""
-BUSY_CALLS: Final = 10
-"""If a number has more calls than this at the same time, those that agree in everything are paired in their order."""
-SIMULTANEOUS_CALLS_MAX: Final = 100
-"""More calls than this to one number at the same time are never compared each with each, which would take time and
-memory that grow with their square.
-"""
-CLOCK_OFFSETS_MAX: Final = 3
-"""Number of different clock offsets that are tried for one file."""
 ROW_BITS: Final = 32
 """A score and a row number are packed into one integer, which halves the time to find the minimum."""
 ROW_MASK: Final = (1 << ROW_BITS) - 1
-TIME_SCORE_MAX: Final = 1 << 28
-"""Upper limit of the mismatch score for the time between two calls."""
-TIME_SCORE: Final = 10_000
-"""Mismatch score of two calls whose times differ as much as those of matching calls usually do."""
-TALK_SCORE_MAX: Final = 6_000
-"""Mismatch score if only one of the calls is answered, or if their talk times differ by 3 s or more."""
-RINGING_SCORE_MAX: Final = 4_000
-"""Mismatch score if the ringing times differ by 2 s or more."""
 CALLER_SCORE: Final = 3_000
 """Mismatch score if the calling numbers differ."""
-RINGING_TOLERANCE_MS: Final = 1_000
-"""Tolerance for the ringing time of a call in both files."""
-DUPLICATE_MS: Final = 2_000
-"""Rows of one file with the same Call-ID and number are one call if they start this close together."""
 DUPLICATE_LENGTH_MS: Final = 100
 """Tolerance for the talk and ringing times of repeated rows without a Call-ID."""
-UNANSWERED_TOLERANCE_MS: Final = 5_000
-"""Tolerance for the start of unanswered calls whose ringing time is unknown."""
 _IS_EQUAL_EXCEPT_TIME: Final = f"""(a.answer_ms IS NULL) = (b.answer_ms IS NULL)
     AND abs(a.talk_ms - b.talk_ms) <= {DUPLICATE_MS}
     AND coalesce(abs(a.rang_ms - b.rang_ms) <= {RINGING_TOLERANCE_MS},

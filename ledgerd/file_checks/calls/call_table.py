@@ -39,7 +39,7 @@ from ledgerd.file_checks.calls.side_columns import CHANNEL_SUFFIX, trunk_columns
 from ledgerd.file_checks.calls.unknown_outcomes import outcome_columns
 from ledgerd.file_checks.verdict.reconciliation import INBOUND, INTERNAL, OTHER_TRUNK, UNREADABLE
 from ledgerd.intake.cdr.platforms.questions import MEDIA_TIMEOUT
-from ledgerd.rating.call_matching import RINGING_MS_MAX
+from ledgerd.pairs.tolerances import RINGING_MS_MAX
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

@@ -33,13 +33,14 @@ from ledgerd.file_checks.calls.time_zones import has_known_zone, move_to_other_z
 from ledgerd.file_checks.verdict.assumptions import Totals
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.verdict.reconciliation import OUTSIDE_PERIOD
+from ledgerd.pairs.clock_fit import ClockOffset
 from ledgerd.rating.call_matching import (
     difference_reason_sql,
     match_calls,
     remove_duplicates,
     remove_remaining_duplicates,
 )
-from ledgerd.rating.clock_offset import ClockOffset, measure_clock_offset
+from ledgerd.rating.clock_offset import measure_clock_offset
 from ledgerd.rating.decks.deck_guesses import INCREMENT
 from ledgerd.rating.decks.price_conditions import FALLBACK_CONDITIONS
 from ledgerd.rating.money import format_total

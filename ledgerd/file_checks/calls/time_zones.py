@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
     from ledgerd.file_checks.calls.call_file import CallFile
     from ledgerd.file_checks.verdict.choices import Choices
-    from ledgerd.rating.clock_offset import ClockOffset
+    from ledgerd.pairs.clock_fit import ClockOffset
 
 TIME_ZONE: Final = "time zone"
 ZONE_STEP_MS: Final = HOUR_MS // 4

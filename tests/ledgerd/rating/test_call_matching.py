@@ -5,8 +5,8 @@ from __future__ import annotations
 import duckdb
 import pytest
 
+from ledgerd.pairs.clock_fit import START_TIME, ClockOffset, OffsetCurve
 from ledgerd.rating.call_matching import match_calls
-from ledgerd.rating.clock_offset import START_TIME, ClockOffset, OffsetCurve
 
 CALLS = 5_000
 

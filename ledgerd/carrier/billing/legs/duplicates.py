@@ -20,7 +20,7 @@ from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.carrier.billing.legs.leg import Leg
 from ledgerd.carrier.billing.legs.partner_records import RecordToMatch
 from ledgerd.carrier.billing.legs.record_queries import integers_sql, join_integers
-from ledgerd.rating.call_matching import DUPLICATE_MS
+from ledgerd.pairs.tolerances import DUPLICATE_MS
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

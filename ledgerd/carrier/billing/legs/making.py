@@ -20,7 +20,7 @@ from ledgerd.carrier.billing.legs.partner_records import RecordToMatch
 from ledgerd.carrier.billing.legs.pricing import NumberToRate, price_legs
 from ledgerd.carrier.billing.legs.shifted_times import ShiftedTimes
 from ledgerd.carrier.billing.terms.partner_terms import Amendment, PartnerTerms
-from ledgerd.rating.call_matching import DUPLICATE_MS
+from ledgerd.pairs.tolerances import DUPLICATE_MS
 from ledgerd.rating.schedule.database import KeptConnection
 from ledgerd.rating.schedule.kept_rates import KeptRates
 from ledgerd.rating.schedule.rates import Tariff

@@ -42,7 +42,7 @@ from ledgerd.intake.cdr.day_keys import key_of_day
 from ledgerd.intake.cdr.partner_references import PartnerReferences
 from ledgerd.intake.cdr.ported_numbers import read_lrn_at
 from ledgerd.intake.vault.call_destinations import shown_digits
-from ledgerd.rating.call_matching import DUPLICATE_MS
+from ledgerd.pairs.tolerances import DUPLICATE_MS
 
 _CALLEE, _CALL_ID, _RAW = map(PRIVATE_FIELDS.index, ("callee", "call_id", "raw"))
 _decode_routes: Final = msgspec.json.Decoder(tuple[CallRoute, ...]).decode

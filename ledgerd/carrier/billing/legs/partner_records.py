@@ -30,11 +30,9 @@ Source: docs/settle/partners.md, "Follow the calls".
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from enum import Enum
 from functools import lru_cache
-from itertools import compress
-from operator import not_
 from typing import Final, NamedTuple
 
 from ledger.block import BodyItem, SealedHeader, is_void
@@ -43,12 +41,9 @@ from ledger.codec import decode
 from ledger.genesis import Genesis
 from ledger.models.energy import total_mj
 from ledger.partner_references import (
-    TAG_BYTES,
     UNKNOWN_ORIGIN,
     AgreementStarts,
     ReferenceSecret,
-    decrypt_references,
-    reference_tags,
     secret_at,
     secret_for_references,
 )
@@ -65,6 +60,7 @@ from ledgerd.intake.cdr.account_tags import ACCOUNT_TAG_BYTES, account_tag
 from ledgerd.intake.cdr.day_keys import key_of_day
 from ledgerd.intake.cdr.platforms.hangup_causes import TIMER_EXPIRED
 from ledgerd.intake.cdr.platforms.quality.heard_audio import find_audio_fault
+from ledgerd.pairs.agreement_links import Hashes, open_references
 
 TOKEN_BYTES: Final = 8
 """How many bytes of each hash in a partner reference are stored. They are enough to tell two carriers' calls apart."""
@@ -319,10 +315,10 @@ class RecordsToMatchReader:
         for (day, account), linked in by_day_and_account.items():
             names = [keys[index] + record.setup_ms.to_bytes(8) for index, record in linked.items()]
             references = [record.link for record in linked.values()]
-            day_keys = self._keys_of(account or sender, day)
+            by_key = {day_key: day_key.key for day_key in self._keys_of(account or sender, day)}
             skipped = ACCOUNT_TAG_BYTES if account else 0
 
-            for day_key, opened in _open_references(day_keys, list(linked), names, references, skipped):
+            for day_key, opened in open_references(by_key, list(linked), names, references, skipped):
                 for index, hashes in opened:
                     agreement = self._agreement_at(day_key.partner, linked[index].setup_ms)
                     if not agreement:
@@ -420,41 +416,7 @@ class RecordsToMatchReader:
         return day_keys
 
 
-_Hashes = tuple[int, int, int, int]
-"""The contents of a partner reference: the hashes of Call-ID, announcement and called number, and the origin."""
 _NO_HASHES: Final = (0, 0, 0, UNKNOWN_ORIGIN)
-
-
-def _open_references(
-    keys: Sequence[_DayKey], indexes: list[int], names: list[bytes], references: list[bytes], skipped: int
-) -> Iterator[tuple[_DayKey, Iterator[tuple[int, _Hashes]]]]:
-    """Yield each key that opens some partner references, with the index and the contents of each.
-
-    A reference does not say for which partner it is, so each key is tried on the references that are still closed.
-
-    Args:
-        keys: the keys to try, in order.
-        indexes: the index of each record. This list and the next two are parallel.
-        names: what each tag is computed from: the record's key, followed by its setup time in 8 bytes.
-        references: the partner reference of each record.
-        skipped: how many bytes at the start of each tag name an account instead, and are not compared.
-    """
-    tags = [reference[skipped:TAG_BYTES] for reference in references]
-    for key in keys:
-        # ``fits`` has a flag for each record, and ``compress`` selects the items whose flag is set.
-        fits = list(map(bytes.endswith, reference_tags(key.key, names), tags, strict=False))
-        if not any(fits):
-            continue
-        contents = decrypt_references(key.key, list(compress(names, fits)), list(compress(references, fits)))
-        yield key, zip(compress(indexes, fits), contents, strict=True)
-        if all(fits):
-            return
-
-        is_left = list(map(not_, fits))
-        indexes = list(compress(indexes, is_left))
-        names = list(compress(names, is_left))
-        references = list(compress(references, is_left))
-        tags = list(compress(tags, is_left))
 
 
 def _make_record(
@@ -464,7 +426,7 @@ def _make_record(
     place: str,
     record_key: bytes,
     record: CallRecord,
-    hashes: _Hashes,
+    hashes: Hashes,
     height: int,
 ) -> RecordToMatch:
     """Convert a record of a call with the partner of ``key``.

@@ -3,12 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
-
-from ledger.util.time_units import DAY_MS
-
-SHIFT_MS_MAX: Final = 2 * DAY_MS
-"""Two records that began further apart are never of one call."""
 
 
 def integers_sql(parameter: str) -> str:

@@ -15,7 +15,7 @@ from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.billing.legs.call_database import CallDatabase
 from ledgerd.carrier.billing.legs.duplicates import find_repeats, is_other_number
 from ledgerd.carrier.billing.legs.leg import Leg
-from ledgerd.rating.call_matching import DUPLICATE_MS
+from ledgerd.pairs.tolerances import DUPLICATE_MS
 
 
 class RepeatedLegs:

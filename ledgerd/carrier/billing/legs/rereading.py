@@ -20,8 +20,8 @@ from ledgerd.carrier.billing.legs.bulk_insert import create_table
 from ledgerd.carrier.billing.legs.call_database import FOREVER_MS, CallDatabase, DatabaseReader
 from ledgerd.carrier.billing.legs.leg_table import PLACE
 from ledgerd.carrier.billing.legs.partner_records import RecordToMatch
-from ledgerd.carrier.billing.legs.record_queries import SHIFT_MS_MAX
 from ledgerd.carrier.billing.terms.partner_terms import PartnerTerms, TermsChange
+from ledgerd.pairs.tolerances import SHIFT_MS_MAX
 from ledgerd.rating.periods import Days
 
 EARLY_MS: Final = HOUR_MS

@@ -31,7 +31,7 @@ from ledgerd.carrier.billing.statements.account_state import AccountState
 from ledgerd.carrier.billing.statements.billed_prices import BilledPrices
 from ledgerd.carrier.billing.statements.final_records import FinalRecords
 from ledgerd.intake.cdr.route_marks import NOT_PORTED, mark_route, read_mark
-from ledgerd.rating.call_matching import DUPLICATE_MS
+from ledgerd.pairs.tolerances import DUPLICATE_MS
 from ledgerd.rating.periods import Calendar, runs_of
 from ledgerd.rating.schedule.database import damaged
 

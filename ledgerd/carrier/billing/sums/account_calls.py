@@ -19,7 +19,6 @@ from ledgerd.carrier.billing.formats.sum_tree import CallRow
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.legs.called_numbers import ASSUMED_MARK
 from ledgerd.carrier.billing.legs.partner_records import ChainEvent
-from ledgerd.carrier.billing.legs.record_queries import SHIFT_MS_MAX
 from ledgerd.carrier.billing.postings.books import Basis
 from ledgerd.carrier.billing.postings.directions import AssumedCalls, find_assumed
 from ledgerd.carrier.billing.postings.entries import SIDES, Side
@@ -27,6 +26,7 @@ from ledgerd.carrier.billing.postings.lines import make_gap
 from ledgerd.carrier.billing.postings.tolerated import CLOCK_OFFSET_MS_MIN
 from ledgerd.carrier.billing.postings.views import Gap
 from ledgerd.carrier.billing.sums.clock_offsets import describe_offset, measure_offsets
+from ledgerd.pairs.tolerances import SHIFT_MS_MAX
 from ledgerd.rating.periods import Calendar, Days, format_day, runs_of, split_days
 from ledgerd.rating.schedule.rates import INCOMING
 

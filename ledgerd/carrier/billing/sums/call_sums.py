@@ -22,7 +22,6 @@ import msgspec
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.base.tables.sql import quote_sql
 from ledgerd.carrier.billing.legs.call_database import FOREVER_MS, CallDatabase, DatabaseReader, StoredDay
-from ledgerd.carrier.billing.legs.record_queries import SHIFT_MS_MAX
 from ledgerd.carrier.billing.postings.books import NOTHING, Basis, CallGroup, Sums
 from ledgerd.carrier.billing.postings.entries import Side, other_side
 from ledgerd.carrier.billing.postings.lines import make_gap
@@ -39,6 +38,7 @@ from ledgerd.carrier.billing.sums.account_calls import (
     is_answered_sql,
     units_sql,
 )
+from ledgerd.pairs.tolerances import SHIFT_MS_MAX
 from ledgerd.rating.periods import Days, runs_of, split_days
 
 QUIET_MS: Final = HOUR_MS

@@ -9,8 +9,8 @@ from collections import defaultdict
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
-from ledgerd.carrier.settlement.calls.pairing import LegPair, Pairing, PartnerClock
 from ledgerd.carrier.settlement.calls.waiting_records import REPEAT, CallLeg, find_with_other_keys
+from ledgerd.pairs.pairing import LegPair, Pairing, PartnerClock
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -19,7 +19,7 @@ Rehash = Callable[[Sequence[CallLeg], int], list[CallLeg]]
 """Returns some of our records with the hashes that the key of an agreement, given by its number, gives them."""
 
 
-def pair_repeats(legs: Sequence[CallLeg]) -> list[LegPair]:
+def pair_repeats(legs: Sequence[CallLeg]) -> list[LegPair[CallLeg]]:
     """Pair our unpaired records with those of the partner that only seemed to repeat another.
 
     A call that is forwarded back keeps its Call-ID. If it begins in the next minute, the partner's hash of number and
@@ -40,14 +40,14 @@ def pair_repeats(legs: Sequence[CallLeg]) -> list[LegPair]:
 
 def pair_across_agreements(
     db: DuckDBPyConnection, unpaired: Sequence[CallLeg], taken: set[int], rehash: Rehash, tolerance_ms: int
-) -> list[LegPair]:
+) -> list[LegPair[CallLeg]]:
     """Pair new records with one partner whose other record was made with the key of another agreement.
 
     Each carrier uses the keys that it has when its CDR arrives. taken: the ids of records that are paired.
     """
     known = taken | {leg.id for leg in unpaired}
     legs = [*unpaired, *(leg for leg in find_with_other_keys(db, unpaired, tolerance_ms) if leg.id not in known)]
-    pairs = list[LegPair]()
+    pairs = list[LegPair[CallLeg]]()
     paired = set[int]()
     for number in sorted({leg.link_number for leg in legs if leg.link_number and not leg.is_ours}):
         ours = [leg for leg in legs if leg.is_ours and leg.link_number != number and leg.id not in paired]

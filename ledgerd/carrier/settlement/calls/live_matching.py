@@ -63,9 +63,9 @@ from ledgerd.carrier.billing.legs.shifted_times import ShiftedTimes
 from ledgerd.carrier.billing.terms.call_prices import CallPricer
 from ledgerd.carrier.billing.terms.partner_terms import Amendment, PartnerTerms, ReportedPrice
 from ledgerd.carrier.settlement.calls.leftover_pairs import pair_across_agreements, pair_repeats
-from ledgerd.carrier.settlement.calls.pairing import LegPair, Pairing, PartnerClock
 from ledgerd.carrier.settlement.calls.step_results import SettledCall, StepResults, store_reported_prices
 from ledgerd.carrier.settlement.calls.waiting_records import PAIRED, REPEAT, CallLeg, find_by_call, find_by_number
+from ledgerd.pairs.pairing import LegPair, Pairing, PartnerClock
 from ledgerd.rating.schedule.met_conditions import PriceError
 from ledgerd.rating.schedule.pricer import Pricer
 from ledgerd.rating.schedule.rates import INCOMING, OUTGOING
@@ -276,7 +276,7 @@ class LiveMatcher:
             unpaired=unpaired,
         )
 
-    def _pair(self, fresh: Sequence[CallLeg], earlier: Sequence[CallLeg], time_ms: int) -> list[LegPair]:
+    def _pair(self, fresh: Sequence[CallLeg], earlier: Sequence[CallLeg], time_ms: int) -> list[LegPair[CallLeg]]:
         """Return the pairs that new records make. Each of four passes gets the legs that are still unpaired.
 
         earlier: the stored records that share a Call-ID with a new one, or that were unresolved before.

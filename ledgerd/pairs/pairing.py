@@ -1,7 +1,7 @@
 """Pairs our records with one partner's records of the same calls, without I/O.
 
-The rules are those by which ``call_matching`` compares two files, and a test holds both to the same result. That module
-needs about a hundred SQL statements however few the calls are, which is too slow for each block and partner.
+The rules are those by which ``rating.call_matching`` compares two files, and a test holds both to the same result. That
+module needs about a hundred SQL statements however few the calls are, which is too slow for each block and partner.
 
 Source: docs/settle/partners.md, "Follow the calls".
 """
@@ -12,13 +12,11 @@ from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from itertools import product
-from typing import Final
+from typing import Final, Protocol
 
 from ledger.util.time_units import HOUR_MS
-from ledgerd.carrier.billing.legs.record_queries import SHIFT_MS_MAX
-from ledgerd.carrier.settlement.calls.waiting_records import CallLeg
-from ledgerd.rating import call_matching as rules
-from ledgerd.rating.clock_offset import (
+from ledgerd.pairs import tolerances
+from ledgerd.pairs.clock_fit import (
     ANSWER_TIME,
     CALL_ID_PAIRS,
     CERTAIN_PAIRS,
@@ -43,11 +41,35 @@ UNRESOLVED_MAX: Final = 40
 UNRESOLVED_MS: Final = HOUR_MS
 """They are compared again until the calls of a step are this much later."""
 
-LegPair = tuple[CallLeg, CallLeg]
+
+class Leg(Protocol):
+    """What pairing reads of one carrier's record. A key is a hash from its link, or None if it has none.
+
+    Attributes:
+        id: unique among the records of both carriers.
+        final_ms: when the record became final.
+        number: equal in our records of calls to the same number.
+        minutes: each ``number_key`` that the partner's record of our call may have.
+    """
+
+    id: int
+    is_ours: bool
+    start_ms: int
+    answer_ms: int | None
+    talk_ms: int
+    call_key: int | None
+    number_key: int | None
+    announced_key: int | None
+    final_ms: int
+    number: int | None
+    minutes: Sequence[int]
+
+
+type LegPair[L] = tuple[L, L]
 """Our record and the partner's."""
-_Group = tuple[list[CallLeg], list[CallLeg]]
+type _Group[L] = tuple[list[L], list[L]]
 """Our records and the partner's that have a key in common."""
-_Fits = Callable[[CallLeg, CallLeg, int], bool]
+type _Fits = Callable[[Leg, Leg, int], bool]
 """Returns whether two records can be of one call, given how much later the partner's is."""
 
 
@@ -61,13 +83,13 @@ class PartnerClock:
     """
 
     def __init__(self) -> None:
-        self.recent: list[LegPair] = []
+        self.recent: list[LegPair[Leg]] = []
         self.offset: ClockOffset | None = None
         self.measured_ms = 0
         self.unresolved: dict[int, int] = {}
 
 
-class Pairing:
+class Pairing[L: Leg]:
     """One step for one partner: first ``pair_by_call``, then ``pair_by_number`` for the records that are left.
 
     Attributes:
@@ -75,7 +97,7 @@ class Pairing:
         paired: the ids of the records in ``pairs``.
     """
 
-    def __init__(self, clock: PartnerClock, legs: list[CallLeg], time_ms: int) -> None:
+    def __init__(self, clock: PartnerClock, legs: list[L], time_ms: int) -> None:
         """legs: the new records, and the open ones that share a Call-ID or an announcement with one of them."""
         self._clock = clock
         self._legs = legs
@@ -83,7 +105,7 @@ class Pairing:
         self._offset: ClockOffset | None = None
         self._shift = 0
         """1 or -1: use the offset of the next or the previous stretch of time."""
-        self.pairs: list[LegPair] = []
+        self.pairs: list[LegPair[L]] = []
         self.paired: set[int] = set()
 
     def pair_by_call(self) -> None:
@@ -101,7 +123,7 @@ class Pairing:
             ambiguous = self._pair_best(ambiguous, _is_one_of_forwarded_calls, self._offset.spread_ms)
             self._pair_best(ambiguous, lambda *_: True, self._offset.spread_ms)
 
-    def pair_by_number(self, more: Sequence[CallLeg], keep_ms: int) -> None:
+    def pair_by_number(self, more: Sequence[L], keep_ms: int) -> None:
         """Pair the remaining records by called number and time.
 
         more: further open records that may fit. keep_ms: for how long pairs are used to measure the clock offset.
@@ -122,12 +144,12 @@ class Pairing:
         recent = [*clock.recent, *self.pairs[-SAMPLE_PAIRS:]][-SAMPLE_PAIRS:]
         clock.recent = [(a, b) for a, b in recent if min(a.final_ms, b.final_ms) >= self._time_ms - keep_ms]
 
-    def _add(self, pairs: Sequence[LegPair]) -> None:
-        pairs = [pair for pair in pairs if abs(pair[0].start_ms - pair[1].start_ms) <= SHIFT_MS_MAX]
+    def _add(self, pairs: Sequence[LegPair[L]]) -> None:
+        pairs = [pair for pair in pairs if abs(pair[0].start_ms - pair[1].start_ms) <= tolerances.SHIFT_MS_MAX]
         self.pairs += pairs
         self.paired.update([leg.id for pair in pairs for leg in pair])
 
-    def _by_number(self) -> list[_Group]:
+    def _by_number(self) -> list[_Group[L]]:
         """Return the unpaired records by called number. The partner's have only a hash of number and minute."""
         legs = [leg for leg in self._legs if leg.id not in self.paired]
         wanted = {leg.number_key for leg in legs if not leg.is_ours}
@@ -136,7 +158,7 @@ class Pairing:
         }
         return _group(legs, [leg.number if leg.is_ours else numbers.get(leg.number_key) for leg in legs])
 
-    def _unpaired(self, groups: Sequence[_Group]) -> list[_Group]:
+    def _unpaired(self, groups: Sequence[_Group[L]]) -> list[_Group[L]]:
         paired = self.paired
         left = (
             ([leg for leg in ours if leg.id not in paired], [leg for leg in theirs if leg.id not in paired])
@@ -146,7 +168,7 @@ class Pairing:
 
     # -- the clocks ----------------------------------------------------------------------------------------------------
 
-    def _measure_offset(self, groups: Sequence[_Group]) -> ClockOffset:
+    def _measure_offset(self, groups: Sequence[_Group[L]]) -> ClockOffset:
         """Return the clock offset, from the latest pairs and from the calls to rarely called numbers."""
         clock = self._clock
         likely = [*self.pairs, *_calls_to_rare_numbers(groups, 1)]
@@ -171,7 +193,7 @@ class Pairing:
         assert self._offset is not None
         return self._offset
 
-    def _moment(self, leg: CallLeg) -> int:
+    def _moment(self, leg: L) -> int:
         """Return the time of a call by our clock."""
         time_ms = _recorded(leg, self._clocks.moment)
         if leg.is_ours:
@@ -181,21 +203,21 @@ class Pairing:
 
     # -- choosing among several calls ----------------------------------------------------------------------------------
 
-    def _pair_by_time(self, groups: list[_Group]) -> list[_Group]:
+    def _pair_by_time(self, groups: list[_Group[L]]) -> list[_Group[L]]:
         """Pair calls to the same number that began at about the same time; return the groups that are left."""
         near_ms = self._clocks.near_ms
         far_ms = self._clocks.far_ms
         spread_ms = self._clocks.spread_ms
 
-        def is_alike(ours: CallLeg, theirs: CallLeg, later_ms: int) -> bool:
+        def is_alike(ours: Leg, theirs: Leg, later_ms: int) -> bool:
             return abs(later_ms) <= far_ms and _is_equal_except_time(ours, theirs, later_ms)
 
-        def is_answered_by_one(ours: CallLeg, theirs: CallLeg, later_ms: int) -> bool:
-            tolerance_ms = max(near_ms, rules.UNANSWERED_TOLERANCE_MS)
+        def is_answered_by_one(ours: Leg, theirs: Leg, later_ms: int) -> bool:
+            tolerance_ms = max(near_ms, tolerances.UNANSWERED_TOLERANCE_MS)
             never_rang = {ours.answer_ms, theirs.answer_ms} in ({None, ours.start_ms}, {None, theirs.start_ms})
             return never_rang and abs(later_ms) <= tolerance_ms
 
-        for _ in range(rules.CLOCK_OFFSETS_MAX):
+        for _ in range(tolerances.CLOCK_OFFSETS_MAX):
             for self._shift in (0, 1, -1) if self._clocks.has_jumps else (0,):  # noqa: B020 - read by _moment
                 groups = self._pair_best(groups, lambda _a, _b, later_ms: abs(later_ms) <= near_ms, spread_ms)
             self._shift = 0
@@ -207,12 +229,12 @@ class Pairing:
                 break
             self._offset = rest
             self._clock.offset = None
-        return self._pair_best(groups, is_answered_by_one, rules.RINGING_MS_MAX)
+        return self._pair_best(groups, is_answered_by_one, tolerances.RINGING_MS_MAX)
 
-    def _pair_best(self, groups: Sequence[_Group], fits: _Fits, spread_ms: int) -> list[_Group]:
+    def _pair_best(self, groups: Sequence[_Group[L]], fits: _Fits, spread_ms: int) -> list[_Group[L]]:
         """Pair the records that fit, the most similar first; return the groups that are left."""
-        pairs = list[LegPair]()
-        others = list[_Group]()
+        pairs = list[tuple[L, L]]()
+        others = list[_Group[L]]()
         for group in groups:
             ours, theirs = group
             if len(ours) == len(theirs) == 1:
@@ -234,32 +256,36 @@ class Pairing:
         self._add(pairs)
         return self._unpaired(others)
 
-    def _neighbours(self, group: _Group) -> Iterator[tuple[CallLeg, CallLeg, int]]:
+    def _neighbours(self, group: _Group[L]) -> Iterator[tuple[L, L, int]]:
         """Yield each of our records with the partner's that are nearest in time, and how much later those are."""
         theirs = sorted((self._moment(leg), leg.id, leg) for leg in group[1])
-        reach = rules.SIMULTANEOUS_CALLS_MAX if len(theirs) <= rules.SIMULTANEOUS_CALLS_MAX else rules.BUSY_CALLS
+        reach = (
+            tolerances.SIMULTANEOUS_CALLS_MAX
+            if len(theirs) <= tolerances.SIMULTANEOUS_CALLS_MAX
+            else tolerances.BUSY_CALLS
+        )
         for ours in group[0]:
             moment = self._moment(ours)
             at = bisect_left(theirs, (moment,))
             for other, _, leg in theirs[max(at - reach, 0) : at + reach]:
                 yield ours, leg, other - moment
 
-    def _pair_bursts(self, groups: Sequence[_Group]) -> list[_Group]:
+    def _pair_bursts(self, groups: Sequence[_Group[L]]) -> list[_Group[L]]:
         """Pair in order the calls to numbers that have many at once, as a dialler makes them; return the rest."""
         near_ms = self._clocks.near_ms
-        rest = list[_Group]()
-        steps: list[tuple[Callable[[CallLeg], Hashable], int]] = [
+        rest = list[_Group[L]]()
+        steps: list[tuple[Callable[[Leg], Hashable], int]] = [
             (
                 lambda leg: (_rounded_talk(leg), None if (rang := _rang(leg)) is None else rang // 1000),
-                rules.BUSY_CALLS,
+                tolerances.BUSY_CALLS,
             ),
-            (_rounded_talk, rules.BUSY_CALLS),
-            (lambda _: None, rules.SIMULTANEOUS_CALLS_MAX),
+            (_rounded_talk, tolerances.BUSY_CALLS),
+            (lambda _: None, tolerances.SIMULTANEOUS_CALLS_MAX),
         ]
         for group in groups:
             ours = group[0]
-            if len(ours) <= rules.BUSY_CALLS or (
-                max(Counter(self._moment(leg) // near_ms for leg in ours).values()) <= rules.BUSY_CALLS
+            if len(ours) <= tolerances.BUSY_CALLS or (
+                max(Counter(self._moment(leg) // near_ms for leg in ours).values()) <= tolerances.BUSY_CALLS
             ):
                 rest.append(group)
                 continue
@@ -272,7 +298,7 @@ class Pairing:
             rest += left
         return rest
 
-    def _pair_in_order(self, group: _Group, same: Callable[[CallLeg], Hashable], calls_min: int, shift_ms: int) -> None:
+    def _pair_in_order(self, group: _Group[L], same: Callable[[Leg], Hashable], calls_min: int, shift_ms: int) -> None:
         """Pair the calls that agree in ``same``, in slots of time in which a carrier has more than ``calls_min``."""
         legs = sorted(group[0] + group[1], key=lambda leg: (leg.talk_ms, self._moment(leg), leg.id))
         slots = [(self._moment(leg) + shift_ms) // self._clocks.near_ms for leg in legs]
@@ -282,20 +308,20 @@ class Pairing:
         self._add([pair for ours, theirs in _group(legs, lots) for pair in zip(ours, theirs, strict=False)])
 
 
-def _group(legs: Sequence[CallLeg], keys: Sequence[Hashable]) -> list[_Group]:
+def _group[L: Leg](legs: Sequence[L], keys: Sequence[Hashable]) -> list[_Group[L]]:
     """Return the records by key, for the keys that both carriers have. None is no key."""
-    sides = defaultdict[Hashable, list[CallLeg]](list), defaultdict[Hashable, list[CallLeg]](list)
+    sides = defaultdict[Hashable, list[L]](list), defaultdict[Hashable, list[L]](list)
     for leg, key in zip(legs, keys, strict=True):
         sides[leg.is_ours][key].append(leg)
     theirs, ours = sides
     return [(found, theirs[key]) for key, found in ours.items() if key is not None and key in theirs]
 
 
-def _calls_to_rare_numbers(groups: Sequence[_Group], calls_max: int) -> list[LegPair]:
+def _calls_to_rare_numbers[L: Leg](groups: Sequence[_Group[L]], calls_max: int) -> list[LegPair[L]]:
     return [(a, b) for ours, theirs in groups if len(ours) <= calls_max >= len(theirs) for a in ours for b in theirs]
 
 
-def _calls_of_equal_length(groups: Sequence[_Group]) -> list[LegPair]:
+def _calls_of_equal_length[L: Leg](groups: Sequence[_Group[L]]) -> list[LegPair[L]]:
     """Return likely pairs among the calls to frequently called numbers."""
     likely = []
     for ours, theirs in groups:
@@ -306,49 +332,49 @@ def _calls_of_equal_length(groups: Sequence[_Group]) -> list[LegPair]:
     return likely
 
 
-def _offsets(pairs: Sequence[LegPair], moment: str) -> list[tuple[int, int]]:
+def _offsets(pairs: Sequence[LegPair[Leg]], moment: str) -> list[tuple[int, int]]:
     """Return the partner's time of each call, and how much later it is than ours."""
     return [(time_ms := _recorded(theirs, moment), time_ms - _recorded(ours, moment)) for ours, theirs in pairs]
 
 
-def _recorded(leg: CallLeg, moment: str) -> int:
+def _recorded(leg: Leg, moment: str) -> int:
     return leg.start_ms if moment == START_TIME or leg.answer_ms is None else leg.answer_ms
 
 
-def _rang(leg: CallLeg) -> int | None:
+def _rang(leg: Leg) -> int | None:
     return None if leg.answer_ms is None else leg.answer_ms - leg.start_ms
 
 
-def _rounded_talk(leg: CallLeg) -> int:
+def _rounded_talk(leg: Leg) -> int:
     return (leg.talk_ms + 500) // 1000
 
 
-def _is_one_of_forwarded_calls(ours: CallLeg, theirs: CallLeg, _later_ms: int) -> bool:
+def _is_one_of_forwarded_calls(ours: Leg, theirs: Leg, _later_ms: int) -> bool:
     """Return whether two records with a Call-ID are answered and have the same number. Forwarding keeps the Call-ID."""
     return ours.answer_ms is not None and theirs.answer_ms is not None and theirs.number_key in ours.minutes
 
 
-def _is_equal_except_time(ours: CallLeg, theirs: CallLeg, later_ms: int) -> bool:
+def _is_equal_except_time(ours: Leg, theirs: Leg, later_ms: int) -> bool:
     our_rang = _rang(ours)
     their_rang = _rang(theirs)
-    if (our_rang is None) != (their_rang is None) or abs(ours.talk_ms - theirs.talk_ms) > rules.DUPLICATE_MS:
+    if (our_rang is None) != (their_rang is None) or abs(ours.talk_ms - theirs.talk_ms) > tolerances.DUPLICATE_MS:
         return False
     if our_rang is None or their_rang is None:
-        return ours.talk_ms > 0 or abs(later_ms) <= rules.UNANSWERED_TOLERANCE_MS
-    return abs(our_rang - their_rang) <= rules.RINGING_TOLERANCE_MS
+        return ours.talk_ms > 0 or abs(later_ms) <= tolerances.UNANSWERED_TOLERANCE_MS
+    return abs(our_rang - their_rang) <= tolerances.RINGING_TOLERANCE_MS
 
 
-def _mismatch(ours: CallLeg, theirs: CallLeg, later_ms: int, spread_ms: int) -> tuple[int, bool]:
+def _mismatch(ours: Leg, theirs: Leg, later_ms: int, spread_ms: int) -> tuple[int, bool]:
     """Return a value that is larger the more two records differ."""
-    score = min(abs(later_ms) * rules.TIME_SCORE // spread_ms, rules.TIME_SCORE_MAX)
+    score = min(abs(later_ms) * tolerances.TIME_SCORE // spread_ms, tolerances.TIME_SCORE_MAX)
     our_rang = _rang(ours)
     their_rang = _rang(theirs)
     if (our_rang is None) != (their_rang is None):
-        score += rules.TALK_SCORE_MAX
+        score += tolerances.TALK_SCORE_MAX
     else:
-        score += min(abs(ours.talk_ms - theirs.talk_ms) * 2, rules.TALK_SCORE_MAX)
+        score += min(abs(ours.talk_ms - theirs.talk_ms) * 2, tolerances.TALK_SCORE_MAX)
     if our_rang is None or their_rang is None:
-        score += rules.RINGING_SCORE_MAX
+        score += tolerances.RINGING_SCORE_MAX
     else:
-        score += min(abs(our_rang - their_rang) * 2, rules.RINGING_SCORE_MAX)
+        score += min(abs(our_rang - their_rang) * 2, tolerances.RINGING_SCORE_MAX)
     return score, theirs.number_key not in ours.minutes

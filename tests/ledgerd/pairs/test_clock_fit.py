@@ -8,7 +8,7 @@ from collections.abc import Callable
 import duckdb
 import pytest
 
-from ledgerd.rating.clock_offset import START_TIME, ClockOffset, OffsetCurve, fit_offset_curve
+from ledgerd.pairs.clock_fit import START_TIME, ClockOffset, OffsetCurve, fit_offset_curve
 from tests.ledgerd.rating.days import DAY_MS, MIDNIGHT_MS
 
 CLOCKS: dict[str, Callable[[int], int]] = {
